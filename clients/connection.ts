@@ -21,7 +21,7 @@ export interface RpcError {
   readonly data?: unknown
 }
 
-export interface Response {
+export interface RpcResponse {
   readonly result?: unknown
   readonly error?: RpcError
 }
@@ -52,10 +52,10 @@ interface Subscription extends Listener {
 interface Call {
   readonly method: string
   readonly text: string
-  readonly settle: (response: Response) => void
+  readonly settle: (response: RpcResponse) => void
 }
 
-interface Message extends Response {
+interface Message extends RpcResponse {
   readonly id?: number
   readonly method?: string
   readonly params?: { readonly subscription: string; readonly result?: unknown; readonly cursor?: string }
@@ -65,24 +65,24 @@ const WITH_CURSORS: readonly unknown[] = ['newHeads', 'logs', 'transactionReceip
 const TRY_AGAIN = -32005
 /** About three minutes of retries against one gateway. */
 const SUBSCRIBE_ATTEMPTS_MAX = 100
-const PAUSE_MS_MIN = 100
-const PAUSE_MS_MAX = 2_500
+const BACKOFF_MS_MIN = 100
+const BACKOFF_MS_MAX = 2_500
 /** RFC 6455 §7.4.1. */
 const MESSAGE_TOO_LONG = 1009
-const TOO_LONG: Response = { error: { code: -32600, message: 'request too large for the gateway' } }
-const TIMED_OUT: Response = { error: { code: -32002, message: 'request timed out: no gateway responded' } }
+const TOO_LONG: RpcResponse = { error: { code: -32600, message: 'request too large for the gateway' } }
+const TIMED_OUT: RpcResponse = { error: { code: -32002, message: 'request timed out: no gateway responded' } }
 /** EIP-1193's "disconnected" error code. */
-const CLOSED: Response = { error: { code: 4900, message: 'the connection was closed' } }
-const CHANGES_LOST: Response = { error: { code: 4900, message: 'connection lost: filter changes may be missing' } }
+const CLOSED: RpcResponse = { error: { code: 4900, message: 'the connection was closed' } }
+const CHANGES_LOST: RpcResponse = { error: { code: 4900, message: 'connection lost: filter changes may be missing' } }
 /** Liveness probe. It fails on a gateway that is partitioned from its cluster. */
 const PROBE = '{"jsonrpc":"2.0","id":0,"method":"eth_blockNumber","params":[]}'
 
 export class Connection {
   readonly #urls: readonly string[]
   readonly #options: ConnectionOptions
-  readonly #unanswered = new Map<number, Call>()
+  readonly #pending = new Map<number, Call>()
   /** Local ids of the open subscriptions. They are stable across reconnects. */
-  readonly #wanted = new Set<string>()
+  readonly #openIds = new Set<string>()
   /** Active subscriptions, keyed by the id that the current gateway assigned. */
   readonly #running = new Map<string, Subscription>()
   #socket: WebSocket | undefined
@@ -113,7 +113,7 @@ export class Connection {
   }
 
   /** Sends a request. Resolves with error -32002 on timeout, and with 4900 if the connection is closed. */
-  request(method: string, params: unknown = []): Promise<Response> {
+  request(method: string, params: unknown = []): Promise<RpcResponse> {
     if (this.#isClosed) return Promise.resolve(CLOSED)
     return new Promise((resolve) => {
       const id = this.#call(method, params, (response) => {
@@ -132,8 +132,8 @@ export class Connection {
    */
   subscribe(params: readonly unknown[], listener: Listener): `0x${string}` {
     const id = `0x${(++this.#lastId).toString(16)}` as const
-    this.#wanted.add(id)
-    this.#begin({ ...listener, id, params })
+    this.#openIds.add(id)
+    this.#sendSubscribe({ ...listener, id, params })
     return id
   }
 
@@ -143,31 +143,31 @@ export class Connection {
    * @returns whether the subscription existed
    */
   unsubscribe(id: string): boolean {
-    for (const [theirs, subscription] of this.#running) if (subscription.id === id) this.#end(theirs)
-    return this.#wanted.delete(id)
+    for (const [remoteId, subscription] of this.#running) if (subscription.id === id) this.#sendUnsubscribe(remoteId)
+    return this.#openIds.delete(id)
   }
 
   close(): void {
     this.#isClosed = true
-    this.#wanted.clear()
-    this.#hangUp()
-    for (const id of this.#unanswered.keys()) this.#settle(id, CLOSED)
+    this.#openIds.clear()
+    this.#disconnect()
+    for (const id of this.#pending.keys()) this.#settle(id, CLOSED)
   }
 
   #connect(): void {
     const socket = new WebSocket(this.url)
     this.#socket = socket
-    socket.onopen = () => this.#unanswered.forEach(({ text }) => socket.send(text))
-    socket.onmessage = ({ data }) => this.#take(JSON.parse(data) as Message)
+    socket.onopen = () => this.#pending.forEach(({ text }) => socket.send(text))
+    socket.onmessage = ({ data }) => this.#onMessage(JSON.parse(data) as Message)
     socket.onclose = ({ code }) => {
-      if (code === MESSAGE_TOO_LONG) this.#refuseLongest()
+      if (code === MESSAGE_TOO_LONG) this.#rejectLargest()
       this.#reconnect()
     }
-    this.#watch()
+    this.#resetIdleTimer()
   }
 
   /** Restarts the idle timer. It is needed because a gateway whose host has died never closes its sockets. */
-  #watch(): void {
+  #resetIdleTimer(): void {
     const { silenceMs = 10_000 } = this.#options
     clearTimeout(this.#timer)
     this.#timer = setTimeout(() => {
@@ -179,22 +179,22 @@ export class Connection {
   #reconnect(): void {
     if (this.#isClosed) return
     const { url } = this
-    this.#hangUp()
+    this.#disconnect()
     // The gateway may already have sent the response, in which case a retry would skip those changes.
-    for (const [id, { method }] of this.#unanswered)
+    for (const [id, { method }] of this.#pending)
       if (method === 'eth_getFilterChanges') this.#settle(id, CHANGES_LOST)
     for (const subscription of this.#running.values()) {
       if (hasCursors(subscription) && subscription.cursor === undefined)
         subscription.gap = new GapError('the connection was lost before the first cursor')
-      this.#begin(subscription)
+      this.#sendSubscribe(subscription)
     }
     this.#running.clear()
     this.#losses++
-    this.#timer = setTimeout(() => this.#connect(), pauseMs(this.#lossesInARow++))
+    this.#timer = setTimeout(() => this.#connect(), backoffMs(this.#lossesInARow++))
     this.#options.onDisconnect?.(url)
   }
 
-  #hangUp(): void {
+  #disconnect(): void {
     clearTimeout(this.#timer)
     const socket = this.#socket
     if (socket === undefined) return
@@ -204,18 +204,18 @@ export class Connection {
   }
 
   /** Fails the largest pending request, because resending it would close the next connection too. */
-  #refuseLongest(): void {
-    const [longest] = [...this.#unanswered].sort(([, a], [, b]) => b.text.length - a.text.length)
+  #rejectLargest(): void {
+    const [longest] = [...this.#pending].sort(([, a], [, b]) => b.text.length - a.text.length)
     if (longest !== undefined) this.#settle(longest[0], TOO_LONG)
   }
 
-  #take(message: Message): void {
+  #onMessage(message: Message): void {
     const { id, method, params } = message
     // A gateway that rejects every request and the probe is partitioned. Another one may be healthy.
-    const isRefusal = message.error?.code === TRY_AGAIN
-    if (isRefusal && id === 0 && this.#urls.length > 1) return this.#reconnect()
+    const isRejection = message.error?.code === TRY_AGAIN
+    if (isRejection && id === 0 && this.#urls.length > 1) return this.#reconnect()
     this.#lossesInARow = 0
-    if (!isRefusal || id === 0) this.#watch()
+    if (!isRejection || id === 0) this.#resetIdleTimer()
     if (id !== undefined) return this.#settle(id, message)
     const subscription = params && this.#running.get(params.subscription)
     if (params === undefined || subscription === undefined) return
@@ -227,38 +227,38 @@ export class Connection {
    * Sends `eth_subscribe`. Uses a callback because the first notification may arrive before a promise
    * continuation runs.
    */
-  #begin(subscription: Subscription, attempt = 0): void {
-    if (!this.#wanted.has(subscription.id)) return
+  #sendSubscribe(subscription: Subscription, attempt = 0): void {
+    if (!this.#openIds.has(subscription.id)) return
     const [kind, criteria] = subscription.params
     const losses = this.#losses
     const withCursor = [kind, { ...(criteria as object), cursor: subscription.cursor ?? true }]
     const params = hasCursors(subscription) ? withCursor : subscription.params
     this.#call('eth_subscribe', params, ({ result, error }) => {
-      if (error === undefined) this.#granted(subscription, result as string)
+      if (error === undefined) this.#onSubscribed(subscription, result as string)
       else if (error.code === TRY_AGAIN && attempt < SUBSCRIBE_ATTEMPTS_MAX)
-        setTimeout(() => this.#begin(subscription, losses === this.#losses ? attempt + 1 : 0), pauseMs(attempt))
+        setTimeout(() => this.#sendSubscribe(subscription, losses === this.#losses ? attempt + 1 : 0), backoffMs(attempt))
       else if (subscription.cursor !== undefined)
-        this.#begin({ ...subscription, cursor: undefined, gap: new GapError(error.message) })
-      else if (this.#wanted.delete(subscription.id))
+        this.#sendSubscribe({ ...subscription, cursor: undefined, gap: new GapError(error.message) })
+      else if (this.#openIds.delete(subscription.id))
         subscription.onError(new Error(`subscription rejected: ${error.message}`, { cause: error }))
     })
   }
 
-  #granted({ gap, ...subscription }: Subscription, theirs: string): void {
-    if (!this.#wanted.has(subscription.id)) return this.#end(theirs)
-    this.#running.set(theirs, subscription)
+  #onSubscribed({ gap, ...subscription }: Subscription, remoteId: string): void {
+    if (!this.#openIds.has(subscription.id)) return this.#sendUnsubscribe(remoteId)
+    this.#running.set(remoteId, subscription)
     if (gap !== undefined) subscription.onError(gap)
   }
 
-  #end(theirs: string): void {
-    this.#running.delete(theirs)
-    this.#call('eth_unsubscribe', [theirs], () => {})
+  #sendUnsubscribe(remoteId: string): void {
+    this.#running.delete(remoteId)
+    this.#call('eth_unsubscribe', [remoteId], () => {})
   }
 
   #call(method: string, params: unknown, settle: Call['settle']): number {
     const id = ++this.#lastId
     const text = JSON.stringify({ jsonrpc: '2.0', id, method, params })
-    this.#unanswered.set(id, { method, text, settle })
+    this.#pending.set(id, { method, text, settle })
     this.#send(text)
     return id
   }
@@ -267,9 +267,9 @@ export class Connection {
     if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(text)
   }
 
-  #settle(id: number, response: Response): void {
-    const call = this.#unanswered.get(id)
-    this.#unanswered.delete(id)
+  #settle(id: number, response: RpcResponse): void {
+    const call = this.#pending.get(id)
+    this.#pending.delete(id)
     call?.settle(response)
   }
 }
@@ -281,6 +281,6 @@ function hasCursors({ params }: Subscription): boolean {
 /**
  * Exponential backoff with jitter, so that the clients of a restarted gateway do not all reconnect at once.
  */
-function pauseMs(attempt: number): number {
-  return Math.min(PAUSE_MS_MAX, PAUSE_MS_MIN * 2 ** attempt) * (0.5 + Math.random() / 2)
+function backoffMs(attempt: number): number {
+  return Math.min(BACKOFF_MS_MAX, BACKOFF_MS_MIN * 2 ** attempt) * (0.5 + Math.random() / 2)
 }

@@ -1,6 +1,6 @@
 /** An ethers 6 provider whose subscriptions survive the loss of a gateway (see README.md). */
 import { type JsonRpcApiProviderOptions, Log, type Networkish, type ProviderEvent, SocketProvider } from 'ethers'
-import { Connection, type ConnectionOptions, type Response } from './connection.ts'
+import { Connection, type ConnectionOptions, type RpcResponse } from './connection.ts'
 
 export interface DroverProviderOptions extends ConnectionOptions, JsonRpcApiProviderOptions {
   /** Called for each log that a reorg removes, once per matching filter. ethers itself drops such logs. */
@@ -30,7 +30,7 @@ export class DroverProvider extends SocketProvider {
 
   override async _write(message: string): Promise<void> {
     const { id, method, params } = JSON.parse(message) as { id: number; method: string; params: unknown[] }
-    await this._processMessage(JSON.stringify({ ...(await this.#answer(method, params)), id }))
+    await this._processMessage(JSON.stringify({ ...(await this.#handle(method, params)), id }))
   }
 
   /**
@@ -52,7 +52,7 @@ export class DroverProvider extends SocketProvider {
     this.#connection.close()
   }
 
-  #answer(method: string, params: readonly unknown[]): Promise<Response> | Response {
+  #handle(method: string, params: readonly unknown[]): Promise<RpcResponse> | RpcResponse {
     if (method === 'eth_unsubscribe') return { result: this.#connection.unsubscribe(params[0] as string) }
     if (method !== 'eth_subscribe') return this.#connection.request(method, params)
     const subscription = this.#connection.subscribe(params, {

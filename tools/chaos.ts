@@ -5,7 +5,7 @@
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Fire, FireReport } from '#test/chaos/chaos.ts'
+import type { ChaosScenario, ChaosReport } from '#test/chaos/chaos.ts'
 import { partFlags } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
@@ -23,14 +23,14 @@ if (part === undefined || (part !== 'all' && !names.includes(part))) {
   process.exit(2)
 }
 
-const load = async (name: string): Promise<Fire> =>
-  ((await import(join(dir, `${name}.chaos.ts`))) as { fire: Fire }).fire
+const load = async (name: string): Promise<ChaosScenario> =>
+  ((await import(join(dir, `${name}.chaos.ts`))) as { scenario: ChaosScenario }).scenario
 // Flags belong to single parts, so `all` has none.
 const known = { names: part === 'all' ? [] : (await load(part)).flags, switches: ['quick'] } as const
 const { switches, flags } = partFlags(`test:chaos ${part}`, known, words)
-const parts: Fire[] = []
+const parts: ChaosScenario[] = []
 for (const name of part === 'all' ? names : [part]) parts.push(await load(name))
-for (const fire of parts) fire.checkFlags?.({ quick: switches.has('quick'), flags })
+for (const scenario of parts) scenario.checkFlags?.({ quick: switches.has('quick'), flags })
 
 // Exit normally on a signal, so that started processes end too.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
@@ -38,20 +38,20 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => 
 await startProcessesFromBundle()
 let held = true
 let hasRun = false
-for (const fire of parts) {
-  const { name } = fire
-  const missing = fire.missing?.(flags)
+for (const scenario of parts) {
+  const { name } = scenario
+  const missing = scenario.missing?.(flags)
   if (missing !== undefined) {
     console.log(`chaos ${name}: not run, ${missing}`)
     console.log(JSON.stringify({ chaos: name, ran: false, missing: [missing] }))
     continue
   }
-  console.error(`${name}: ${fire.summary}`)
+  console.error(`${name}: ${scenario.summary}`)
   const started = performance.now()
-  const report = await fire.run({
+  const report = await scenario.run({
     quick: switches.has('quick'),
     flags,
-    say: (line) => console.error(`  ${line}`),
+    log: (line) => console.error(`  ${line}`),
   })
   print(name, report, (performance.now() - started) / 1_000)
   hasRun = true
@@ -61,7 +61,7 @@ process.exit(!hasRun ? 3 : held ? 0 : 1)
 
 function print(
   name: string,
-  { verdict, violations, counts, missing = [] }: FireReport,
+  { verdict, violations, counts, missing = [] }: ChaosReport,
   seconds: number,
 ): void {
   for (const violation of violations.slice(0, SHOWN_MAX)) console.log(`  violated: ${violation}`)

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
 import { constants, setPriority } from 'node:os'
-import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
+import { compileCacheDir } from '#io/node/disk/own-temp-folder.ts'
 import { checkCoreHashes } from './crate-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
@@ -45,7 +45,7 @@ const linted = run('types, lint, import direction, cycles', 'oxlint', ['--type-a
 setPriority(constants.priority.PRIORITY_LOW)
 
 // The checks for drift load all commands, so they are imported late: from this cache, and beside the other checks.
-const cache = codeCacheFolder()
+const cache = compileCacheDir()
 if (cache !== undefined) enableCompileCache(cache)
 const verdicts = await Promise.all([
   run('format', 'biome', ['format', 'clients', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),

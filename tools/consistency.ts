@@ -11,7 +11,7 @@ import { open } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { messageOf } from '#lib/fault.ts'
-import { startFront } from '#test/e2e/cluster/front.ts'
+import { startGatewayGroup } from '#test/e2e/cluster/front.ts'
 import { openRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
 import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
 import { needs } from '#test/support/needs.ts'
@@ -19,7 +19,7 @@ import { waitFor } from '#test/support/wait.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
 import { type Entry, HistoryChecker, type Verdict } from '#test/consistency/checker.ts'
 import { Clients } from '#test/consistency/clients.ts'
-import { tryPlants } from '#test/consistency/planted.ts'
+import { injectViolations } from '#test/consistency/planted.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
 const TOOL = 'consistency'
@@ -65,8 +65,8 @@ async function ofFile(path: string): Promise<Verdict> {
   const checker = new HistoryChecker()
   try {
     for await (const line of (await open(path)).readLines()) checker.take(JSON.parse(line) as Entry)
-  } catch (thrown) {
-    refuse(TOOL, `${path} is no history from --record: ${messageOf(thrown)}`)
+  } catch (error) {
+    refuse(TOOL, `${path} is no history from --record: ${messageOf(error)}`)
   }
   return checker.verdict()
 }
@@ -98,7 +98,7 @@ async function ofOwnCluster(): Promise<Verdict> {
   const rig = hasGeth
     ? await openGethRig({ blockTimeMs: 250 }, ends)
     : ends.adopt(await openRig({ blockTimeMs: 250 }), (one) => one.close())
-  const front = ends.use(await startFront([rig.cluster], { store: flags.control }))
+  const front = ends.use(await startGatewayGroup([rig.cluster], { store: flags.control }))
   const clients = new Clients({
     ...common,
     ...(hasGeth && { account: CHANGING_ACCOUNT }),
@@ -116,7 +116,7 @@ async function ofOwnCluster(): Promise<Verdict> {
     () => (clients.checker.head()?.number ?? 0) >= wanted || undefined,
   )
   const verdict = await clients.stop()
-  const plants = tryPlants(kept)
+  const plants = injectViolations(kept)
   for (const { name, isFound } of plants) console.log(`planted ${name}: ${isFound ? 'found' : 'MISSED'}`)
   const missed = plants.flatMap(({ name, isFound }) => (isFound ? [] : `the checker overlooks ${name}`))
   return { ...verdict, violations: [...verdict.violations, ...missed] }

@@ -27,13 +27,13 @@ import { compareParity, compareStorage, type Judged } from '#test/differential/b
 import { compareEvents } from '#test/differential/beyond/events.ts'
 import {
   type JudgedCluster,
-  obituaries,
+  exitLogs,
   startJudgedCluster,
   startJudgedSuite,
 } from '#test/differential/chain.ts'
 import { compareEnvelopes } from '#test/differential/envelopes.ts'
 import { readFacts } from '#test/differential/facts.ts'
-import { runLiving, SUBJECTS } from '#test/differential/attached/command.ts'
+import { runAttached, SUBJECTS } from '#test/differential/attached/command.ts'
 import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges } from '#test/differential/stack-edges.ts'
 import { compareTraceEdges } from '#test/differential/trace-edges.ts'
@@ -80,7 +80,7 @@ const moves = wholeFlag(values, 'moves', isWhole ? Math.ceil(requests / 1_000) :
 
 if (values.living) {
   const subject = wordFlag(values, 'subject', SUBJECTS) ?? 'attached'
-  const code = await runLiving({
+  const code = await runAttached({
     ...{ requests, subject, seed: values.seed, accounts: wholeFlag(values, 'accounts', 2_000) },
     ...{
       history: wholeFlag(values, 'history', 150),
@@ -130,8 +130,8 @@ try {
     console.log(JSON.stringify(cluster.urls))
     await once(process, 'SIGINT')
   }
-} catch (thrown) {
-  throw new Error(`the run did not end\n${obituaries(cluster.processes)}`, { cause: thrown })
+} catch (error) {
+  throw new Error(`the run did not end\n${exitLogs(cluster.processes)}`, { cause: error })
 } finally {
   await cluster.stop()
 }

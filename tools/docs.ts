@@ -111,9 +111,9 @@ export function renderMetrics(): string {
   const rows = declaredMetrics().map(
     ({ name, kind, labels, help }) => `| \`${name}\` | ${kind} | ${labelsText(labels)} | ${help} |`,
   )
-  const conditions = Object.entries(CONDITIONS).map(([code, { says, remedy, ready }]) => {
+  const conditions = Object.entries(CONDITIONS).map(([code, { message, remedy, ready }]) => {
     const roles = rolesWith(code).join(', ') || 'any'
-    return `| \`${code}\` | ${roles} | ${says} | ${ready === 'unready' ? '503' : '200'} | ${remedy} |`
+    return `| \`${code}\` | ${roles} | ${message} | ${ready === 'unready' ? '503' : '200'} | ${remedy} |`
   })
   return `# Metrics
 
@@ -201,7 +201,7 @@ function answeredBy({ where, forwarded }: Method): string {
 }
 
 function alertRows(): readonly string[] {
-  const example = { who: 'r1', head: 'block N', ahead: 'N blocks', answering: 'Routable replicas: N.' }
+  const example = { who: 'r1', head: 'block N', ahead: 'N blocks', serving: 'Routable replicas: N.' }
   return alerts(example).map(
     ({ name, level, title, text }) => `| \`${name}\` | ${SEVERITIES[level]} | ${title} | ${text} |`,
   )
@@ -218,16 +218,16 @@ const FAULT = /(?:new Fault\(\s*|refusal\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
 
 /** Error codes thrown and not documented, or documented and thrown nowhere. */
 export function errorCodeDrift(page: string): string[] {
-  const thrown = new Set(
+  const error = new Set(
     sources().flatMap((file) => [...readFileSync(file, 'utf8').matchAll(FAULT)].map(([, code]) => code)),
   )
   const documented = new Set([...page.matchAll(/^\| `([a-z-]+\/[a-z-]+)` \|/gm)].map(([, code]) => code))
   return [
-    ...[...thrown]
+    ...[...error]
       .filter((code) => !documented.has(code))
       .map((code) => `docs/errors.md does not explain ${code}`),
     ...[...documented]
-      .filter((code) => !thrown.has(code))
+      .filter((code) => !error.has(code))
       .map((code) => `docs/errors.md explains ${code}, which nothing throws`),
   ]
 }

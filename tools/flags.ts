@@ -23,8 +23,8 @@ export function readFlags<const O extends ParseArgsOptionsConfig>(
   }
   try {
     return parseArgs({ options, args }).values
-  } catch (thrown) {
-    return refuse(tool, `${messageOf(thrown).split('. ')[0]}\n${usageOf(tool, options)}`)
+  } catch (error) {
+    return refuse(tool, `${messageOf(error).split('. ')[0]}\n${usageOf(tool, options)}`)
   }
 }
 

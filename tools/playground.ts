@@ -4,7 +4,7 @@ import { readFlags, refuse, wholeFlag } from './flags.ts'
 import { servePlayground } from './gossip/playground-server.ts'
 
 const flags = readFlags('playground', { port: { type: 'string' } })
-const { url } = await servePlayground(wholeFlag(flags, 'port', 8710, 0)).catch((thrown: unknown) =>
-  refuse('playground', `${messageOf(thrown)}. Choose another port with --port`),
+const { url } = await servePlayground(wholeFlag(flags, 'port', 8710, 0)).catch((error: unknown) =>
+  refuse('playground', `${messageOf(error)}. Choose another port with --port`),
 )
 console.log(`open ${url}; ctrl-C ends it`)

@@ -29,7 +29,7 @@ try {
     )
     await sleep(SETTLE_MS)
     const file = join(folder, `${name}.png`)
-    writeFileSync(file, await page.picture())
+    writeFileSync(file, await page.screenshot())
     console.log(file)
     for (const error of page.errors) console.error(error)
     await page.close()

@@ -59,8 +59,8 @@ const jobs = wholeFlag(values, 'jobs', 1)
 const seeds = wholeFlag(values, 'seeds', 100)
 
 // These load all roles, which takes a second. A wrong flag is reported before that.
-const { runWorlds, runWorldsApart } = await import('#test/sim/runner/run-worlds.ts')
-const { runHere } = await import('#test/sim/runner/run-here.ts')
+const { runWorlds, runWorldsInParallel } = await import('#test/sim/runner/run-worlds.ts')
+const { createRunOne } = await import('#test/sim/runner/run-here.ts')
 const { runMany } = await import('#test/sim/runner/run-many.ts')
 const { runMutants } = await import('#test/sim/runner/run-mutants.ts')
 
@@ -74,7 +74,7 @@ if (values.mutants)
   )
 else if (values.notable) isClean = await runNotable()
 else if (isSubject && jobs > 1 && values.seed === undefined)
-  isClean = await runWorldsApart(values.scenario, { from, seeds, jobs })
+  isClean = await runWorldsInParallel(values.scenario, { from, seeds, jobs })
 else if (isSubject)
   isClean = await runWorlds(
     values.scenario,
@@ -90,14 +90,14 @@ else {
 if (!isClean) process.exitCode = 1
 
 async function runOne(seed: number): Promise<boolean> {
-  const run = await runHere()(seed, options, 'full')
+  const run = await createRunOne()(seed, options, 'full')
   console.log(run.trace.join('\n'))
   console.log(summary(run))
   return run.violation === undefined
 }
 
 async function runNotable(): Promise<boolean> {
-  const run = runHere()
+  const run = createRunOne()
   let failed = 0
   for (const { seed, scenario, found } of notable) {
     const { violation, trace } = await run(
@@ -114,8 +114,8 @@ async function runNotable(): Promise<boolean> {
   return failed === 0
 }
 
-function summary({ seed, turns, virtualMs, blocks, answers, violation }: SeedRun): string {
-  return `seed ${seed}: ${violation === undefined ? 'all checks passed' : 'FAILED'}, ${blocks} blocks, ${answers} answers, ${turns} turns, ${(virtualMs / 1_000).toFixed(1)} s`
+function summary({ seed, turns, virtualMs, blocks, responses, violation }: SeedRun): string {
+  return `seed ${seed}: ${violation === undefined ? 'all checks passed' : 'FAILED'}, ${blocks} blocks, ${responses} answers, ${turns} turns, ${(virtualMs / 1_000).toFixed(1)} s`
 }
 
 function scenarioOf(name: string): ScenarioName {

@@ -24,8 +24,8 @@ afterEach(() => {
 for (const file of process.argv.slice(2)) {
   try {
     await import(pathToFileURL(file).href)
-  } catch (thrown) {
-    await test('the file loads', () => Promise.reject(thrown))
+  } catch (error) {
+    await test('the file loads', () => Promise.reject(error))
   }
   // Top-level tests run in order, so this one completes after all tests of the file.
   await test(END_OF_FILE)

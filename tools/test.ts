@@ -15,7 +15,7 @@ import { join, relative } from 'node:path'
 import { createInterface } from 'node:readline'
 import type { Readable } from 'node:stream'
 import { parseArgs } from 'node:util'
-import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
+import { compileCacheDir } from '#io/node/disk/own-temp-folder.ts'
 import { scaled } from '#test/support/wait.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 import type { Report } from './test-reporter.ts'
@@ -60,8 +60,8 @@ function readArguments() {
       allowPositionals: true,
     })
     return { ...values, patterns: positionals }
-  } catch (thrown) {
-    return exitWithUsage((thrown as Error).message)
+  } catch (error) {
+    return exitWithUsage((error as Error).message)
   }
 }
 
@@ -152,7 +152,7 @@ function spawnTestProcess(files: readonly string[]) {
       stdio: ['ignore', 'pipe', 'pipe', 'pipe'],
       env: {
         // Without the cache, each process strips the types of hundreds of modules again.
-        NODE_COMPILE_CACHE: codeCacheFolder(),
+        NODE_COMPILE_CACHE: compileCacheDir(),
         ...process.env,
         ...(full && { TEST_DROVER_SIZE: 'full' }),
         ...(rig !== undefined && { DROVER_TEST_RIG: rig }),

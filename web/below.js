@@ -1,7 +1,7 @@
 /** What the cluster carries, what it costs, and what happened. */
 import { bytes, clockTime, duration, element, escape, roughly, sign, write } from './words.js'
 
-/** @import { ClusterStatus, Cost, Member, Traffic } from '../src/dashboard/contract.ts' */
+/** @import { ClusterStatus, ResourceUsage, Member, Traffic } from '../src/dashboard/contract.ts' */
 
 const SECONDS = 60
 const BAR = 10
@@ -53,7 +53,7 @@ export function drawCosts(members) {
   )
 }
 
-/** @param {readonly Cost[]} costs @param {(cost: Cost) => number | null} of */
+/** @param {readonly ResourceUsage[]} costs @param {(cost: ResourceUsage) => number | null} of */
 function mean(costs, of) {
   const known = costs.flatMap((cost) => of(cost) ?? [])
   return known.length === 0 ? null : known.reduce((sum, value) => sum + value, 0) / known.length

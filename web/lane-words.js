@@ -1,7 +1,7 @@
 /** The words beside the lanes: each member with its state, and when it had the chosen block. */
 import { bytes, count, duration, escape, plural, sign, write } from './words.js'
 
-/** @import { BlockJourney, Level, Member } from '../src/dashboard/contract.ts' */
+/** @import { BlockTimeline, Level, Member } from '../src/dashboard/contract.ts' */
 
 /** Where the line of the feed is: below the masters. @param {readonly Member[]} members */
 export const lastMaster = (members) =>
@@ -37,7 +37,7 @@ function stateText({ state, role, behind, active, version }, isLeaderKnown) {
   return active ? 'replica' : 'replica, not asked'
 }
 
-/** @param {readonly Member[]} members @param {BlockJourney | undefined} block */
+/** @param {readonly Member[]} members @param {BlockTimeline | undefined} block */
 export function drawTimes(members, block) {
   if (block === undefined) {
     write('times', '')
@@ -45,7 +45,7 @@ export function drawTimes(members, block) {
   }
   const rows = members.map((member, i) => {
     const at = timeOf(member, block)
-    const ms = at === null ? null : at - block.bornAt
+    const ms = at === null ? null : at - block.firstSeenAt
     const text = ms === null ? '' : ms === 0 ? '0 ms' : `+${duration(ms)}`
     const style = member.role === 'gateway' ? ' class="last"' : ''
     return `<div${style}>${text}</div>${i === lastMaster(members) ? '<i></i>' : ''}`
@@ -54,21 +54,21 @@ export function drawTimes(members, block) {
   write('chosen', sentence(block))
 }
 
-/** @param {Member} member @param {BlockJourney} block */
-function timeOf({ id, role }, { bornAt, published, applied, servedAt }) {
-  if (role === 'client') return bornAt
+/** @param {Member} member @param {BlockTimeline} block */
+function timeOf({ id, role }, { firstSeenAt, published, applied, servedAt }) {
+  if (role === 'client') return firstSeenAt
   if (role === 'gateway') return servedAt
   if (role === 'replica') return applied[id] ?? null
   return published?.by === id ? published.at : null
 }
 
-/** @param {BlockJourney} block */
-function sentence({ number, transactions, published, replaced, servedAt, bornAt }) {
+/** @param {BlockTimeline} block */
+function sentence({ number, transactions, published, replaced, servedAt, firstSeenAt }) {
   const end = replaced
     ? 'replaced by another block'
     : servedAt === null
       ? 'on its way'
-      : `users had it after <b>${duration(servedAt - bornAt)}</b>`
+      : `users had it after <b>${duration(servedAt - firstSeenAt)}</b>`
   return [
     `<b>Block ${count(number)}</b>`,
     ...(transactions === null ? [] : [plural(transactions, 'transaction')]),

@@ -7,7 +7,7 @@
 import { drawNames, drawTimes, lastMaster } from './lane-words.js'
 import { count, element, forget, write } from './words.js'
 
-/** @import { BlockJourney, ClusterStatus, Member } from '../src/dashboard/contract.ts' */
+/** @import { BlockTimeline, ClusterStatus, Member } from '../src/dashboard/contract.ts' */
 
 const TOP = 22
 const LANE = 30
@@ -23,7 +23,7 @@ const ROOM_MIN = 100
 /**
  * @typedef {object} Score
  * @property {readonly Member[]} members
- * @property {readonly BlockJourney[]} blocks that fit
+ * @property {readonly BlockTimeline[]} blocks that fit
  * @property {number} blockTimeMs
  * @property {number} width of a column
  * @property {number} shift of the first column, where there are few
@@ -101,10 +101,10 @@ function placeOf({ blocks, blockTimeMs, width }, at) {
   const unit = blockTimeMs / 200
   const i = Math.max(
     0,
-    blocks.findLastIndex(({ bornAt }) => bornAt <= at),
+    blocks.findLastIndex(({ firstSeenAt }) => firstSeenAt <= at),
   )
-  const born = blocks[i]?.bornAt ?? at
-  const gap = Math.max(1, (blocks[i + 1]?.bornAt ?? born + blockTimeMs) - born)
+  const born = blocks[i]?.firstSeenAt ?? at
+  const gap = Math.max(1, (blocks[i + 1]?.firstSeenAt ?? born + blockTimeMs) - born)
   const part = Math.log1p(Math.max(0, at - born) / unit) / Math.log1p(gap / unit)
   return (i + Math.min(1, part)) * width
 }
@@ -112,9 +112,9 @@ function placeOf({ blocks, blockTimeMs, width }, at) {
 /** Hatched, while a member was away. @param {Score} score @param {number} now */
 function drawAbsences(score, now) {
   const { members, blocks, shift } = score
-  const first = blocks[0]?.bornAt ?? now
-  const spans = members.flatMap(({ id, away }) =>
-    away.flatMap(({ from, to }) => {
+  const first = blocks[0]?.firstSeenAt ?? now
+  const spans = members.flatMap(({ id, outages }) =>
+    outages.flatMap(({ from, to }) => {
       if ((to ?? now) <= first) return []
       const left = shift + (from < first ? 0 : placeOf(score, from))
       const width = Math.max(2, shift + placeOf(score, to ?? now) - left)
@@ -157,7 +157,7 @@ function begin(hash, from, isAnew) {
 }
 
 /** A comb: its back is the block's frame on the feed, and each tooth ends where a member had the block.
- * @param {BlockJourney} block @param {Score} score @param {number} i of the column */
+ * @param {BlockTimeline} block @param {Score} score @param {number} i of the column */
 function columnOf(block, score, i) {
   const { members, width, blockTimeMs } = score
   const client = laneOf(members, 'client')
@@ -184,7 +184,7 @@ function columnOf(block, score, i) {
     for (const [id, at] of ends) {
       const y = laneOf(members, id)
       const to = Math.max(back + 4, x(at))
-      const late = at - block.bornAt > lateMs && !block.replaced ? ' late' : ''
+      const late = at - block.firstSeenAt > lateMs && !block.replaced ? ' late' : ''
       parts.push(`<path class="wire${late}" d="M${back} ${y}H${to}"/>`)
       parts.push(`<circle class="dot${late}" cx="${to}" cy="${y}" r="${id === 'gateway' ? 4.5 : 3.5}"/>`)
     }

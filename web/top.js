@@ -25,12 +25,12 @@ const figure = (name, value, more) => `<div><dt>${name}</dt><dd>${value}</dd><p>
 function served({ served: head }) {
   const name = 'Block that users see'
   if (head === null) return figure(name, '–', 'none yet')
-  const { stepsDown } = head
+  const { rollbacks } = head
   const back =
-    stepsDown === null
+    rollbacks === null
       ? ''
-      : stepsDown > 0
-        ? `went back ${plural(stepsDown, 'time')} · `
+      : rollbacks > 0
+        ? `went back ${plural(rollbacks, 'time')} · `
         : 'never went back · '
   const final = head.finalized ? `${count(head.finalized)} is final` : 'none is final yet'
   return figure(name, count(head.number), `${back}${final}`)
@@ -39,7 +39,9 @@ function served({ served: head }) {
 /** @param {ClusterStatus} status */
 function delay({ blocks }) {
   const ways = blocks
-    .flatMap(({ servedAt, bornAt, replaced }) => (servedAt === null || replaced ? [] : servedAt - bornAt))
+    .flatMap(({ servedAt, firstSeenAt, replaced }) =>
+      servedAt === null || replaced ? [] : servedAt - firstSeenAt,
+    )
     .sort((a, b) => a - b)
   const more =
     ways.length === 0

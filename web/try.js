@@ -1,11 +1,11 @@
 /** What a person may try in a dev cluster: break it, and ask it. */
 import { element, escape, plural, write } from './words.js'
 
-/** @import { DevOffers } from '../src/dashboard/contract.ts' */
+/** @import { DevCapabilities } from '../src/dashboard/contract.ts' */
 
 const COPIED_MS = 1_500
 
-/** @param {DevOffers | null} dev */
+/** @param {DevCapabilities | null} dev */
 export function drawOffers(dev) {
   element('break').hidden = dev === null
   element('ask-it').hidden = dev === null

@@ -78,17 +78,17 @@ test('a bit flip anywhere in a block fails decoding or header verification', nee
   const { rlp, block } =
     blocks.findLast((entry) => entry.block.transactions.length > 2) ?? assert.fail('a block')
   for (let at = 0; at < rlp.length; at += 7) {
-    const flipped = Uint8Array.from(rlp)
-    flipped[at] = (flipped[at] as number) ^ (1 << (at % 8))
+    const corrupted = Uint8Array.from(rlp)
+    corrupted[at] = (corrupted[at] as number) ^ (1 << (at % 8))
     let differs: boolean
     try {
-      const read = blockFromRlp(decodeRlpAt(flipped, 0).item)
+      const read = blockFromRlp(decodeRlpAt(corrupted, 0).item)
       differs =
         read.header.hash !== block.header.hash || blockDifference({ ...read, senders: [] }) !== undefined
     } catch {
       differs = true
     }
-    assert.ok(differs, `byte ${at} (${toHex(flipped.subarray(at, at + 1))})`)
+    assert.ok(differs, `byte ${at} (${toHex(corrupted.subarray(at, at + 1))})`)
   }
 })
 

@@ -17,7 +17,7 @@ import { decodeTransaction } from './transaction/transaction-rlp.ts'
 
 type Json = Record<string, unknown>
 
-function answers(method: string): Json[] {
+function responses(method: string): Json[] {
   const dir = join(testData('execution-apis'), method)
   return readdirSync(dir).flatMap((name) =>
     readFileSync(join(dir, name), 'utf8')
@@ -29,13 +29,13 @@ function answers(method: string): Json[] {
 }
 
 test('headerFromJson reproduces the hashes in recorded client responses', needs('execution-apis'), () => {
-  const blocks = [...answers('eth_getBlockByNumber'), ...answers('eth_getBlockByHash')]
+  const blocks = [...responses('eth_getBlockByNumber'), ...responses('eth_getBlockByHash')]
   for (const block of blocks) {
     const header = headerFromJson(block)
     assert.equal(header.hash, block['hash'])
     assert.throws(
       () => headerFromJson({ ...block, timestamp: '0x1' }),
-      (thrown) => faultCode(thrown) === 'chain/header-mismatch',
+      (error) => faultCode(error) === 'chain/header-mismatch',
     )
   }
   assert.ok(blocks.length >= 8)
@@ -45,13 +45,13 @@ test(
   'transactionFromJson reproduces the hashes and senders in recorded client responses',
   needs('execution-apis'),
   () => {
-    const inBlocks = [...answers('eth_getBlockByNumber'), ...answers('eth_getBlockByHash')].flatMap((block) =>
-      (block['transactions'] as (Json | string)[]).filter((t): t is Json => typeof t === 'object'),
+    const inBlocks = [...responses('eth_getBlockByNumber'), ...responses('eth_getBlockByHash')].flatMap(
+      (block) => (block['transactions'] as (Json | string)[]).filter((t): t is Json => typeof t === 'object'),
     )
     const alone = [
-      ...answers('eth_getTransactionByHash'),
-      ...answers('eth_getTransactionByBlockNumberAndIndex'),
-      ...answers('eth_getTransactionByBlockHashAndIndex'),
+      ...responses('eth_getTransactionByHash'),
+      ...responses('eth_getTransactionByBlockNumberAndIndex'),
+      ...responses('eth_getTransactionByBlockHashAndIndex'),
     ]
     const types = new Set<number>()
     for (const json of [...inBlocks, ...alone]) {
@@ -61,13 +61,13 @@ test(
       assert.equal(toHex(recoverSender(transaction) ?? assert.fail('a sender')), json['from'])
       assert.throws(
         () => transactionFromJson({ ...json, nonce: '0xffff' }),
-        (thrown) => faultCode(thrown) === 'chain/transaction-mismatch',
+        (error) => faultCode(error) === 'chain/transaction-mismatch',
       )
       const unsigned = transactionFromJson({ ...json, r: '0x0', s: '0x0' })
       assert.notEqual(toHex(unsigned.hash), json['hash'], 'a client made up the hash of what nobody signed')
       assert.throws(
         () => transactionFromJson({ ...json, type: '0x6a' }),
-        (thrown) => faultCode(thrown) === 'chain/unknown-transaction-type',
+        (error) => faultCode(error) === 'chain/unknown-transaction-type',
       )
     }
     assert.ok(types.has(0) && types.has(2) && types.has(3) && types.has(4), `types ${[...types]}`)

@@ -56,9 +56,9 @@ test('what is no option of the command is an error, as it would be there', () =>
   const fault = (args: string[]): string => {
     try {
       showConfig(gateway, { args, environment: {} })
-    } catch (thrown) {
-      if (thrown instanceof Fault) return thrown.code
-      throw thrown
+    } catch (error) {
+      if (error instanceof Fault) return error.code
+      throw error
     }
     return 'none'
   }

@@ -4,9 +4,9 @@
  */
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
-import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
+import { compileCacheDir } from '#io/node/disk/own-temp-folder.ts'
 
-const cache = codeCacheFolder()
+const cache = compileCacheDir()
 if (cache !== undefined) enableCompileCache(cache)
 if (isMainThread) await import('./run.ts')
 else await import(String(process.argv[2]))

@@ -18,10 +18,10 @@ endWithReader()
 if (process.connected) process.once('disconnect', endWithParent)
 try {
   await runProgram(process.argv.slice(2), registry)
-} catch (thrown) {
-  const failure = thrown instanceof Logged ? thrown.cause : thrown
+} catch (error) {
+  const failure = error instanceof Logged ? error.cause : error
   const known = failure instanceof Fault
-  if (failure === thrown)
+  if (failure === error)
     process.stderr.write(
       known
         ? `drover: ${failure.message} [${failure.code}]\n`

@@ -1,9 +1,9 @@
 /** Contract test of the `Control` interface, which every backend must pass. */
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
-import type { Change, Control, Put, Read } from './control.ts'
+import type { Change, Control, Put, ReadConsistency } from './control.ts'
 
-const READS: readonly Read[] = ['linearizable', 'lease', 'follower', { staleMs: 60_000 }, 'any']
+const READS: readonly ReadConsistency[] = ['linearizable', 'lease', 'follower', { staleMs: 60_000 }, 'any']
 const LONG_MS = 600_000
 
 /**
@@ -14,10 +14,10 @@ const LONG_MS = 600_000
 export async function controlContract(t: TestContext, open: () => Control): Promise<void> {
   const [one, other] = [open(), open()]
   t.after(() => [one, other].forEach((client) => client.close()))
-  for (const [fact, check] of Object.entries(FACTS)) await t.test(fact, () => check(one, other))
+  for (const [name, check] of Object.entries(CASES)) await t.test(name, () => check(one, other))
 }
 
-const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
+const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
   async "get returns the client's own write at every consistency level, and deletes nothing"(one) {
     for (const [i, read] of READS.entries()) {
       const put = { key: 'own/ü 🐑', value: `\ufeff"\n\0${i}` }

@@ -8,15 +8,15 @@
  */
 export interface Control {
   /** Reads one key. The default consistency is linearizable. */
-  get(key: string, read?: Read): Promise<Item | undefined>
+  get(key: string, read?: ReadConsistency): Promise<Item | undefined>
   /** Lists all keys with the prefix at one revision, sorted. @throws Fault control/too-many */
-  list(prefix: string, read?: Read): Promise<Listing>
+  list(prefix: string, read?: ReadConsistency): Promise<Listing>
   /**
    * Applies all puts atomically at one revision if all guards hold, and none otherwise.
    *
    * @throws Fault control/full
    */
-  write(puts: readonly Put[], guards?: readonly Guard[]): Promise<Written>
+  write(puts: readonly Put[], guards?: readonly Guard[]): Promise<WriteResult>
   /** Creates a lease. @throws Fault control/full */
   grant(ttlMs: number): Promise<Lease>
   /** Renews a lease. Returns false if it has already ended. */
@@ -37,7 +37,7 @@ export interface Control {
  * Consistency level of a read. At every level, a client never reads a state older than one it has read or
  * written.
  */
-export type Read =
+export type ReadConsistency =
   /** Sees every completed write. The leader confirms its leadership with a quorum. */
   | 'linearizable'
   /** Linearizable without a round trip, as long as clock drift is bounded. */
@@ -74,7 +74,7 @@ export type Guard = Pick<Item, 'key' | 'revision'>
 
 export type Change = Pick<Put, 'value'> & Guard
 
-export type Written =
+export type WriteResult =
   | { readonly kind: 'done'; readonly revision: number }
   | { readonly kind: 'conflict' | 'noLease' }
 

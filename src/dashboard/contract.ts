@@ -14,21 +14,21 @@ export interface ClusterStatus {
     /**
      * True if the cluster is attached to a running node and some replica does not have the full state yet.
      */
-    readonly hasHoles: boolean
+    readonly hasPartialState: boolean
   }
   readonly verdict: Verdict
   readonly served: ServedHead | null
   /** In the order in which blocks propagate: execution client, masters, replicas, gateway. */
   readonly members: readonly Member[]
   /** In order of arrival at the execution client, oldest first. Reorged blocks keep their position. */
-  readonly blocks: readonly BlockJourney[]
+  readonly blocks: readonly BlockTimeline[]
   /** Newest first. */
-  readonly events: readonly Happening[]
+  readonly events: readonly ClusterEvent[]
   readonly traffic: Traffic
   /** Null unless the cluster is attached to a running node. */
   readonly independence: Independence | null
   /** The commands that the page may send. Null outside of a dev cluster. */
-  readonly dev: DevOffers | null
+  readonly dev: DevCapabilities | null
 }
 
 /** How far an attached cluster is from serving reads without its execution client. */
@@ -63,7 +63,7 @@ export interface ServedHead {
   readonly safe: number | null
   readonly finalized: number | null
   /** How often the served head has moved to a lower block number since the gateway started. */
-  readonly stepsDown: number | null
+  readonly rollbacks: number | null
 }
 
 export type MemberState =
@@ -77,7 +77,7 @@ export type MemberState =
 export type MemberRole = 'client' | 'master' | 'replica' | 'gateway'
 
 /** The part of a member's status that a gateway alone can report. It is sufficient to compute a verdict. */
-export interface Standing {
+export interface MemberSummary {
   readonly id: string
   readonly role: MemberRole
   readonly state: MemberState
@@ -85,31 +85,31 @@ export interface Standing {
   /** Lag in blocks: of a master behind its client, or of a replica behind the feed. */
   readonly behind: number | null
   /** Estimated time until a lagging member has caught up, at its rate of the last few seconds. */
-  readonly levelInMs: number | null
+  readonly catchUpMs: number | null
   /** For a master: it is the leader. For a replica: the gateway routes requests to it. */
   readonly active: boolean
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
 }
 
-export interface Member extends Standing {
+export interface Member extends MemberSummary {
   /** The link address of a replica or master. */
   readonly address: string | null
   readonly head: number | null
   /** Version of the execution client. */
   readonly version: string | null
   /** Recent periods in which the member was not at the head, newest last. `to` is null for an ongoing one. */
-  readonly away: readonly Absence[]
-  readonly cost: Cost | null
+  readonly outages: readonly Outage[]
+  readonly cost: ResourceUsage | null
 }
 
-export interface Absence {
+export interface Outage {
   readonly state: MemberState
   readonly from: number
   readonly to: number | null
 }
 
-export interface Cost {
+export interface ResourceUsage {
   /** CPU usage, where 1 is one full core. */
   readonly cores: number | null
   readonly memoryBytes: number
@@ -117,12 +117,12 @@ export interface Cost {
 }
 
 /** When a block reached each stage, from the execution client to the served head. */
-export interface BlockJourney {
+export interface BlockTimeline {
   readonly number: number
   readonly hash: string
   readonly transactions: number | null
   /** When the execution client received the block. */
-  readonly bornAt: number
+  readonly firstSeenAt: number
   /** When its frame was complete on the feed, which master published it, and its size. */
   readonly published: { readonly at: number; readonly by: string; readonly bytes: number } | null
   /** When each replica applied the block, by replica id. */
@@ -133,7 +133,7 @@ export interface BlockJourney {
   readonly replaced: boolean
 }
 
-export interface Happening {
+export interface ClusterEvent {
   readonly at: number
   readonly level: Level
   readonly text: string
@@ -158,7 +158,7 @@ export interface MethodLoad {
   readonly p99Ms: number | null
 }
 
-export interface DevOffers {
+export interface DevCapabilities {
   /** Ids of the members that may be killed. They restart automatically. */
   readonly kill: readonly string[]
   /** Depth of the reorg that may be triggered; 0 if the cluster is attached to a running node. */

@@ -4,13 +4,13 @@
 import type { HttpHandler } from '#io/net/http.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ClusterStatus } from './contract.ts'
-import { type ClusterParts, type ClusterSettings, followCluster } from './follow.ts'
+import { type ClusterDeps, type ClusterSettings, followCluster } from './follow.ts'
 import { createPageHandler, type PageFile } from './page/handler.ts'
 import { createLogin } from './page/login.ts'
 import type { DevControl } from './page/orders.ts'
 import { createDocumentStream } from './page/stream.ts'
 
-export interface DashboardParts extends ClusterParts {
+export interface DashboardDeps extends ClusterDeps {
   readonly files: ReadonlyMap<string, PageFile>
   readonly dev: () => DevControl | undefined
   /** The access token; undefined if the page needs no login. */
@@ -22,11 +22,11 @@ export interface DashboardParts extends ClusterParts {
  *
  * @returns the HTTP handler for the dashboard's files and endpoints
  */
-export function startDashboard(settings: ClusterSettings, parts: DashboardParts, scope: Scope): HttpHandler {
-  const { files, dev, token } = parts
-  const stream = createDocumentStream((): ClusterStatus => document(), parts.clock)
-  const offers = () => dev()?.offers ?? null
-  const document = followCluster(settings, parts, { ...stream, offers }, scope)
+export function startDashboard(settings: ClusterSettings, deps: DashboardDeps, scope: Scope): HttpHandler {
+  const { files, dev, token } = deps
+  const stream = createDocumentStream((): ClusterStatus => document(), deps.clock)
+  const capabilities = () => dev()?.capabilities ?? null
+  const document = followCluster(settings, deps, { ...stream, capabilities }, scope)
   scope.signal.addEventListener('abort', () => stream.close())
   const login = token === undefined ? undefined : createLogin(token)
   return createPageHandler({ files, document, stream, dev, login })

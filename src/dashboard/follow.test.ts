@@ -4,11 +4,11 @@ import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { type ClusterParts, followCluster } from './follow.ts'
-import type { GatewayPage } from './gateway-page.ts'
+import { type ClusterDeps, followCluster } from './follow.ts'
+import type { GatewayReport } from './gateway-page.ts'
 
 /** Follows a gateway that has no members and whose head advances twice a second. */
-function follow(t: TestContext, way: 'pushes' | 'has no WebSockets') {
+function follow(t: TestContext, mode: 'pushes' | 'has no WebSockets') {
   const clock = createVirtualClock()
   const world = { isWatched: false, number: 0, asked: [] as string[], changed() {} }
   let push = (_text: string): void => {}
@@ -18,8 +18,8 @@ function follow(t: TestContext, way: 'pushes' | 'has no WebSockets') {
       ...{ heads: [], replicas: [], masters: [], conditions: [], requestsPerSecond: 0 },
       failedInLastMinute: 0,
       leader: null,
-    } satisfies GatewayPage)
-  const parts: Partial<ClusterParts> = {
+    } satisfies GatewayReport)
+  const deps: Partial<ClusterDeps> = {
     ...{ clock, readClient: () => undefined },
     http: {
       async request(url) {
@@ -29,7 +29,7 @@ function follow(t: TestContext, way: 'pushes' | 'has no WebSockets') {
     },
     webSocket: {
       async connect() {
-        if (way !== 'pushes') throw new Fault('net/unreachable', 'it answers with HTTP 200')
+        if (mode !== 'pushes') throw new Fault('net/unreachable', 'it answers with HTTP 200')
         return { onMessage: (handler) => void (push = handler), send() {}, onLost() {}, close() {} }
       },
     },
@@ -38,8 +38,8 @@ function follow(t: TestContext, way: 'pushes' | 'has no WebSockets') {
   t.after(() => scope.close())
   const document = followCluster(
     { gatewayUrl: 'http://g', secret: undefined, metrics: new Map([['r1', 'http://r1']]) },
-    parts as ClusterParts,
-    { changed: () => world.changed(), isWatched: () => world.isWatched, offers: () => null },
+    deps as ClusterDeps,
+    { changed: () => world.changed(), isWatched: () => world.isWatched, capabilities: () => null },
     scope,
   )
   const grow = async (blocks: number): Promise<void> => {

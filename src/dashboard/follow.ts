@@ -13,17 +13,17 @@ import type { Transport } from '#io/net/transport.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
 import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { ClusterStatus, DevOffers } from './contract.ts'
-import { createPicture } from './model/picture.ts'
+import type { ClusterStatus, DevCapabilities } from './contract.ts'
+import { createViewModel } from './model/picture.ts'
 import { type ChainClient, followClient } from './source/client.ts'
 import { type FeedSource, followFeed } from './source/feed.ts'
 import { followGateway } from './source/gateway.ts'
 import { followMembers } from './source/links.ts'
-import { followMeters, type MeterSource } from './source/meters.ts'
+import { scrapeMetrics, type MetricsSource } from './source/meters.ts'
 
 const SECOND_MS = 1_000
 /** An unresponsive member triggers no update, so the verdict is also recomputed on a timer. */
-const LOOKS_A_SECOND = 4
+const REFRESHES_PER_SECOND = 4
 
 export interface ClusterSettings {
   readonly gatewayUrl: string
@@ -32,7 +32,7 @@ export interface ClusterSettings {
   readonly metrics: ReadonlyMap<string, string>
 }
 
-export interface ClusterParts {
+export interface ClusterDeps {
   readonly transport: Transport
   readonly http: HttpClient
   readonly webSocket: WebSocketClient
@@ -43,15 +43,15 @@ export interface ClusterParts {
   readonly openLog: FeedSource['openLog'] | undefined
   /** Undefined if no execution client is followed. */
   readonly client: ChainClient | undefined
-  readonly readClient: MeterSource['readClient']
+  readonly readClient: MetricsSource['readClient']
 }
 
 /** The consumers of the status document. */
-export interface Audience {
+export interface StatusSubscribers {
   /** Signals that the document has changed. */
   changed(): void
   isWatched(): boolean
-  readonly offers: () => DevOffers | null
+  readonly capabilities: () => DevCapabilities | null
 }
 
 /**
@@ -61,77 +61,80 @@ export interface Audience {
  */
 export function followCluster(
   settings: ClusterSettings,
-  parts: ClusterParts,
-  audience: Audience,
+  deps: ClusterDeps,
+  subscribers: StatusSubscribers,
   scope: Scope,
 ): () => ClusterStatus {
-  const { clock, log, http, client, openLog } = parts
-  const bornMs = clock.wallMs() - clock.nowMs()
+  const { clock, log, http, client, openLog } = deps
+  const epochOffsetMs = clock.wallMs() - clock.nowMs()
   // Unix time that stays monotonic even if the wall clock is adjusted.
-  const time = (): number => Math.round((bornMs + clock.nowMs()) * 10) / 10
-  const picture = createPicture(audience.offers, time())
+  const time = (): number => Math.round((epochOffsetMs + clock.nowMs()) * 10) / 10
+  const model = createViewModel(subscribers.capabilities, time())
   const follow = followMembers(
     {
-      ...{ ...parts, secret: settings.secret },
-      told: (address, status) => heard(() => picture.memberTold(address, status, time())),
-      lost: (address) => heard(() => picture.memberLost(address)),
+      ...{ ...deps, secret: settings.secret },
+      onStatus: (address, status) => update(() => model.onMemberStatus(address, status, time())),
+      onLost: (address) => update(() => model.onMemberLost(address)),
     },
     scope,
   )
   let verdictTitle = ''
 
   function document() {
-    if (client !== undefined) picture.clientIs(client.connected())
-    return picture.document(time())
+    if (client !== undefined) model.setClientConnected(client.connected())
+    return model.document(time())
   }
   /** Records state changes and events, and notifies the subscribers if the verdict has changed. */
-  function look(): void {
+  function refreshVerdict(): void {
     const { title } = document().verdict
-    if (title !== verdictTitle) audience.changed()
+    if (title !== verdictTitle) subscribers.changed()
     verdictTitle = title
   }
-  function heard(take: () => boolean | void): void {
-    if (take() !== false) audience.changed()
+  function update(apply: () => boolean | void): void {
+    if (apply() !== false) subscribers.changed()
   }
 
   scope.spawn('follow the gateway', (signal) =>
     followGateway(
       settings.gatewayUrl,
       {
-        ...parts,
-        told(page) {
-          follow([...page.masters, ...page.replicas].map(({ address }) => address))
-          heard(() => picture.gatewayTold(page, time()))
+        ...deps,
+        onStatus(report) {
+          follow([...report.masters, ...report.replicas].map(({ address }) => address))
+          update(() => model.onGatewayStatus(report, time()))
         },
-        lost: () => heard(picture.gatewayLost),
+        onLost: () => update(model.onGatewayLost),
       },
       signal,
     ),
   )
   const addresses = new Map([...settings.metrics, ['gateway', settings.gatewayUrl]])
   scope.spawn('scrape metrics', (signal) =>
-    followMeters(
+    scrapeMetrics(
       {
-        ...{ addresses, readClient: parts.readClient, http, clock, isWatched: audience.isWatched },
-        measured: picture.measured,
+        ...{ addresses, readClient: deps.readClient, http, clock, isWatched: subscribers.isWatched },
+        onMetrics: model.onMetrics,
       },
       signal,
     ),
   )
   if (client !== undefined)
-    followClient({ client, time, had: (blocks, at) => heard(() => picture.clientHad(blocks, at)) }, scope)
+    followClient(
+      { client, time, onBlocks: (blocks, at) => update(() => model.onClientBlocks(blocks, at)) },
+      scope,
+    )
   if (openLog !== undefined) {
-    const told: FeedSource['told'] = (record) => heard(() => picture.feedTold(record, time()))
+    const onRecord: FeedSource['onRecord'] = (record) => update(() => model.onFeedRecord(record, time()))
     scope.spawn('follow the feed', (signal) =>
-      followFeed({ openLog, clock, log, told, lost: picture.feedLost }, signal),
+      followFeed({ openLog, clock, log, onRecord, onLost: model.onFeedLost }, signal),
     )
   }
   scope.spawn('refresh the verdict', async (signal) => {
     for (let turn = 1; ; turn++) {
-      await clock.sleep(SECOND_MS / LOOKS_A_SECOND, signal)
-      const isWholeSecond = turn % LOOKS_A_SECOND === 0
-      if (isWholeSecond) heard(() => picture.tick(time()))
-      if (isWholeSecond || audience.isWatched()) look()
+      await clock.sleep(SECOND_MS / REFRESHES_PER_SECOND, signal)
+      const isWholeSecond = turn % REFRESHES_PER_SECOND === 0
+      if (isWholeSecond) update(() => model.tick(time()))
+      if (isWholeSecond || subscribers.isWatched()) refreshVerdict()
     }
   })
   return document

@@ -2,11 +2,11 @@
  * The fields of a gateway's `/status` response that the dashboard reads. `drover status` passes the full
  * response to the same functions, so the two types must stay compatible.
  */
-import type { Fill } from '#link/codec/link.ts'
+import type { SyncProgress } from '#link/codec/link.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 
-export interface GatewayPage {
+export interface GatewayReport {
   readonly upSeconds: number
   readonly chainId: number | null
   readonly head: { readonly number: number } | null
@@ -14,8 +14,8 @@ export interface GatewayPage {
   readonly heads: readonly { readonly number: number; readonly hash: string; readonly ageMs: number }[]
   readonly safe: number | null
   readonly finalized: number | null
-  readonly replicas: readonly ReplicaLine[]
-  readonly masters: readonly MasterLine[]
+  readonly replicas: readonly ReplicaReport[]
+  readonly masters: readonly MasterReport[]
   readonly conditions: readonly string[]
   readonly requestsPerSecond: number
   readonly failedInLastMinute: number
@@ -23,7 +23,7 @@ export interface GatewayPage {
   readonly dispute?: DisputeReport | undefined
 }
 
-interface ReplicaLine {
+interface ReplicaReport {
   readonly address: string
   readonly id: string
   readonly phase: ReplicaPhase
@@ -32,12 +32,12 @@ interface ReplicaLine {
   readonly lag: number | null
   readonly routable: boolean
   readonly conditions: readonly string[]
-  readonly hasHoles?: boolean
+  readonly hasPartialState?: boolean
   readonly chainFrom?: number
-  readonly fills?: readonly Fill[] | undefined
+  readonly fills?: readonly SyncProgress[] | undefined
 }
 
-interface MasterLine {
+interface MasterReport {
   readonly address: string
   readonly id: string
   readonly client: ClientPhase
@@ -48,22 +48,22 @@ interface MasterLine {
 }
 
 /** Returns true if some replica still depends on the execution client for part of the state. */
-export function hasHoles({ replicas }: Pick<GatewayPage, 'replicas'>): boolean {
+export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): boolean {
   return replicas.some(lacksState)
 }
 
 /** Returns true if the replica started with partial state and has not finished state sync. */
-export function lacksState({ hasHoles: began, fills = [] }: ReplicaLine): boolean {
-  return began === true && !fills.some(({ what, permille }) => what === 'state' && permille === 1_000)
+export function lacksState({ hasPartialState: isPartial, fills = [] }: ReplicaReport): boolean {
+  return isPartial === true && !fills.some(({ what, permille }) => what === 'state' && permille === 1_000)
 }
 
 /** Returns true if some replica reports that the chain is stalled. */
-export function isStalled({ replicas }: Pick<GatewayPage, 'replicas'>): boolean {
+export function isStalled({ replicas }: Pick<GatewayReport, 'replicas'>): boolean {
   return replicas.some(({ conditions }) => conditions.includes('chain/stalled'))
 }
 
 /** Returns the mean interval between the latest served heads in milliseconds, or null if it is unknown. */
-export function paceOf({ heads }: Pick<GatewayPage, 'heads'>): number | null {
+export function meanBlockTimeMs({ heads }: Pick<GatewayReport, 'heads'>): number | null {
   const [newest, oldest] = [heads[0], heads.at(-1)]
   if (newest === undefined || oldest === undefined || newest.number <= oldest.number) return null
   // A gateway that has just started may have advanced through many heads at once.

@@ -1,44 +1,50 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { MemberRole, MemberState, Standing, Verdict } from './contract.ts'
-import { judge, type Judged } from './judge.ts'
+import type { MemberRole, MemberState, MemberSummary, Verdict } from './contract.ts'
+import { computeVerdict, type VerdictInput } from './judge.ts'
 
-const member = (id: string, role: MemberRole, more: Partial<Standing> = {}): Standing => {
+const member = (id: string, role: MemberRole, more: Partial<MemberSummary> = {}): MemberSummary => {
   const state: MemberState = more.state ?? 'at head'
   const active = state === 'at head' && (role !== 'master' || id === 'm1')
-  return { id, role, state, since: 1_000, behind: 0, levelInMs: null, active, conditions: [], ...more }
+  return { id, role, state, since: 1_000, behind: 0, catchUpMs: null, active, conditions: [], ...more }
 }
 
 /**
  * Builds a cluster of two masters and three replicas at block 5,166. @param changed overrides, by member id
  */
 const cluster = (
-  changed: Readonly<Record<string, Partial<Standing>>> = {},
-  more: Partial<Judged> = {},
-): Judged => ({
+  changed: Readonly<Record<string, Partial<MemberSummary>>> = {},
+  more: Partial<VerdictInput> = {},
+): VerdictInput => ({
   members: [
     member('client', 'client', changed['client']),
     ...['m1', 'm2'].map((id) => member(id, 'master', changed[id])),
     ...['r1', 'r2', 'r3'].map((id) => member(id, 'replica', changed[id])),
     member('gateway', 'gateway', changed['gateway']),
   ],
-  ...{ served: { number: 5_166 }, traffic: { failed: 0 }, dev: null, chain: { hasHoles: false }, ...more },
+  ...{
+    served: { number: 5_166 },
+    traffic: { failed: 0 },
+    dev: null,
+    chain: { hasPartialState: false },
+    ...more,
+  },
 })
 
-const gone = (since = 2_000): Partial<Standing> => ({ state: 'down', since })
-const late = (more: Partial<Standing> = {}): Partial<Standing> => ({
+const down = (since = 2_000): Partial<MemberSummary> => ({ state: 'down', since })
+const lagging = (more: Partial<MemberSummary> = {}): Partial<MemberSummary> => ({
   ...{ state: 'catching up', since: 2_000, behind: 1_200, active: false, ...more },
 })
 
-const has = (...conditions: readonly string[]): Partial<Standing> => ({ conditions })
+const has = (...conditions: readonly string[]): Partial<MemberSummary> => ({ conditions })
 /** A cluster that is attached to a running node. */
-const LIVING = { chain: { hasHoles: true } }
+const ATTACHED = { chain: { hasPartialState: true } }
 
-const said = ({ level, title, effect, advice }: Verdict): string =>
+const format = ({ level, title, effect, advice }: Verdict): string =>
   [`${level}: ${title}.`, effect, ...(advice === null ? [] : [`→ ${advice}`])].join(' ')
 
 /** Each situation with the full text of its verdict. */
-const SENTENCES: readonly (readonly [string, Judged, string])[] = [
+const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ['a healthy cluster', cluster(), 'good: Healthy. All 3 replicas are serving the latest block.'],
   [
     'a healthy cluster of one replica',
@@ -57,12 +63,12 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   ],
   [
     'a gateway that is down',
-    cluster({ gateway: gone() }),
+    cluster({ gateway: down() }),
     'bad: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → Restart it. It needs no stored data.',
   ],
   [
     'a gateway that is down in a dev cluster',
-    cluster({ gateway: gone() }, { dev: {} }),
+    cluster({ gateway: down() }, { dev: {} }),
     'bad: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → No action needed: it restarts automatically. It needs no stored data.',
   ],
   [
@@ -72,12 +78,12 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   ],
   [
     'a cluster without replicas',
-    cluster({ r1: gone(), r2: gone(), r3: late() }),
+    cluster({ r1: down(), r2: down(), r3: lagging() }),
     'bad: No replica is available. Requests wait, then fail. → Check the first replica’s log: one cause often stops all replicas.',
   ],
   [
     'an execution client that is down',
-    cluster({ client: gone() }),
+    cluster({ client: down() }),
     'bad: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Restart the execution client. The masters resume automatically.',
   ],
   [
@@ -87,22 +93,22 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   ],
   [
     'an execution client that is down while replicas have partial state',
-    cluster({ client: gone() }, LIVING),
+    cluster({ client: down() }, ATTACHED),
     'bad: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the execution client. → Restart the execution client. The masters resume automatically.',
   ],
   [
     'an attached cluster without masters',
-    cluster({ m1: gone(), m2: gone() }, LIVING),
+    cluster({ m1: down(), m2: down() }, ATTACHED),
     'bad: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected, and so are reads that need the execution client. → Start a master. It resumes from the end of the feed.',
   ],
   [
     'an attached cluster whose masters are far behind',
-    cluster({ m1: late({ active: true }) }, LIVING),
+    cluster({ m1: lagging({ active: true }) }, ATTACHED),
     'watch: Masters are catching up. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. Reads fail if no replica has the state. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a feed that no master can reach',
-    cluster({ m1: has('feed/unreachable'), m2: gone() }),
+    cluster({ m1: has('feed/unreachable'), m2: down() }),
     'bad: Feed stalled. Reads are served at block 5,166, which is falling behind. A running master still accepts transactions. → Check the feed host or the brokers: they may be down or out of disk space.',
   ],
   [
@@ -112,7 +118,7 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   ],
   [
     'full disks on all replicas',
-    cluster({ r1: has('store/disk-low'), r2: has('store/disk-low'), r3: gone() }),
+    cluster({ r1: has('store/disk-low'), r2: has('store/disk-low'), r3: down() }),
     'bad: r1 and r2: the disk is full. Block writes are paused. Reads are served at block 5,166, which may fall behind. → Free disk space; writing resumes automatically.',
   ],
   [
@@ -132,54 +138,54 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   ],
   [
     'a cluster without masters',
-    cluster({ m1: gone(), m2: gone() }),
+    cluster({ m1: down(), m2: down() }),
     'bad: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected. → Start a master. It resumes from the end of the feed.',
   ],
   [
     'masters that reject a block',
-    cluster({ m1: { state: 'stalled' }, m2: gone() }),
+    cluster({ m1: { state: 'stalled' }, m2: down() }),
     'bad: Masters stalled. Reads are served at block 5,166, which is falling behind. Transactions still reach the execution client. → A block may not match its header, or the feed is slow. Check the masters’ logs.',
   ],
   [
     'masters that are catching up',
-    cluster({ m1: late({ active: true, levelInMs: 240_000 }) }),
+    cluster({ m1: lagging({ active: true, catchUpMs: 240_000 }) }),
     'watch: Masters are catching up: about 4 min left. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a replica that is down',
-    cluster({ r2: gone() }),
+    cluster({ r2: down() }),
     'watch: Replica r2 is down. No request failed in the last minute. 2 of 3 replicas are serving. → Restart it: it resumes from its last block.',
   ],
   [
     'replicas that are down in a dev cluster',
-    cluster({ r2: gone(), r3: gone() }, { dev: {}, traffic: { failed: 1 } }),
+    cluster({ r2: down(), r3: down() }, { dev: {}, traffic: { failed: 1 } }),
     'watch: Replicas r2 and r3 are down. 1 request failed in the last minute. 1 of 3 replicas is serving. → No action needed: each replica restarts automatically and resumes from its last block.',
   ],
   [
     'a replica that is catching up at a known rate',
-    cluster({ r2: late({ levelInMs: 4_100 }) }, { traffic: { failed: 1_200 } }),
+    cluster({ r2: lagging({ catchUpMs: 4_100 }) }, { traffic: { failed: 1_200 } }),
     'watch: Replica r2 is catching up: about 4 s left. 1,200 requests failed in the last minute. 2 of 3 replicas are serving.',
   ],
   [
     'replicas that are catching up, one at an unknown rate',
-    cluster({ r1: late({ levelInMs: 4_100 }), r2: late() }, { traffic: { failed: null } }),
+    cluster({ r1: lagging({ catchUpMs: 4_100 }), r2: lagging() }, { traffic: { failed: null } }),
     'watch: Replicas r1 and r2 are catching up. 1 of 3 replicas is serving. → Wait. If the lag grows, the disk or the CPU is too slow.',
   ],
   [
     'one of two masters being down',
-    cluster({ m2: gone() }),
+    cluster({ m2: down() }),
     'watch: Master m2 is down. No request failed in the last minute. Another master is publishing new blocks. → Restart it before the other one fails.',
   ],
 ]
 
-for (const [what, facts, text] of SENTENCES)
-  test(`computeVerdict describes ${what}`, () => assert.equal(said(judge(facts)), text))
+for (const [what, facts, text] of CASES)
+  test(`computeVerdict describes ${what}`, () => assert.equal(format(computeVerdict(facts)), text))
 
 test('computeVerdict reports the more severe of two problems', () => {
-  const { title, since } = judge(cluster({ r2: gone(), client: gone(7_000) }))
+  const { title, since } = computeVerdict(cluster({ r2: down(), client: down(7_000) }))
   assert.deepEqual([title, since], ['Execution client is down', 7_000])
 })
 
 test('a healthy verdict starts when the last member recovered', () => {
-  assert.equal(judge(cluster({ r2: { since: 9_000 }, m2: { since: null } })).since, 9_000)
+  assert.equal(computeVerdict(cluster({ r2: { since: 9_000 }, m2: { since: null } })).since, 9_000)
 })

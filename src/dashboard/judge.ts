@@ -6,12 +6,12 @@
  */
 import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
-import type { MemberRole, Standing, Verdict } from './contract.ts'
-import { fadingState, refusedWithoutClient, type Trouble, TROUBLES } from './troubles.ts'
+import type { MemberRole, MemberSummary, Verdict } from './contract.ts'
+import { describeMissingState, describeRejectedRequests, type Problem, PROBLEMS } from './troubles.ts'
 
-export interface Judged {
-  readonly chain: { readonly hasHoles: boolean }
-  readonly members: readonly Standing[]
+export interface VerdictInput {
+  readonly chain: { readonly hasPartialState: boolean }
+  readonly members: readonly MemberSummary[]
   readonly served: { readonly number: number } | null
   readonly traffic: { readonly failed: number | null }
   /** A dev cluster restarts processes that exit. */
@@ -20,52 +20,52 @@ export interface Judged {
 }
 
 /** Detects one problem. Returns the affected members, or undefined if the problem is absent. */
-type Rule = (facts: Facts) => readonly (Standing | undefined)[] | undefined
+type Rule = (facts: Facts) => readonly (MemberSummary | undefined)[] | undefined
 
-interface Facts extends Judged {
-  readonly client: Standing | undefined
-  readonly masters: readonly Standing[]
-  readonly replicas: readonly Standing[]
-  readonly gateway: Standing | undefined
-  readonly answering: readonly Standing[]
+interface Facts extends VerdictInput {
+  readonly client: MemberSummary | undefined
+  readonly masters: readonly MemberSummary[]
+  readonly replicas: readonly MemberSummary[]
+  readonly gateway: MemberSummary | undefined
+  readonly serving: readonly MemberSummary[]
 }
 
 /** Returns the verdict for the most severe problem that applies, or a healthy verdict if none does. */
-export function judge(judged: Judged): Verdict {
-  const of = (role: MemberRole): Standing[] => judged.members.filter((member) => member.role === role)
+export function computeVerdict(input: VerdictInput): Verdict {
+  const of = (role: MemberRole): MemberSummary[] => input.members.filter((member) => member.role === role)
   const replicas = of('replica')
   const facts: Facts = {
-    ...judged,
+    ...input,
     ...{ client: of('client')[0], gateway: of('gateway')[0], masters: of('master'), replicas },
-    answering: replicas.filter(({ active }) => active),
+    serving: replicas.filter(({ active }) => active),
   }
-  for (const trouble of Object.keys(TROUBLES) as Trouble[]) {
-    const found = RULES[trouble](facts)
+  for (const problem of Object.keys(PROBLEMS) as Problem[]) {
+    const found = RULES[problem](facts)
     if (found !== undefined)
       return verdictOn(
-        trouble,
+        problem,
         found.flatMap((member) => member ?? []),
         facts,
       )
   }
-  return allIsWell(facts)
+  return healthyVerdict(facts)
 }
 
 const RULES = {
   gatewayDown: ({ gateway }) => (gateway?.state === 'down' ? [gateway] : undefined),
   noBlockYet: ({ served, gateway, replicas }) =>
-    served === null && !replicas.every(isGone) ? [gateway] : undefined,
-  noReplica: ({ answering, replicas }) => (answering.length === 0 ? replicas : undefined),
+    served === null && !replicas.every(isDown) ? [gateway] : undefined,
+  noReplica: ({ serving, replicas }) => (serving.length === 0 ? replicas : undefined),
   mastersDiffer: ({ members }) =>
-    present(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
+    notDown(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
   clientDown: ({ client }) => (client?.state === 'down' ? [client] : undefined),
   chainStalled: ({ client }) => (client?.state === 'stalled' ? [client] : undefined),
   feedStalled: ({ masters, replicas }) =>
-    [masters, replicas].map(present).find((role) => role?.every(hearsNoFeed)),
-  noMaster: ({ masters }) => (masters.every(isGone) ? some(masters) : undefined),
+    [masters, replicas].map(notDown).find((role) => role?.every(hasFeedProblem)),
+  noMaster: ({ masters }) => (masters.every(isDown) ? nonEmpty(masters) : undefined),
   allImpaired: ({ masters, replicas, gateway }) =>
     [masters, replicas, gateway === undefined ? [] : [gateway]]
-      .map(present)
+      .map(notDown)
       .find((role) => role?.every((member) => worstOf(member)?.level === 'error')),
   mastersStalled: ({ masters }) =>
     masters.some(({ state }) => state === 'stalled') &&
@@ -73,76 +73,79 @@ const RULES = {
       ? masters
       : undefined,
   mastersCatchUp: ({ masters }) =>
-    some(masters.filter(({ active, state }) => active && state === 'catching up').slice(0, 1)),
+    nonEmpty(masters.filter(({ active, state }) => active && state === 'catching up').slice(0, 1)),
   impaired({ members }) {
-    const there = present(members)
+    const running = notDown(members)
     const worst =
-      there?.find((member) => worstOf(member)?.level === 'error') ?? there?.find((member) => worstOf(member))
-    return worst && there?.filter((member) => worstOf(member) === worstOf(worst))
+      running?.find((member) => worstOf(member)?.level === 'error') ??
+      running?.find((member) => worstOf(member))
+    return worst && running?.filter((member) => worstOf(member) === worstOf(worst))
   },
-  replicaDown: ({ replicas }) => some(replicas.filter(isGone)),
-  replicaCatchesUp: ({ replicas }) => some(replicas.filter(({ state }) => state === 'catching up')),
-  oneMasterDown: ({ masters }) => some(masters.filter(isGone)),
-} as const satisfies Readonly<Record<Trouble, Rule>>
+  replicaDown: ({ replicas }) => nonEmpty(replicas.filter(isDown)),
+  replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
+  oneMasterDown: ({ masters }) => nonEmpty(masters.filter(isDown)),
+} as const satisfies Readonly<Record<Problem, Rule>>
 
-function isGone({ state }: Standing): boolean {
+function isDown({ state }: MemberSummary): boolean {
   return state === 'down'
 }
 
 /** Returns the members that are not down, or undefined if there are none. */
-function present(members: readonly Standing[]): readonly Standing[] | undefined {
-  return some(members.filter((member) => !isGone(member)))
+function notDown(members: readonly MemberSummary[]): readonly MemberSummary[] | undefined {
+  return nonEmpty(members.filter((member) => !isDown(member)))
 }
 
-function hearsNoFeed({ conditions }: Standing): boolean {
+function hasFeedProblem({ conditions }: MemberSummary): boolean {
   return conditions.includes('feed/unreachable') || conditions.includes('feed/silent')
 }
 
 /** Problems that are detected from conditions, so member states do not show when they started. */
-const BY_CONDITION: readonly Trouble[] = ['mastersDiffer', 'feedStalled', 'allImpaired', 'impaired']
+const BY_CONDITION: readonly Problem[] = ['mastersDiffer', 'feedStalled', 'allImpaired', 'impaired']
 
 /** Conditions that a dedicated problem describes better. */
-const TOLD = ['replica/catching-up', 'replica/behind', 'chain/stalled']
+const COVERED_CONDITIONS = ['replica/catching-up', 'replica/behind', 'chain/stalled']
 
 /** Returns the member's most severe condition that an operator should see. */
-function worstOf({ conditions }: Standing): Condition | undefined {
-  const known = conditions.flatMap((code) => (TOLD.includes(code) ? [] : (conditionOf(code) ?? [])))
+function worstOf({ conditions }: MemberSummary): Condition | undefined {
+  const known = conditions.flatMap((code) =>
+    COVERED_CONDITIONS.includes(code) ? [] : (conditionOf(code) ?? []),
+  )
   return known.find(({ level }) => level === 'error') ?? known.find(({ level }) => level === 'warn')
 }
 
-function some(members: readonly Standing[]): readonly Standing[] | undefined {
+function nonEmpty(members: readonly MemberSummary[]): readonly MemberSummary[] | undefined {
   return members.length === 0 ? undefined : members
 }
 
-function verdictOn(trouble: Trouble, about: readonly Standing[], facts: Facts): Verdict {
-  const { served, answering, replicas, dev, chain } = facts
+function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Facts): Verdict {
+  const { served, serving, replicas, dev, chain } = facts
   const condition = about[0] && worstOf(about[0])
-  const [says = '', more = ''] = condition?.says.split(': ') ?? []
-  const times = about.map(({ levelInMs }) => levelInMs)
-  const words = TROUBLES[trouble]({
+  const [message = '', more = ''] = condition?.message.split(': ') ?? []
+  const times = about.map(({ catchUpMs }) => catchUpMs)
+  const text = PROBLEMS[problem]({
     ...{ who: names(about), isOne: about.length === 1, isDev: dev !== null },
     head: served === null ? 'no block' : `block ${count(served.number)}`,
     ahead: blocks(about[0]?.behind ?? 0),
     left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),
-    refused: refusedWithoutClient(chain.hasHoles),
-    fading: fadingState(chain.hasHoles, about[0]?.behind ?? 0),
-    condition: { says, more, remedy: condition?.remedy ?? '' },
+    rejected: describeRejectedRequests(chain.hasPartialState),
+    missingState: describeMissingState(chain.hasPartialState, about[0]?.behind ?? 0),
+    condition: { message, detail: more, remedy: condition?.remedy ?? '' },
     dispute: facts.dispute,
-    unharmed: unharmed(facts),
-    answering: `${answering.length} of ${replicas.length} replicas ${answering.length === 1 ? 'is' : 'are'} serving.`,
+    failures: describeFailures(facts),
+    serving: `${serving.length} of ${replicas.length} replicas ${serving.length === 1 ? 'is' : 'are'} serving.`,
   })
-  return { ...words, since: BY_CONDITION.includes(trouble) ? null : latest(about) }
+  return { ...text, since: BY_CONDITION.includes(problem) ? null : latest(about) }
 }
 
-function allIsWell({ members, replicas, answering }: Facts): Verdict {
-  const resting = replicas.filter(({ active }) => !active)
+function healthyVerdict({ members, replicas, serving }: Facts): Verdict {
+  const idle = replicas.filter(({ active }) => !active)
   const [only] = replicas
   return {
     level: 'good',
     title: 'Healthy',
     effect:
-      resting.length > 0
-        ? `${answering.length} of ${replicas.length} replicas are serving. The gateway is not routing to ${names(resting)}.`
+      idle.length > 0
+        ? `${serving.length} of ${replicas.length} replicas are serving. The gateway is not routing to ${names(idle)}.`
         : replicas.length === 1
           ? `${only?.id} is serving the latest block.`
           : `${replicas.length === 2 ? 'Both' : `All ${replicas.length}`} replicas are serving the latest block.`,
@@ -152,13 +155,13 @@ function allIsWell({ members, replicas, answering }: Facts): Verdict {
 }
 
 /** Describes recent request failures, which only the gateway counts. Returns an empty string if unknown. */
-function unharmed({ traffic: { failed } }: Facts): string {
+function describeFailures({ traffic: { failed } }: Facts): string {
   if (failed === null) return ''
   if (failed === 0) return 'No request failed in the last minute.'
   return `${count(failed)} ${failed === 1 ? 'request' : 'requests'} failed in the last minute.`
 }
 
-function latest(members: readonly Standing[]): number | null {
+function latest(members: readonly MemberSummary[]): number | null {
   const times = members.flatMap(({ since }) => since ?? [])
   return times.length === 0 ? null : Math.max(...times)
 }
@@ -170,7 +173,7 @@ function timeLeft(ms: number): string {
   return ms < 90_000 ? `${Math.max(1, Math.round(ms / 1_000))} s` : `${Math.round(ms / 60_000)} min`
 }
 
-function names(members: readonly Standing[]): string {
+function names(members: readonly MemberSummary[]): string {
   const ids = members.map(({ id }) => id)
   return ids.length < 3 ? ids.join(' and ') : `${ids.slice(0, -1).join(', ')} and ${ids.at(-1)}`
 }

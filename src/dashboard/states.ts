@@ -42,7 +42,7 @@ export function masterState(client: ClientPhase): MemberState {
  */
 export function clientState(clients: readonly ClientPhase[], isStalled: boolean): MemberState {
   const known = clients.filter((phase) => phase !== 'unlinked')
-  const isGone = known.length > 0 && known.every((phase) => phase === 'away' || phase === 'silent')
-  if (isGone) return 'down'
+  const isDown = known.length > 0 && known.every((phase) => phase === 'away' || phase === 'silent')
+  if (isDown) return 'down'
   return isStalled ? 'stalled' : 'at head'
 }

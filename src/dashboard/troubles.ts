@@ -8,7 +8,7 @@
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import type { Verdict } from './contract.ts'
 
-export interface Figures {
+export interface ProblemValues {
   /** The affected members: `r1 and r2`. */
   readonly who: string
   readonly isOne: boolean
@@ -19,30 +19,30 @@ export interface Figures {
   /** Estimated time to catch up: `4 s`; null if unknown. */
   readonly left: string | null
   /** Describes which requests fail while no execution client is reachable. */
-  readonly refused: string
+  readonly rejected: string
   /**
    * Describes which reads fail once the execution client is far ahead. Empty unless replicas have partial
    * state.
    */
-  readonly fading: string
+  readonly missingState: string
   /**
    * A condition's texts from telemetry/condition-table.ts: `the disk is full`, `block writes are paused`,
    * `free disk space …`.
    */
-  readonly condition: { readonly says: string; readonly more: string; readonly remedy: string }
+  readonly condition: { readonly message: string; readonly detail: string; readonly remedy: string }
   /** Recent request failures: `No request failed in the last minute.` Empty if unknown. */
-  readonly unharmed: string
+  readonly failures: string
   /** How many replicas are routable: `2 of 3 replicas are serving.` */
-  readonly answering: string
+  readonly serving: string
   /** A dev cluster restarts processes that exit. */
   readonly isDev: boolean
   /** Present if a master has reported it. */
   readonly dispute?: DisputeReport | undefined
 }
 
-export type Words = Omit<Verdict, 'since'>
+export type ProblemText = Omit<Verdict, 'since'>
 
-export const TROUBLES = {
+export const PROBLEMS = {
   gatewayDown: ({ isDev }) => ({
     level: 'bad',
     title: 'Gateway is down',
@@ -67,10 +67,10 @@ export const TROUBLES = {
     effect: `The head stays at ${head}, whose state may be wrong. ${dispute?.text ?? 'The masters’ logs name both masters and a key'}.`,
     advice: `Check that key on a node that you trust, then fence the wrong master: drover fence MASTER --from ${dispute?.block ?? 'BLOCK'}.`,
   }),
-  clientDown: ({ head, refused }) => ({
+  clientDown: ({ head, rejected }) => ({
     level: 'bad',
     title: 'Execution client is down',
-    effect: `Reads are served at ${head}. No new blocks arrive. ${refused}`,
+    effect: `Reads are served at ${head}. No new blocks arrive. ${rejected}`,
     advice: 'Restart the execution client. The masters resume automatically.',
   }),
   chainStalled: ({ head }) => ({
@@ -79,82 +79,85 @@ export const TROUBLES = {
     effect: `Reads are served at ${head}. Drover is working, but the execution client has no newer block.`,
     advice: 'Check the execution client and its consensus client.',
   }),
-  feedStalled: ({ head, fading }) => ({
+  feedStalled: ({ head, missingState }) => ({
     level: 'bad',
     title: 'Feed stalled',
     effect: sentences(
       `Reads are served at ${head}, which is falling behind. A running master still accepts transactions.`,
-      fading,
+      missingState,
     ),
     advice: 'Check the feed host or the brokers: they may be down or out of disk space.',
   }),
-  noMaster: ({ isOne, head, refused }) => ({
+  noMaster: ({ isOne, head, rejected }) => ({
     level: 'bad',
     title: isOne ? 'Master is down' : 'All masters are down',
-    effect: `Reads are served at ${head}, which is falling behind. ${refused}`,
+    effect: `Reads are served at ${head}, which is falling behind. ${rejected}`,
     advice: 'Start a master. It resumes from the end of the feed.',
   }),
-  allImpaired: ({ who, head, condition: { says, more, remedy } }) => ({
+  allImpaired: ({ who, head, condition: { message, detail, remedy } }) => ({
     level: 'bad',
-    title: `${who}: ${says}`,
-    effect: sentences(sentence(more), `Reads are served at ${head}, which may fall behind.`),
+    title: `${who}: ${message}`,
+    effect: sentences(sentence(detail), `Reads are served at ${head}, which may fall behind.`),
     advice: sentence(remedy),
   }),
-  mastersStalled: ({ isOne, head, fading }) => ({
+  mastersStalled: ({ isOne, head, missingState }) => ({
     level: 'bad',
     title: isOne ? 'Master stalled' : 'Masters stalled',
     effect: sentences(
       `Reads are served at ${head}, which is falling behind. Transactions still reach the execution client.`,
-      fading,
+      missingState,
     ),
     advice: 'A block may not match its header, or the feed is slow. Check the masters’ logs.',
   }),
-  mastersCatchUp: ({ head, ahead, left, fading }) => ({
+  mastersCatchUp: ({ head, ahead, left, missingState }) => ({
     level: 'watch',
     title: `Masters are catching up${timeLeft(left)}`,
-    effect: sentences(`Reads are served at ${head}, and the execution client is ${ahead} ahead.`, fading),
+    effect: sentences(
+      `Reads are served at ${head}, and the execution client is ${ahead} ahead.`,
+      missingState,
+    ),
     advice: 'Wait. If the lag grows, the masters’ machine is too slow.',
   }),
-  impaired: ({ who, unharmed, condition: { says, more, remedy } }) => ({
+  impaired: ({ who, failures, condition: { message, detail, remedy } }) => ({
     level: 'watch',
-    title: `${who}: ${says}`,
-    effect: sentences(sentence(more), unharmed),
+    title: `${who}: ${message}`,
+    effect: sentences(sentence(detail), failures),
     advice: sentence(remedy),
   }),
-  replicaDown: ({ who, isOne, unharmed, answering, isDev }) => {
-    const goesOn = isOne ? 'Restart it: it' : 'Restart them: each'
+  replicaDown: ({ who, isOne, failures, serving, isDev }) => {
+    const restart = isOne ? 'Restart it: it' : 'Restart them: each'
     return {
       level: 'watch',
       title: isOne ? `Replica ${who} is down` : `Replicas ${who} are down`,
-      effect: sentences(unharmed, answering),
+      effect: sentences(failures, serving),
       advice: isDev
         ? `No action needed: ${isOne ? 'it' : 'each replica'} restarts automatically and resumes from its last block.`
-        : `${goesOn} resumes from its last block.`,
+        : `${restart} resumes from its last block.`,
     }
   },
-  replicaCatchesUp: ({ who, isOne, unharmed, answering, left }) => ({
+  replicaCatchesUp: ({ who, isOne, failures, serving, left }) => ({
     level: 'watch',
     title: `${isOne ? `Replica ${who} is` : `Replicas ${who} are`} catching up${timeLeft(left)}`,
-    effect: sentences(unharmed, answering),
+    effect: sentences(failures, serving),
     advice: left === null ? 'Wait. If the lag grows, the disk or the CPU is too slow.' : null,
   }),
-  oneMasterDown: ({ who, isOne, unharmed, isDev }) => ({
+  oneMasterDown: ({ who, isOne, failures, isDev }) => ({
     level: 'watch',
     title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
-    effect: sentences(unharmed, 'Another master is publishing new blocks.'),
+    effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
   }),
-} as const satisfies Readonly<Record<string, (figures: Figures) => Words>>
+} as const satisfies Readonly<Record<string, (values: ProblemValues) => ProblemText>>
 
-export type Trouble = keyof typeof TROUBLES
+export type Problem = keyof typeof PROBLEMS
 
 /**
  * Describes which requests fail while the execution client is unreachable.
  *
  * @param hasPartialState true if some state exists only on the execution client
  */
-export function refusedWithoutClient(hasHoles: boolean): string {
-  return hasHoles
+export function describeRejectedRequests(hasPartialState: boolean): string {
+  return hasPartialState
     ? 'Transactions are rejected, and so are reads that need the execution client.'
     : 'Transactions are rejected.'
 }
@@ -168,8 +171,8 @@ const CLIENT_STATES = 128
  *
  * @param ahead how many blocks the execution client is ahead of the cluster
  */
-export function fadingState(hasHoles: boolean, ahead: number): string {
-  if (!hasHoles) return ''
+export function describeMissingState(hasPartialState: boolean, ahead: number): string {
+  if (!hasPartialState) return ''
   return ahead >= CLIENT_STATES
     ? 'Reads fail if no replica has the state.'
     : `State that no replica has stays readable until the execution client is ${CLIENT_STATES} blocks ahead.`

@@ -17,16 +17,16 @@ import { floorDataGas, intrinsicGas } from './intrinsic-gas.ts'
 import { address, createWorld, nextBlock } from './testing/world.ts'
 
 const SENDER = 1
-const KEEPER = 2
+const CONTRACT = 2
 /** SLOTNUM NUMBER SSTORE STOP (EIP-7843). */
 const KEEPS_SLOT = Uint8Array.of(0x4b, 0x43, 0x55, 0x00)
 
 function slotKept(slotNumber: bigint) {
   const world = createWorld(
-    { [SENDER]: { balance: 10n ** 20n }, [KEEPER]: { code: KEEPS_SLOT, nonce: 1 } },
+    { [SENDER]: { balance: 10n ** 20n }, [CONTRACT]: { code: KEEPS_SLOT, nonce: 1 } },
     'amsterdam',
   )
-  const made = nextBlock(world, [{ from: address(SENDER), to: address(KEEPER), nonce: 0 }])
+  const made = nextBlock(world, [{ from: address(SENDER), to: address(CONTRACT), nonce: 0 }])
   const block = { ...made, header: headerFromFields({ ...made.header, slotNumber }) }
   const executed = executeBlock(block, world.rules, world.view)
   if (executed.kind === 'refused') assert.fail(executed.reason)
@@ -44,8 +44,8 @@ test('block gas is the larger of regular and state gas, not the sum of the recei
   const { block, executed } = slotKept(1n)
   const paid = executed.receipts.at(-1)?.cumulativeGasUsed ?? 0n
   assert.ok(executed.gasUsed > 0n && executed.gasUsed < paid, `${executed.gasUsed} of ${paid}`)
-  const told = { ...block, header: headerFromFields({ ...block.header, gasUsed: paid }) }
-  assert.deepEqual(executionDifference(told, executed), {
+  const withReceiptGas = { ...block, header: headerFromFields({ ...block.header, gasUsed: paid }) }
+  assert.deepEqual(executionDifference(withReceiptGas, executed), {
     field: 'gasUsed',
     expected: String(paid),
     computed: String(executed.gasUsed),
@@ -63,7 +63,7 @@ test('the block access list has every touched account, and each write under its 
   )
   assert.deepEqual([...accounts.keys()], [...accounts.keys()].toSorted())
   const first = Uint8Array.of(1)
-  const [slots, reads, balances, nonces, codes] = accounts.get(toHex(address(KEEPER))) ?? []
+  const [slots, reads, balances, nonces, codes] = accounts.get(toHex(address(CONTRACT))) ?? []
   assert.deepEqual(slots, [[Uint8Array.of(block.header.number), [[first, Uint8Array.of(77)]]]])
   assert.deepEqual([reads, balances, nonces, codes], [[], [], [], []])
   assert.deepEqual(accounts.get(toHex(address(SENDER)))?.[3], [[first, Uint8Array.of(1)]])

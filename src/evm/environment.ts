@@ -53,7 +53,7 @@ export function environmentOf(
     baseFee: header.baseFeePerGas ?? 0n,
     legacyFees: header.baseFeePerGas === undefined,
     beneficiary: set.feeRecipient(header),
-    chain: set.core,
+    chain: set.evmRules,
     difficulty: header.difficulty,
     slot: header.slotNumber,
     prevRandao: isActive(rules, 'merge') ? set.randomness(header) : undefined,

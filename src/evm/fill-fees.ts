@@ -3,7 +3,7 @@ import { blobBaseFee } from '#chain/block/fees.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { CallInput } from '#chain/call-input.ts'
-import { refused, type Refusal } from './message.ts'
+import { rejectCall, type CallRejection } from './message.ts'
 
 export interface FeeContext {
   readonly header: Header
@@ -19,22 +19,23 @@ export interface FeeContext {
  *
  * @returns the completed call, or a rejection with geth's message if the fees are invalid
  */
-export function fillFees(call: CallInput, context: FeeContext): CallInput | Refusal {
+export function fillFees(call: CallInput, context: FeeContext): CallInput | CallRejection {
   const { gasPrice, maxFeePerGas, maxPriorityFeePerGas, authorizationList } = call
-  if (call.maxFeePerBlobGas === 0n) return refused('maxFeePerBlobGas, if specified, must be non-zero')
+  if (call.maxFeePerBlobGas === 0n) return rejectCall('maxFeePerBlobGas, if specified, must be non-zero')
   const isDynamic = (maxFeePerGas ?? maxPriorityFeePerGas) !== undefined
   if (gasPrice !== undefined && isDynamic)
-    return refused('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified')
+    return rejectCall('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified')
   if (gasPrice !== undefined && authorizationList !== undefined)
-    return refused('both gasPrice and authorizationList specified')
+    return rejectCall('both gasPrice and authorizationList specified')
   const isLondon = isActive(context.rules, 'london')
   const priced = withBlobFee(call, context)
   if (gasPrice !== undefined)
-    return gasPrice === 0n && isLondon ? refused('gasPrice must be non-zero after london fork') : priced
+    return gasPrice === 0n && isLondon ? rejectCall('gasPrice must be non-zero after london fork') : priced
   if (maxFeePerGas !== undefined && maxPriorityFeePerGas !== undefined)
-    return maxFeePerGas === 0n ? refused('maxFeePerGas must be non-zero') : checked(priced)
+    return maxFeePerGas === 0n ? rejectCall('maxFeePerGas must be non-zero') : checked(priced)
   if (isLondon) return checked(withDynamicFees(priced, context))
-  if (isDynamic) return refused('maxFeePerGas and maxPriorityFeePerGas are not valid before London is active')
+  if (isDynamic)
+    return rejectCall('maxFeePerGas and maxPriorityFeePerGas are not valid before London is active')
   return { ...priced, gasPrice: context.suggestedTip() }
 }
 
@@ -50,9 +51,9 @@ function withDynamicFees(call: CallInput, { header, suggestedTip }: FeeContext):
   return { ...call, maxFeePerGas, maxPriorityFeePerGas }
 }
 
-function checked(call: CallInput): CallInput | Refusal {
+function checked(call: CallInput): CallInput | CallRejection {
   const { maxFeePerGas = 0n, maxPriorityFeePerGas = 0n } = call
   if (maxFeePerGas >= maxPriorityFeePerGas) return call
   const [most, tip] = [maxFeePerGas, maxPriorityFeePerGas].map((fee) => `0x${fee.toString(16)}`)
-  return refused(`maxFeePerGas (${most}) < maxPriorityFeePerGas (${tip})`)
+  return rejectCall(`maxFeePerGas (${most}) < maxPriorityFeePerGas (${tip})`)
 }

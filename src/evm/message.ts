@@ -29,7 +29,7 @@ export interface Message {
  * The causes that `eth_simulateV1` distinguishes by error code. Only `intrinsicGas` can be fixed by supplying
  * more gas.
  */
-export type RefusalCause =
+export type RejectionCause =
   | 'nonceTooLow'
   | 'nonceTooHigh'
   | 'feeCapTooLow'
@@ -40,9 +40,9 @@ export type RefusalCause =
   | 'other'
 
 /** A message that failed validation and cannot run. `reason` is geth's error message. */
-export interface Refusal {
+export interface CallRejection {
   readonly kind: 'refused'
-  readonly cause: RefusalCause
+  readonly cause: RejectionCause
   readonly reason: string
   /**
    * The gas limit of the attempt, if the call got that far. With it, eth_call reports
@@ -51,7 +51,7 @@ export interface Refusal {
   readonly suppliedGas?: bigint
 }
 
-export function refused(reason: string, cause: RefusalCause = 'other'): Refusal {
+export function rejectCall(reason: string, cause: RejectionCause = 'other'): CallRejection {
   return { kind: 'refused', cause, reason }
 }
 
@@ -64,16 +64,16 @@ const NO_BYTES = new Uint8Array(0)
  *
  * @returns undefined if there is no conflict
  */
-export function contradiction(request: CallInput, { chainId }: EvmEnvironment): Refusal | undefined {
+export function checkCallArgs(request: CallInput, { chainId }: EvmEnvironment): CallRejection | undefined {
   const { to, gasPrice, maxFeePerGas, maxPriorityFeePerGas, blobVersionedHashes, authorizationList } = request
   if (gasPrice !== undefined && (maxFeePerGas ?? maxPriorityFeePerGas) !== undefined)
-    return refused('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified')
-  if (to === undefined && blobVersionedHashes) return refused('blob transaction of type create')
+    return rejectCall('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified')
+  if (to === undefined && blobVersionedHashes) return rejectCall('blob transaction of type create')
   if (to === undefined && authorizationList) {
-    return refused('EIP-7702 transaction cannot be used to create contract')
+    return rejectCall('EIP-7702 transaction cannot be used to create contract')
   }
   if (request.chainId !== undefined && request.chainId !== chainId) {
-    return refused(`chainId does not match node's (have=${request.chainId}, want=${chainId})`)
+    return rejectCall(`chainId does not match node's (have=${request.chainId}, want=${chainId})`)
   }
   return undefined
 }
@@ -83,10 +83,14 @@ export function contradiction(request: CallInput, { chainId }: EvmEnvironment): 
  *
  * @param gas the message's gas limit
  */
-export function messageFrom(request: CallInput, environment: EvmEnvironment, gas: bigint): Message | Refusal {
+export function messageFrom(
+  request: CallInput,
+  environment: EvmEnvironment,
+  gas: bigint,
+): Message | CallRejection {
   const { to, value = 0n, nonce = 0n, accessList, blobVersionedHashes, authorizationList } = request
-  const contradictory = contradiction(request, environment)
-  if (contradictory !== undefined) return contradictory
+  const conflict = checkCallArgs(request, environment)
+  if (conflict !== undefined) return conflict
   const { gasPrice, feeCap, tipCap } = feesOf(request, environment)
   return {
     from: request.from ?? ZERO_ADDRESS,

@@ -15,13 +15,13 @@ import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { toHex } from '#lib/bytes.ts'
 import { deriveBlock } from './block/derive-block.ts'
 import { MapState } from './testing/map-state.ts'
-import { sealBlock, wholeWitness } from './testing/witness.ts'
+import { sealBlock, fullWitness } from './testing/witness.ts'
 import { address, nextBlock } from './testing/world.ts'
 
 const alloc = { '0x4200000000000000000000000000000000000016': { nonce: 1, storage: { '0x01': '0x07' } } }
 const genesis = parseGenesis(JSON.stringify({ config: opConfig(10), alloc }))
 const world = { ...genesis, rules: genesis.config.rulesAt(1, 12), view: MapState.fromGenesis(genesis) }
-const witness = wholeWitness(genesis.header, world.view)
+const witness = fullWitness(genesis.header, world.view)
 const json = { sourceHash: genesis.header.hash, from: toHex(address(1)), mint: 5, gas: 90_000, input: '0x' }
 const transactions = [decodeTransaction(DEPOSIT.fromJson?.(json) ?? assert.fail())]
 const sealed = sealBlock({ ...nextBlock(world, []), transactions, senders: [address(1)] }, world)

@@ -4,16 +4,16 @@
  * sender's code and the EIP-7825 gas cap are not checked. revm repeats many of these checks; they run here to
  * produce geth's error messages.
  */
-import { checksumText } from '#chain/codec/checksum.ts'
+import { checksumAddress } from '#chain/codec/checksum.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { type EvmEnvironment, type MissingKey, SPEC } from '#wasm/evm-values.ts'
 import { bigintFrom, shortLived, toHex } from '#lib/bytes.ts'
 import { initCodeBytesMax } from './code-size.ts'
 import { floorDataGas, intrinsicGas } from './intrinsic-gas.ts'
-import { type Message, refused, type Refusal } from './message.ts'
+import { type Message, rejectCall, type CallRejection } from './message.ts'
 
-export interface Missing {
+export interface MissingOutcome {
   readonly kind: 'missing'
   readonly keys: readonly MissingKey[]
 }
@@ -41,9 +41,9 @@ export function preCheck(
   message: Message,
   environment: EvmEnvironment,
   view: Accounts,
-  rigour: 'called' | 'validated' = 'called',
-): Refusal | Missing | undefined {
-  const isFree = rigour === 'called'
+  mode: 'called' | 'validated' = 'called',
+): CallRejection | MissingOutcome | undefined {
+  const isFree = mode === 'called'
   return (
     (isFree ? undefined : checkNonce(message, view)) ??
     checkFees(message, environment, isFree) ??
@@ -54,13 +54,13 @@ export function preCheck(
   )
 }
 
-function checkNonce({ from, nonce }: Message, view: Accounts): Refusal | Missing | undefined {
+function checkNonce({ from, nonce }: Message, view: Accounts): CallRejection | MissingOutcome | undefined {
   const state = nonceOf(from, view)
   if (typeof state !== 'bigint') return state
-  const who = `address ${checksumText(from)}`
-  if (nonce > state) return refused(`nonce too high: ${who}, tx: ${nonce} state: ${state}`, 'nonceTooHigh')
-  if (nonce < state) return refused(`nonce too low: ${who}, tx: ${nonce} state: ${state}`, 'nonceTooLow')
-  return state === NONCE_MAX ? refused(`nonce has max value: ${who}, nonce: ${state}`) : undefined
+  const who = `address ${checksumAddress(from)}`
+  if (nonce > state) return rejectCall(`nonce too high: ${who}, tx: ${nonce} state: ${state}`, 'nonceTooHigh')
+  if (nonce < state) return rejectCall(`nonce too low: ${who}, tx: ${nonce} state: ${state}`, 'nonceTooLow')
+  return state === NONCE_MAX ? rejectCall(`nonce has max value: ${who}, nonce: ${state}`) : undefined
 }
 
 /**
@@ -72,59 +72,63 @@ function checkFees(
   { from, feeCap, tipCap }: Message,
   { spec, baseFee }: EvmEnvironment,
   isFree: boolean,
-): Refusal | undefined {
+): CallRejection | undefined {
   if (spec < SPEC.london || (isFree && feeCap === 0n && tipCap === 0n)) return undefined
   if (feeCap < tipCap) {
-    return refused(
-      `max priority fee per gas higher than max fee per gas: address ${checksumText(from)}, maxPriorityFeePerGas: ${tipCap}, maxFeePerGas: ${feeCap}`,
+    return rejectCall(
+      `max priority fee per gas higher than max fee per gas: address ${checksumAddress(from)}, maxPriorityFeePerGas: ${tipCap}, maxFeePerGas: ${feeCap}`,
       'tipAboveFeeCap',
     )
   }
   if (feeCap >= baseFee) return undefined
-  return refused(
-    `max fee per gas less than block base fee: address ${checksumText(from)}, maxFeePerGas: ${feeCap}, baseFee: ${baseFee}`,
+  return rejectCall(
+    `max fee per gas less than block base fee: address ${checksumAddress(from)}, maxFeePerGas: ${feeCap}, baseFee: ${baseFee}`,
     'feeCapTooLow',
   )
 }
 
-function checkParts(message: Message, { spec, blob }: EvmEnvironment, isFree: boolean): Refusal | undefined {
+function checkParts(
+  message: Message,
+  { spec, blob }: EvmEnvironment,
+  isFree: boolean,
+): CallRejection | undefined {
   const { from, to, data, accessList, blobHashes, blobFeeCap = 0n, authorizations } = message
-  const unsupported = (what: string): Refusal =>
-    refused(`transaction type not supported: ${what} tx (sender ${checksumText(from)})`)
+  const unsupported = (what: string): CallRejection =>
+    rejectCall(`transaction type not supported: ${what} tx (sender ${checksumAddress(from)})`)
   if (accessList && spec < SPEC.berlin) return unsupported('access list')
   if (blobHashes) {
     if (spec < SPEC.cancun) return unsupported('blob')
-    if (blobHashes.length === 0) return refused('blob transaction missing blob hashes')
+    if (blobHashes.length === 0) return rejectCall('blob transaction missing blob hashes')
     if (spec >= SPEC.osaka && blobHashes.length > BLOBS_MAX)
-      return refused('blob transaction has too many blobs')
+      return rejectCall('blob transaction has too many blobs')
     const wrong = blobHashes.findIndex((hash) => hash[0] !== BLOB_HASH_VERSION)
-    if (wrong >= 0) return refused(`blob ${wrong} has invalid hash version`)
+    if (wrong >= 0) return rejectCall(`blob ${wrong} has invalid hash version`)
     const price = blob?.gasPrice ?? 0n
     if (!(isFree && blobFeeCap === 0n) && blobFeeCap < price) {
-      return refused(
-        `max fee per blob gas less than block blob gas fee: address ${checksumText(from)} blobGasFeeCap: ${blobFeeCap}, blobBaseFee: ${price}`,
+      return rejectCall(
+        `max fee per blob gas less than block blob gas fee: address ${checksumAddress(from)} blobGasFeeCap: ${blobFeeCap}, blobBaseFee: ${price}`,
       )
     }
   }
   if (authorizations && spec < SPEC.prague) return unsupported('setcode')
   if (authorizations?.length === 0) {
-    return refused(`EIP-7702 transaction with empty auth list (sender ${checksumText(from)})`)
+    return rejectCall(`EIP-7702 transaction with empty auth list (sender ${checksumAddress(from)})`)
   }
   const limit = initCodeBytesMax(spec)
   if (to === undefined && spec >= SPEC.shanghai && data.length > limit) {
-    return refused(`max initcode size exceeded: code size ${data.length} limit ${limit}`, 'initCodeSize')
+    return rejectCall(`max initcode size exceeded: code size ${data.length} limit ${limit}`, 'initCodeSize')
   }
   return undefined
 }
 
-function checkFunds(message: Message, view: Accounts): Refusal | Missing | undefined {
+function checkFunds(message: Message, view: Accounts): CallRejection | MissingOutcome | undefined {
   const { from, gas, feeCap, value, blobHashes = [], blobFeeCap = 0n } = message
   if (feeCap === 0n && value === 0n && blobHashes.length === 0) return undefined
   const want = gas * feeCap + value + BigInt(blobHashes.length) * GAS_PER_BLOB * blobFeeCap
   if (want === 0n) return undefined
-  const short = (why: string): Refusal =>
-    refused(
-      `insufficient funds for gas * price + value: address ${checksumText(from)} ${why}`,
+  const short = (why: string): CallRejection =>
+    rejectCall(
+      `insufficient funds for gas * price + value: address ${checksumAddress(from)} ${why}`,
       'insufficientFunds',
     )
   if (want > WORD_MAX) return short('required balance exceeds 256 bits')
@@ -134,13 +138,13 @@ function checkFunds(message: Message, view: Accounts): Refusal | Missing | undef
   return undefined
 }
 
-function checkPrice({ feeCap, blobFeeCap = 0n }: Message): Refusal | undefined {
+function checkPrice({ feeCap, blobFeeCap = 0n }: Message): CallRejection | undefined {
   if (feeCap <= PRICE_MAX && blobFeeCap <= PRICE_MAX) return undefined
-  return refused('a price above 2^128-1 wei per gas is not supported')
+  return rejectCall('a price above 2^128-1 wei per gas is not supported')
 }
 
 /** Reads an account's balance in wei, which is 0 if the account does not exist. */
-export function balanceOf(address: Uint8Array, view: Accounts): bigint | Missing {
+export function balanceOf(address: Uint8Array, view: Accounts): bigint | MissingOutcome {
   return fieldOf(address, view, { from: 8, to: 40 })
 }
 
@@ -149,7 +153,7 @@ export function balanceOf(address: Uint8Array, view: Accounts): bigint | Missing
  *
  * @returns the missing key instead if the account is not available locally
  */
-export function nonceOf(address: Uint8Array, view: Accounts): bigint | Missing {
+export function nonceOf(address: Uint8Array, view: Accounts): bigint | MissingOutcome {
   return fieldOf(address, view, { from: 0, to: 8 })
 }
 
@@ -162,7 +166,7 @@ export function creatorsNonce(
   { from, to }: Message,
   { spec }: EvmEnvironment,
   view: Accounts,
-): bigint | Missing {
+): bigint | MissingOutcome {
   if (to !== undefined || spec < SPEC.amsterdam) return 0n
   const nonce = nonceOf(from, view)
   // revm rejects a transaction with the maximum nonce, whereas geth runs it and the creation fails.
@@ -173,7 +177,7 @@ function fieldOf(
   address: Uint8Array,
   view: Accounts,
   bytes: { readonly from: number; readonly to: number },
-): bigint | Missing {
+): bigint | MissingOutcome {
   const account = shortLived(ACCOUNT_BYTES)
   const found = view.account(address, account)
   if (found === Lookup.missing)
@@ -181,13 +185,13 @@ function fieldOf(
   return found === Lookup.absent ? 0n : bigintFrom(account.subarray(bytes.from, bytes.to))
 }
 
-function checkGas(message: Message, { spec, executionGasMax }: EvmEnvironment): Refusal | undefined {
+function checkGas(message: Message, { spec, executionGasMax }: EvmEnvironment): CallRejection | undefined {
   const least = intrinsicGas(message, spec)
   if (message.gas < least)
-    return refused(`intrinsic gas too low: have ${message.gas}, want ${least}`, 'intrinsicGas')
+    return rejectCall(`intrinsic gas too low: have ${message.gas}, want ${least}`, 'intrinsicGas')
   if (spec < SPEC.prague) return undefined
   const floor = floorDataGas(message, spec)
-  const short = (why: string): Refusal => refused(`insufficient gas for floor data gas cost: ${why}`)
+  const short = (why: string): CallRejection => rejectCall(`insufficient gas for floor data gas cost: ${why}`)
   if (message.gas < floor) return short(`have ${message.gas}, want ${floor}`)
   if (executionGasMax !== undefined && (least > executionGasMax || floor > executionGasMax))
     return short(`intrinsic cost ${least}, floor: ${floor}`)

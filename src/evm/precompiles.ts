@@ -1,5 +1,5 @@
 /** Lists the precompile addresses of each fork. */
-import { type CoreRules, SPEC, type Spec } from '#wasm/evm-values.ts'
+import { type EvmChainRules, SPEC, type Spec } from '#wasm/evm-values.ts'
 import type { Hex } from '#lib/bytes.ts'
 
 /**
@@ -13,7 +13,7 @@ const P256_VERIFY = 0x100
 /** The fork and chain rules that determine the set of precompiles. */
 export interface EvmVersion {
   readonly spec: Spec
-  readonly chain?: CoreRules | undefined
+  readonly chain?: EvmChainRules | undefined
 }
 
 const known = new Map<Spec, ReadonlySet<Hex>>()

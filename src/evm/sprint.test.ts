@@ -35,7 +35,7 @@ const WORDS = [
 ]
 /** Arithmetic, comparisons, bits, KECCAK256, POP, MLOAD, MSTORE, MSIZE, GAS and PUSH0. */
 const OPCODES = [1, 2, 3, 4, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 27, 28, 29, 32, 80, 81, 82, 89, 90, 95]
-const UNTOLD = {
+const SILENT_STEP_WATCHER = {
   hasStack: false,
   hasMemory: false,
   hasStorage: false,
@@ -91,7 +91,11 @@ function runBothWays({ header, rules, view }: World, program: Uint8Array, gas: b
     data: new Uint8Array(),
   }
   const outcome = evm.call(call)
-  assert.deepEqual(outcome, evm.call(call, { steps: UNTOLD }), `${toHex(program)} with ${gas} gas`)
+  assert.deepEqual(
+    outcome,
+    evm.call(call, { steps: SILENT_STEP_WATCHER }),
+    `${toHex(program)} with ${gas} gas`,
+  )
   return outcome
 }
 

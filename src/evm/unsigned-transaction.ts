@@ -2,7 +2,7 @@
  * Converts a call to the unsigned transaction that represents it in a simulated block, following geth's
  * `TransactionArgs.ToTransaction`.
  */
-import type { Unencoded } from '#chain/transaction/transaction-rlp.ts'
+import type { TransactionFields } from '#chain/transaction/transaction-rlp.ts'
 import { encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -12,7 +12,7 @@ import { shortLived } from '#lib/bytes.ts'
 /** The chain id that geth derives from a legacy transaction whose v is 0: (0 − 35) / 2 in 64 bits. */
 const CHAIN_OF_NO_SIGNATURE = 0x7fffffffffffffeen
 
-export interface Filled {
+export interface ResolvedFields {
   readonly nonce: bigint
   readonly gas: bigint
   readonly chainId: bigint
@@ -26,7 +26,7 @@ export interface Filled {
  */
 export function unsignedTransaction(
   call: CallInput,
-  { nonce, gas, chainId, legacyFees }: Filled,
+  { nonce, gas, chainId, legacyFees }: ResolvedFields,
 ): Transaction {
   const { to, value = 0n, input: data = new Uint8Array(0), accessList = [] } = call
   const gasPrice = call.gasPrice ?? (legacyFees === true ? 0n : undefined)
@@ -44,7 +44,7 @@ export function unsignedTransaction(
   return encoded(Object.assign(fees, { type: 2 as const }))
 }
 
-function encoded(transaction: Unencoded): Transaction {
+function encoded(transaction: TransactionFields): Transaction {
   const raw = encodeTransaction(transaction, shortLived)
   return Object.assign(transaction, { raw, hash: keccak256(raw) })
 }

@@ -3,52 +3,52 @@
  * limit and admission control before it is dispatched. A request over a limit is rejected with an error code
  * that callers retry.
  */
-import type { AnswerBody } from '#rpc/subscriptions/answer-texts.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { BodyHandler } from '#rpc/subscriptions/answer-texts.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
 import type { ScrapableMeter } from '#io/meter.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { Span, Tracer } from '#telemetry/tracing/tracer.ts'
 import {
-  answerHttp,
-  createAnswerRenderer,
+  handleHttp,
+  createResponseRenderer,
   json,
-  type Pages,
+  type Endpoints,
   RETRY_AFTER,
   type RpcHttpResponse,
   withHeader,
 } from '#rpc/http.ts'
-import { Admitted } from './auth/caller.ts'
+import { AdmittedRequest } from './auth/caller.ts'
 import { Explanation } from './routing/explanation.ts'
 import type { Admission } from './routing/admission.ts'
 import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
-import { type Glance, glanceAt } from './forward/glance.ts'
-import { type Pin, pinIn, type Pins } from './group/pins.ts'
+import { type MethodScan, scanMethods } from './forward/glance.ts'
+import { type Pin, parsePin, type FreshnessChecker } from './group/pins.ts'
 import type { GatewayMetrics } from './metrics.ts'
 import type { Rate } from '#gateway/status/rate.ts'
-import type { Topics } from './routing/topics.ts'
-import type { Asker } from '#link/requests.ts'
-import type { Limits } from './run.ts'
-import type { Solution, Solver } from './solver.ts'
-import { nameOf } from '#link/traced.ts'
+import type { UsageSampler } from './routing/topics.ts'
+import type { Caller } from '#link/requests.ts'
+import type { RequestLimits } from './run.ts'
+import type { DispatchResult, Dispatcher } from './solver.ts'
+import { spanNameOf } from '#link/traced.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 
 const SERVED = { outcome: 'served' } as const
 const UNAVAILABLE = { outcome: 'unavailable' } as const
 const OVERLOADED = { outcome: 'overloaded' } as const
 
-export interface EdgeParts {
-  readonly pins: Pins
-  readonly solver: Solver
+export interface RpcHandlerDeps {
+  readonly pins: FreshnessChecker
+  readonly dispatcher: Dispatcher
   readonly admission: Admission
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly meter: ScrapableMeter
   readonly rate: Rate
   readonly failures: Rate
-  readonly topics: Topics
-  readonly clientOf: (request: HttpRequest) => ClientKey
+  readonly topics: UsageSampler
+  readonly clientOf: (request: HttpRequest) => CallerKey
   readonly condition?: () => string | undefined
   readonly isReady: () => boolean
   readonly status: () => GatewayStatus
@@ -62,17 +62,17 @@ const TOO_OLD: RpcError = {
   message: 'the served head is older than X-Session or X-Max-Lag allows, try again',
 }
 
-export interface Edge {
+export interface RpcHandler {
   readonly http: HttpHandler
-  readonly socket: AnswerBody
+  readonly socket: BodyHandler
 }
 
-export function createEdge(
+export function createRpcHandler(
   options: { readonly bodyBytesMax: number; readonly requestTimeMaxMs: number },
-  parts: EdgeParts,
-): Edge {
-  const { clock, metrics } = parts
-  const renderAnswer = createAnswerRenderer(parts.condition)
+  deps: RpcHandlerDeps,
+): RpcHandler {
+  const { clock, metrics } = deps
+  const renderResponse = createResponseRenderer(deps.condition)
 
   /**
    * Admits and dispatches one body.
@@ -80,43 +80,42 @@ export function createEdge(
    * @param finish receives undefined if the gateway is at capacity. It is a callback because a second async
    *   function would cost another promise.
    */
-  const solve = async <T>(
-    asked: Glance | Calls,
-    { minBlock, asker }: { readonly minBlock: number; readonly asker: PinnedAsker },
-    finish: (solution: Solution | string | undefined, asker: PinnedAsker) => T,
+  const dispatch = async <T>(
+    input: MethodScan | Calls,
+    { minBlock, caller }: { readonly minBlock: number; readonly caller: PinnedCaller },
+    finish: (result: DispatchResult | string | undefined, caller: PinnedCaller) => T,
   ): Promise<T> => {
     const startMs = clock.nowMs()
-    metrics.calls.add(asked.count)
-    parts.topics.see(asked.body)
+    metrics.calls.add(input.count)
+    deps.topics.observe(input.body)
     const limits = {
       minBlock,
       untilMs: startMs + options.requestTimeMaxMs,
-      asker,
-      bodyBytes: asked.body.length,
+      caller,
+      bodyBytes: input.body.length,
     }
-    const entered = parts.admission.enter(limits)
-    let solution: Solution | string | undefined
+    const entered = deps.admission.acquire(limits)
+    let result: DispatchResult | string | undefined
     if (entered === true || (await entered))
       try {
-        solution = await (asker.pin === undefined
-          ? parts.solver.solve(asked, limits)
-          : solvePinned(asked, { ...limits, pin: asker.pin }, parts))
+        result = await (caller.pin === undefined
+          ? deps.dispatcher.dispatch(input, limits)
+          : dispatchPinned(input, { ...limits, pin: caller.pin }, deps))
       } finally {
-        parts.admission.leave(limits)
+        deps.admission.release(limits)
       }
     metrics.requestDuration.observe((clock.nowMs() - startMs) / 1_000)
-    if (solution === undefined) metrics.requests.add(1, OVERLOADED)
-    else if (typeof solution !== 'string') metrics.requests.add(1, solution.retryLater ? UNAVAILABLE : SERVED)
-    if (solution === undefined || (typeof solution !== 'string' && solution.retryLater))
-      parts.failures.count()
-    return finish(solution, asker)
+    if (result === undefined) metrics.requests.add(1, OVERLOADED)
+    else if (typeof result !== 'string') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
+    if (result === undefined || (typeof result !== 'string' && result.retryLater)) deps.failures.count()
+    return finish(result, caller)
   }
-  const render = (solution: Solution | string | undefined, asker: PinnedAsker): RpcHttpResponse => {
-    if (solution === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
-    if (typeof solution === 'string') return json(200, solution)
-    const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = solution
+  const render = (result: DispatchResult | string | undefined, caller: PinnedCaller): RpcHttpResponse => {
+    if (result === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
+    if (typeof result === 'string') return json(200, result)
+    const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
     const block = head?.head
-    return renderAnswer({
+    return renderResponse({
       batch,
       jsons,
       retry: retryLater,
@@ -124,100 +123,105 @@ export function createEdge(
       block,
       verifiedNumber,
       isOwnHead: head !== undefined && 'isOwn' in head,
-      session: asker.pin && head && parts.pins.sessionAt(head),
+      session: caller.pin && head && deps.pins.sessionAt(head),
       taken: free,
       sent,
     })
   }
 
-  const follow = async (
+  const dispatchTraced = async (
     span: Span,
-    asked: Glance | Calls,
+    input: MethodScan | Calls,
     minBlock: number,
-    asker: Asker,
+    caller: Caller,
   ): Promise<RpcHttpResponse> => {
-    const name = nameOf(asked.body) // read it now: the body's buffer is only borrowed
-    const response = await solve(asked, { minBlock, asker }, render)
+    const name = spanNameOf(input.body) // read it now: the body's buffer is only borrowed
+    const response = await dispatch(input, { minBlock, caller }, render)
     const { status } = response
     const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
     span.end({ name, failure: status === 200 ? undefined : `HTTP ${status}`, attributes })
     return response
   }
 
-  const pages: Pages<HttpRequest> = {
+  const pages: Endpoints<HttpRequest> = {
     post(request, minBlock) {
-      parts.rate.count()
-      const asked = glanceAt(request.body) ?? readCalls(request.body)
-      if (typeof asked === 'string') return json(200, asked)
-      const pin = pinIn(request.headers['x-session'], request.headers['x-max-lag'])
+      deps.rate.count()
+      const input = scanMethods(request.body) ?? readCalls(request.body)
+      if (typeof input === 'string') return json(200, input)
+      const pin = parsePin(request.headers['x-session'], request.headers['x-max-lag'])
       if (typeof pin === 'string')
         return json(400, errorText('null', { code: CODE.invalidRequest, message: pin }))
-      const span = parts.tracer?.begin(request.headers['traceparent'])
-      const asker = new HttpAsker(request, parts.clientOf(request), span?.traceparent)
-      asker.pin = pin
-      const way = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
-      asker.explain = way?.add
+      const span = deps.tracer?.begin(request.headers['traceparent'])
+      const caller = new HttpCaller(request, deps.clientOf(request), span?.traceparent)
+      caller.pin = pin
+      const explanation = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
+      caller.explain = explanation?.add
       const response =
-        span === undefined ? solve(asked, { minBlock, asker }, render) : follow(span, asked, minBlock, asker)
-      return way ? response.then((made) => withHeader(made, 'x-drover-explain', way.text())) : response
+        span === undefined
+          ? dispatch(input, { minBlock, caller }, render)
+          : dispatchTraced(span, input, minBlock, caller)
+      return explanation
+        ? response.then((made) => withHeader(made, 'x-drover-explain', explanation.text()))
+        : response
     },
-    isReady: parts.isReady,
-    condition: parts.condition,
+    isReady: deps.isReady,
+    condition: deps.condition,
     notReady: 'no replica has a head to serve, or the gateway has no read lease',
-    metrics: () => parts.meter.render(),
-    more: { '/status': () => json(200, JSON.stringify(parts.status())) },
+    metrics: () => deps.meter.render(),
+    more: { '/status': () => json(200, JSON.stringify(deps.status())) },
   }
   return {
-    http: (request) => answerHttp(request, options.bodyBytesMax, pages),
-    async socket(body, asker) {
-      parts.rate.count()
-      const asked = glanceAt(body) ?? readCalls(body)
-      const solution =
-        typeof asked === 'string' ? asked : await solve(asked, { minBlock: 0, asker }, (solved) => solved)
-      if (solution === undefined) return { error: TOO_MANY }
-      return typeof solution === 'string' ? { jsons: [solution] } : solution
+    http: (request) => handleHttp(request, options.bodyBytesMax, pages),
+    async socket(body, caller) {
+      deps.rate.count()
+      const input = scanMethods(body) ?? readCalls(body)
+      const result =
+        typeof input === 'string' ? input : await dispatch(input, { minBlock: 0, caller }, (result) => result)
+      if (result === undefined) return { error: TOO_MANY }
+      return typeof result === 'string' ? { jsons: [result] } : result
     },
   }
 }
 
-type PinnedAsker = Asker & { readonly pin?: Pin | undefined }
+type PinnedCaller = Caller & { readonly pin?: Pin | undefined }
 
-async function solvePinned(
-  asked: Glance | Calls,
-  limits: Limits & { readonly pin: Pin },
-  { pins, solver }: EdgeParts,
-): Promise<Solution | string> {
-  const isOfPool =
-    asked.kind === 'calls' && asked.items.every((item) => isSettled(item) || item.where === 'master')
-  if (isOfPool || (await pins.reach(limits.pin, limits.asker.signal))) return solver.solve(asked, limits)
-  const calls = readCalls(asked.body)
+async function dispatchPinned(
+  input: MethodScan | Calls,
+  limits: RequestLimits & { readonly pin: Pin },
+  { pins, dispatcher }: RpcHandlerDeps,
+): Promise<DispatchResult | string> {
+  const isPoolOnly =
+    input.kind === 'calls' && input.items.every((item) => isSettled(item) || item.where === 'master')
+  if (isPoolOnly || (await pins.waitFor(limits.pin, limits.caller.signal)))
+    return dispatcher.dispatch(input, limits)
+  const calls = readCalls(input.body)
   if (typeof calls === 'string') return calls
   // A transaction in a batch of reads is rejected too: ethers requests the head in the same batch, and would
   // report a failure.
-  const refusals = calls.items.map((item) => (isSettled(item) ? item : failure(item, TOO_OLD)).json)
+  const rejections = calls.items.map((item) => (isSettled(item) ? item : failure(item, TOO_OLD)).json)
   return {
     batch: calls.batch,
-    jsons: refusals.filter((text) => text !== undefined),
+    jsons: rejections.filter((text) => text !== undefined),
     retryLater: true,
     forwarded: false,
   }
 }
 
-class HttpAsker implements Asker {
+class HttpCaller implements Caller {
   pin: Pin | undefined
-  explain: Asker['explain']
-  readonly client: ClientKey
+  explain: Caller['explain']
+  readonly client: CallerKey
   readonly traceparent: string | undefined
   readonly #request: HttpRequest
 
-  constructor(request: HttpRequest, client: ClientKey, traceparent: string | undefined) {
+  constructor(request: HttpRequest, client: CallerKey, traceparent: string | undefined) {
     this.#request = request
     this.client = client
     this.traceparent = traceparent
   }
 
   get isPrivate(): boolean {
-    return this.#request instanceof Admitted && this.#request.isPrivate
+    return this.#request instanceof AdmittedRequest && this.#request.isPrivate
   }
 
   /** A getter, because the signal is expensive to create. */

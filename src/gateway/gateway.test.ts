@@ -4,7 +4,7 @@ import '#test/support/core.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
-import { type HttpRequest, type HttpResponse, isStream, wholeBody } from '#io/net/http.ts'
+import { type HttpRequest, type HttpResponse, isStream, bodyToBytes } from '#io/net/http.ts'
 import { createDirectory } from '#link/directory.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -14,11 +14,11 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { startGateway } from './gateway.ts'
 import { type StubMaster, startStubMaster } from './testing/stub-master.ts'
 import { resultText } from '#rpc/errors.ts'
-import { sessionParts, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
+import { sessionDeps, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
 import { block, echoHead, headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
 
-type Master = StubMaster['answer']
+type Master = StubMaster['respond']
 
 /**
  * Starts a full gateway in front of stub replicas and masters, on virtual time. A master handler that returns
@@ -41,7 +41,7 @@ async function rig(
   const stubs: Record<string, StubMaster> = {}
   for (const [address, answer] of Object.entries(masters)) {
     const stub = await startStubMaster(address, { transport, clock })
-    stub.answer = (method, params) => {
+    stub.respond = (method, params) => {
       asked.push(`${address} ${method}`)
       return answer(method, params)
     }
@@ -112,7 +112,7 @@ async function rig(
 }
 
 function textOf(response: HttpResponse): string {
-  return fromUtf8(wholeBody(response))
+  return fromUtf8(bodyToBytes(response))
 }
 
 const RAW = `0x02${'11'.repeat(40)}`
@@ -131,7 +131,7 @@ test('the gateway serves a mixed batch in order, at one head and with exact ids,
     '{"jsonrpc":"2.0","id":4,"method":"eth_blockNumber"}',
   ]
   for (const replica of replicas) {
-    replica.answer = async (body, { head }) => ({
+    replica.respond = async (body, { head }) => ({
       ...echoHead(body, head),
       items: (JSON.parse(fromUtf8(body)) as { id?: unknown }[]).map(({ id }) =>
         id === undefined
@@ -156,7 +156,7 @@ test('the gateway serves a mixed batch in order, at one head and with exact ids,
   assert.equal(response.headers['x-block-number'], '105')
   assert.equal(response.headers['x-drover-forwarded'], '1')
   assert.equal(
-    replicas.reduce((sum, { asked }) => sum + asked.length, 0),
+    replicas.reduce((sum, { received }) => sum + received.length, 0),
     1,
     'one sub-batch, at one head',
   )
@@ -168,7 +168,7 @@ test('the gateway parses a body if the replica response contradicts the method s
     masters: { 'm1:1': () => ({ result: HASH }) },
   })
   for (const replica of replicas)
-    replica.answer = (body, { head }) => {
+    replica.respond = (body, { head }) => {
       const text = fromUtf8(body)
       if (!text.endsWith('}')) return { batch: false, items: [{ kind: 'answered', json: 'no calls' }] }
       if (!text.includes('Raw')) return echoHead(body, head)
@@ -209,7 +209,7 @@ test('eth_sendRawTransactionSync waits until a served block includes the transac
   const { call, clock, replicas, asked, scope } = await rig({ masters: { 'a:1': () => ({ result: HASH }) } })
   const receipt = { transactionHash: HASH, blockNumber: '0x6a' }
   for (const replica of replicas)
-    replica.answer = (_, { head }) => {
+    replica.respond = (_, { head }) => {
       const result = (head?.head.number ?? 0) > 105 ? receipt : null
       const json = JSON.stringify({ jsonrpc: '2.0', id: 1, result })
       return { batch: false, items: [{ kind: 'answered', json }], block: head?.head as BlockRef }
@@ -222,7 +222,7 @@ test('eth_sendRawTransactionSync waits until a served block includes the transac
   assert.deepEqual(asked, ['a:1 eth_sendRawTransaction'])
 
   for (const replica of replicas)
-    replica.answer = () => ({ batch: false, items: [{ kind: 'answered', json: '{"result":null}' }] })
+    replica.respond = () => ({ batch: false, items: [{ kind: 'answered', json: '{"result":null}' }] })
   assert.deepEqual((await call('eth_sendRawTransactionSync', [RAW, 1_500], 3_000)).error, {
     ...{ code: 4, data: HASH },
     message: "The transaction was added to the transaction pool but wasn't processed in 1.5s",
@@ -236,7 +236,7 @@ test('one caller cannot use up the receipt wait quota, and replicas can distingu
   const { post, replicas, scope } = await rig({ masters, inFlightMax: 1_000 })
   const clients = new Set<unknown>()
   for (const replica of replicas)
-    replica.answer = (_, { client }) => {
+    replica.respond = (_, { client }) => {
       clients.add(client)
       return { batch: false, items: [{ kind: 'answered', json: '{"result":null}' }] }
     }
@@ -264,7 +264,7 @@ test('a lookup of a transaction in no block goes to a master, and never returns 
   })
   const ask = async (masters: Record<string, Master>) => {
     const { call, replicas, scope } = await rig({ masters })
-    for (const replica of replicas) replica.answer = async (body) => forward(body)
+    for (const replica of replicas) replica.respond = async (body) => forward(body)
     const answer = await call('eth_getTransactionByHash', [HASH])
     await scope.close()
     return answer
@@ -308,7 +308,7 @@ test('the gateway rejects requests and keeps running with oversized bodies, too 
   const body = '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}'
   assert.equal((await post('x'.repeat(10_001))).status, 413)
   for (const replica of replicas)
-    replica.answer = (text, { head }) => clock.sleep(100).then(() => echoHead(text, head))
+    replica.respond = (text, { head }) => clock.sleep(100).then(() => echoHead(text, head))
   const all = await Promise.all([post(body, {}, 0), post(body, {}, 0), post(body, {}, 300)])
   assert.deepEqual(
     all.map(({ status }) => status),
@@ -327,7 +327,7 @@ test('a request that hangs replicas reaches only two of them, and light reads co
   const { clock, transport, replicas, addresses, post, scope } = await rig({ replicas: 4 })
   const taken = new Set<number>()
   for (const [i, replica] of replicas.entries())
-    replica.answer = (body, { head }) => {
+    replica.respond = (body, { head }) => {
       if (!fromUtf8(body).includes('eth_feeHistory')) return echoHead(body, head)
       taken.add(i)
       const address = addresses[i] as string
@@ -412,7 +412,7 @@ test('a forwarded read skips an execution client that lacks the block if another
   const forwards = (rest: string): void => {
     const request = `{"jsonrpc":"2.0","id":1,"method":"eth_getBalance",${rest}}`
     for (const replica of replicas)
-      replica.answer = (_, { head }) => ({
+      replica.respond = (_, { head }) => ({
         batch: false,
         items: [{ kind: 'forward', request, otherwise }],
         block: head.head,
@@ -440,7 +440,7 @@ test('a "method not found" from an execution client does not replace the respons
   const request = '{"jsonrpc":"2.0","id":1,"method":"trace_transaction","params":["0xaa"]}'
   const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32005,"message":"try again"}}'
   for (const replica of replicas)
-    replica.answer = (_, { head }) => ({
+    replica.respond = (_, { head }) => ({
       batch: false,
       items: [{ kind: 'forward', request, otherwise }],
       block: head.head,
@@ -487,7 +487,7 @@ test('a rejection by an execution client at the head outweighs an acceptance by 
   await clock.advance(1)
   const { error } = await call('eth_sendRawTransaction', [RAW], 1_000)
   assert.equal(error?.message, 'nonce too low')
-  assert.deepEqual(a.asked, ['eth_sendRawTransaction'], 'it is given to every client')
+  assert.deepEqual(a.received, ['eth_sendRawTransaction'], 'it is given to every client')
   await scope.close()
 })
 
@@ -503,7 +503,7 @@ test('a transaction is rebroadcast after a full pool, and no longer once its non
     },
   })
   for (const replica of replicas)
-    replica.answer = (body) => ({
+    replica.respond = (body) => ({
       batch: true,
       items: (JSON.parse(fromUtf8(body)) as unknown[]).map(() => ({
         kind: 'answered',
@@ -525,7 +525,7 @@ test('a transaction is rebroadcast after a full pool, and no longer once its non
 test('a queued request reaches no replica if its caller disconnects or it times out', async () => {
   const { gateway, replicas, clock, scope } = await rig({ replicas: 1, inFlightMax: 1 })
   for (const replica of replicas)
-    replica.answer = (body, { head }) => clock.sleep(8_000).then(() => echoHead(body, head))
+    replica.respond = (body, { head }) => clock.sleep(8_000).then(() => echoHead(body, head))
   const users = Array.from({ length: 20 }, () => new AbortController())
   let answered = 0
   for (const { signal } of users)
@@ -543,7 +543,7 @@ test('a queued request reaches no replica if its caller disconnects or it times 
   await clock.advance(6_000)
   assert.equal(answered, 20)
   assert.equal(
-    replicas.reduce((sum, { asked }) => sum + asked.length, 0),
+    replicas.reduce((sum, { received }) => sum + received.length, 0),
     1,
   )
   await scope.close()
@@ -554,11 +554,11 @@ test('members can join and leave at runtime, and /status lists those in the dire
   const [old] = replicas
   const young = await startStubReplica({ address: 'young:1', at: headAt(5) }, { transport, clock })
   const master = await startStubMaster('m:1', { transport, clock })
-  master.answer = () => ({ result: 'm' })
+  master.respond = () => ({ result: 'm' })
   directory.set({ replica: ['replica-0:1', 'young:1'], master: ['m:1'] })
   await clock.advance(50)
   assert.equal((await call('txpool_status')).result, 'm')
-  if (old) old.answer = (body, { head }) => clock.sleep(400).then(() => echoHead(body, head))
+  if (old) old.respond = (body, { head }) => clock.sleep(400).then(() => echoHead(body, head))
   const underWay = Promise.all([call('eth_getBalance', [], 0), call('eth_getBalance', [], 0)])
   await clock.advance(10)
   directory.set({ replica: ['young:1'], master: [] })
@@ -568,10 +568,10 @@ test('members can join and leave at runtime, and /status lists those in the dire
     [105, 105],
     'requests under way end first',
   )
-  const before = old?.asked.length
+  const before = old?.received.length
   for (let i = 0; i < 4; i++) assert.equal((await call('eth_getBalance')).result, 105)
-  assert.equal(old?.asked.length, before)
-  assert(young.asked.length >= 4)
+  assert.equal(old?.received.length, before)
+  assert(young.received.length >= 4)
   const { replicas: lines, masters } = gateway.status()
   assert.deepEqual([lines.map(({ address }) => address), masters], [['young:1'], []])
   assert.equal(old?.port.inFlight(), 0)
@@ -593,11 +593,11 @@ test('subscribers are notified of every head of the cluster, and never before it
   const { clock, gateway, replicas, scope } = await rig({ replicas: 2 })
   const [base, b106, b107, other107] = [block(105), block(106), block(107), block(107, 1)]
   const socket = createTestSocket()
-  new SocketSession(socket, gateway.sockets.gate.messagesOf(UPGRADE), sessionParts(gateway.sockets), () => {})
+  new SocketSession(socket, gateway.sockets.gate.messagesOf(UPGRADE), sessionDeps(gateway.sockets), () => {})
   const subscribe = { jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params: ['newHeads'] }
-  socket.say([subscribe, { jsonrpc: '2.0', id: 2, method: 'eth_blockNumber' }])
+  socket.emitMessage([subscribe, { jsonrpc: '2.0', id: 2, method: 'eth_blockNumber' }])
   await clock.advance(10)
-  const [[granted, number]] = socket.got as [[{ result: string }, { result: string }]]
+  const [[granted, number]] = socket.received as [[{ result: string }, { result: string }]]
   assert.equal(number.result, '0x69')
   const served: (number | undefined)[] = []
   for (const replica of replicas) {
@@ -606,7 +606,7 @@ test('subscribers are notified of every head of the cluster, and never before it
       { position: 7, change: { join: b106, removed: [], added: [b107] } },
       { position: 8, change: { join: b106, removed: [b107], added: [other107] } },
     )
-    replica.answer = async (body) => {
+    replica.respond = async (body) => {
       served.push(gateway.status().head?.number)
       const [hash] = (JSON.parse(fromUtf8(body)) as { params: string[] }).params
       return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify({ hash })) }] }
@@ -614,7 +614,7 @@ test('subscribers are notified of every head of the cluster, and never before it
     replica.apply(headAt(8, other107))
   }
   await clock.advance(50)
-  const heads = socket.got.slice(1) as { params: { subscription: string; result: { hash: string } } }[]
+  const heads = socket.received.slice(1) as { params: { subscription: string; result: { hash: string } } }[]
   assert.deepEqual(
     heads.map(({ params }) => [params.subscription, params.result.hash]),
     [b106, other107].map(({ hash }) => [granted.result, hash]),
@@ -627,7 +627,7 @@ test('the buffer of a large response is reused only after it was written to the 
   const { post, replicas, scope } = await rig()
   const text = JSON.stringify({ jsonrpc: '2.0', id: 1, result: 'ab'.repeat(100_000) })
   for (const replica of replicas)
-    replica.answer = async (body, { head }) => {
+    replica.respond = async (body, { head }) => {
       const bytes = utf8(text)
       const item = { kind: 'encoded', parts: [bytes] } as const
       return { ...echoHead(body, head), items: [item], free: () => void bytes.fill(0) }
@@ -654,7 +654,7 @@ test('a large response from a replica is delivered in a batch between responses 
   const { post, replicas, scope, clock } = await rig({ masters: { 'm1:1': () => ({ result: '0x1' }) } })
   const long = JSON.stringify({ jsonrpc: '2.0', id: 1, result: 'ab'.repeat(1_500_000) })
   for (const replica of replicas)
-    replica.answer = (body, { head }) => ({
+    replica.respond = (body, { head }) => ({
       ...echoHead(body, head),
       items: [{ kind: 'encoded', parts: [utf8(long)] }],
     })

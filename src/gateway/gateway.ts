@@ -8,71 +8,71 @@
  */
 import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
-import type { SocketParts } from '#rpc/subscriptions/socket/socket-session.ts'
-import { createChunks } from '#lib/chunks.ts'
+import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
+import { createBufferPool } from '#lib/chunks.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { createConditions } from '#telemetry/conditions.ts'
-import type { FrontStore } from '#gateway/group/store.ts'
+import type { GroupStore } from '#gateway/group/store.ts'
 import type { Directory } from '#link/directory.ts'
 import type { HttpClient, HttpGate, HttpHandler } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { ScrapableMeter } from '#io/meter.ts'
 import type { Random } from '#io/random.ts'
-import type { FrontHead } from '#gateway/head/leases/messages.ts'
+import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { createGate } from '#rpc/gate.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createAdmission } from './routing/admission.ts'
-import { createForward } from './forward/forward.ts'
-import { createLastWord } from './forward/last-word.ts'
-import { createMasters } from './forward/masters.ts'
-import { AnswerCache } from './cache/cache.ts'
-import { joinForwards } from './cache/forwards.ts'
+import { createForwarder } from './forward/forward.ts'
+import { createDevNodeOverride } from './forward/last-word.ts'
+import { createMasterSelector } from './forward/masters.ts'
+import { ResponseCache } from './cache/cache.ts'
+import { coalesceForwards } from './cache/forwards.ts'
 import { Endpoint } from './forward/endpoint.ts'
 import { createUpstreams } from './forward/upstreams.ts'
 import { Filters } from './filters/filters.ts'
-import { KnownFilters } from './filters/known-filters.ts'
+import { FilterCache } from './filters/known-filters.ts'
 import { createFilterRecords } from './filters/records.ts'
 import { createServedHeads } from './filters/served-heads.ts'
-import { Front } from './group/front.ts'
+import { GatewayGroup } from './group/front.ts'
 import type { FrontSettings } from './group/options.ts'
-import { Pins } from './group/pins.ts'
+import { FreshnessChecker } from './group/pins.ts'
 import { readHash } from './group/read-hash.ts'
-import { createHead, type HeadParts } from '#gateway/head/head.ts'
-import { createEdge } from './edge.ts'
+import { createHead, type HeadDeps } from '#gateway/head/head.ts'
+import { createRpcHandler } from './edge.ts'
 import { feedOf, type Identity, type Links, openLinks } from './routing/links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
 import { createRate } from '#gateway/status/rate.ts'
 import { startTransactions } from './transactions/transactions.ts'
 import { createPendingEvents } from './pending/pending-events.ts'
-import { createPendingObjects } from './pending/objects.ts'
+import { createPendingTransactionFetcher } from './pending/objects.ts'
 import { createPending } from './pending/pending.ts'
-import { ownReads } from './routing/own-reads.ts'
+import { createInternalReader } from './routing/own-reads.ts'
 import { createRouter } from './routing/router.ts'
-import { type Counts, Topics } from './routing/topics.ts'
-import { createSolver } from './solver.ts'
+import { type UsageCounts, UsageSampler } from './routing/topics.ts'
+import { createDispatcher } from './solver.ts'
 import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
 import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
-import { createTimes } from '#gateway/status/times.ts'
-import { createShownCondition } from '#telemetry/condition-table.ts'
+import { createStatusTimestamps } from '#gateway/status/times.ts'
+import { createPublicCondition } from '#telemetry/condition-table.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
 const NONCE_BYTES = 4
 
-export interface Sharing {
+export interface GroupConfig {
   readonly settings: Omit<FrontSettings, 'id' | 'secret'>
-  readonly control: FrontStore
+  readonly control: GroupStore
 }
 
-export interface GatewayParts {
+export interface GatewayDeps {
   /** Undefined for a standalone gateway, which belongs to no gateway group. */
-  readonly sharing?: Sharing | undefined
+  readonly sharing?: GroupConfig | undefined
   readonly transport: Transport
   readonly directory: Directory
   /** See GatewayStatus. */
@@ -95,7 +95,7 @@ export interface Gateway {
   /** The request handler for the HttpServer that the composition root starts. */
   readonly handle: HttpHandler
   /** Dependencies for serving WebSockets on the same port. */
-  readonly sockets: SocketParts
+  readonly sockets: SocketDeps
   /** Runs before the HTTP handler. */
   readonly gate: HttpGate
   /** Called when a response is aborted after the handler has returned. */
@@ -103,7 +103,7 @@ export interface Gateway {
   readonly metrics: GatewayMetrics
   status(): GatewayStatus
   /** Returns the estimated request counts by method and by contract since the last call. */
-  takeTopics(): Counts
+  takeUsageSamples(): UsageCounts
   /** Subscribes a WebSocket at `/status` to status updates. */
   readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head. */
@@ -126,58 +126,58 @@ export interface GatewaySettings
  * Starts a gateway that connects to the members of the directory and serves requests until `scope` is closed.
  * It opens no HTTP port: attach the returned handlers to a server.
  */
-export function startGateway(options: GatewaySettings, parts: GatewayParts, scope: Scope): Gateway {
-  const { clock, log } = parts
-  const metrics = createGatewayMetrics(parts.meter)
-  const times = createTimes(clock)
+export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope: Scope): Gateway {
+  const { clock, log } = deps
+  const metrics = createGatewayMetrics(deps.meter)
+  const times = createStatusTimestamps(clock)
   const push = createStatusPush(() => gateway.status(), clock)
   const conditions = createConditions(GATEWAY_CONDITIONS, {
     log,
     gauge: metrics.condition,
     changed: push.changed,
   })
-  const shown = createShownCondition()
-  const isShort = (wantedBytes?: number): boolean => parts.memory?.isShort(wantedBytes) === true
+  const shown = createPublicCondition()
+  const isShort = (wantedBytes?: number): boolean => deps.memory?.isShort(wantedBytes) === true
 
-  const nonce = parts.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
-  const headParts: HeadParts = {
+  const nonce = deps.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
+  const headDeps: HeadDeps = {
     clock,
     log,
     metrics,
     conditions,
-    askFeedEnd: (address, asked) => links.get(address)?.askFeedEnd(asked),
-    giveUp: (address) => links.get(address)?.giveUp(),
-    learn: (move) => events.learn(move),
+    requestFeedEnd: (address, asked) => links.get(address)?.requestFeedEnd(asked),
+    giveUp: (address) => links.get(address)?.abortRequests(),
+    learn: (move) => events.addMove(move),
     moved(decided) {
       times.headMoved(decided.head)
       push.changed()
       events.served(decided)
       heads.served(decided)
-      known.sweep()
+      filterCache.sweep()
       transactions.headMoved()
     },
   }
-  const front =
-    parts.sharing &&
-    new Front(
-      { ...parts.sharing.settings, id: options.id, secret: options.secret },
+  const gatewayGroup =
+    deps.sharing &&
+    new GatewayGroup(
+      { ...deps.sharing.settings, id: options.id, secret: options.secret },
       {
-        ...parts,
-        ...headParts,
-        control: parts.sharing.control,
+        ...deps,
+        ...headDeps,
+        control: deps.sharing.control,
         hashAt: (address, at, number) => readHash(links.get(address), at, number),
       },
       scope,
     )
-  const head = front ?? createHead(nonce, headParts)
+  const head = gatewayGroup ?? createHead(nonce, headDeps)
   const links: Links = openLinks(
-    { gateway: options.id, secret: options.secret, feeds: front ? 'several' : 'one' },
+    { gateway: options.id, secret: options.secret, feeds: gatewayGroup ? 'several' : 'one' },
     {
-      ...parts,
-      chunks: createChunks(CHUNK_BYTES, POOLED_CHUNKS_MAX),
+      ...deps,
+      chunks: createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX),
       onStatus(link, status) {
-        times.memberIs(link.group, status.kind === 'status' ? status.phase : status.client.state)
-        lastWord.heard(link, status)
+        times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
+        devNodeOverride.onStatus(link, status)
         if (status.kind === 'status') shown.update(link.address, status.conditions)
         if (status.kind === 'masterStatus') pending.linked(link)
         // A master that has just started has not decided any head yet.
@@ -199,12 +199,12 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
         )
       },
       onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
-      onPending: (link, transactions) => pending.heard(link, transactions),
+      onPending: (link, transactions) => pending.receive(link, transactions),
       onFeedEnd: (asked, next, { member }) =>
         head.take({ kind: 'feedEnd', nonce: asked, next }, feedOf(member)),
       onLost(link) {
         const { address, group, member } = link
-        lastWord.lost(link)
+        devNodeOverride.lost(link)
         shown.update(address, [])
         pending.lost(link)
         head.take({ kind: 'lost', id: address }, feedOf(member))
@@ -214,53 +214,53 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     scope,
   )
   const pending = createPending({ clock, metrics })
-  const known = new KnownFilters({ pending, clock })
+  const filterCache = new FilterCache({ pending, clock })
   const heads = createServedHeads()
   const router = createRouter({ head, links, clock, metrics, log })
-  const asking = (isShared: boolean) =>
-    ownReads(router, { clock, isShared, timeMaxMs: options.requestTimeMaxMs })
-  const ask = asking(false)
-  const eventMetrics = createEventMetrics(parts.meter)
-  const events = createChainEvents({ ask: asking(true), clock, log, metrics: eventMetrics }, scope)
-  const masters = createMasters({ links, clock, served: () => head.served()?.head.number ?? 0 })
-  const { outside } = parts
+  const createReader = (isShared: boolean) =>
+    createInternalReader(router, { clock, isShared, timeMaxMs: options.requestTimeMaxMs })
+  const ask = createReader(false)
+  const eventMetrics = createEventMetrics(deps.meter)
+  const events = createChainEvents({ request: createReader(true), clock, log, metrics: eventMetrics }, scope)
+  const masters = createMasterSelector({ links, clock, served: () => head.served()?.head.number ?? 0 })
+  const { outside } = deps
   const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
     outside?.[kind].map(
       (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
     ) ?? []
   const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log, metrics })
-  const direct = createForward({ masters, upstreams, clock, metrics, isShort })
-  const forward = options.cacheBytes ? joinForwards(direct, metrics) : direct
-  const lastWord = createLastWord({ forward, head, clock, conditions })
+  const direct = createForwarder({ masters, upstreams, clock, metrics, isShort })
+  const forward = options.cacheBytes ? coalesceForwards(direct, metrics) : direct
+  const devNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
   const admission = createAdmission(
     { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax },
     clock,
   )
   const rate = createRate(clock)
-  const topics = new Topics(parts.random)
+  const topics = new UsageSampler(deps.random)
   const failures = createRate(clock)
   const transactions = startTransactions(
     { masters, relays: endpoints('relay'), forward, router, clock, metrics },
     scope,
   )
-  const pendingObjects = createPendingObjects({ masters, clock })
+  const pendingObjects = createPendingTransactionFetcher({ masters, clock })
   const filters = new Filters({
-    ...{ known, heads, events, ask, pending, pendingObjects, clock, random: parts.random },
+    ...{ known: filterCache, heads, events, ask, pending, pendingObjects, clock, random: deps.random },
     records: createFilterRecords({ links, clock, times }),
   })
-  const cache = new AnswerCache(options.cacheBytes ?? 0, { router, head, metrics })
-  const solver = createSolver({
-    ...{ filters, router, forward, lastWord, transactions, links, clock, metrics, isShort, cache },
+  const cache = new ResponseCache(options.cacheBytes ?? 0, { router, head, metrics })
+  const dispatcher = createDispatcher({
+    ...{ filters, router, forward, devNodeOverride, transactions, links, clock, metrics, isShort, cache },
   })
 
   const servedLinks = () => {
-    const feed = front?.served()?.feed
+    const feed = gatewayGroup?.served()?.feed
     return feed === undefined ? links : links.within(feed)
   }
-  const pins = new Pins({
+  const pins = new FreshnessChecker({
     ...{ head, ask, clock },
     members: () => [...links.all('replica'), ...links.all('master')],
-    feedOf: (at) => (front ? (at as FrontHead).feed : feedOf(links.identity() as Identity)),
+    feedOf: (at) => (gatewayGroup ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),
   })
 
   scope.defer(() => head.close())
@@ -273,20 +273,20 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     },
   })
   /** Logs an unexpected error and rethrows it. The HTTP server responds with 500, but has no logger. */
-  const logBug = (thrown: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
-    if (!signal.aborted) log.error('a request failed', { error: messageOf(thrown), code: faultCode(thrown) })
-    throw thrown
+  const logBug = (error: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
+    if (!signal.aborted) log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
+    throw error
   }
   const gateway: Gateway = {
     isReady: () => head.isReady(),
     status: () =>
       describeGateway({
         links: servedLinks(),
-        front: front?.status(),
+        group: gatewayGroup?.status(),
         served: head.served(),
         times,
         holders: head.holders(),
-        unlisted: parts.unlisted?.(),
+        unlisted: deps.unlisted?.(),
         conditions: [...(isShort() ? ['memory/low'] : []), ...conditions.all()],
         traffic: {
           requests: rate.total(),
@@ -297,21 +297,21 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
         },
       }),
     metrics,
-    takeTopics: () => topics.take(),
+    takeUsageSamples: () => topics.take(),
     pushStatus: push.add,
     handle(request) {
       try {
-        const response = edge.http(request)
-        return response instanceof Promise ? response.catch((thrown) => logBug(thrown, request)) : response
-      } catch (thrown) {
-        return logBug(thrown, request)
+        const response = rpcHandler.http(request)
+        return response instanceof Promise ? response.catch((error) => logBug(error, request)) : response
+      } catch (error) {
+        return logBug(error, request)
       }
     },
     sockets: {
-      isCurrent: front && (async (signal) => (await router.head(0, { signal })) !== undefined),
-      answer: (body, asker) => edge.socket(body, asker),
+      isCurrent: gatewayGroup && (async (signal) => (await router.head(0, { signal })) !== undefined),
+      handle: (body, caller) => rpcHandler.socket(body, caller),
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
-      ...{ events, gate, clock, random: parts.random, log, metrics: eventMetrics },
+      ...{ events, gate, clock, random: deps.random, log, metrics: eventMetrics },
     },
     gate,
     onBroken(cause) {
@@ -319,21 +319,21 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       log.warn('response aborted before it was complete', { error: messageOf(cause), code: faultCode(cause) })
     },
   }
-  const edge = createEdge(options, {
+  const rpcHandler = createRpcHandler(options, {
     pins,
     condition: shown.now,
-    solver,
+    dispatcher,
     admission,
     clock,
     metrics,
-    meter: parts.meter,
+    meter: deps.meter,
     rate,
     failures,
     topics,
     clientOf: gate.clientOf,
     isReady: gateway.isReady,
     status: gateway.status,
-    tracer: parts.tracer,
+    tracer: deps.tracer,
   })
   return gateway
 }

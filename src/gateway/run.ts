@@ -6,24 +6,24 @@
 import { fromUtf8, joinParts } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
 import { type Call, failure, type Settled, success } from './forward/calls.ts'
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import type { Filters } from './filters/filters.ts'
-import { settleFilterCalls } from './filters/settle.ts'
-import { type Forwarded, ownRefusal, TOO_LARGE, type ToForward } from './forward/ask-master.ts'
-import type { Forward } from './forward/forward.ts'
-import type { LastWord } from './forward/last-word.ts'
+import { createFilterCallHandler } from './filters/settle.ts'
+import { type ForwardResponse, gatewayError, TOO_LARGE, type ForwardRequest } from './forward/ask-master.ts'
+import type { Forwarder } from './forward/forward.ts'
+import type { DevNodeOverride } from './forward/last-word.ts'
 import type { Links } from './routing/links.ts'
 import { type GatewayMetrics, LOCAL_CALL_LABELS } from './metrics.ts'
-import { atServedHead, isUnknowable, mayHide } from './forward/not-in-a-block.ts'
-import type { AnswerCache } from './cache/cache.ts'
+import { atServedHead, needsMasterToConfirmAbsence, mayBeFalseNegative } from './forward/not-in-a-block.ts'
+import type { ResponseCache } from './cache/cache.ts'
 import { UNKNOWN } from './transactions/knowledge.ts'
-import { type NonceWish, nonceWishOf } from './transactions/next-nonce.ts'
+import { type NonceRequest, nonceRequestOf } from './transactions/next-nonce.ts'
 import type { Transactions } from './transactions/transactions.ts'
-import type { Asker } from '#link/requests.ts'
-import type { Routed, Router } from './routing/router.ts'
+import type { Caller } from '#link/requests.ts'
+import type { RouteResult, Router } from './routing/router.ts'
 import { gatewayLimits } from './limits.ts'
 
 const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
@@ -33,21 +33,21 @@ const NO_MASTER = { code: RETRY_LATER, message: 'no master is available for this
 const NO_REPLICA = { code: RETRY_LATER, message: 'no replica is available at the current head, try again' }
 const BELOW_MIN = { code: RETRY_LATER, message: 'the served head is below X-Min-Block, try again' }
 const OVERLOADED = { code: RETRY_LATER, message: 'too many requests, try again' }
-const SHORT = ownRefusal(OVERLOADED)
+const OUT_OF_MEMORY = gatewayError(OVERLOADED)
 
-export interface Limits {
+export interface RequestLimits {
   readonly minBlock: number
   readonly untilMs: number
-  readonly asker: Asker
+  readonly caller: Caller
 }
 
-export interface Parts {
+export interface DispatcherDeps {
   readonly filters: Filters
   readonly router: Router
-  readonly forward: Forward
-  readonly lastWord: LastWord
+  readonly forward: Forwarder
+  readonly devNodeOverride: DevNodeOverride
   readonly transactions: Transactions
-  readonly cache: AnswerCache
+  readonly cache: ResponseCache
   readonly links: Links
   readonly clock: Clock
   readonly metrics: GatewayMetrics
@@ -55,18 +55,23 @@ export interface Parts {
   readonly isShort: (wantedBytes?: number) => boolean
 }
 
-export class Run {
+export class BatchExecution {
   forwarded: boolean | 'upstream' = false
-  readonly #parts: Parts
-  readonly #limits: Limits
-  readonly #bound: Promise<Routed> | undefined
+  readonly #deps: DispatcherDeps
+  readonly #limits: RequestLimits
+  readonly #bound: Promise<RouteResult> | undefined
   readonly #toReplicas: readonly Call[]
   #head: Promise<HeadContext | undefined> | undefined
   #forwardedBytes = 0
-  #filterCalls: ReturnType<typeof settleFilterCalls> | undefined
+  #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
 
-  constructor(parts: Parts, limits: Limits, bound: Promise<Routed> | undefined, toReplicas: readonly Call[]) {
-    this.#parts = parts
+  constructor(
+    deps: DispatcherDeps,
+    limits: RequestLimits,
+    bound: Promise<RouteResult> | undefined,
+    toReplicas: readonly Call[],
+  ) {
+    this.#deps = deps
     this.#limits = limits
     this.#bound = bound
     this.#toReplicas = toReplicas
@@ -74,13 +79,13 @@ export class Run {
 
   settle(call: Call): Promise<Settled> | Settled {
     if (call.where === 'replica') return this.#fromReplica(call)
-    if (call.where === 'gateway') return this.#ownAnswer(call)
+    if (call.where === 'gateway') return this.#serveLocally(call)
     if (call.where === 'filter') {
       const bound = () => this.#headOfBody()
-      this.#filterCalls ??= settleFilterCalls({ ...this.#limits, filters: this.#parts.filters, bound })
+      this.#filterCalls ??= createFilterCallHandler({ ...this.#limits, filters: this.#deps.filters, bound })
       return this.#filterCalls(call)
     }
-    const { transactions } = this.#parts
+    const { transactions } = this.#deps
     switch (call.method) {
       case 'eth_sendRawTransaction':
         return this.#fromMaster(call, transactions.send)
@@ -105,7 +110,7 @@ export class Run {
   }
 
   async #fromReplica(call: Call): Promise<Settled> {
-    const routed = (await this.#bound) as Routed
+    const routed = (await this.#bound) as RouteResult
     if (routed.kind === 'late') return failure(call, TIMED_OUT)
     if (routed.kind === 'overloaded') return failure(call, OVERLOADED)
     if (routed.kind === 'unavailable') return this.#unavailable(call)
@@ -123,82 +128,90 @@ export class Run {
       case 'retry':
         return { json: item.json, retryLater: true }
       case 'forward':
-        return this.#instead(call, item, routed)
+        return this.#forwardUnserved(call, item, routed)
     }
   }
 
   /** Returns the replica's response, unless a dev node overrides it. */
   async #confirmed(
     call: Call,
-    item: AnswerItem & { kind: 'answered' | 'encoded' },
+    item: ResponseItem & { kind: 'answered' | 'encoded' },
     head: HeadContext,
   ): Promise<Settled> {
-    const { lastWord } = this.#parts
+    const { devNodeOverride } = this.#deps
     const json = item.kind === 'answered' ? item.json : item.parts
-    if (!lastWord.isWanted(call)) return { json }
+    if (!devNodeOverride.isActive(call)) return { json }
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
-    this.#limits.asker.explain?.('checked the state read against the dev node')
-    const said = await lastWord.against(own, call, { ...this.#limits, head })
-    if (said === undefined) return { json }
+    this.#limits.caller.explain?.('checked the state read against the dev node')
+    const response = await devNodeOverride.compare(own, call, { ...this.#limits, head })
+    if (response === undefined) return { json }
     this.forwarded ||= true
-    return success(call, said)
+    return success(call, response)
   }
 
   /** Forwards a call that the replica cannot serve but a master may. */
-  async #instead(
+  async #forwardUnserved(
     call: Call,
-    item: AnswerItem & { kind: 'forward' },
-    { head, from }: Routed & { kind: 'answer' },
+    item: ResponseItem & { kind: 'forward' },
+    { head, from }: RouteResult & { kind: 'answer' },
   ): Promise<Settled> {
-    const status = from.heard()?.status
+    const status = from.lastStatus()?.status
     const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
-    const request: ToForward = { ...(JSON.parse(item.request) as ToForward), chainFrom: searched.chainFrom }
+    const request: ForwardRequest = {
+      ...(JSON.parse(item.request) as ForwardRequest),
+      chainFrom: searched.chainFrom,
+    }
     if (call.method === 'drover_transactionStatus')
       return this.#fromMaster(call, async (params, limits) => {
-        const said = await this.#parts.transactions.status((params as [string])[0], searched, limits)
-        return request.isAtReplica === true && said === UNKNOWN ? undefined : said // see mayBeFalseNegative
+        const response = await this.#deps.transactions.status((params as [string])[0], searched, limits)
+        return request.isAtReplica === true && response === UNKNOWN ? undefined : response // see mayBeFalseNegative
       })
-    let answer = await this.#ask(request)
-    if (answer === SHORT) return failure(call, OVERLOADED)
+    let response = await this.#forwardRead(request)
+    if (response === OUT_OF_MEMORY) return failure(call, OVERLOADED)
     // A master that is down now is expected to return, so the replica's error is not final.
-    const isPassing = () => this.#parts.links.members('master').length > 0 && isFinalError(item.otherwise)
-    if (answer === undefined && (isUnknowable(call.method) || nonceWishOf(request) || isPassing()))
+    const isTransient = () => this.#deps.links.members('master').length > 0 && isFinalError(item.otherwise)
+    if (
+      response === undefined &&
+      (needsMasterToConfirmAbsence(call.method) || nonceRequestOf(request) || isTransient())
+    )
       return failure(call, NO_MASTER)
     const isHeld = request.held === true || request.isAtReplica === true
     // A dev node may have reverted to a block before the served head.
-    if (answer?.isElsewhere && isHeld && this.#parts.lastWord.isWanted(call)) answer = await this.#ask(call)
+    if (response?.isDataMissing && isHeld && this.#deps.devNodeOverride.isActive(call))
+      response = await this.#forwardRead(call)
     // If no execution client has a block that the replica has, the gap is temporary: a client will import the
     // block, or the replica will fetch the state.
     if (
-      answer === undefined ||
-      answer.isUnknown ||
-      (answer.isElsewhere && isHeld) ||
-      mayHide(request, answer)
+      response === undefined ||
+      response.isUnsupported ||
+      (response.isDataMissing && isHeld) ||
+      mayBeFalseNegative(request, response)
     )
-      return { json: item.otherwise, retryLater: asksToRetry(item.otherwise) }
-    return success(call, atServedHead(call.method, answer, searched))
+      return { json: item.otherwise, retryLater: isRetryable(item.otherwise) }
+    return success(call, atServedHead(call.method, response, searched))
   }
 
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
-    const answer = await (send?.(call.params, this.#limits) ?? this.#forward(call))
-    if (answer === undefined) return failure(call, NO_MASTER)
-    if (answer.isOwn && answer.kind === 'error') return failure(call, JSON.parse(answer.json) as RpcError)
-    if (!answer.isOwn) this.forwarded ||= true
-    return success(call, answer)
+    const response = await (send?.(call.params, this.#limits) ?? this.#forward(call))
+    if (response === undefined) return failure(call, NO_MASTER)
+    if (response.isOwn && response.kind === 'error')
+      return failure(call, JSON.parse(response.json) as RpcError)
+    if (!response.isOwn) this.forwarded ||= true
+    return success(call, response)
   }
 
-  async #ask(call: ToForward): Promise<Forwarded | undefined> {
-    const isForAllPools = this.#parts.transactions.searchesAllPools(call, this.#limits.asker.client)
-    const wish = nonceWishOf(call)
-    const answer = await (wish === undefined
+  async #forwardRead(call: ForwardRequest): Promise<ForwardResponse | undefined> {
+    const isForAllPools = this.#deps.transactions.searchesAllPools(call, this.#limits.caller.client)
+    const nonceRequest = nonceRequestOf(call)
+    const response = await (nonceRequest === undefined
       ? this.#forward({ ...call, isForAllPools })
-      : this.#withNextNonce(wish))
-    if (answer !== undefined) this.forwarded = answer.isUpstream ? 'upstream' : this.forwarded || true
-    return answer
+      : this.#withNextNonce(nonceRequest))
+    if (response !== undefined) this.forwarded = response.isUpstream ? 'upstream' : this.forwarded || true
+    return response
   }
 
-  async #withNextNonce({ address, withNonce }: NonceWish): Promise<Forwarded | undefined> {
-    const nonce = await this.#parts.transactions.pendingNonce(address, this.#limits)
+  async #withNextNonce({ address, withNonce }: NonceRequest): Promise<ForwardResponse | undefined> {
+    const nonce = await this.#deps.transactions.pendingNonce(address, this.#limits)
     if (withNonce === undefined || nonce?.kind !== 'result') return nonce
     return this.#forward(withNonce(JSON.parse(nonce.json) as string))
   }
@@ -207,22 +220,22 @@ export class Run {
    * Forwards a call within the batch's size limit. All responses of a batch stay in memory until the last one
    * arrives.
    */
-  async #forward(call: ToForward): Promise<Forwarded | undefined> {
+  async #forward(call: ForwardRequest): Promise<ForwardResponse | undefined> {
     if (this.#forwardedBytes > FORWARDED_BYTES_MAX) return TOO_LARGE
-    const { forward, isShort } = this.#parts
-    if (isShort()) return SHORT
-    const answer = await forward.ask(call, this.#limits)
+    const { forward, isShort } = this.#deps
+    if (isShort()) return OUT_OF_MEMORY
+    const response = await forward.request(call, this.#limits)
     // A response that was dropped under memory pressure must not look as if no execution client had it.
-    if (isShort(answer?.json.length) && answer === undefined) return SHORT
-    this.#forwardedBytes += answer?.json.length ?? 0
-    return this.#forwardedBytes > FORWARDED_BYTES_MAX ? TOO_LARGE : answer
+    if (isShort(response?.json.length) && response === undefined) return OUT_OF_MEMORY
+    this.#forwardedBytes += response?.json.length ?? 0
+    return this.#forwardedBytes > FORWARDED_BYTES_MAX ? TOO_LARGE : response
   }
 
   /** Serves a call in the gateway as a replica would, at the same head as the rest of the body. */
-  async #ownAnswer(call: Call): Promise<Settled> {
-    const refused = refusalOfOwn(this.#parts, call, this.#limits)
+  async #serveLocally(call: Call): Promise<Settled> {
+    const refused = validateLocalCall(this.#deps, call, this.#limits)
     if (refused !== undefined) return refused
-    const identity = this.#parts.links.identity()
+    const identity = this.#deps.links.identity()
     if (identity === undefined) return failure(call, NO_REPLICA)
     if (call.method === 'eth_chainId') return result(call, identity.chainId)
     const head = await this.#headOfBody()
@@ -230,8 +243,8 @@ export class Run {
   }
 
   #unavailable(call: Call): Settled {
-    const { minBlock, asker } = this.#limits
-    const served = this.#parts.router.boundNow({ minBlock: 0, asker })
+    const { minBlock, caller } = this.#limits
+    const served = this.#deps.router.boundNow({ minBlock: 0, caller })
     return failure(call, served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA)
   }
 
@@ -240,11 +253,11 @@ export class Run {
    * does not wait again.
    */
   #headOfBody(): Promise<HeadContext | undefined> {
-    const { router } = this.#parts
+    const { router } = this.#deps
     this.#head ??=
       this.#bound?.then((routed) =>
         routed.kind === 'answer' ? routed.head : router.boundNow(this.#limits),
-      ) ?? router.head(this.#limits.minBlock, this.#limits.asker)
+      ) ?? router.head(this.#limits.minBlock, this.#limits.caller)
     return this.#head
   }
 }
@@ -258,7 +271,7 @@ function isFinalError(response: string): boolean {
  * Returns true for a retryable error. With `data`, the same code suggests a smaller range, and a retry would
  * not help.
  */
-function asksToRetry(response: string): boolean {
+function isRetryable(response: string): boolean {
   const { error } = JSON.parse(response) as { readonly error?: RpcError }
   return error?.code === CODE.limit && error.data === undefined
 }
@@ -267,21 +280,25 @@ function asksToRetry(response: string): boolean {
  * Counts and validates a call that the gateway serves itself. Returns its error response, or undefined if it
  * is valid.
  */
-export function refusalOfOwn({ metrics }: Parts, call: Call, { asker }: Limits): Settled | undefined {
+export function validateLocalCall(
+  { metrics }: DispatcherDeps,
+  call: Call,
+  { caller }: RequestLimits,
+): Settled | undefined {
   metrics.localCalls.add(1, LOCAL_CALL_LABELS[call.method] as { method: string })
-  asker.explain?.(`the gateway served ${call.method} itself`)
-  const refused = refusalOfAny(call.params)
+  caller.explain?.(`the gateway served ${call.method} itself`)
+  const refused = rejectAnyParams(call.params)
   return refused && failure(call, refused)
 }
 
 /** Returns the error for a method that takes no parameters, if any were passed. */
-function refusalOfAny(params: unknown): RpcError | undefined {
+function rejectAnyParams(params: unknown): RpcError | undefined {
   try {
     readParams(params)
     return undefined
-  } catch (thrown) {
-    if (thrown instanceof RpcFailure) return thrown.error
-    throw thrown
+  } catch (error) {
+    if (error instanceof RpcFailure) return error.error
+    throw error
   }
 }
 

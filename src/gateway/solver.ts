@@ -10,20 +10,20 @@ import { bodyOf } from '#rpc/subscriptions/answer-texts.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ResponseText } from '#rpc/answer.ts'
 import { type Call, type Calls, isSettled, readCalls } from './forward/calls.ts'
-import { createLogCallMaker, readsFilterLogs } from './filters/settle.ts'
-import type { Glance } from './forward/glance.ts'
-import { joinNeeds, type Needs, needsOf } from './routing/needs.ts'
-import type { Routed } from './routing/router.ts'
-import { type Limits, type Parts, refusalOfOwn, result, Run } from './run.ts'
+import { createFilterLogsRewriter, readsFilterLogs } from './filters/settle.ts'
+import type { MethodScan } from './forward/glance.ts'
+import { mergeRequirements, type Requirements, requirementsOf } from './routing/needs.ts'
+import type { RouteResult } from './routing/router.ts'
+import { type RequestLimits, type DispatcherDeps, validateLocalCall, result, BatchExecution } from './run.ts'
 import { FORWARD_CONCURRENCY } from './limits.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
-export interface Solution {
+export interface DispatchResult {
   readonly batch: boolean
   readonly jsons: readonly ResponseText[]
   /** True if every call failed with an error that callers should retry. */
   readonly retryLater: boolean
-  readonly forwarded: Run['forwarded']
+  readonly forwarded: BatchExecution['forwarded']
   readonly head?: HeadContext | undefined
   readonly verifiedNumber?: number | undefined
   /** Releases the buffers of the responses. Call it after they have been read. */
@@ -32,24 +32,27 @@ export interface Solution {
   readonly sent?: (() => void) | undefined
 }
 
-export interface Solver {
+export interface Dispatcher {
   /** Serves one body. A string result is the response to a body without valid calls. */
-  solve(asked: Glance | Calls, limits: Limits): Solution | string | Promise<Solution | string>
+  dispatch(
+    input: MethodScan | Calls,
+    limits: RequestLimits,
+  ): DispatchResult | string | Promise<DispatchResult | string>
 }
 
-export function createSolver(parts: Parts): Solver {
+export function createDispatcher(deps: DispatcherDeps): Dispatcher {
   return {
-    solve(asked, limits) {
-      if (asked.kind === 'calls')
-        return solveOwn(parts, asked, limits) ?? solveCalls(parts, asked, { limits })
-      if (parts.lastWord.isWanted()) return solveRead(parts, asked, { limits })
-      const finish = (routed: Routed): Solution | string | Promise<Solution> => {
+    dispatch(input, limits) {
+      if (input.kind === 'calls')
+        return serveBlockNumber(deps, input, limits) ?? dispatchCalls(deps, input, { limits })
+      if (deps.devNodeOverride.isActive()) return parseAndDispatch(deps, input, { limits })
+      const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
         // A response without a block means that the body had no calls.
         const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
-        const passed = isRead ? passOn(asked, routed) : undefined
-        return passed ?? solveRead(parts, asked, { limits, early: routed })
+        const passed = isRead ? passThrough(input, routed) : undefined
+        return passed ?? parseAndDispatch(deps, input, { limits, early: routed })
       }
-      const routed = parts.cache.ask(asked, asking(limits, true, asked.needs))
+      const routed = deps.cache.route(input, routeOptions(limits, true, input.needs))
       return routed instanceof Promise ? routed.then(finish) : finish(routed)
     },
   }
@@ -59,68 +62,88 @@ export function createSolver(parts: Parts): Solver {
  * Fast path for a single `eth_blockNumber`, which callers poll. Applies only if a head is available without
  * waiting.
  */
-function solveOwn(parts: Parts, { batch, items: [call] }: Calls, limits: Limits): Solution | undefined {
+function serveBlockNumber(
+  deps: DispatcherDeps,
+  { batch, items: [call] }: Calls,
+  limits: RequestLimits,
+): DispatchResult | undefined {
   if (batch || call === undefined || isSettled(call) || call.method !== 'eth_blockNumber') return undefined
-  const head = parts.links.identity() && parts.router.boundNow(limits)
+  const head = deps.links.identity() && deps.router.boundNow(limits)
   if (head === undefined) return undefined
-  const refused = refusalOfOwn(parts, call, limits)
+  const refused = validateLocalCall(deps, call, limits)
   const { json, retryLater = false } = refused ?? result(call, head.head.number)
   const jsons = json === undefined ? [] : [json]
   return { batch, jsons, retryLater, forwarded: false, head: refused ? undefined : head }
 }
 
-function solveRead(parts: Parts, { body }: Glance, how: How): Promise<Solution> | string {
+function parseAndDispatch(
+  deps: DispatcherDeps,
+  { body }: MethodScan,
+  options: DispatchOptions,
+): Promise<DispatchResult> | string {
   const calls = readCalls(body)
-  return typeof calls === 'string' ? calls : solveCalls(parts, calls, how)
+  return typeof calls === 'string' ? calls : dispatchCalls(deps, calls, options)
 }
 
-interface How {
-  readonly limits: Limits
+interface DispatchOptions {
+  readonly limits: RequestLimits
   /** The routing result, if the whole body was already sent to a replica. */
-  readonly early?: Routed
+  readonly early?: RouteResult
 }
 
-async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): Promise<Solution> {
+async function dispatchCalls(
+  deps: DispatcherDeps,
+  calls: Calls,
+  { limits, early }: DispatchOptions,
+): Promise<DispatchResult> {
   if (calls.items.some(readsFilterLogs))
-    return solveCalls(parts, await withLogCalls(parts, calls, limits), { limits })
+    return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
   if (toReplicas.length === 0)
-    return await solveInParts(parts, calls, { limits, bound: undefined, toReplicas })
-  const isConfirmed = toReplicas.some(parts.lastWord.isWanted)
+    return await dispatchEach(deps, calls, { limits, bound: undefined, toReplicas })
+  const isConfirmed = toReplicas.some(deps.devNodeOverride.isActive)
   // Used as `minBlock`, this also releases the body from an older head that its burst was bound to.
-  const newest = isConfirmed ? await parts.lastWord.caughtUp(toReplicas, limits) : 0
-  const how = asking(
+  const newest = isConfirmed ? await deps.devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
+  const options = routeOptions(
     newest > limits.minBlock ? { ...limits, minBlock: newest } : limits,
     toReplicas.every((call) => call.repeatable),
-    toReplicas.map(({ method }) => needsOf(method)).reduce(joinNeeds),
+    toReplicas.map(({ method }) => requirementsOf(method)).reduce(mergeRequirements),
   )
   if (toReplicas.length < calls.items.length)
-    return solveInParts(parts, calls, {
+    return dispatchEach(deps, calls, {
       limits,
-      bound: parts.router.ask(bodyOf(toReplicas, calls.batch), how),
+      bound: deps.router.route(bodyOf(toReplicas, calls.batch), options),
       toReplicas,
     })
-  const routed = early ?? (await parts.router.ask(calls.body, how))
-  const passed = isConfirmed ? undefined : passOn(calls, routed)
-  return passed ?? solveInParts(parts, calls, { limits, bound: Promise.resolve(routed), toReplicas })
+  const routed = early ?? (await deps.router.route(calls.body, options))
+  const passed = isConfirmed ? undefined : passThrough(calls, routed)
+  return passed ?? dispatchEach(deps, calls, { limits, bound: Promise.resolve(routed), toReplicas })
 }
 
-async function withLogCalls({ filters }: Parts, calls: Calls, limits: Limits): Promise<Calls> {
-  const logCallOf = createLogCallMaker({ ...limits, filters })
-  const items = await inTurns(calls.items, (item) => (readsFilterLogs(item) ? logCallOf(item) : item))
+async function withLogCalls(
+  { filters }: DispatcherDeps,
+  calls: Calls,
+  limits: RequestLimits,
+): Promise<Calls> {
+  const logCallOf = createFilterLogsRewriter({ ...limits, filters })
+  const items = await mapInChunks(calls.items, (item) => (readsFilterLogs(item) ? logCallOf(item) : item))
   const open = items.filter((item): item is Call => !isSettled(item))
   return { ...calls, items, body: open.length === 0 ? calls.body : bodyOf(open, calls.batch) }
 }
 
-function asking({ minBlock, untilMs, asker }: Limits, repeatable: boolean, needs: Needs) {
-  return { minBlock, untilMs, asker, repeatable, needs }
+function routeOptions(
+  { minBlock, untilMs, caller }: RequestLimits,
+  repeatable: boolean,
+  needs: Requirements,
+) {
+  return { minBlock, untilMs, caller, repeatable, needs }
 }
 
 /** Returns the replica's responses if all of them can be passed through unchanged, otherwise undefined. */
-function passOn(
-  { batch, count }: Pick<Glance | Calls, 'batch' | 'count'>,
-  routed: Routed,
-): Solution | undefined {
+function passThrough(
+  { batch, count }: Pick<MethodScan | Calls, 'batch' | 'count'>,
+  routed: RouteResult,
+): DispatchResult | undefined {
   if (routed.kind !== 'answer' || routed.answer.items.length !== count) return undefined
   const jsons: ResponseText[] = []
   let retryLater = true
@@ -143,37 +166,37 @@ function passOn(
 }
 
 /** Sends each call to the role that serves it, and merges the responses. */
-async function solveInParts(
-  parts: Parts,
+async function dispatchEach(
+  deps: DispatcherDeps,
   calls: Calls,
   {
     limits,
     bound,
     toReplicas,
   }: {
-    readonly limits: Limits
-    readonly bound: Promise<Routed> | undefined
+    readonly limits: RequestLimits
+    readonly bound: Promise<RouteResult> | undefined
     readonly toReplicas: readonly Call[]
   },
-): Promise<Solution> {
-  const run = new Run(parts, limits, bound, toReplicas)
-  const settled = await inTurns(calls.items, (item) => (isSettled(item) ? item : run.settle(item)))
-  const said = settled.filter((one) => one.json !== undefined)
-  const heard = settled.filter(({ sent }) => sent !== undefined)
-  const { head, verifiedNumber } = await run.boundTo()
+): Promise<DispatchResult> {
+  const execution = new BatchExecution(deps, limits, bound, toReplicas)
+  const settled = await mapInChunks(calls.items, (item) => (isSettled(item) ? item : execution.settle(item)))
+  const responses = settled.filter((one) => one.json !== undefined)
+  const withSentCallback = settled.filter(({ sent }) => sent !== undefined)
+  const { head, verifiedNumber } = await execution.boundTo()
   return {
     batch: calls.batch,
-    jsons: said.map((one) => one.json as ResponseText),
-    retryLater: said.length > 0 && said.every((one) => one.retryLater === true),
-    forwarded: run.forwarded,
+    jsons: responses.map((one) => one.json as ResponseText),
+    retryLater: responses.length > 0 && responses.every((one) => one.retryLater === true),
+    forwarded: execution.forwarded,
     head,
     verifiedNumber,
-    sent: heard.length === 0 ? undefined : () => heard.forEach(({ sent }) => sent?.()),
+    sent: withSentCallback.length === 0 ? undefined : () => withSentCallback.forEach(({ sent }) => sent?.()),
   }
 }
 
 /** In order, at most FORWARD_CONCURRENCY at a time. */
-async function inTurns<T, U>(items: readonly T[], work: (item: T) => Promise<U> | U): Promise<U[]> {
+async function mapInChunks<T, U>(items: readonly T[], work: (item: T) => Promise<U> | U): Promise<U[]> {
   if (items.length === 1) return [await work(items[0] as T)]
   const out: U[] = []
   for (let at = 0; at < items.length; at += FORWARD_CONCURRENCY)

@@ -4,14 +4,14 @@ import '#test/support/core.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createDirectory } from '#link/directory.ts'
-import { wholeBody } from '#io/net/http.ts'
+import { bodyToBytes } from '#io/net/http.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openScope } from '#lib/scope.ts'
 import { createMemoryTransport, type MemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
@@ -22,8 +22,8 @@ import { block, headAt, SECRET, startStubReplica } from './testing/stub-replica.
 const MASTERS = ['master-0:1', 'master-1:1'] as const
 const BLOCK_MS = 500
 /** The block range during which one master is faulty. */
-const TROUBLE_FROM = 8
-const TROUBLE_TO = 28
+const FAILURE_FROM = 8
+const FAILURE_TO = 28
 
 /**
  * Starts a gateway in front of a stub replica and two production master links, whose execution clients take
@@ -37,7 +37,7 @@ async function rig() {
   const clients = MASTERS.map(() => createPoolClient(chain, clock))
   for (const [i, client] of clients.entries()) startMaster(MASTERS[i] as string, client)
   const replica = await startStubReplica({ address: 'replica:1', at: headAt(0) }, { transport, clock })
-  replica.answer = (body, { head }) => answerAt(chain, fromUtf8(body), head)
+  replica.respond = (body, { head }) => respondAt(chain, fromUtf8(body), head)
   const gateway = startGateway(
     {
       ...{ id: 'test', secret: SECRET, bodyBytesMax: 10_000, requestTimeMaxMs: 30_000 },
@@ -55,7 +55,7 @@ async function rig() {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const headers = { 'content-type': 'application/json' }
     const request = { method: 'POST', target: '/', headers, body, remote: '192.0.2.1', signal }
-    return JSON.parse(fromUtf8(wholeBody(await gateway.handle(request)))) as {
+    return JSON.parse(fromUtf8(bodyToBytes(await gateway.handle(request)))) as {
       readonly result?: string
       readonly error?: { readonly code: number; readonly message: string }
     }
@@ -75,21 +75,21 @@ async function rig() {
     const now = () => {
       if (!execution.hangs()) clientNumber = execution.head()
       return {
-        ...{ isDraining: false, applied: 0, decided: [], isMaintained: false, isForDevelopment: false },
+        ...{ isDraining: false, applied: 0, decided: [], isMaintained: false, isDevNode: false },
         ...{ clientNumber, behind: chain.number - clientNumber, leader: undefined, conditions: [] },
       }
     }
     // Poll as the master's follower does.
     scope.spawn('poll', async (signal) => {
       for (;;) {
-        await client.ask('eth_getTransactionCount', []).catch(() => {}) // it timed out
+        await client.request('eth_getTransactionCount', []).catch(() => {}) // it timed out
         await clock.sleep(250, signal)
       }
     })
     startMasterLink(
       { id: address, link: address, secret: SECRET },
       {
-        standing: { joined: Promise.resolve(identity), now, onChange: () => () => {} },
+        statusSource: { joined: Promise.resolve(identity), now, onChange: () => () => {} },
         ...{ client, transport, clock, random: createPrng(address), log: silent },
         metrics: createMasterMetrics(createMeterRegistry()),
       },
@@ -102,14 +102,14 @@ async function rig() {
  * Responds as a replica would, with the receipts and nonces of its blocks. Reads of `pending` are left to
  * masters.
  */
-function answerAt(chain: PoolChain, text: string, head: HeadContext) {
+function respondAt(chain: PoolChain, text: string, head: HeadContext) {
   const parsed = JSON.parse(text) as Asked | readonly Asked[]
   const calls = Array.isArray(parsed) ? (parsed as readonly Asked[]) : [parsed as Asked]
-  const items = calls.map(({ id, method, params }): AnswerItem => {
+  const items = calls.map(({ id, method, params }): ResponseItem => {
     if (params.includes('pending'))
       return { kind: 'forward', request: text, otherwise: '{"error":{"code":-32005}}' }
-    const place = chain.placeOf(String(params[0]), head.head.number)
-    const receipt = place === undefined ? null : { blockNumber: `0x${place.toString(16)}` }
+    const includedIn = chain.blockNumberOf(String(params[0]), head.head.number)
+    const receipt = includedIn === undefined ? null : { blockNumber: `0x${includedIn.toString(16)}` }
     const nonce = `0x${chain.nonceAt(head.head.number).toString(16)}`
     const result = method === 'eth_getTransactionReceipt' ? receipt : nonce
     return { kind: 'answered', json: JSON.stringify({ jsonrpc: '2.0', id, result }) }
@@ -122,12 +122,12 @@ interface Asked {
   readonly params: readonly unknown[]
 }
 
-interface Trouble {
+interface Failure {
   readonly begin: (client: PoolClient, transport: MemoryTransport, address: string) => void
   readonly end: (client: PoolClient, transport: MemoryTransport, address: string) => void
 }
 
-const TROUBLES: Readonly<Record<string, Trouble>> = {
+const FAILURES: Readonly<Record<string, Failure>> = {
   'has a client that hangs': { begin: (client) => client.hang(), end: (client) => client.heal() },
   'is paused': {
     begin: (_, transport, address) => transport.stall(address),
@@ -146,7 +146,7 @@ const TROUBLES: Readonly<Record<string, Trouble>> = {
   },
 }
 
-for (const [name, trouble] of Object.entries(TROUBLES))
+for (const [name, failure] of Object.entries(FAILURES))
   test(`the gateway loses none of 1,000 transactions while a master ${name}, and reads of pending stay fast`, async () => {
     const { clock, transport, scope, chain, clients, call, buildBlock } = await rig()
     const sent: string[] = []
@@ -169,16 +169,16 @@ for (const [name, trouble] of Object.entries(TROUBLES))
     let over = false
     const done = user().finally(() => (over = true))
     for (let blocks = 0; !over; blocks++) {
-      if (blocks === TROUBLE_FROM) {
+      if (blocks === FAILURE_FROM) {
         assert(
           clients.every(({ pendingReads }) => pendingReads > 0),
           'all clients are asked for the nonce',
         )
         troubled = { client: clients[0] as PoolClient, address: MASTERS[0] as string }
-        trouble.begin(troubled.client, transport, troubled.address)
+        failure.begin(troubled.client, transport, troubled.address)
       }
-      if (blocks === TROUBLE_TO && troubled !== undefined) {
-        trouble.end(troubled.client, transport, troubled.address)
+      if (blocks === FAILURE_TO && troubled !== undefined) {
+        failure.end(troubled.client, transport, troubled.address)
         troubled = undefined
       }
       await clock.advance(BLOCK_MS)

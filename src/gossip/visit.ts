@@ -5,16 +5,16 @@
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Result } from '#gossip/codec/frames.ts'
-import { aggregate, type Answers, holders, snapshotHolders } from './membership/answers.ts'
-import { judge } from './membership/health.ts'
+import { aggregate, type QueryResponses, holders, snapshotHolders } from './membership/answers.ts'
+import { assessHealth } from './membership/health.ts'
 import { Settings } from './membership/settings.ts'
 import { Table } from './membership/table.ts'
 import { trending } from './membership/trending.ts'
-import type { MemberParts } from './member.ts'
-import { createAsks } from './net/asks.ts'
+import type { MemberDeps } from './member.ts'
+import { createRequestTracker } from './net/asks.ts'
 import { Links } from './net/links.ts'
 
-export interface Visit {
+export interface InspectOptions {
   readonly join: readonly string[]
   readonly secret: string | undefined
   readonly timeoutMs: number
@@ -24,7 +24,7 @@ export interface Visit {
   readonly set?: { readonly name: string; readonly value: string } | undefined
 }
 
-export type Report = ReturnType<typeof reportOf>
+export type GossipReport = ReturnType<typeof reportOf>
 
 /**
  * Connects to the first reachable address in `options.join`, applies `options.set` if present, and returns a
@@ -32,51 +32,59 @@ export type Report = ReturnType<typeof reportOf>
  *
  * @throws Fault member/rejected, member/malformed, handshake/*, net/*
  */
-export async function visit(
-  wish: Visit,
-  parts: Pick<MemberParts, 'transport' | 'clock' | 'random'>,
-): Promise<Report> {
-  const { ask, take, lost } = createAsks((peer, frame) => links.send(peer, frame), parts.clock)
+export async function inspectGossip(
+  options: InspectOptions,
+  deps: Pick<MemberDeps, 'transport' | 'clock' | 'random'>,
+): Promise<GossipReport> {
+  const { sendRequest, onResponse, lost } = createRequestTracker(
+    (peer, frame) => links.send(peer, frame),
+    deps.clock,
+  )
   const links = new Links(
-    { name: `operator ${toHex(parts.random.bytes(4))}`, secret: wish.secret },
+    { name: `operator ${toHex(deps.random.bytes(4))}`, secret: options.secret },
     {
-      ...parts,
+      ...deps,
       onLost: lost,
-      onFrame: (peer, frame) => (frame.kind === 'result' || frame.kind === 'refusal') && take(peer, frame),
+      onFrame: (peer, frame) =>
+        (frame.kind === 'result' || frame.kind === 'refusal') && onResponse(peer, frame),
     },
   )
   try {
-    const peer = await callFirst(wish.join, links)
-    if (wish.set !== undefined) await ask(peer, { kind: 'set', ...wish.set })
-    const { answers } = await ask(peer, { kind: 'query', timeoutMs: Math.ceil(wish.timeoutMs) })
-    return reportOf(await ask(peer, { kind: 'copy' }), new Map(answers), wish)
+    const peer = await connectToFirst(options.join, links)
+    if (options.set !== undefined) await sendRequest(peer, { kind: 'set', ...options.set })
+    const { answers } = await sendRequest(peer, { kind: 'query', timeoutMs: Math.ceil(options.timeoutMs) })
+    return reportOf(await sendRequest(peer, { kind: 'copy' }), new Map(answers), options)
   } finally {
     links.close()
   }
 }
 
-function callFirst([first = '', ...others]: readonly string[], links: Links): Promise<string> {
-  return links.call(first).catch((thrown: unknown) => {
-    if (others.length === 0 || !(thrown instanceof Fault)) throw thrown
-    return callFirst(others, links)
+function connectToFirst([first = '', ...others]: readonly string[], links: Links): Promise<string> {
+  return links.connect(first).catch((error: unknown) => {
+    if (others.length === 0 || !(error instanceof Fault)) throw error
+    return connectToFirst(others, links)
   })
 }
 
-function reportOf(copy: Result<'copy'>, answers: Answers, { above = -1, generation }: Visit) {
+function reportOf(
+  copy: Result<'copy'>,
+  responses: QueryResponses,
+  { above = -1, generation }: InspectOptions,
+) {
   const [table, settings] = [new Table(), new Settings()]
   for (const entry of copy.entries) table.merge(entry, 0)
   for (const setting of copy.settings) settings.merge(setting)
-  const known = judge(table.rows, Number(settings.get('votes')), 0)
-  const replicas = known.filter(({ card }) => card.role === 'replica')
+  const known = assessHealth(table.rows, Number(settings.get('votes')), 0)
+  const replicas = known.filter(({ record }) => record.role === 'replica')
   return {
-    members: known.map(({ owner, card, facts, health, heardMs, reporters }) => ({
-      ...{ ...card, ...(answers.get(owner) ?? facts.report?.value) },
-      ...{ overlay: owner, health, votesAgainst: reporters.size, hasAnswered: answers.has(owner) },
-      silentSeconds: answers.has(owner) ? 0 : Math.round(-heardMs / 1_000),
+    members: known.map(({ owner, record, facts, health, lastSeenMs, reporters }) => ({
+      ...{ ...record, ...(responses.get(owner) ?? facts.report?.value) },
+      ...{ overlay: owner, health, votesAgainst: reporters.size, hasAnswered: responses.has(owner) },
+      silentSeconds: responses.has(owner) ? 0 : Math.round(-lastSeenMs / 1_000),
     })),
-    replicas: { head: aggregate(replicas, answers, 'head'), load: aggregate(replicas, answers, 'load') },
-    holders: holders(known, answers, { above, generation }).map(({ card }) => card.name),
-    snapshots: snapshotHolders(known, answers, { above, generation }),
+    replicas: { head: aggregate(replicas, responses, 'head'), load: aggregate(replicas, responses, 'load') },
+    holders: holders(known, responses, { above, generation }).map(({ record }) => record.name),
+    snapshots: snapshotHolders(known, responses, { above, generation }),
     trending: trending(known),
     settings: settings.values(),
   }

@@ -5,7 +5,7 @@ export interface Clock {
   /** Monotonic time in fractional milliseconds from an arbitrary origin. */
   nowMs(): number
   /** Runs `callback` once after `delayMs`. */
-  after(delayMs: number, fire: () => void): Timer
+  after(delayMs: number, callback: () => void): Timer
   /** Resolves after `delayMs`; rejects with the signal's reason when it is aborted first. */
   sleep(delayMs: number, signal?: AbortSignal): Promise<void>
 }

@@ -1,5 +1,5 @@
 /** Compression of frame sections: zstd level 1 in production, no compression (`stored`) in the simulation. */
-export interface Compress {
+export interface Compressor {
   readonly codec: 'zstd' | 'stored'
   compress(raw: Uint8Array): Uint8Array
   /**
@@ -7,5 +7,5 @@ export interface Compress {
    *
    * @throws Fault compress/damaged unless the result is exactly `rawLength` bytes long
    */
-  expand(codec: 'zstd' | 'stored', bytes: Uint8Array, rawLength: number): Uint8Array
+  decompress(codec: 'zstd' | 'stored', bytes: Uint8Array, rawLength: number): Uint8Array
 }

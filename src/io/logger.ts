@@ -18,27 +18,30 @@ export type Fields = Readonly<
 >
 
 /** Logs a recurring problem without flooding the log. */
-export interface Trouble {
+export interface ProblemLog {
   /** Reports one occurrence of the problem. */
-  met(fields: Fields): void
+  report(fields: Fields): void
   /** Reports that the problem is over. Does nothing if none was reported. */
-  over(): void
+  resolved(): void
 }
 
 /**
  * Creates a log for a recurring problem. The first occurrence is logged as a warning, repeats at debug level,
  * and the recovery at info level.
  */
-export function logTrouble(log: Logger, lines: { readonly says: string; readonly over: string }): Trouble {
-  let isMet = false
+export function createProblemLog(
+  log: Logger,
+  lines: { readonly message: string; readonly resolved: string },
+): ProblemLog {
+  let isActive = false
   return {
-    met(fields) {
-      log[isMet ? 'debug' : 'warn'](lines.says, fields)
-      isMet = true
+    report(fields) {
+      log[isActive ? 'debug' : 'warn'](lines.message, fields)
+      isActive = true
     },
-    over() {
-      if (isMet) log.info(lines.over)
-      isMet = false
+    resolved() {
+      if (isActive) log.info(lines.resolved)
+      isActive = false
     },
   }
 }

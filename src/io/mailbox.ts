@@ -8,7 +8,7 @@ export interface Mailbox<Out, In> {
    *
    * @param transfer buffers of the message to transfer to the receiver; all others are copied
    */
-  post(message: Out, handedOver?: readonly ArrayBuffer[]): void
+  post(message: Out, transfer?: readonly ArrayBuffer[]): void
   onMessage(handler: (message: In) => void): void
 }
 

@@ -45,7 +45,7 @@ const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
 export const MEMORY_POLL_INTERVAL_MS = 100
 const READ_EVERY_BYTES = 4 * 1024 * 1024
 /** A shortage ends when this multiple of the reserve is free. */
-const ENOUGH_RESERVES = 1.5
+const RECOVERY_FACTOR = 1.5
 /** Garbage collection delays requests, so it is rate-limited. */
 const RECLAIM_EVERY_MS = 1_000
 /** Under heavy load shortages come and go, so their log lines are rate-limited. */
@@ -63,7 +63,7 @@ export interface MemoryGuard {
 
 /** Starts a guard that samples memory use every 100 ms, and exports it as metrics, until the scope closes. */
 export function startMemoryGuard(
-  parts: {
+  deps: {
     readonly memory: Memory
     readonly clock: Clock
     readonly log: Logger
@@ -74,18 +74,18 @@ export function startMemoryGuard(
   },
   scope: Scope,
 ): MemoryGuard {
-  const { memory, clock, log } = parts
-  const metrics = declareMetrics(parts.meter)
+  const { memory, clock, log } = deps
+  const metrics = declareMetrics(deps.meter)
   let short = false
-  let lookedMs = 0
-  let unseenBytes = 0
+  let sampledMs = 0
+  let unsampledBytes = 0
   let reclaimedMs = Number.NEGATIVE_INFINITY
   let loggedMs = Number.NEGATIVE_INFINITY
   /** True if a shortage has been logged but its end has not. */
-  let told = false
-  const look = (): void => {
-    lookedMs = clock.nowMs()
-    unseenBytes = 0
+  let isShortageLogged = false
+  const sample = (): void => {
+    sampledMs = clock.nowMs()
+    unsampledBytes = 0
     const uses = memory.read()
     for (const { source, usedBytes, limitBytes } of uses) {
       metrics.used.set(usedBytes, { source })
@@ -96,34 +96,34 @@ export function startMemoryGuard(
     short = tight !== undefined && isShort(tight, wasShort)
     const nowMs = clock.nowMs()
     if (short && tight !== undefined && nowMs - reclaimedMs >= RECLAIM_EVERY_MS) {
-      parts.shrink?.()
+      deps.shrink?.()
       memory.reclaim()
       reclaimedMs = clock.nowMs()
     }
     if (short === wasShort) return
     metrics.pressure.set(short ? 1 : 0)
     if (short) metrics.pressureEvents.add(1)
-    parts.changed?.(short)
-    if (tight === undefined || (short ? nowMs - loggedMs < LOG_EVERY_MS : !told)) return
-    told = short
+    deps.changed?.(short)
+    if (tight === undefined || (short ? nowMs - loggedMs < LOG_EVERY_MS : !isShortageLogged)) return
+    isShortageLogged = short
     loggedMs = nowMs
-    const facts = { source: tight.source, usedBytes: tight.usedBytes, limitBytes: tight.limitBytes }
-    if (short) log.warn('memory is low: rejecting new requests', facts)
-    else log.info('memory has recovered', facts)
+    const fields = { source: tight.source, usedBytes: tight.usedBytes, limitBytes: tight.limitBytes }
+    if (short) log.warn('memory is low: rejecting new requests', fields)
+    else log.info('memory has recovered', fields)
   }
   metrics.pressure.set(0)
-  look()
+  sample()
   scope.spawn('memory guard', async (signal) => {
     for (;;) {
       await clock.sleep(MEMORY_POLL_INTERVAL_MS, signal)
-      look()
+      sample()
     }
   })
   return {
     isShort(wantedBytes = 0) {
-      unseenBytes += wantedBytes
+      unsampledBytes += wantedBytes
       // A busy thread runs its timers late, and keeps allocating meanwhile.
-      if (clock.nowMs() - lookedMs > MEMORY_POLL_INTERVAL_MS || unseenBytes > READ_EVERY_BYTES) look()
+      if (clock.nowMs() - sampledMs > MEMORY_POLL_INTERVAL_MS || unsampledBytes > READ_EVERY_BYTES) sample()
       return short
     },
   }
@@ -142,7 +142,7 @@ export function freeBytes(uses: readonly MemoryUse[]): number {
 }
 
 function isShort(use: MemoryUse, wasShort: boolean): boolean {
-  return use.limitBytes - use.usedBytes < reserveOf(use) * (wasShort ? ENOUGH_RESERVES : 1)
+  return use.limitBytes - use.usedBytes < reserveOf(use) * (wasShort ? RECOVERY_FACTOR : 1)
 }
 
 /** The limit with the least free memory relative to its reserve. */

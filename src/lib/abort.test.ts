@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { firstOf } from './abort.ts'
+import { anySignal } from './abort.ts'
 
 test('anySignal aborts with the reason of the first signal that aborts', () => {
   const [a, b] = [new AbortController(), new AbortController()]
-  const both = firstOf(a.signal, b.signal)
+  const both = anySignal(a.signal, b.signal)
   assert.equal(both.aborted, false)
   b.abort('b')
   assert.deepEqual([both.aborted, both.reason], [true, 'b'])
@@ -14,6 +14,6 @@ test('anySignal aborts with the reason of the first signal that aborts', () => {
 
 test('anySignal is aborted immediately if an input is already aborted', () => {
   const aborted = AbortSignal.abort('before')
-  const both = firstOf(new AbortController().signal, aborted)
+  const both = anySignal(new AbortController().signal, aborted)
   assert.deepEqual([both.aborted, both.reason], [true, 'before'])
 })

@@ -7,7 +7,7 @@
  * `AbortSignal.any` does not work here: if none of its sources ever aborts, Node keeps its signal and all
  * listeners alive, and the simulation's killed processes never abort theirs.
  */
-export function firstOf(...signals: readonly AbortSignal[]): AbortSignal {
+export function anySignal(...signals: readonly AbortSignal[]): AbortSignal {
   const controller = new AbortController()
   const abort = (): void => {
     for (const signal of signals) signal.removeEventListener('abort', abort)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type ByteStream, inARow } from './byte-stream.ts'
+import { type ByteStream, concatStreams } from './byte-stream.ts'
 
 /** Creates a stream that yields these texts and then ends or fails. */
 function streamOf(texts: readonly string[], breaks = false) {
@@ -18,7 +18,7 @@ function streamOf(texts: readonly string[], breaks = false) {
 }
 
 test('concatStreams reads parts and streams in order', async () => {
-  const row = inARow([['[', '1'], streamOf(['2', '3']).stream, [','], streamOf([]).stream, [']']])
+  const row = concatStreams([['[', '1'], streamOf(['2', '3']).stream, [','], streamOf([]).stream, [']']])
   let text = ''
   for (let parts = await row.next(); parts !== undefined; parts = await row.next()) text += parts.join('')
   assert.equal(text, '[123,]')
@@ -27,7 +27,7 @@ test('concatStreams reads parts and streams in order', async () => {
 test('concatStreams cancels only unfinished streams on cancellation or failure', async () => {
   for (const breaks of [false, true]) {
     const [ended, open, later] = [streamOf([]), streamOf(['1'], breaks), streamOf(['2'])]
-    const row = inARow([ended.stream, open.stream, later.stream])
+    const row = concatStreams([ended.stream, open.stream, later.stream])
     assert.deepEqual(await row.next(), ['1'])
     if (breaks) await assert.rejects(async () => row.next(), /broke off/)
     else row.cancel()

@@ -17,16 +17,16 @@ for (let i = 0; i < 16; i++) {
 }
 
 /** Longer input is converted with TextDecoder, because String.fromCharCode is slow with many arguments. */
-const CALLED_BYTES_MAX = 64
+const SHORT_HEX_BYTES_MAX = 64
 /** One reusable array of character codes for each input length. */
 const SHORT_CODES: number[][] = []
-for (let length = 0; length <= CALLED_BYTES_MAX; length++)
+for (let length = 0; length <= SHORT_HEX_BYTES_MAX; length++)
   SHORT_CODES.push([48, 120, ...new Array<number>(2 * length).fill(0)])
 const ODD_CODES = SHORT_CODES.map((codes) => codes.slice(0, -1))
 
 /** Encodes `bytes[from..to)` as 0x-prefixed hex, two digits per byte. */
 export function toHex(bytes: Uint8Array, from = 0, to = bytes.length): Hex {
-  if (to - from > CALLED_BYTES_MAX) return longHex(bytes, from, to)
+  if (to - from > SHORT_HEX_BYTES_MAX) return longHex(bytes, from, to)
   // Avoid concatenation: V8 must flatten such a string when it is first compared or looked up, as every hash
   // is.
   const codes = SHORT_CODES[to - from] as number[]
@@ -108,14 +108,14 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
 }
 
 /** Lists up to this length are sorted by insertion, which saves setting up V8's sort. */
-const INSERTED_MAX = 8
+const INSERTION_SORT_MAX = 8
 
 /**
  * Returns a stably sorted copy, like `toSorted`, but faster for short lists such as the keys that one
  * transaction changes.
  */
 export function sortedBy<T>(items: readonly T[], compare: (a: T, b: T) => number): T[] {
-  if (items.length > INSERTED_MAX) return items.toSorted(compare)
+  if (items.length > INSERTION_SORT_MAX) return items.toSorted(compare)
   const sorted: T[] = []
   for (const item of items) {
     let at = sorted.length
@@ -215,15 +215,15 @@ export function fromUtf8(bytes: Uint8Array): string {
  * A sequence of strings and byte arrays to be sent in order without concatenating them. Strings are sent as
  * UTF-8.
  */
-export type Parts = readonly (string | Uint8Array)[]
+export type Deps = readonly (string | Uint8Array)[]
 
 /** Returns the total length of the parts, counting characters for strings and bytes for arrays. */
-export function sizeOf(parts: Parts): number {
+export function sizeOf(parts: Deps): number {
   return parts.reduce((sum, { length }) => sum + length, 0)
 }
 
 /** Concatenates the parts into one array, encoding strings as UTF-8. */
-export function joinParts(parts: Parts): Uint8Array {
+export function joinParts(parts: Deps): Uint8Array {
   return concatBytes(...parts.map((part) => (typeof part === 'string' ? utf8(part) : part)))
 }
 

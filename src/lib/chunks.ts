@@ -5,11 +5,11 @@
  */
 import { assert } from './assert.ts'
 
-export interface Chunks {
+export interface BufferPool {
   readonly bytesEach: number
-  take(): Uint8Array
+  acquire(): Uint8Array
   /** Returns a buffer to the pool. Call it at most once per `acquire`, after the last read. */
-  give(chunk: Uint8Array): void
+  release(chunk: Uint8Array): void
 }
 
 /**
@@ -17,18 +17,18 @@ export interface Chunks {
  *
  * @param keptMax the number of free buffers to retain; further ones are left to the garbage collector
  */
-export function createChunks(bytesEach: number, keptMax: number): Chunks {
+export function createBufferPool(bytesEach: number, keptMax: number): BufferPool {
   const free: Uint8Array[] = []
   const isFree = new Set<Uint8Array>()
   return {
     bytesEach,
-    take() {
+    acquire() {
       const chunk = free.pop()
       if (chunk === undefined) return new Uint8Array(bytesEach)
       isFree.delete(chunk)
       return chunk
     },
-    give(chunk) {
+    release(chunk) {
       assert(chunk.length === bytesEach, 'only a whole buffer is released')
       // Two responses in one buffer would leak one caller's data to another.
       assert(!isFree.has(chunk), 'a buffer is released only once')

@@ -26,11 +26,11 @@ export class Fault<Code extends string = string> extends Error {
 }
 
 /** Returns the code of a Fault, or undefined for any other thrown value. */
-export function faultCode(thrown: unknown): string | undefined {
-  return thrown instanceof Fault ? thrown.code : undefined
+export function faultCode(error: unknown): string | undefined {
+  return error instanceof Fault ? error.code : undefined
 }
 
 /** Returns the message of a thrown value of any type. */
-export function messageOf(thrown: unknown): string {
-  return thrown instanceof Error ? thrown.message : String(thrown)
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
 }

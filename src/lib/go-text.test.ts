@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
 import { fromHex, utf8 } from './bytes.ts'
-import { goText } from './go-text.ts'
+import { decodeUtf8Lossy } from './go-text.ts'
 
 test('decodeUtf8Lossy replaces each invalid byte with U+FFFD', () => {
   const cases: [string, string][] = [
@@ -17,13 +17,13 @@ test('decodeUtf8Lossy replaces each invalid byte with U+FFFD', () => {
     ['0xf09f98', '\ufffd\ufffd\ufffd'],
     ['0xff', '\ufffd'],
   ]
-  for (const [hex, text] of cases) assert.equal(goText(fromHex(hex)), text, hex)
+  for (const [hex, text] of cases) assert.equal(decodeUtf8Lossy(fromHex(hex)), text, hex)
 })
 
 test('decodeUtf8Lossy decodes valid UTF-8 unchanged', () => {
   fc.assert(
     fc.property(fc.string({ unit: 'binary' }), (text) => {
-      assert.equal(goText(utf8(text)), text.toWellFormed())
+      assert.equal(decodeUtf8Lossy(utf8(text)), text.toWellFormed())
     }),
   )
 })

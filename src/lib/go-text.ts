@@ -5,7 +5,7 @@ import { fromUtf8 } from './bytes.ts'
  * Decodes UTF-8 and replaces each invalid byte with U+FFFD, as Go does. TextDecoder would emit one
  * replacement for a run of such bytes.
  */
-export function goText(bytes: Uint8Array): string {
+export function decodeUtf8Lossy(bytes: Uint8Array): string {
   try {
     return fromUtf8(bytes)
   } catch {
@@ -35,7 +35,7 @@ function characterBytes(bytes: Uint8Array, at: number): number {
   const size = first < 0xc2 || first > 0xf4 ? 0 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4
   for (let i = 1; i < size; i++) if (((bytes[at + i] ?? 0) & 0xc0) !== 0x80) return 0
   const second = bytes[at + 1] ?? 0
-  const isTooLong = (first === 0xe0 && second < 0xa0) || (first === 0xf0 && second < 0x90)
-  const isNoCharacter = (first === 0xed && second > 0x9f) || (first === 0xf4 && second > 0x8f)
-  return isTooLong || isNoCharacter ? 0 : size
+  const isOverlong = (first === 0xe0 && second < 0xa0) || (first === 0xf0 && second < 0x90)
+  const isInvalidCodePoint = (first === 0xed && second > 0x9f) || (first === 0xf4 && second > 0x8f)
+  return isOverlong || isInvalidCodePoint ? 0 : size
 }

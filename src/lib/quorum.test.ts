@@ -7,14 +7,14 @@ const MEMBERS = ['a', 'b', 'c', 'd', 'e', 'f']
 const CLAIMS = ['x', 'y', 'z']
 
 /** Brute-force reference: a vote is open if some assignment of the missing votes decides it. */
-function countByTrying(members: readonly string[], claims: ReadonlyMap<string, string>): Vote<string> {
-  const said = members.flatMap((member) => claims.get(member) ?? [])
+function countByBruteForce(members: readonly string[], claims: ReadonlyMap<string, string>): Vote<string> {
+  const cast = members.flatMap((member) => claims.get(member) ?? [])
   const winner = (votes: readonly string[]): string | undefined =>
     CLAIMS.find((claim) => votes.filter((vote) => vote === claim).length > members.length / 2)
-  const claim = winner(said)
+  const claim = winner(cast)
   if (claim !== undefined) return { kind: 'decided', claim }
-  const silent = members.length - said.length
-  const canWin = CLAIMS.some((one) => winner([...said, ...Array<string>(silent).fill(one)]) !== undefined)
+  const silent = members.length - cast.length
+  const canWin = CLAIMS.some((one) => winner([...cast, ...Array<string>(silent).fill(one)]) !== undefined)
   return { kind: canWin ? 'open' : 'tied' }
 }
 
@@ -29,7 +29,7 @@ test('countVotes matches a brute-force search over the missing votes', () => {
     fc.property(membersArbitrary, claimsArbitrary, (members, claims) => {
       const vote = countVotes(new Set(members), claims)
       seen.add(vote.kind)
-      assert.deepEqual(vote, countByTrying(members, claims))
+      assert.deepEqual(vote, countByBruteForce(members, claims))
     }),
     { numRuns: 2_000 },
   )

@@ -18,7 +18,7 @@ export function countVotes<Member, Claim>(
   claims: ReadonlyMap<Member, Claim>,
 ): Vote<Claim> {
   const counts = new Map<Claim, number>()
-  let silent = members.size
+  let missing = members.size
   let most = 0
   for (const [member, claim] of claims) {
     if (!members.has(member)) continue
@@ -26,9 +26,9 @@ export function countVotes<Member, Claim>(
     if (2 * count > members.size) return { kind: 'decided', claim }
     counts.set(claim, count)
     most = Math.max(most, count)
-    silent--
+    missing--
   }
-  return { kind: 2 * (most + silent) > members.size ? 'open' : 'tied' }
+  return { kind: 2 * (most + missing) > members.size ? 'open' : 'tied' }
 }
 
 /**

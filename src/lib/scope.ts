@@ -37,16 +37,16 @@ export function openScope(name: string): Scope {
   const controller = new AbortController()
   const tasks = new Set<Promise<void>>()
   const cleanups: (() => void | Promise<void>)[] = []
-  let failure: { readonly thrown: unknown; readonly task: string | undefined } | undefined
+  let failure: { readonly error: unknown; readonly task: string | undefined } | undefined
   let closing: Promise<void> | undefined
   const outcome = Promise.withResolvers<void>()
   outcome.promise.catch(() => {}) // `close` reports it too, so an unobserved `failed` must not be an unhandled rejection
 
-  const fail = (thrown: unknown, task?: string): void => {
+  const fail = (error: unknown, task?: string): void => {
     if (failure !== undefined) return
-    failure = { thrown, task }
-    controller.abort(thrown)
-    outcome.reject(thrown)
+    failure = { error, task }
+    controller.abort(error)
+    outcome.reject(error)
   }
 
   const closeOnce = async (): Promise<void> => {
@@ -54,12 +54,12 @@ export function openScope(name: string): Scope {
     for (const cleanup of cleanups.reverse()) {
       try {
         await cleanup()
-      } catch (thrown) {
-        fail(thrown)
+      } catch (error) {
+        fail(error)
       }
     }
     while (tasks.size > 0) await Promise.all(tasks)
-    if (failure !== undefined) throw failure.thrown
+    if (failure !== undefined) throw failure.error
     outcome.resolve()
   }
 
@@ -70,8 +70,8 @@ export function openScope(name: string): Scope {
     spawn(taskName, run) {
       const task = Promise.resolve()
         .then(() => run(controller.signal))
-        .catch((thrown: unknown) => {
-          if (!controller.signal.aborted) fail(thrown, taskName)
+        .catch((error: unknown) => {
+          if (!controller.signal.aborted) fail(error, taskName)
         })
         .finally(() => tasks.delete(task))
       tasks.add(task)

@@ -1,5 +1,5 @@
 /** A semaphore that limits the concurrency of asynchronous work. */
-export class Places {
+export class Semaphore {
   readonly #waiting: (() => void)[] = []
   #free: number
 
@@ -13,13 +13,13 @@ export class Places {
   }
 
   /** Takes a permit, waiting until one is free. */
-  async enter(): Promise<void> {
+  async acquire(): Promise<void> {
     if (this.#free > 0) this.#free--
     else await new Promise<void>((start) => this.#waiting.push(start))
   }
 
   /** Returns a permit, which goes to the longest waiter if there is one. */
-  leave(): void {
+  release(): void {
     const next = this.#waiting.shift()
     if (next === undefined) this.#free++
     else next()

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { urlOf, withoutSecrets } from './shown-url.ts'
+import { urlOf, redactUrl } from './shown-url.ts'
 
 test('redactUrl hides the user, password, path and query', () => {
   const part = fc.stringMatching(/^SECRET[A-Za-z0-9._~-]{0,12}$/)
   fc.assert(
     fc.property(part, part, fc.option(part), fc.option(part), (user, password, path, query) => {
       const url = `wss://${user}:${password}@host:1/${path ?? ''}${query === null ? '' : `?key=${query}`}`
-      const shown = withoutSecrets(url)
+      const shown = redactUrl(url)
       assert.ok(shown.startsWith('wss://'))
       assert.ok(shown.includes('host:1'))
       assert.ok(!shown.includes('SECRET'), shown)

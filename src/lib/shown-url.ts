@@ -1,17 +1,17 @@
 /** Formats URLs for logs and messages. */
 
-export const HIDDEN = '••••'
+export const REDACTED = '••••'
 
 /**
  * Redacts everything but the scheme, host and port of a URL. The other parts may contain API keys or
  * passwords.
  */
-export function withoutSecrets(url: string): string {
+export function redactUrl(url: string): string {
   const found = /^([a-z][a-z0-9+.-]*:\/\/)(?:[^/?#]*@)?([^/?#]*)(.*)$/i.exec(url)
   if (found === null) return url
   const [, scheme, host, rest = ''] = found
-  const credentials = url.slice(scheme?.length).split(/[/?#]/)[0]?.includes('@') ? `${HIDDEN}@` : ''
-  return `${scheme}${credentials}${host}${rest === '' || rest === '/' ? rest : `/${HIDDEN}`}`
+  const credentials = url.slice(scheme?.length).split(/[/?#]/)[0]?.includes('@') ? `${REDACTED}@` : ''
+  return `${scheme}${credentials}${host}${rest === '' || rest === '/' ? rest : `/${REDACTED}`}`
 }
 
 /** Builds the URL of a listener. An IPv6 address is enclosed in brackets (RFC 3986 §3.2.2). */

@@ -7,7 +7,7 @@ import { silent } from '#io/logger.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { decodeToCaller, encodeToPort, type ToCaller } from '#link/codec/link.ts'
+import { decodeToCaller, encodeToServer, type ToCaller } from '#link/codec/link.ts'
 import { createLinkCaller, REQUESTS_PER_LINK_MAX, UNREAD_BYTES_MAX } from './caller.ts'
 
 test('createLinkCaller closes the connection once unread statuses exceed the limit', () => {
@@ -22,7 +22,7 @@ test('createLinkCaller closes the connection once unread statuses exceed the lim
   }
   const caller = createLinkCaller(connection, 'g', {
     ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
-    ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, ended() {} },
+    ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, onClose() {} },
   })
   const status = new Uint8Array(100_000)
   for (let i = 0; i < 1_000 && !isClosed; i++) caller.status(status)
@@ -33,21 +33,21 @@ test('createLinkCaller closes the connection once unread statuses exceed the lim
 
 test('createLinkCaller rejects a request as overloaded at the in-flight limit', () => {
   const clock = createVirtualClock()
-  const told: ToCaller[] = []
+  const sent: ToCaller[] = []
   let receive = (_message: Uint8Array): void => {}
   const connection: Connection = {
     ...{ peer: 'g:1', drained: async () => {}, queuedBytes: () => 0, onLost() {}, close() {} },
     onMessage: (handler) => void (receive = handler),
-    send: (...parts) => void told.push(decodeToCaller(concatBytes(...parts))),
+    send: (...parts) => void sent.push(decodeToCaller(concatBytes(...parts))),
   }
   const caller = createLinkCaller(connection, 'g', {
     ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
-    ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, ended() {} },
+    ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, onClose() {} },
     forward: () => new Promise<never>(() => {}),
   })
   const max = REQUESTS_PER_LINK_MAX
   for (let id = 1; id <= max + 1; id++)
-    receive(encodeToPort({ kind: 'request', id, head: undefined, deadlineMs: 1_000, body: utf8('{}') }))
-  assert.deepEqual(told, [{ kind: 'refused', id: max + 1, why: 'overloaded' }])
+    receive(encodeToServer({ kind: 'request', id, head: undefined, deadlineMs: 1_000, body: utf8('{}') }))
+  assert.deepEqual(sent, [{ kind: 'refused', id: max + 1, why: 'overloaded' }])
   assert.equal(caller.inFlight(), max)
 })

@@ -9,23 +9,23 @@ import type { ByteStream } from '#lib/byte-stream.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Connection } from '#io/net/transport.ts'
-import type { Answer } from '#rpc/answer.ts'
+import type { RpcResponse } from '#rpc/answer.ts'
 import {
-  decodeToPort,
+  decodeToServer,
   encodeToCaller,
   type LinkRequest,
-  type Refusal,
+  type RejectReason,
   type ToCaller,
-  type ToPort,
+  type ToServer,
 } from '#link/codec/link.ts'
-import { COLLECTED_BYTES_MAX, encodeAnswer, PIECE_BYTES_MAX } from '#link/codec/response.ts'
+import { COLLECTED_BYTES_MAX, encodeResponse, PIECE_BYTES_MAX } from '#link/codec/response.ts'
 import { BlockMemo } from '#link/codec/bytes.ts'
 import { createHeadMemo } from '#link/codec/head.ts'
-import { createMoveTeller } from './moves.ts'
+import { createMoveSender } from './moves.ts'
 import { createOutbox } from './outbox.ts'
-import type { Answered, Answering, LinkPortParts, PendingReader } from './server-deps.ts'
+import type { LinkHandlerResult, LinkHandler, LinkServerDeps, PendingReader } from './server-deps.ts'
 import { traced } from './traced.ts'
-import { LinkWork } from './work.ts'
+import { InFlightRequest } from './work.ts'
 
 /** Concurrent requests per link, until their responses are fully sent; more are rejected as overloaded. */
 export const REQUESTS_PER_LINK_MAX = 1_024
@@ -44,9 +44,9 @@ export interface LinkCaller {
   close(): void
 }
 
-type CallerParts = LinkPortParts & {
+type CallerDeps = LinkServerDeps & {
   readonly isDraining: () => boolean
-  readonly ended: () => void
+  readonly onClose: () => void
 }
 
 /**
@@ -54,135 +54,140 @@ type CallerParts = LinkPortParts & {
  *
  * @param name the caller's name, for the log
  */
-export function createLinkCaller(connection: Connection, name: string, parts: CallerParts): LinkCaller {
-  const { clock, log } = parts
-  const running = new Map<number, LinkWork<unknown>>()
+export function createLinkCaller(connection: Connection, name: string, deps: CallerDeps): LinkCaller {
+  const { clock, log } = deps
+  const running = new Map<number, InFlightRequest<unknown>>()
   const outbox = createOutbox(connection, clock)
-  const moves = createMoveTeller(connection, parts)
+  const moves = createMoveSender(connection, deps)
   const memo = createHeadMemo()
   const blockMemo = new BlockMemo()
-  const tell = (message: Exclude<ToCaller, { kind: 'piece' }>): void =>
+  const sendMessage = (message: Exclude<ToCaller, { kind: 'piece' }>): void =>
     connection.send(encodeToCaller(message))
 
   let endPending = (): void => {}
   const followPending = (isWanted: boolean): void => {
     endPending()
-    endPending = (isWanted && parts.pending?.follow({ take: takePending })) || (() => {})
+    endPending = (isWanted && deps.pending?.follow({ onTransactions: sendPending })) || (() => {})
   }
-  const takePending: PendingReader['take'] = (transactions) => {
+  const sendPending: PendingReader['onTransactions'] = (transactions) => {
     if (connection.queuedBytes() > PENDING_UNREAD_BYTES_MAX) return false
-    tell({ kind: 'pending', transactions })
+    sendMessage({ kind: 'pending', transactions })
     return true
   }
 
   const end = (): void => {
     outbox.clear()
-    for (const work of running.values()) work.abort('caller disconnected')
+    for (const request of running.values()) request.abort('caller disconnected')
     running.clear()
     endPending()
-    parts.ended()
+    deps.onClose()
   }
 
-  const refusal = (id: number): Refusal | undefined => {
-    if (parts.isDraining()) return 'draining'
-    const full = running.size + outbox.answers() >= REQUESTS_PER_LINK_MAX
-    return full || running.has(id) || parts.isShort?.() === true ? 'overloaded' : undefined
+  const rejectReason = (id: number): RejectReason | undefined => {
+    if (deps.isDraining()) return 'draining'
+    const full = running.size + outbox.size() >= REQUESTS_PER_LINK_MAX
+    return full || running.has(id) || deps.isShort?.() === true ? 'overloaded' : undefined
   }
 
-  const send = (id: number, answer: Answered, work?: LinkWork<unknown>): void => {
-    if ('kind' in answer)
-      return tell(
-        answer.kind === 'notHeld' ? { kind: 'notHeld', id } : { kind: 'refused', id, why: 'overloaded' },
+  const send = (id: number, response: LinkHandlerResult, request?: InFlightRequest<unknown>): void => {
+    if ('kind' in response)
+      return sendMessage(
+        response.kind === 'notHeld' ? { kind: 'notHeld', id } : { kind: 'refused', id, why: 'overloaded' },
       )
-    const [item] = answer.items
-    if (item?.kind === 'streamed') return sendStream(id, answer, item.stream)
-    const parts = encodeOwn(answer, blockMemo)
+    const [item] = response.items
+    if (item?.kind === 'streamed') return sendStream(id, response, item.stream)
+    const parts = encodeDetached(response, blockMemo)
     const length = parts.reduce((sum, part) => sum + part.length, 0)
     // Exceeding the caller's buffer limit would close the connection and fail every response on it. The
     // caller buffers batches and the responses of masters, which carry no block.
-    const isCollected = answer.items.length > 1 || answer.block === undefined
-    if (isCollected && length > COLLECTED_BYTES_MAX) return tell({ kind: 'refused', id, why: 'failed' })
+    const isCollected = response.items.length > 1 || response.block === undefined
+    if (isCollected && length > COLLECTED_BYTES_MAX)
+      return sendMessage({ kind: 'refused', id, why: 'failed' })
     // Always send short responses. Otherwise one user who reads a long response slowly would block the link
     // for everyone.
-    if (length > PIECE_BYTES_MAX && outbox.answers() > 0 && outbox.bytes() + length > OUTBOX_BYTES_MAX)
-      return tell({ kind: 'refused', id, why: 'overloaded' })
-    outbox.add(id, { parts, length }, work?.takePlace())
+    if (length > PIECE_BYTES_MAX && outbox.size() > 0 && outbox.bytes() + length > OUTBOX_BYTES_MAX)
+      return sendMessage({ kind: 'refused', id, why: 'overloaded' })
+    outbox.add(id, { parts, length }, request?.takePermit())
   }
   /**
    * If the stream fails, the caller receives `failed` instead of the last piece and aborts its own response.
    */
-  const sendStream = (id: number, answer: Answer, stream: ByteStream): void =>
+  const sendStream = (id: number, response: RpcResponse, stream: ByteStream): void =>
     outbox.addStream(
       id,
-      { head: encodeAnswer(answer, blockMemo), stream },
-      { broke: (thrown) => failed(id, thrown) },
+      { head: encodeResponse(response, blockMemo), stream },
+      { onError: (error) => failed(id, error) },
     )
-  const failed = (id: number, thrown: unknown): void => {
+  const failed = (id: number, error: unknown): void => {
     // One failed request must not affect the others. The caller retries on another member.
-    log.error('a request failed', { caller: name, error: messageOf(thrown) })
-    tell({ kind: 'refused', id, why: 'failed' })
+    log.error('a request failed', { caller: name, error: messageOf(error) })
+    sendMessage({ kind: 'refused', id, why: 'failed' })
   }
-  const finish = async (id: number, answer: Promise<Answered>, work: LinkWork<unknown>): Promise<void> => {
+  const finish = async (
+    id: number,
+    response: Promise<LinkHandlerResult>,
+    request: InFlightRequest<unknown>,
+  ): Promise<void> => {
     try {
-      const settled = await answer
-      if (!work.isOver) send(id, settled, work)
-    } catch (thrown) {
-      if (!work.isOver) failed(id, thrown)
+      const settled = await response
+      if (!request.isAborted) send(id, settled, request)
+    } catch (error) {
+      if (!request.isAborted) failed(id, error)
     } finally {
-      work.end()
-      if (running.get(id) === work) running.delete(id)
+      request.end()
+      if (running.get(id) === request) running.delete(id)
     }
   }
-  const run = <Head>(message: LinkRequest, head: Head, answering: Answering<Head> | undefined): void => {
+  const run = <Head>(message: LinkRequest, head: Head, handler: LinkHandler<Head> | undefined): void => {
     const { id, body, deadlineMs } = message
-    const why = answering === undefined ? 'failed' : refusal(id)
-    if (why !== undefined || answering === undefined)
-      return tell({ kind: 'refused', id, why: why ?? 'failed' })
-    const work = new LinkWork(head, message.client)
+    const why = handler === undefined ? 'failed' : rejectReason(id)
+    if (why !== undefined || handler === undefined)
+      return sendMessage({ kind: 'refused', id, why: why ?? 'failed' })
+    const request = new InFlightRequest(head, message.client)
     try {
-      const answer = traced(answering, message, parts.tracer)(body, work)
-      if (!(answer instanceof Promise)) return send(id, answer)
-      running.set(id, work)
-      work.endWithin(deadlineMs, clock)
-      void finish(id, answer, work)
-    } catch (thrown) {
-      failed(id, thrown)
+      const response = traced(handler, message, deps.tracer)(body, request)
+      if (!(response instanceof Promise)) return send(id, response)
+      running.set(id, request)
+      request.setDeadline(deadlineMs, clock)
+      void finish(id, response, request)
+    } catch (error) {
+      failed(id, error)
     }
   }
 
-  const take = (message: ToPort): void => {
+  const onMessage = (message: ToServer): void => {
     if (message.kind === 'request')
-      if (message.head === undefined) run(message, undefined, parts.forward)
-      else run(message, message.head, parts.answer)
+      if (message.head === undefined) run(message, undefined, deps.forward)
+      else run(message, message.head, deps.handle)
     else if (message.kind === 'cancel') {
       running.get(message.id)?.abort('request cancelled by caller')
       running.delete(message.id)
       outbox.drop(message.id)
-    } else if (message.kind === 'taken') outbox.taken(message.id, message.bytes)
-    else if (message.kind === 'wantMoves') moves.begin()
+    } else if (message.kind === 'taken') outbox.acknowledge(message.id, message.bytes)
+    else if (message.kind === 'wantMoves') moves.start()
     else if (message.kind === 'wantPending') followPending(message.isWanted)
-    else if (parts.feedEnd !== undefined)
-      void tellFeedEnd(message.nonce, { log, feedEnd: parts.feedEnd }, tell)
+    else if (deps.feedEnd !== undefined)
+      void sendFeedEnd(message.nonce, { log, feedEnd: deps.feedEnd }, sendMessage)
   }
 
   connection.onLost(end)
   connection.onMessage((bytes) => {
     try {
-      take(decodeToPort(bytes, memo))
-    } catch (thrown) {
+      onMessage(decodeToServer(bytes, memo))
+    } catch (error) {
       log.warn('cannot decode link message from caller, closing connection', {
         caller: name,
-        error: messageOf(thrown),
+        error: messageOf(error),
       })
       connection.close()
     }
   }, 'lent')
   return {
     inFlight: () => running.size,
-    isIdle: () => running.size === 0 && outbox.answers() === 0,
+    isIdle: () => running.size === 0 && outbox.size() === 0,
     status(message) {
       if (connection.queuedBytes() > UNREAD_BYTES_MAX) return connection.close()
-      moves.tell()
+      moves.flush()
       connection.send(message)
     },
     close: () => connection.close(),
@@ -193,23 +198,23 @@ export function createLinkCaller(connection: Connection, name: string, parts: Ca
  * Encodes a response and copies its borrowed buffers, because no event signals when the caller has received
  * them.
  */
-function encodeOwn(answer: Answer, memo: BlockMemo): readonly Uint8Array[] {
-  const parts = encodeAnswer(answer, memo)
-  if (answer.free === undefined) return parts
+function encodeDetached(response: RpcResponse, memo: BlockMemo): readonly Uint8Array[] {
+  const parts = encodeResponse(response, memo)
+  if (response.free === undefined) return parts
   const own = parts.map((part) => part.slice())
-  answer.free()
+  response.free()
   return own
 }
 
-async function tellFeedEnd(
+async function sendFeedEnd(
   nonce: number,
   { feedEnd, log }: { readonly feedEnd: () => Promise<number>; readonly log: Logger },
-  tell: (message: ToCaller & { kind: 'feedEnd' }) => void,
+  sendMessage: (message: ToCaller & { kind: 'feedEnd' }) => void,
 ): Promise<void> {
   try {
-    tell({ kind: 'feedEnd', nonce, next: await feedEnd() })
-  } catch (thrown) {
+    sendMessage({ kind: 'feedEnd', nonce, next: await feedEnd() })
+  } catch (error) {
     // The gateway retries, and treats the end of the feed as unknown until then.
-    log.warn("cannot read the feed's end position for a starting gateway", { error: messageOf(thrown) })
+    log.warn("cannot read the feed's end position for a starting gateway", { error: messageOf(error) })
   }
 }

@@ -4,16 +4,16 @@
  * Requests are multiplexed by id. If the connection is lost or the member stops responding, every pending
  * request resolves with an outcome that reports which of the two happened.
  */
-import { greetHost } from '#net/handshake.ts'
-import type { Host } from '#net/handshake-machine.ts'
+import { initiateHandshake } from '#net/handshake.ts'
+import type { ServerInfo } from '#net/handshake-machine.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Connection } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import { decodeMember, type Member } from '#link/codec/hello.ts'
-import { decodeToCaller, encodeToPort, type ReplicaStatus } from '#link/codec/link.ts'
+import { decodeToCaller, encodeToServer, type ReplicaStatus } from '#link/codec/link.ts'
 import type { MasterStatus, PendingTransaction } from '#link/codec/master-status.ts'
 import { LINK_VERSIONS } from '#net/versions.ts'
-import { type Ask, createRequests, type RequestParts } from './requests.ts'
+import { type SendRequest, createRequests, type RequestDeps } from './requests.ts'
 
 export type Status = ReplicaStatus | MasterStatus
 
@@ -23,14 +23,14 @@ export interface Link {
   readonly group: string
   readonly member: Member
   /** Returns the latest status and the time at which it was received. */
-  heard(): { readonly status: Status; readonly atMs: number } | undefined
+  lastStatus(): { readonly status: Status; readonly atMs: number } | undefined
   inFlight(): number
-  readonly ask: Ask
-  askFeedEnd(nonce: number): void
+  readonly request: SendRequest
+  requestFeedEnd(nonce: number): void
   /** Subscribes to a master's pending transactions, or unsubscribes. */
   wantPending(isWanted: boolean): void
   /** Resolves all pending requests as `silent`. Responses that arrive later are dropped. */
-  giveUp(): void
+  abortRequests(): void
   /** Resolves when the connection has closed. */
   readonly ended: Promise<unknown>
   close(): void
@@ -61,7 +61,7 @@ export interface LinkOptions {
   readonly secret: string | undefined
 }
 
-export type LinkParts = { readonly random: Random } & RequestParts & LinkEvents
+export type LinkDeps = { readonly random: Random } & RequestDeps & LinkEvents
 
 /**
  * Performs the handshake for the `link` service on `connection` and returns the open link.
@@ -70,31 +70,34 @@ export type LinkParts = { readonly random: Random } & RequestParts & LinkEvents
  */
 export function openLink(
   connection: Connection,
-  { name, role = 'gateway', cluster, secret, ...place }: LinkOptions,
-  parts: LinkParts,
+  { name, role = 'gateway', cluster, secret, ...endpoint }: LinkOptions,
+  deps: LinkDeps,
 ): Promise<Link> {
-  const call = { role, door: 'link', versions: LINK_VERSIONS, name, cluster, secret } as const
-  return greetHost(connection, call, { ...parts, take: (host) => begin(connection, host, place, parts) })
+  const call = { role, service: 'link', versions: LINK_VERSIONS, name, cluster, secret } as const
+  return initiateHandshake(connection, call, {
+    ...deps,
+    take: (host) => createLink(connection, host, endpoint, deps),
+  })
 }
 
-function begin(
+function createLink(
   connection: Connection,
-  host: Host,
-  place: { readonly address: string; readonly group: string },
-  parts: LinkParts,
+  host: ServerInfo,
+  endpoint: { readonly address: string; readonly group: string },
+  deps: LinkDeps,
 ): Link {
   const ended = Promise.withResolvers<unknown>()
-  const requests = createRequests(connection, parts)
-  let heard: ReturnType<Link['heard']>
+  const requests = createRequests(connection, deps)
+  let lastStatus: ReturnType<Link['lastStatus']>
   const link: Link = {
-    ...place,
+    ...endpoint,
     member: { ...decodeMember(host.about), name: host.name, cluster: host.cluster ?? '' },
-    heard: () => heard,
+    lastStatus: () => lastStatus,
     inFlight: requests.count,
-    ask: requests.ask,
-    askFeedEnd: (nonce) => connection.send(encodeToPort({ kind: 'askFeedEnd', nonce })),
-    wantPending: (isWanted) => connection.send(encodeToPort({ kind: 'wantPending', isWanted })),
-    giveUp: () => requests.endAll('silent'),
+    request: requests.sendRequest,
+    requestFeedEnd: (nonce) => connection.send(encodeToServer({ kind: 'askFeedEnd', nonce })),
+    wantPending: (isWanted) => connection.send(encodeToServer({ kind: 'wantPending', isWanted })),
+    abortRequests: () => requests.endAll('silent'),
     ended: ended.promise,
     close: () => connection.close(),
   }
@@ -105,14 +108,14 @@ function begin(
   connection.onMessage((bytes) => {
     const message = decodeToCaller(bytes)
     if (message.kind === 'status' || message.kind === 'masterStatus') {
-      heard = { status: message, atMs: parts.clock.nowMs() }
-      parts.onStatus(link, message)
-    } else if (message.kind === 'feedEnd') parts.onFeedEnd(message.nonce, message.next, link)
-    else if (message.kind === 'headMoved') parts.onMove?.(message, link)
-    else if (message.kind === 'pending') parts.onPending?.(link, message.transactions)
-    else requests.take(message)
+      lastStatus = { status: message, atMs: deps.clock.nowMs() }
+      deps.onStatus(link, message)
+    } else if (message.kind === 'feedEnd') deps.onFeedEnd(message.nonce, message.next, link)
+    else if (message.kind === 'headMoved') deps.onMove?.(message, link)
+    else if (message.kind === 'pending') deps.onPending?.(link, message.transactions)
+    else requests.onMessage(message)
   }, 'lent')
-  parts.onOpen(link)
-  if (parts.onMove !== undefined) connection.send(encodeToPort({ kind: 'wantMoves' }))
+  deps.onOpen(link)
+  if (deps.onMove !== undefined) connection.send(encodeToServer({ kind: 'wantMoves' }))
   return link
 }

@@ -14,7 +14,7 @@ function deadlines() {
   })
   const after = (id: number, delayMs: number): void => {
     requests.set(id, { dueMs: clock.nowMs() + delayMs })
-    kept.expect(clock.nowMs() + delayMs)
+    kept.schedule(clock.nowMs() + delayMs)
   }
   return { clock, late, kept, requests, after }
 }

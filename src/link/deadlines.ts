@@ -7,7 +7,7 @@ import type { Clock, Timer } from '#io/clock.ts'
 
 export interface Deadlines {
   /** Arms the timer for `dueMs` unless it already fires earlier. Call it for each new request. */
-  expect(dueMs: number): void
+  schedule(dueMs: number): void
   close(): void
 }
 
@@ -16,15 +16,15 @@ export interface Deadlines {
  *
  * @param onDue must delete the request or assign it a later `dueMs`
  */
-export function watchDeadlines<Request extends { readonly dueMs: number }>(
-  requests: TransientMap<number, Request>,
+export function watchDeadlines<Entry extends { readonly dueMs: number }>(
+  requests: TransientMap<number, Entry>,
   clock: Clock,
-  onDue: (id: number, request: Request) => void,
+  onDue: (id: number, request: Entry) => void,
 ): Deadlines {
   let armedMs = Infinity
   let timer: Timer | undefined
 
-  const expect = (dueMs: number): void => {
+  const schedule = (dueMs: number): void => {
     if (dueMs >= armedMs) return
     timer?.cancel()
     armedMs = dueMs
@@ -39,7 +39,7 @@ export function watchDeadlines<Request extends { readonly dueMs: number }>(
       if (request !== undefined && request.dueMs <= nowMs) onDue(id, request)
       nextMs = Math.min(nextMs, requests.get(id)?.dueMs ?? Infinity)
     }
-    expect(nextMs)
+    schedule(nextMs)
   }
-  return { expect, close: () => timer?.cancel() }
+  return { schedule, close: () => timer?.cancel() }
 }

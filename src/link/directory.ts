@@ -22,17 +22,17 @@ export interface SettableDirectory extends Directory {
 
 /** Creates an in-memory directory that starts with the members in `first`. */
 export function createDirectory(first: Members): SettableDirectory {
-  const watching = new Map<(addresses: readonly string[]) => void, MemberRole>()
+  const watchers = new Map<(addresses: readonly string[]) => void, MemberRole>()
   let members = first
   return {
     watch(role, changed) {
-      watching.set(changed, role)
+      watchers.set(changed, role)
       changed(members[role])
-      return () => watching.delete(changed)
+      return () => watchers.delete(changed)
     },
     set(next) {
       members = next
-      for (const [changed, role] of watching) changed(next[role])
+      for (const [changed, role] of watchers) changed(next[role])
     },
   }
 }

@@ -5,7 +5,7 @@
  * because a gateway may stop between two polls. The records are sent as JSON in requests without a head.
  */
 import type { LimitTable } from '#lib/limit.ts'
-import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 
 export interface FilterRecord {
   readonly kind: 'blocks' | 'logs' | 'transactions'
@@ -14,12 +14,12 @@ export interface FilterRecord {
   /** Number of responses delivered. Of two records of a filter, the one with more reads is newer. */
   readonly reads: number
   /** The head at which the last response ended and the next one starts. */
-  readonly from: ServedPlace
+  readonly from: ServedPosition
   /** Time since the last response. */
   readonly ageMs: number
 }
 
-export type FilterAsk =
+export type FilterRequest =
   | { readonly ask: 'find' | 'end'; readonly id: string }
   | { readonly ask: 'keep'; readonly id: string; readonly record: FilterRecord }
 
@@ -27,7 +27,7 @@ export type FilterAsk =
  * The filter's newest record, or null if there is none. `end` also returns the record; for some minutes after
  * that, the reply is `ended`.
  */
-export type FilterWord = FilterRecord | 'ended' | null
+export type FilterStatus = FilterRecord | 'ended' | null
 
 /** Filter limits that gateways and replicas share. */
 export const filterLimits = {

@@ -1,38 +1,38 @@
 /** Sends the moves of the cluster's head to one subscribed caller, in order and exactly once. */
 import type { Connection } from '#io/net/transport.ts'
 import { encodeToCaller } from '#link/codec/link.ts'
-import type { LinkPortParts } from './server-deps.ts'
+import type { LinkServerDeps } from './server-deps.ts'
 
-export interface MoveTeller {
+export interface MoveSender {
   /** Starts the subscription and sends the moves that the server still retains. */
-  begin(): void
+  start(): void
   /**
    * Sends any new moves. Call it before each status, so that the caller has the path to every head reported
    * to it.
    */
-  tell(): void
+  flush(): void
 }
 
-export function createMoveTeller(
+export function createMoveSender(
   connection: Pick<Connection, 'send'>,
-  { moves = () => [] }: Pick<LinkPortParts, 'moves'>,
-): MoveTeller {
+  { moves = () => [] }: Pick<LinkServerDeps, 'moves'>,
+): MoveSender {
   /** Feed position of the last move sent. Undefined until the caller subscribes. */
-  let told: number | undefined
-  const tell = (): void => {
-    if (told === undefined) return
-    const after = told
+  let lastSent: number | undefined
+  const flush = (): void => {
+    if (lastSent === undefined) return
+    const after = lastSent
     for (const move of moves()) {
       if (move.position <= after) continue
       connection.send(encodeToCaller({ kind: 'headMoved', ...move }))
-      told = move.position
+      lastSent = move.position
     }
   }
   return {
-    begin() {
-      told ??= -1
-      tell()
+    start() {
+      lastSent ??= -1
+      flush()
     },
-    tell,
+    flush,
   }
 }

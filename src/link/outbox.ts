@@ -10,28 +10,28 @@ import type { Connection } from '#io/net/transport.ts'
 import { encodePiece } from '#link/codec/link.ts'
 import { PIECE_BYTES_MAX } from '#link/codec/response.ts'
 import { WINDOW_BYTES } from './limits.ts'
-import { type Pieces, streamedPieces, wholePieces } from '#link/streaming/pieces.ts'
+import { type Pieces, streamedPieces, bufferedPieces } from '#link/streaming/pieces.ts'
 
 /** Limit on the bytes queued on the socket. A short response waits behind at most this many. */
 const SOCKET_BYTES_MAX = 256 * 1024
 /** Delay before retrying a full socket. */
-const FULL_SOCKET_MS = 1
+const FULL_SOCKET_RETRY_MS = 1
 
-interface Waiting {
+interface QueuedResponse {
   readonly pieces: Pieces
   readonly bytes: number
-  readonly gone: (() => void) | undefined
+  readonly onDone: (() => void) | undefined
   /** Bytes sent but not yet acknowledged. */
-  aheadBytes: number
+  unackedBytes: number
 }
 
-export interface EncodedAnswer {
+export interface EncodedResponse {
   readonly parts: readonly Uint8Array[]
   readonly length: number
 }
 
 export interface Outbox {
-  answers(): number
+  size(): number
   /**
    * Returns the total size of buffered responses. Streams do not count, because they are produced as they are
    * sent.
@@ -42,88 +42,88 @@ export interface Outbox {
    *
    * @param onDone called once, when the last piece has been sent or the response is dropped
    */
-  add(id: number, answer: EncodedAnswer, gone?: () => void): void
+  add(id: number, response: EncodedResponse, onDone?: () => void): void
   /** Queues a streamed response. If the stream fails, `onError` is called and no last piece is sent. */
   addStream(
     id: number,
-    answer: { readonly head: readonly Uint8Array[]; readonly stream: ByteStream },
-    events: { readonly gone?: (() => void) | undefined; readonly broke: (thrown: unknown) => void },
+    response: { readonly head: readonly Uint8Array[]; readonly stream: ByteStream },
+    events: { readonly onDone?: (() => void) | undefined; readonly onError: (error: unknown) => void },
   ): void
-  taken(id: number, bytes: number): void
+  acknowledge(id: number, bytes: number): void
   drop(id: number): void
   clear(): void
 }
 
 export function createOutbox(connection: Connection, clock: Clock): Outbox {
-  const waiting = new Map<number, Waiting>()
-  let bytesWaiting = 0
+  const queue = new Map<number, QueuedResponse>()
+  let queuedBytes = 0
   let retry: Timer | undefined
 
-  const end = (id: number): Waiting | undefined => {
-    const answer = waiting.get(id)
-    if (answer === undefined) return undefined
-    bytesWaiting -= answer.bytes
-    waiting.delete(id)
-    answer.gone?.()
-    return answer
+  const end = (id: number): QueuedResponse | undefined => {
+    const response = queue.get(id)
+    if (response === undefined) return undefined
+    queuedBytes -= response.bytes
+    queue.delete(id)
+    response.onDone?.()
+    return response
   }
   const drop = (id: number): void => end(id)?.pieces.cancel()
   const pump = (): void => {
-    for (const [id, answer] of waiting) {
+    for (const [id, response] of queue) {
       if (connection.queuedBytes() > SOCKET_BYTES_MAX) {
-        retry ??= clock.after(FULL_SOCKET_MS, () => {
+        retry ??= clock.after(FULL_SOCKET_RETRY_MS, () => {
           retry = undefined
           pump()
         })
         return
       }
-      if (answer.aheadBytes >= WINDOW_BYTES) continue
-      const piece = answer.pieces.next()
+      if (response.unackedBytes >= WINDOW_BYTES) continue
+      const piece = response.pieces.next()
       if (piece === undefined) continue
       connection.send(...encodePiece(id, piece))
       if (piece.last) end(id)
       else {
-        answer.aheadBytes += piece.parts.reduce((sum, { length }) => sum + length, 0)
-        waiting.delete(id)
-        waiting.set(id, answer) // move to the back of the queue: the Map iterator visits it again
+        response.unackedBytes += piece.parts.reduce((sum, { length }) => sum + length, 0)
+        queue.delete(id)
+        queue.set(id, response) // move to the back of the queue: the Map iterator visits it again
       }
     }
   }
-  const wait = (id: number, answer: Omit<Waiting, 'aheadBytes'>): void => {
-    waiting.set(id, { ...answer, aheadBytes: 0 })
-    bytesWaiting += answer.bytes
+  const enqueue = (id: number, response: Omit<QueuedResponse, 'unackedBytes'>): void => {
+    queue.set(id, { ...response, unackedBytes: 0 })
+    queuedBytes += response.bytes
     pump()
   }
   return {
-    answers: () => waiting.size,
-    bytes: () => bytesWaiting,
+    size: () => queue.size,
+    bytes: () => queuedBytes,
     drop,
-    add(id, { parts, length }, gone) {
-      if (waiting.size === 0 && length <= PIECE_BYTES_MAX && connection.queuedBytes() <= SOCKET_BYTES_MAX) {
+    add(id, { parts, length }, onDone) {
+      if (queue.size === 0 && length <= PIECE_BYTES_MAX && connection.queuedBytes() <= SOCKET_BYTES_MAX) {
         connection.send(...encodePiece(id, { last: true, parts }))
-        return gone?.()
+        return onDone?.()
       }
-      wait(id, { pieces: wholePieces(parts), bytes: length, gone })
+      enqueue(id, { pieces: bufferedPieces(parts), bytes: length, onDone })
     },
-    addStream(id, { head, stream }, { gone, broke }) {
+    addStream(id, { head, stream }, { onDone, onError }) {
       const pieces = streamedPieces(head, stream, {
-        left: () => connection.drained(),
-        ready: pump,
-        broke(thrown) {
-          if (end(id) !== undefined) broke(thrown)
+        drained: () => connection.drained(),
+        onReady: pump,
+        onError(error) {
+          if (end(id) !== undefined) onError(error)
         },
       })
-      wait(id, { pieces, bytes: 0, gone })
+      enqueue(id, { pieces, bytes: 0, onDone })
     },
-    taken(id, bytes) {
-      const answer = waiting.get(id)
-      if (answer === undefined) return
-      answer.aheadBytes -= bytes
+    acknowledge(id, bytes) {
+      const response = queue.get(id)
+      if (response === undefined) return
+      response.unackedBytes -= bytes
       pump()
     },
     clear() {
       retry?.cancel()
-      for (const id of [...waiting.keys()]) drop(id)
+      for (const id of [...queue.keys()]) drop(id)
     },
   }
 }

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createChunks } from '#lib/chunks.ts'
+import { createBufferPool } from '#lib/chunks.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { encodeToPort } from '#link/codec/link.ts'
+import { encodeToServer } from '#link/codec/link.ts'
 import { COLLECTED_BYTES_MAX, PIECE_BYTES_MAX } from '#link/codec/response.ts'
 import { createRequests } from './requests.ts'
 
@@ -22,10 +22,10 @@ test('createRequests rejects a body that exceeds the message size and keeps the 
       sentBytes.push(bytes)
     },
   }
-  const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 1) }
-  const requests = createRequests(connection, parts)
+  const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 1) }
+  const requests = createRequests(connection, deps)
   const ask = (bytes: number) =>
-    requests.ask({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
+    requests.sendRequest({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
   assert.deepEqual(await ask(MESSAGE_BYTES_MAX), { kind: 'refused', why: 'overloaded' })
   assert.deepEqual([sentBytes, requests.count()], [[], 0])
   void ask(MESSAGE_BYTES_MAX - 65_536)
@@ -34,22 +34,23 @@ test('createRequests rejects a body that exceeds the message size and keeps the 
 
 test('createRequests releases the buffers of requests that end mid-response', async () => {
   const clock = createVirtualClock()
-  const requests = createRequests(idle, { clock, chunks: createChunks(65_536, 16) })
+  const requests = createRequests(idle, { clock, chunks: createBufferPool(65_536, 16) })
   const bytes = new Uint8Array(PIECE_BYTES_MAX)
   for (let id = 0; id <= COLLECTED_BYTES_MAX / bytes.length; id++) {
-    const outcome = requests.ask({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
-    assert.doesNotThrow(() => requests.take({ kind: 'piece', id, last: false, bytes }))
+    const outcome = requests.sendRequest({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
+    assert.doesNotThrow(() => requests.onMessage({ kind: 'piece', id, last: false, bytes }))
     await clock.advance(10)
     assert.deepEqual(await outcome, { kind: 'late' })
   }
 })
 
 test('createRequests keeps buffering a shared subscription read under memory pressure', () => {
-  const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 16) }
-  const requests = createRequests(idle, { ...parts, memory: { isShort: () => true } })
+  const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 16) }
+  const requests = createRequests(idle, { ...deps, memory: { isShort: () => true } })
   const { signal } = new AbortController()
-  void requests.ask({ body: new Uint8Array(1), deadlineMs: 10 }, { signal, isShared: true })
-  for (let i = 0; i < 3; i++) requests.take({ kind: 'piece', id: 0, last: false, bytes: new Uint8Array(9) })
+  void requests.sendRequest({ body: new Uint8Array(1), deadlineMs: 10 }, { signal, isShared: true })
+  for (let i = 0; i < 3; i++)
+    requests.onMessage({ kind: 'piece', id: 0, last: false, bytes: new Uint8Array(9) })
   assert.equal(requests.count(), 1)
 })
 
@@ -59,14 +60,14 @@ test('createRequests drops a long response under memory pressure and cancels the
   const requests = createRequests(
     { ...idle, send: (...parts) => void sent.push(...parts) },
     {
-      ...{ clock: createVirtualClock(), chunks: createChunks(65_536, 16) },
+      ...{ clock: createVirtualClock(), chunks: createBufferPool(65_536, 16) },
       memory: { isShort: (bytes) => wanted.push(bytes) > 1 },
     },
   )
-  const outcome = requests.ask({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
+  const outcome = requests.sendRequest({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
   for (const last of [false, false, true])
-    requests.take({ kind: 'piece', id: 0, last, bytes: new Uint8Array(1_000) })
+    requests.onMessage({ kind: 'piece', id: 0, last, bytes: new Uint8Array(1_000) })
   assert.deepEqual(await outcome, { kind: 'refused', why: 'overloaded' })
   assert.deepEqual(wanted, [1_000, 2_000])
-  assert.deepEqual(sent.at(-1), encodeToPort({ kind: 'cancel', id: 0 }))
+  assert.deepEqual(sent.at(-1), encodeToServer({ kind: 'cancel', id: 0 }))
 })

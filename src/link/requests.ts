@@ -5,14 +5,14 @@
  * connection is lost.
  */
 import type { Burst } from '#chain/block/head-context.ts'
-import type { Chunks } from '#lib/chunks.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { BufferPool } from '#lib/chunks.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
-import { encodeToPort, type Refusal, type ToCaller } from '#link/codec/link.ts'
-import { createAnswerCollector, type LinkAnswer, type Piece } from '#link/codec/response.ts'
+import { encodeToServer, type RejectReason, type ToCaller } from '#link/codec/link.ts'
+import { createResponseCollector, type LinkResponse, type Piece } from '#link/codec/response.ts'
 import { createHeadMemo, type LinkHead } from '#link/codec/head.ts'
 import { watchDeadlines } from './deadlines.ts'
 import { createIncomingStreams } from '#link/streaming/incoming-streams.ts'
@@ -24,12 +24,12 @@ const REQUESTS_PER_LINK_MAX = 1_000
 const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
 const IDS = 4_294_967_296
 /** A request that is pending for this long counts as slow, and only then is its abort signal watched. */
-export const PATIENCE_MS = 20
+export const SLOW_REQUEST_MS = 20
 
 export type Outcome =
-  | { readonly kind: 'answer'; readonly answer: LinkAnswer }
+  | { readonly kind: 'answer'; readonly response: LinkResponse }
   | { readonly kind: 'notHeld' }
-  | { readonly kind: 'refused'; readonly why: Refusal }
+  | { readonly kind: 'refused'; readonly why: RejectReason }
   /** The connection was lost, or the caller aborted the request. */
   | { readonly kind: 'lost' }
   /** The member stopped responding, and the request was abandoned. */
@@ -40,12 +40,12 @@ export type Outcome =
  * The caller that waits for a response. `signal` is expensive to create, so it is read only if the request is
  * slow.
  */
-export interface Asker {
+export interface Caller {
   readonly burst?: Burst | undefined
   readonly signal: AbortSignal
   /** Set if the request is traced. */
   readonly traceparent?: string | undefined
-  readonly client?: ClientKey
+  readonly client?: CallerKey
   /** Set if the user requested the route of the request. Each call records one step. */
   readonly explain?: ((step: string) => void) | undefined
   /** If true, this caller's transactions go only to private relays. */
@@ -58,14 +58,14 @@ export interface Asker {
  * Sends a request and resolves with its outcome; never rejects. A request to a master has no head, and its
  * response is always buffered, because the gateway reads it.
  */
-export type Ask = (
+export type SendRequest = (
   request: {
     readonly head?: LinkHead
     readonly body: Uint8Array
     readonly deadlineMs: number
     readonly onSlow?: OnSlow | undefined
   },
-  asker: Asker,
+  caller: Caller,
 ) => Promise<Outcome>
 
 /**
@@ -74,10 +74,10 @@ export type Ask = (
  */
 type OnSlow = (end: (outcome: Outcome) => void) => void
 
-interface Waiting {
+interface PendingRequest {
   readonly onSlow: OnSlow | undefined
   readonly settle: (outcome: Outcome) => void
-  readonly asker: Asker
+  readonly caller: Caller
   readonly endsMs: number
   /** The next timer event: first the end of SLOW_REQUEST_MS, then `endsMs`. */
   dueMs: number
@@ -85,22 +85,22 @@ interface Waiting {
    * Whether a long response may be streamed. False for masters, because the gateway must read their responses
    * in full.
    */
-  readonly takesStream: boolean
+  readonly allowsStream: boolean
   /** Listener on the caller's signal, set once the request has become slow. */
-  gone: (() => void) | undefined
+  onAbort: (() => void) | undefined
 }
 
-export interface RequestParts {
+export interface RequestDeps {
   readonly clock: Clock
-  readonly chunks: Chunks
+  readonly chunks: BufferPool
   /** Under memory pressure, a response that would have to be buffered resolves as `overloaded`. */
   readonly memory?: MemoryGuard
 }
 
 /** Creates the table of pending requests for one connection. */
-export function createRequests(connection: Connection, { clock, chunks, memory }: RequestParts) {
-  const waiting = new TransientMap<number, Waiting>()
-  const collector = createAnswerCollector(chunks)
+export function createRequests(connection: Connection, { clock, chunks, memory }: RequestDeps) {
+  const pending = new TransientMap<number, PendingRequest>()
+  const collector = createResponseCollector(chunks)
   const streams = createIncomingStreams(connection, { clock, chunks })
   let nextId = 0
   let ended = false
@@ -108,34 +108,34 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
   const memo = createHeadMemo()
 
   const settle = (id: number, outcome: Outcome): void => {
-    const request = waiting.get(id)
+    const request = pending.get(id)
     if (request === undefined) return
-    waiting.delete(id)
-    if (request.gone !== undefined) request.asker.signal.removeEventListener('abort', request.gone)
+    pending.delete(id)
+    if (request.onAbort !== undefined) request.caller.signal.removeEventListener('abort', request.onAbort)
     request.settle(outcome)
   }
   const abandon = (id: number, outcome: Outcome): void => {
-    if (!waiting.has(id)) return
-    connection.send(encodeToPort({ kind: 'cancel', id }))
+    if (!pending.has(id)) return
+    connection.send(encodeToServer({ kind: 'cancel', id }))
     collector.drop(id)
     settle(id, outcome)
   }
   /** Cancels a slow request when its caller aborts. Most requests complete before this runs. */
-  const watch = (id: number, request: Waiting): void => {
-    const { signal } = request.asker
+  const watch = (id: number, request: PendingRequest): void => {
+    const { signal } = request.caller
     if (signal.aborted) return abandon(id, { kind: 'lost' })
-    request.gone = () => abandon(id, { kind: 'lost' })
-    signal.addEventListener('abort', request.gone)
+    request.onAbort = () => abandon(id, { kind: 'lost' })
+    signal.addEventListener('abort', request.onAbort)
     request.dueMs = request.endsMs
     request.onSlow?.((outcome) => abandon(id, outcome))
   }
-  const deadlines = watchDeadlines(waiting, clock, (id, request) => {
-    if (request.gone === undefined && request.endsMs > clock.nowMs()) watch(id, request)
+  const deadlines = watchDeadlines(pending, clock, (id, request) => {
+    if (request.onAbort === undefined && request.endsMs > clock.nowMs()) watch(id, request)
     else abandon(id, { kind: 'late' })
   })
   /** A streamed response counts as in flight until its last piece has arrived. */
-  const count = (): number => waiting.size + streams.count()
-  const ask: Ask = (request, asker) => {
+  const count = (): number => pending.size + streams.count()
+  const sendRequest: SendRequest = (request, caller) => {
     // The connection may have been lost since this link was chosen.
     if (ended) return Promise.resolve({ kind: 'lost' })
     if (count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
@@ -146,52 +146,55 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
     const nowMs = clock.nowMs()
     const endsMs = nowMs + request.deadlineMs
     const { head, body, onSlow } = request
-    const dueMs = Math.min(endsMs, nowMs + PATIENCE_MS)
-    const takesStream = head !== undefined
-    waiting.set(id, { settle: resolve, asker, endsMs, dueMs, onSlow, takesStream, gone: undefined })
-    deadlines.expect(dueMs)
+    const dueMs = Math.min(endsMs, nowMs + SLOW_REQUEST_MS)
+    const allowsStream = head !== undefined
+    pending.set(id, { settle: resolve, caller, endsMs, dueMs, onSlow, allowsStream, onAbort: undefined })
+    deadlines.schedule(dueMs)
     const deadlineMs = Math.ceil(request.deadlineMs)
-    const { traceparent, client } = asker
-    connection.send(encodeToPort({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, memo))
+    const { traceparent, client } = caller
+    connection.send(
+      encodeToServer({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, memo),
+    )
     return promise
   }
-  const collect = (piece: Piece, { isShared }: Asker): LinkAnswer | undefined => {
-    const keptBytes = collector.bytesOf(piece.id)
+  const collect = (piece: Piece, { isShared }: Caller): LinkResponse | undefined => {
+    const bufferedBytes = collector.bytesOf(piece.id)
     // A response may be copied once more after its last piece.
-    if (keptBytes > 0 && !isShared && memory?.isShort(piece.last ? keptBytes : piece.bytes.length)) {
+    if (bufferedBytes > 0 && !isShared && memory?.isShort(piece.last ? bufferedBytes : piece.bytes.length)) {
       abandon(piece.id, { kind: 'refused', why: 'overloaded' })
       return undefined
     }
-    const answer = collector.add(piece)
+    const response = collector.add(piece)
     // The sender may be one window ahead. A short response fits into the window and needs no acknowledgement.
-    if (answer === undefined && collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
-      connection.send(encodeToPort({ kind: 'taken', id: piece.id, bytes: piece.bytes.length }))
-    return answer
+    if (response === undefined && collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
+      connection.send(encodeToServer({ kind: 'taken', id: piece.id, bytes: piece.bytes.length }))
+    return response
   }
   const endAll = (kind: 'lost' | 'silent'): void => {
-    for (const id of waiting.keys()) abandon(id, { kind })
+    for (const id of pending.keys()) abandon(id, { kind })
   }
   return {
-    ask,
+    sendRequest,
     count,
     endAll,
     /** Handles the loss of the connection: pending and later requests resolve as `lost`. */
     end() {
       ended = true
       endAll('lost')
-      streams.breakAll('link lost during a streamed response')
+      streams.abortAll('link lost during a streamed response')
       deadlines.close()
     },
-    take(
+    onMessage(
       message: Exclude<ToCaller, { kind: 'status' | 'masterStatus' | 'feedEnd' | 'headMoved' | 'pending' }>,
     ): void {
-      if (streams.take(message)) return
-      const request = waiting.get(message.id)
+      if (streams.deliver(message)) return
+      const request = pending.get(message.id)
       if (request === undefined) return // cancelled or late
       if (message.kind === 'piece') {
-        const mayBegin = request.takesStream && !collector.has(message.id)
-        const answer = (mayBegin ? streams.begin(message) : undefined) ?? collect(message, request.asker)
-        if (answer !== undefined) settle(message.id, { kind: 'answer', answer })
+        const mayStream = request.allowsStream && !collector.has(message.id)
+        const response =
+          (mayStream ? streams.tryOpen(message) : undefined) ?? collect(message, request.caller)
+        if (response !== undefined) settle(message.id, { kind: 'answer', response })
       } else if (message.kind === 'notHeld') settle(message.id, { kind: 'notHeld' })
       else settle(message.id, { kind: 'refused', why: message.why })
     },

@@ -1,19 +1,19 @@
 /** Options and dependencies that a replica or master passes to its link server. */
 import type { HeadMove } from '#chain/block/head-move.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 import type { Exchange } from '#net/exchange.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
-import type { Answer } from '#rpc/answer.ts'
+import type { RpcResponse } from '#rpc/answer.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Member } from '#link/codec/hello.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
 import type { MasterStatus, PendingTransaction } from '#link/codec/master-status.ts'
 
-export interface LinkPortOptions {
+export interface LinkServerOptions {
   /** `host:port` or `unix:PATH`. */
   readonly address: string
   readonly member: Omit<Member, 'recordVersion'>
@@ -21,17 +21,17 @@ export interface LinkPortOptions {
   readonly secret: string | undefined
 }
 
-export type Answered = Answer | { readonly kind: 'notHeld' | 'overloaded' }
+export type LinkHandlerResult = RpcResponse | { readonly kind: 'notHeld' | 'overloaded' }
 /** Handles one request. `body` is borrowed and must be read before the function returns. */
-export type Answering<Head> = (
+export type LinkHandler<Head> = (
   body: Uint8Array,
   context: {
     readonly head: Head
-    readonly client?: ClientKey
+    readonly client?: CallerKey
     readonly signal: AbortSignal
-    keepPlace(leave: () => void): void
+    holdPermit(release: () => void): void
   },
-) => Answered | Promise<Answered>
+) => LinkHandlerResult | Promise<LinkHandlerResult>
 
 export interface PendingSource {
   /**
@@ -46,23 +46,23 @@ export interface PendingReader {
    * Receives at most PENDING_BATCH_MAX transactions. Returns false if they were not sent because the caller
    * reads too slowly.
    */
-  take(transactions: readonly PendingTransaction[]): boolean
+  onTransactions(transactions: readonly PendingTransaction[]): boolean
 }
 
 type Unsent<Status> = Omit<Status, 'inFlight'>
 
-export interface LinkPortParts {
+export interface LinkServerDeps {
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   /** Replicas only: serves a request at exactly `head`, or reports `notHeld` if that head is not readable. */
-  readonly answer?: Answering<HeadContext>
+  readonly handle?: LinkHandler<HeadContext>
   /**
    * Serves a request without a head: a master forwards it to its execution client, and a replica uses its
    * filter records.
    */
-  readonly forward?: Answering<undefined>
+  readonly forward?: LinkHandler<undefined>
   /** Serves the `state` service (link/codec/state-sync.ts). */
   readonly state?: Exchange | undefined
   /** Returns the current status, or undefined while there is nothing to serve. */

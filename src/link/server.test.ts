@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
-import { createChunks } from '#lib/chunks.ts'
+import { createBufferPool } from '#lib/chunks.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
@@ -10,7 +10,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { type LinkOptions, openLink, type Status } from './client.ts'
-import { openLinkPort } from './server.ts'
+import { startLinkServer } from './server.ts'
 
 const STATUS: Status = {
   kind: 'masterStatus',
@@ -30,7 +30,7 @@ async function rig(secret = 'sesame') {
   let changed = (): void => {}
   const statuses = { gateway: 0, operator: 0 }
   const genesisHash = `0x${'0'.repeat(64)}` as BlockHash
-  await openLinkPort(
+  await startLinkServer(
     { address: 'm:1', secret, member: { ...member, genesisHash, headOptions } },
     {
       ...{
@@ -53,7 +53,7 @@ async function rig(secret = 'sesame') {
       connection,
       { address: 'm:1', group: 'm:1', name: 'test', role, secret: given },
       {
-        ...{ clock, random: createPrng(2), chunks: createChunks(CHUNK_BYTES, 1) },
+        ...{ clock, random: createPrng(2), chunks: createBufferPool(CHUNK_BYTES, 1) },
         ...{ onOpen() {}, onStatus: () => void statuses[role]++, onFeedEnd() {} },
       },
     )
@@ -86,11 +86,11 @@ test('a link server sends operators every third heartbeat, and each change immed
 test("a master's link server serves requests without a head and rejects those with one", async () => {
   const { link, clock } = await rig()
   const opened = await link()
-  const asker = new AbortController()
+  const caller = new AbortController()
   const block = { number: 1, hash: `0x${'1'.repeat(64)}` as BlockHash }
   const head = { position: 1, head: block, safe: block, finalized: block }
   const asked = [{}, { head }].map((more) =>
-    opened.ask({ ...more, body: utf8('{}'), deadlineMs: 100 }, asker),
+    opened.request({ ...more, body: utf8('{}'), deadlineMs: 100 }, caller),
   )
   await clock.advance(10)
   assert.deepEqual(

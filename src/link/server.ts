@@ -5,22 +5,22 @@
  * every caller on each change and heartbeat. `caller.ts` handles a single connection.
  */
 import { serveExchange } from '#net/exchange.ts'
-import type { Caller, House } from '#net/handshake-machine.ts'
-import { listenAtDoor } from '#net/listen.ts'
+import type { Caller, ServerIdentity } from '#net/handshake-machine.ts'
+import { listenForServices } from '#net/listen.ts'
 import type { Timer } from '#io/clock.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { encodeMember } from '#link/codec/hello.ts'
-import { encodeToCaller, HEARTBEATS_FOR_OPERATORS, STATUS_EVERY_MS } from '#link/codec/link.ts'
+import { encodeToCaller, HEARTBEATS_FOR_OPERATORS, STATUS_INTERVAL_MS } from '#link/codec/link.ts'
 import { LINK_VERSIONS, RECORD_VERSIONS_READ, STATE_VERSIONS } from '#net/versions.ts'
 import { type LinkCaller, createLinkCaller } from './caller.ts'
 import { linkServerLimits } from './limits.ts'
-import type { LinkPortOptions, LinkPortParts } from './server-deps.ts'
+import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
 /** Concurrent state sync connections; further ones are closed, and their members retry. */
 const STATE_CONNECTIONS_MAX = 32
 const LINKS_MAX = linkServerLimits.linksMax.value
 
-export interface LinkPort {
+export interface LinkServer {
   /** The address that callers connect to. */
   readonly address: string
   /**
@@ -45,7 +45,7 @@ export interface Draining {
  *
  * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
-export async function openLinkPort(options: LinkPortOptions, parts: LinkPortParts): Promise<LinkPort> {
+export async function startLinkServer(options: LinkServerOptions, deps: LinkServerDeps): Promise<LinkServer> {
   const callers = new Set<LinkCaller>()
   const operators = new WeakSet<LinkCaller>()
   let heartbeats = 0
@@ -56,10 +56,10 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
   const inFlight = (): number => [...callers].reduce((sum, caller) => sum + caller.inFlight(), 0)
   const pushStatus = (toOperators = true): void => {
     if (callers.size === 0) return
-    const facts = parts.status()
-    if (facts === undefined) return
+    const current = deps.status()
+    if (current === undefined) return
     const phase = draining === undefined ? {} : { phase: 'draining' as const }
-    const status = { ...facts, ...phase, inFlight: inFlight() }
+    const status = { ...current, ...phase, inFlight: inFlight() }
     const message = encodeToCaller(status)
     for (const caller of callers) {
       if (!toOperators && operators.has(caller)) continue
@@ -69,38 +69,38 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
   const heartbeat = (): void => {
     pushStatus(++heartbeats % HEARTBEATS_FOR_OPERATORS === 0)
     if (draining !== undefined && [...callers].every((caller) => caller.isIdle())) done.resolve()
-    timer = parts.clock.after(STATUS_EVERY_MS, heartbeat)
+    timer = deps.clock.after(STATUS_INTERVAL_MS, heartbeat)
   }
 
   const exchanges = new Set<Connection>()
-  const giveState = (connection: Connection): void => {
-    if (parts.state === undefined || exchanges.size >= STATE_CONNECTIONS_MAX) return connection.close()
+  const serveState = (connection: Connection): void => {
+    if (deps.state === undefined || exchanges.size >= STATE_CONNECTIONS_MAX) return connection.close()
     exchanges.add(connection)
     connection.onLost(() => exchanges.delete(connection))
-    serveExchange(connection, parts.state)
+    serveExchange(connection, deps.state)
   }
-  const take = (connection: Connection, { name, role, door }: Caller): void => {
-    if (door === 'state') return giveState(connection)
+  const take = (connection: Connection, { name, role, service }: Caller): void => {
+    if (service === 'state') return serveState(connection)
     if (callers.size >= LINKS_MAX) {
-      parts.log.warn('rejected link connection: too many connections', { caller: name, max: LINKS_MAX })
+      deps.log.warn('rejected link connection: too many connections', { caller: name, max: LINKS_MAX })
       connection.close()
       return
     }
     const caller = createLinkCaller(connection, name, {
-      ...parts,
+      ...deps,
       isDraining: () => draining !== undefined,
-      ended: () => callers.delete(caller),
+      onClose: () => callers.delete(caller),
     })
     callers.add(caller)
     if (role === 'operator') operators.add(caller)
     pushStatus()
   }
-  const listener = await listenAtDoor(options.address, houseOf(options, parts), {
-    ...parts,
-    logger: parts.log,
+  const listener = await listenForServices(options.address, serverIdentityOf(options, deps), {
+    ...deps,
+    logger: deps.log,
     take,
   })
-  const stopWatching = parts.onChange(() => pushStatus())
+  const stopWatching = deps.onChange(() => pushStatus())
   heartbeat()
 
   return {
@@ -123,15 +123,15 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
   }
 }
 
-function houseOf({ member, secret }: LinkPortOptions, { state }: LinkPortParts): House {
-  const words = encodeMember({ ...member, recordVersion: RECORD_VERSIONS_READ.to })
+function serverIdentityOf({ member, secret }: LinkServerOptions, { state }: LinkServerDeps): ServerIdentity {
+  const info = encodeMember({ ...member, recordVersion: RECORD_VERSIONS_READ.to })
   return {
     name: member.name,
     cluster: member.cluster,
-    doors: {
+    services: {
       link: { versions: LINK_VERSIONS, secret },
       ...(state && { state: { versions: STATE_VERSIONS, secret } }),
     },
-    about: () => words,
+    about: () => info,
   }
 }

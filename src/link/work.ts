@@ -2,19 +2,19 @@
  * Context of one request on a link server. Its abort signal and deadline timer are created lazily, because
  * most requests complete synchronously and need neither.
  */
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 
 /** @typeParam Head the head at which a replica serves the request; undefined on a master */
-export class LinkWork<Head> {
+export class InFlightRequest<Head> {
   readonly head: Head
-  readonly client: ClientKey
-  isOver = false
+  readonly client: CallerKey
+  isAborted = false
   #controller: AbortController | undefined
   #deadline: Timer | undefined
-  #leave: (() => void) | undefined
+  #release: (() => void) | undefined
 
-  constructor(head: Head, client: ClientKey) {
+  constructor(head: Head, client: CallerKey) {
     this.client = client
     this.head = head
   }
@@ -25,23 +25,23 @@ export class LinkWork<Head> {
   }
 
   /** Holds the permit of a large body until its response has been sent, and then calls `release`. */
-  keepPlace(leave: () => void): void {
-    this.#leave = leave
+  holdPermit(release: () => void): void {
+    this.#release = release
   }
 
   /** Transfers the permit: returns its release function, which the caller must then call. */
-  takePlace(): (() => void) | undefined {
-    const leave = this.#leave
-    this.#leave = undefined
-    return leave
+  takePermit(): (() => void) | undefined {
+    const release = this.#release
+    this.#release = undefined
+    return release
   }
 
-  endWithin(deadlineMs: number, clock: Clock): void {
+  setDeadline(deadlineMs: number, clock: Clock): void {
     this.#deadline = clock.after(deadlineMs, () => this.abort('deadline exceeded'))
   }
 
   abort(reason: string): void {
-    this.isOver = true
+    this.isAborted = true
     this.#deadline?.cancel()
     this.#controller ??= new AbortController()
     this.#controller.abort(reason)
@@ -49,6 +49,6 @@ export class LinkWork<Head> {
 
   end(): void {
     this.#deadline?.cancel()
-    this.takePlace()?.()
+    this.takePermit()?.()
   }
 }

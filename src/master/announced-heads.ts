@@ -19,7 +19,7 @@ export class AnnouncedHeads {
    * Removes `hash` and returns whether it was announced. An announcement counts once, so a block that a reorg
    * restores is not treated as a head again.
    */
-  take(hash: string): boolean {
+  consume(hash: string): boolean {
     return this.#hashes.delete(hash)
   }
 }

@@ -2,22 +2,22 @@
  * A wake-up signal for a single waiting loop, like Tokio's `Notify`. Notifications that arrive while the loop
  * is busy are coalesced and wake it once, at its next `wait`.
  */
-export interface Bell {
-  ring(): void
+export interface Notify {
+  notify(): void
   /** Resolves at the next notification, immediately if one is pending, or when the signal is aborted. */
-  hear(signal: AbortSignal): Promise<void>
+  wait(signal: AbortSignal): Promise<void>
 }
 
-export function createBell(): Bell {
-  let rung = false
+export function createNotify(): Notify {
+  let isPending = false
   let wake: (() => void) | undefined
   return {
-    ring() {
-      rung = true
+    notify() {
+      isPending = true
       wake?.()
     },
-    async hear(signal) {
-      if (!rung && !signal.aborted) {
+    async wait(signal) {
+      if (!isPending && !signal.aborted) {
         const { promise, resolve } = Promise.withResolvers<void>()
         wake = () => resolve()
         signal.addEventListener('abort', wake, { once: true })
@@ -25,7 +25,7 @@ export function createBell(): Bell {
         signal.removeEventListener('abort', wake)
         wake = undefined
       }
-      rung = false
+      isPending = false
     },
   }
 }

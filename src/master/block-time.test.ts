@@ -14,7 +14,7 @@ function chain(eachMs: number, { timestamps = true } = {}) {
       nowMs += pauseMs
       number++
       const timestamp = timestamps ? Math.floor((number * eachMs) / 1_000) : undefined
-      blockTime.headArrived(nowMs, { number, timestamp })
+      blockTime.recordHead(nowMs, { number, timestamp })
     }
   }
   return { blockTime, heads }
@@ -42,7 +42,7 @@ test('BlockTime is not skewed by a burst of heads from a client that catches up'
 
 test('BlockTime ignores heads that the master itself sends to its client', async () => {
   const { blockTime, heads } = chain(1_000)
-  await blockTime.without(async () => heads(400, 7))
+  await blockTime.pauseDuring(async () => heads(400, 7))
   assert.equal(blockTime.ms(), undefined)
   heads(5, 1_000)
   near(blockTime.ms(), 1_000)

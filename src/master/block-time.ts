@@ -3,46 +3,46 @@
  * is catching up delivers heads in bursts, which would skew the estimate. Each sample therefore spans at
  * least one second, and is clamped by the blocks' timestamps if they are far enough apart.
  */
-import { isBlockTime } from '#chain/header/timestamps.ts'
+import { isPlausibleBlockTime } from '#chain/header/timestamps.ts'
 
 export interface BlockTime {
   /** Records the arrival of a head. Its `timestamp` is in seconds, if known. */
-  headArrived(nowMs: number, head: { readonly number: number; readonly timestamp?: number | undefined }): void
+  recordHead(nowMs: number, head: { readonly number: number; readonly timestamp?: number | undefined }): void
   /**
    * Runs `work` and ignores the heads that arrive meanwhile. Used while the master itself sends blocks to the
    * client.
    */
-  without<T>(work: () => Promise<T>): Promise<T>
+  pauseDuring<T>(work: () => Promise<T>): Promise<T>
   /** Returns the estimate in milliseconds, or undefined until the first sample is complete. */
   ms(): number | undefined
 }
 
-interface Seen {
+interface HeadArrival {
   readonly atMs: number
   readonly number: number
   readonly timestamp?: number | undefined
 }
 
 /** Weight of the newest sample. It is small so that one missed slot barely moves the average. */
-const NEWEST = 0.2
-const STRETCH_MS_MIN = 1_000
+const SMOOTHING_FACTOR = 0.2
+const SAMPLE_MS_MIN = 1_000
 
 export function createBlockTime(): BlockTime {
-  let start: Seen | undefined
+  let start: HeadArrival | undefined
   let mean: number | undefined
   let isPaused = false
   return {
-    headArrived(nowMs, { number, timestamp }) {
+    recordHead(nowMs, { number, timestamp }) {
       if (isPaused) return
       const head = { atMs: nowMs, number, timestamp }
       if (start !== undefined && number > start.number) {
-        if (nowMs - start.atMs < STRETCH_MS_MIN) return
-        const pace = paceOf(start, head)
-        mean = mean === undefined ? pace : mean + NEWEST * (pace - mean)
+        if (nowMs - start.atMs < SAMPLE_MS_MIN) return
+        const pace = msPerBlock(start, head)
+        mean = mean === undefined ? pace : mean + SMOOTHING_FACTOR * (pace - mean)
       }
       start = head
     },
-    async without(work) {
+    async pauseDuring(work) {
       isPaused = true
       try {
         return await work()
@@ -56,12 +56,12 @@ export function createBlockTime(): BlockTime {
 }
 
 /** Returns the milliseconds per block between two heads. */
-function paceOf(from: Seen, to: Seen): number {
+function msPerBlock(from: HeadArrival, to: HeadArrival): number {
   const blocks = to.number - from.number
   const seen = (to.atMs - from.atMs) / blocks
   if (from.timestamp === undefined || to.timestamp === undefined) return seen
   const tookMs = (to.timestamp - from.timestamp) * 1_000
-  if (!isBlockTime(tookMs / blocks)) return seen
+  if (!isPlausibleBlockTime(tookMs / blocks)) return seen
   // Timestamps are whole seconds.
   return Math.min(Math.max(seen, (tookMs - 1_000) / blocks), (tookMs + 1_000) / blocks)
 }

@@ -4,16 +4,16 @@ import { Fault } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { createBell } from './bell.ts'
-import { followHeads, poll } from './loops.ts'
+import { createNotify } from './bell.ts'
+import { followHeads, pollClient } from './loops.ts'
 import { createMasterMetrics } from './metrics.ts'
 import type { Session } from './session/session.ts'
 
 const HASH = `0x${'11'.repeat(32)}`
 const GENESIS = `0x${'22'.repeat(32)}`
 
-for (const trouble of ['hangs', 'refuses every call', 'syncs anew'])
-  test(`followHeads leaves the serving phase while the client ${trouble}, and returns to it on recovery`, async () => {
+for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
+  test(`followHeads leaves the serving phase while the client ${failure}, and returns to it on recovery`, async () => {
     const clock = createVirtualClock()
     let now = 'is well'
     const call = async (): Promise<unknown> => {
@@ -33,9 +33,9 @@ for (const trouble of ['hangs', 'refuses every call', 'syncs anew'])
     }
     const session = {
       options: { heartbeatMs: 1_000 },
-      parts: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
-      ...{ headChanged: createBell(), conditions: new Map(), isDevNode: true, phase: 'syncing' },
-      ...{ beatNow() {}, statusChanged() {} },
+      deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+      ...{ headChanged: createNotify(), conditions: new Map(), isDevNode: true, phase: 'syncing' },
+      ...{ heartbeatNow() {}, statusChanged() {} },
     } as unknown as Session
     const blockTime = { recordHead() {}, ms: () => undefined } as never
     const { signal } = new AbortController()
@@ -45,9 +45,9 @@ for (const trouble of ['hangs', 'refuses every call', 'syncs anew'])
       blockTime,
       signal,
     )
-    void poll(session, { setFinality() {} } as never, blockTime, signal)
+    void pollClient(session, { setFinality() {} } as never, blockTime, signal)
     const phases = []
-    for (now of ['is well', trouble, 'is well']) {
+    for (now of ['is well', failure, 'is well']) {
       await clock.advance(45_000)
       phases.push(session.phase)
     }

@@ -7,17 +7,17 @@
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { logTrouble } from '#io/logger.ts'
-import type { Beat } from '#feed/records/records.ts'
+import { createProblemLog } from '#io/logger.ts'
+import type { Heartbeat } from '#feed/records/records.ts'
 import type { BlockTime } from './block-time.ts'
 import { isTimeout } from './client/calls.ts'
 import { fetchHead, fetchRef } from './client/fetch.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { Publisher } from './publish/publisher.ts'
-import { isClientTrouble, type Session, setPhase } from './session/session.ts'
-import { isOutOfReach } from './source/dev-client.ts'
-import type { Walk } from './client/walk.ts'
-import { lastKnownBlock } from './session/next-fork.ts'
+import { isTransientClientError, type Session, setPhase } from './session/session.ts'
+import { isBeyondRevertDepth } from './source/dev-client.ts'
+import type { ChainWalker } from './client/walk.ts'
+import { lastSupportedBlock } from './session/next-fork.ts'
 
 /**
  * Minimum intervals between heartbeats and between polls, however short the block time. A poll costs three
@@ -33,18 +33,18 @@ const POLL_INTERVAL_MIN_MS = 100
  */
 export async function followHeads(
   session: Session,
-  walk: Pick<Walk, 'advance'>,
+  walker: Pick<ChainWalker, 'advance'>,
   blockTime: BlockTime,
   signal: AbortSignal,
 ): Promise<void> {
-  const { client, clock, log, metrics } = session.parts
-  const trouble = logTrouble(log, {
-    says: 'cannot follow new head of execution client; retrying at the next poll',
-    over: 'following heads of execution client again',
+  const { client, clock, log, metrics } = session.deps
+  const problem = createProblemLog(log, {
+    message: 'cannot follow new head of execution client; retrying at the next poll',
+    resolved: 'following heads of execution client again',
   })
   let failing: { readonly sinceMs: number; readonly lastMs: number } | undefined
   for (let target: BlockRef | undefined; ; ) {
-    await session.news.hear(signal)
+    await session.headChanged.wait(signal)
     if (signal.aborted) return
     // On a quiet chain a failure may not be followed by another attempt, so a much later failure counts as a
     // new one.
@@ -54,7 +54,7 @@ export async function followHeads(
     const failed = (): void => {
       failing = { sinceMs: sinceMs ?? clock.nowMs(), lastMs: clock.nowMs() }
       if (failing.lastMs - failing.sinceMs < FOLLOW_FAILURE_TIMEOUT_MS) return
-      session.settledHead = undefined // so that the same head makes it `serving` again
+      session.processedHead = undefined // so that the same head makes it `serving` again
       setPhase(session, 'syncing')
     }
     try {
@@ -62,15 +62,15 @@ export async function followHeads(
       if (latest === undefined)
         throw new Fault('master/client-error', 'the execution client returned no latest block')
       target = latest
-      const settled = session.settledHead
-      if (settled !== undefined && sameBlock(latest, settled)) continue
-      blockTime.headArrived(clock.nowMs(), latest)
+      const handled = session.processedHead
+      if (handled !== undefined && sameBlock(latest, handled)) continue
+      blockTime.recordHead(clock.nowMs(), latest)
       metrics.clientHead.set(latest.number)
       session.clientHead = latest
       session.clientHeadAtMs = Math.floor(clock.wallMs())
-      session.standingChanged()
-      const known = await lastKnownBlock(session, latest)
-      const reached = await walk.advance(known, signal)
+      session.statusChanged()
+      const known = await lastSupportedBlock(session, latest)
+      const reached = await walker.advance(known, signal)
       const outcome = reached === 'reached' && known !== latest ? 'refused' : reached
       if (outcome === 'left') {
         failed() // usually a reorg, but a client that resyncs from scratch stays in this state for hours
@@ -80,31 +80,31 @@ export async function followHeads(
         setPhase(session, 'syncing') // so that no peer waits for this master
         continue
       }
-      session.settledHead = latest
-      trouble.over()
+      session.processedHead = latest
+      problem.resolved()
       session.conditions.set('master/block-rejected', outcome === 'refused')
       setPhase(session, outcome === 'reached' ? 'serving' : 'syncing')
-    } catch (thrown) {
+    } catch (error) {
       if (signal.aborted) return
-      if (!isClientTrouble(thrown)) throw thrown
-      if (faultCode(thrown) !== 'master/client-bad-response') {
-        trouble.met({ reason: messageOf(thrown) })
+      if (!isTransientClientError(error)) throw error
+      if (faultCode(error) !== 'master/client-bad-response') {
+        problem.report({ reason: messageOf(error) })
         failed()
         continue
       }
       // Retrying cannot fix an undecodable block (anvil's impersonated transactions have no signature), so
       // wait for another head.
-      log.error('cannot decode block from execution client', { reason: messageOf(thrown) })
+      log.error('cannot decode block from execution client', { reason: messageOf(error) })
       metrics.blocksRejected.add(1)
       session.conditions.set('master/block-rejected', true)
-      if (target !== undefined) session.settledHead = target
+      if (target !== undefined) session.processedHead = target
       setPhase(session, 'syncing')
     }
   }
 }
 
 /** Sends heartbeats at the configured interval, or every half block time if that is shorter. */
-export async function beat(
+export async function sendHeartbeats(
   session: Session,
   publisher: Publisher,
   blockTime: BlockTime,
@@ -112,8 +112,8 @@ export async function beat(
   signal: AbortSignal,
 ): Promise<void> {
   while (!signal.aborted) {
-    publisher.beat(beatOf(session, version))
-    await session.parts.clock.sleep(pauseMs(session, blockTime, HEARTBEAT_INTERVAL_MIN_MS), signal)
+    publisher.heartbeat(buildHeartbeat(session, version))
+    await session.deps.clock.sleep(pauseMs(session, blockTime, HEARTBEAT_INTERVAL_MIN_MS), signal)
   }
 }
 
@@ -127,46 +127,54 @@ function pauseMs(session: Session, blockTime: BlockTime, minMs: number): number 
  * Builds this master's heartbeat. A master cannot lead without its client, so it reports `syncing` while
  * disconnected.
  */
-export function beatOf(session: Session, version: string): Beat {
-  const away = session.phase === 'serving' && !session.parts.client.connected()
+export function buildHeartbeat(session: Session, version: string): Heartbeat {
+  const isDisconnected = session.phase === 'serving' && !session.deps.client.connected()
   const phase =
-    session.maintaining && session.phase !== 'draining' ? 'maintaining' : away ? 'syncing' : session.phase
+    session.maintaining && session.phase !== 'draining'
+      ? 'maintaining'
+      : isDisconnected
+        ? 'syncing'
+        : session.phase
   const head = session.clientHead as BlockRef
   const { enode } = session
   const client = { id: session.options.clientId, version, ...(enode !== undefined && { enode }) }
   const forks = (session.rules?.now().forks ?? []).map((fork) =>
-    fork.at === session.refusedFork?.at ? { ...fork, isRefused: true as const } : fork,
+    fork.at === session.unsupportedFork?.at ? { ...fork, isRefused: true as const } : fork,
   )
   return { kind: 'beat', phase, head, client, ...(forks.length > 0 && { forks }) }
 }
 
 /** Polls the client's latest, safe and finalized blocks until the signal is aborted. */
-export async function poll(
+export async function pollClient(
   session: Session,
   publisher: Publisher,
   blockTime: BlockTime,
   signal: AbortSignal,
 ): Promise<void> {
-  const { client, clock, executor, log } = session.parts
+  const { client, clock, executor, log } = session.deps
   while (!signal.aborted) {
     try {
       const [head, safe, finalized] = await Promise.all(
         ['latest', 'safe', 'finalized'].map((tag) => fetchRef(client, tag)),
       )
-      if (head === undefined || session.settledHead === undefined || !sameBlock(head, session.settledHead))
-        session.news.ring()
-      if (!session.isForDevelopment || isOutOfReach(finalized, head)) {
-        publisher.marks(safe, finalized)
-        if (finalized !== undefined) await executor.ask('finalize', { number: finalized.number })
+      if (
+        head === undefined ||
+        session.processedHead === undefined ||
+        !sameBlock(head, session.processedHead)
+      )
+        session.headChanged.notify()
+      if (!session.isDevNode || isBeyondRevertDepth(finalized, head)) {
+        publisher.setFinality(safe, finalized)
+        if (finalized !== undefined) await executor.request('finalize', { number: finalized.number })
       }
-    } catch (thrown) {
-      if (signal.aborted || !isClientTrouble(thrown)) throw thrown
-      log.debug('cannot poll execution client', { reason: messageOf(thrown) })
-      if (isTimeout(thrown)) session.news.ring() // a hung client announces no heads
+    } catch (error) {
+      if (signal.aborted || !isTransientClientError(error)) throw error
+      log.debug('cannot poll execution client', { reason: messageOf(error) })
+      if (isTimeout(error)) session.headChanged.notify() // a hung client announces no heads
     }
     // Only a call reveals a hung client. Two polls per heartbeat detect one within two seconds, even on a
     // slow chain.
-    const halfBeatMs = Math.max(POLL_INTERVAL_MIN_MS, session.options.heartbeatMs / 2)
-    await clock.sleep(Math.min(halfBeatMs, pauseMs(session, blockTime, POLL_INTERVAL_MIN_MS)), signal)
+    const halfHeartbeatMs = Math.max(POLL_INTERVAL_MIN_MS, session.options.heartbeatMs / 2)
+    await clock.sleep(Math.min(halfHeartbeatMs, pauseMs(session, blockTime, POLL_INTERVAL_MIN_MS)), signal)
   }
 }

@@ -21,11 +21,11 @@ export const MASTER_CONDITIONS = [
 ] as const satisfies readonly ConditionCode[]
 export type MasterConditions = Conditions<(typeof MASTER_CONDITIONS)[number]>
 
-export function createMasterConditions(parts: {
+export function createMasterConditions(deps: {
   readonly log: Logger
   readonly metrics: Pick<MasterMetrics, 'condition'>
 }): MasterConditions {
-  return createConditions(MASTER_CONDITIONS, { log: parts.log, gauge: parts.metrics.condition })
+  return createConditions(MASTER_CONDITIONS, { log: deps.log, gauge: deps.metrics.condition })
 }
 
 export type MasterMetrics = ReturnType<typeof createMasterMetrics>

@@ -1,20 +1,20 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
-import { NONCES_MAX, proveRequest } from '#net/admin-auth.ts'
+import { NONCES_MAX, signRequest } from '#net/admin-auth.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { ReadBack } from './feed/read-back.ts'
 import { createMasterMetrics } from './metrics.ts'
-import { createOperatorPort } from './operator-port.ts'
-import { fencingBy } from './disputes/fence-page.ts'
+import { createAdminHandler } from './operator-port.ts'
+import { createFencePublisher } from './disputes/fence-page.ts'
 
 const meter = createMeterRegistry()
 const metrics = createMasterMetrics(meter)
 
 function port(secret?: string) {
-  const handler = createOperatorPort(secret, {
+  const handler = createAdminHandler(secret, {
     ...{
       random: createPrng(1),
       renderMetrics: meter.render,
@@ -50,7 +50,7 @@ test("an operator's proof of the secret is valid once, and only for its own requ
   const prove = async (secret: string, body = '{}'): Promise<Record<string, string>> => {
     const { status, challenge } = await ask('POST', target)
     assert.equal(status, 401)
-    const authorization = proveRequest(challenge, secret, { method: 'POST', target, body: utf8(body) })
+    const authorization = signRequest(challenge, secret, { method: 'POST', target, body: utf8(body) })
     assert(authorization !== undefined && !authorization.includes(secret))
     return { authorization }
   }
@@ -78,7 +78,7 @@ test('the admin server evicts the oldest nonce when too many are outstanding', a
   const challenges: (string | undefined)[] = []
   while (challenges.length <= NONCES_MAX) challenges.push((await ask('POST', request.target)).challenge)
   const statusWith = async (challenge: string | undefined): Promise<number> => {
-    const authorization = proveRequest(challenge, 'sesame', request) ?? assert.fail()
+    const authorization = signRequest(challenge, 'sesame', request) ?? assert.fail()
     return (await ask('POST', request.target, { authorization })).status
   }
   assert.equal(await statusWith(challenges[1]), 503, 'the second oldest nonce still counts')
@@ -95,13 +95,13 @@ test('/fence rejects the content types that a web page can send', async () => {
 })
 
 test('a master publishes a fence for another master, but not for itself', async () => {
-  const said: unknown[] = []
-  const fencing = fencingBy('m1', {
+  const published: unknown[] = []
+  const fencing = createFencePublisher('m1', {
     readBack: { trust: () => ({ whyNotFence: () => undefined }) } as unknown as ReadBack,
-    publisher: { say: async (body) => said.push(body) > 0 },
+    publisher: { append: async (body) => published.push(body) > 0 },
   })
   const fence = { kind: 'fence', master: 'm2', from: 1 } as const
   assert.match((await fencing({ ...fence, master: 'm1' })) ?? '', /m1 cannot fence itself/)
   assert.equal(await fencing(fence), undefined)
-  assert.deepEqual(said, [fence])
+  assert.deepEqual(published, [fence])
 })

@@ -8,14 +8,14 @@ import type { Random } from '#io/random.ts'
 import type { RenderMetrics } from '#io/meter.ts'
 import { metricsResponse } from '#telemetry/metrics/pages.ts'
 import type { Maintenance } from './maintenance/maintenance.ts'
-import { maintenancePage, readyPage } from './maintenance/maintenance-page.ts'
-import { fencePage, type Fencing } from './disputes/fence-page.ts'
+import { handleMaintenanceRequest, handleReadyRequest } from './maintenance/maintenance-page.ts'
+import { handleFenceRequest, type PublishFence } from './disputes/fence-page.ts'
 
-export interface OperatorPortParts {
+export interface AdminServerDeps {
   readonly random: Random
   readonly renderMetrics: RenderMetrics
   readonly maintenance: () => Maintenance | undefined
-  readonly fencing: () => Fencing | undefined
+  readonly fencing: () => PublishFence | undefined
 }
 
 /**
@@ -23,28 +23,28 @@ export interface OperatorPortParts {
  *
  * @param secret the cluster secret, or undefined if the server listens only locally
  */
-export function createOperatorPort(secret: string | undefined, parts: OperatorPortParts): HttpHandler {
-  const guard = createRequestGuard(secret, parts.random)
+export function createAdminHandler(secret: string | undefined, deps: AdminServerDeps): HttpHandler {
+  const guard = createRequestGuard(secret, deps.random)
   return async (request) => {
     if (request.method !== 'POST' && request.method !== 'GET') return plain(405, 'use GET')
-    const answer = page(request, parts) ?? guard(request)
-    if (answer !== undefined) return answer
-    if (request.target === '/fence') return fencePage(request, parts.fencing())
-    return maintenancePage(request, parts.maintenance()) ?? NO_PAGE
+    const response = handlePublic(request, deps) ?? guard(request)
+    if (response !== undefined) return response
+    if (request.target === '/fence') return handleFenceRequest(request, deps.fencing())
+    return handleMaintenanceRequest(request, deps.maintenance()) ?? NOT_FOUND
   }
 }
 
-function page(
+function handlePublic(
   { method, target }: HttpRequest,
-  parts: OperatorPortParts,
+  deps: AdminServerDeps,
 ): HttpResponse | Promise<HttpResponse> | undefined {
   const path = method === 'GET' ? target.split('?')[0] : undefined
   if (path === '/live') return plain(200, 'live')
-  if (path === '/ready') return readyPage(parts.maintenance())
-  return path === '/metrics' ? metricsResponse(parts.renderMetrics) : undefined
+  if (path === '/ready') return handleReadyRequest(deps.maintenance())
+  return path === '/metrics' ? metricsResponse(deps.renderMetrics) : undefined
 }
 
-const NO_PAGE = plain(
+const NOT_FOUND = plain(
   404,
   'not found: this port serves GET /live, /ready, /metrics and /maintenance. Send JSON-RPC to a gateway',
 )

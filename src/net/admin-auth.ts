@@ -26,22 +26,22 @@ export type RequestGuard = (request: HttpRequest) => HttpResponse | undefined
  * request.
  */
 export function createRequestGuard(secret: string | undefined, random: Random): RequestGuard {
-  const given = new Set<string>()
-  const giveNonce = (): string => {
+  const issued = new Set<string>()
+  const issueNonce = (): string => {
     const nonce = toHex(random.bytes(NONCE_BYTES))
-    if (given.size >= NONCES_MAX) given.delete(given.values().next().value as string)
-    given.add(nonce)
+    if (issued.size >= NONCES_MAX) issued.delete(issued.values().next().value as string)
+    issued.add(nonce)
     return nonce
   }
   return (request) => {
     if (secret === undefined) return undefined
     const [scheme, nonce = '', mac = ''] = (request.headers['authorization'] ?? '').split(' ')
-    const isProof = scheme === SCHEME && given.delete(nonce)
+    const isProof = scheme === SCHEME && issued.delete(nonce)
     const proof = tryFromHex(mac)
     if (isProof && proof !== undefined && isSameProof(proof, macOf(nonce, secret, request))) return undefined
     return {
       status: 401,
-      headers: { 'content-type': 'text/plain', 'www-authenticate': `${SCHEME} ${giveNonce()}` },
+      headers: { 'content-type': 'text/plain', 'www-authenticate': `${SCHEME} ${issueNonce()}` },
       body: isProof ? 'the secret is wrong' : 'authentication with the cluster secret is required',
     }
   }
@@ -53,7 +53,7 @@ export function createRequestGuard(secret: string | undefined, random: Random): 
  * @param challenge the `www-authenticate` header of that response
  * @returns undefined if the server requests a different authentication scheme
  */
-export function proveRequest(
+export function signRequest(
   challenge: string | null | undefined,
   secret: string,
   request: Signed,

@@ -8,31 +8,31 @@ import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { STATE_VERSIONS } from './versions.ts'
 import { type Exchange, openExchange, REQUEST_TIMEOUT_MS, serveExchange } from './exchange.ts'
-import { listenAtDoor } from './listen.ts'
+import { listenForServices } from './listen.ts'
 
 const address = '127.0.0.1:1'
 const never: Exchange = () => new Promise(() => {})
 /** The network's clock. Messages are delivered regardless of the members' virtual time. */
 const NETWORK = {
   ...createVirtualClock(),
-  after: (_: number, fire: () => void) => (setImmediate(fire), { cancel() {} }),
+  after: (_: number, callback: () => void) => (setImmediate(callback), { cancel() {} }),
 }
 
-async function connected(answer: Exchange, secret = 'right') {
-  const parts = {
+async function connected(handler: Exchange, secret = 'right') {
+  const deps = {
     clock: createVirtualClock(),
     random: createPrng(1),
     transport: createMemoryTransport(NETWORK),
   }
-  const doors = { state: { versions: STATE_VERSIONS, secret: 'right' } }
-  await listenAtDoor(
+  const services = { state: { versions: STATE_VERSIONS, secret: 'right' } }
+  await listenForServices(
     address,
-    { name: 'r1', doors, about: () => new Uint8Array(0) },
-    { ...parts, logger: silent, take: (connection) => serveExchange(connection, answer) },
+    { name: 'r1', services, about: () => new Uint8Array(0) },
+    { ...deps, logger: silent, take: (connection) => serveExchange(connection, handler) },
   )
   const closing = new AbortController()
-  const ask = await openExchange({ address, role: 'replica', name: 'r2', secret }, parts, closing.signal)
-  return { ask, closing, ...parts }
+  const ask = await openExchange({ address, role: 'replica', name: 'r2', secret }, deps, closing.signal)
+  return { ask, closing, ...deps }
 }
 
 test('a Fault in the server fails one request, and the next one is served', async () => {

@@ -5,14 +5,14 @@
  * A response is a zero byte followed by the result, or a one followed by the reason for a rejection.
  */
 import { releaseIfLong, utf8 } from '#lib/bytes.ts'
-import { goText } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/go-text.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
 import { STATE_VERSIONS } from './versions.ts'
-import { greetHost, type GreetParts } from './handshake.ts'
-import type { Call } from './handshake-machine.ts'
+import { initiateHandshake, type HandshakeDeps } from './handshake.ts'
+import type { ServiceRequest } from './handshake-machine.ts'
 
-const [RESULT, REFUSAL] = [0, 1]
+const [RESULT, REJECTION] = [0, 1]
 /** Timeout of one request, after which the connection is closed. */
 export const REQUEST_TIMEOUT_MS = 30_000
 /** Largest request, which may contain a whole block. */
@@ -31,36 +31,40 @@ export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
  * @throws Fault handshake/*, net/unreachable, net/timeout, net/lost. The returned function can throw these too.
  */
 export async function openExchange(
-  { address, ...call }: Omit<Call, 'door' | 'versions'> & { readonly address: string },
-  parts: GreetParts & { readonly transport: Transport },
+  { address, ...call }: Omit<ServiceRequest, 'service' | 'versions'> & { readonly address: string },
+  deps: HandshakeDeps & { readonly transport: Transport },
   signal: AbortSignal,
 ): Promise<Exchange> {
-  const connection = await parts.transport.connect(address, { timeoutMs: REQUEST_TIMEOUT_MS })
-  let waiting: PromiseWithResolvers<Uint8Array> | undefined
+  const connection = await deps.transport.connect(address, { timeoutMs: REQUEST_TIMEOUT_MS })
+  let pending: PromiseWithResolvers<Uint8Array> | undefined
   let ended: Fault | undefined
   const end = (code: string, why: string): void => {
     ended ??= new Fault(code, `${address} ${why}`, { address })
-    waiting?.reject(ended)
+    pending?.reject(ended)
     connection.close()
   }
   const lose = (): void => end('net/lost', 'is no longer connected')
   if (signal.aborted) lose()
   else signal.addEventListener('abort', lose, { once: true })
   const take = (): void => {
-    connection.onMessage((response) => waiting?.resolve(response))
+    connection.onMessage((response) => pending?.resolve(response))
     connection.onLost(lose)
   }
-  await greetHost(connection, { door: 'state', ...call, versions: STATE_VERSIONS }, { ...parts, take })
+  await initiateHandshake(
+    connection,
+    { service: 'state', ...call, versions: STATE_VERSIONS },
+    { ...deps, take },
+  )
   return async (request) => {
     if (ended !== undefined) throw ended
-    waiting = Promise.withResolvers()
-    const timer = parts.clock.after(REQUEST_TIMEOUT_MS, () => end('net/timeout', 'did not respond in time'))
+    pending = Promise.withResolvers()
+    const timer = deps.clock.after(REQUEST_TIMEOUT_MS, () => end('net/timeout', 'did not respond in time'))
     connection.send(request)
-    const response = await waiting.promise.finally(() => timer.cancel())
+    const response = await pending.promise.finally(() => timer.cancel())
     if (response[0] === RESULT) return response.subarray(1)
     throw new Fault(
       'net/request-rejected',
-      `${address} rejected the request: ${goText(response.subarray(1))}`,
+      `${address} rejected the request: ${decodeUtf8Lossy(response.subarray(1))}`,
       { address },
     )
   }
@@ -70,18 +74,18 @@ export async function openExchange(
  * Serves requests on a connection that has completed the handshake. A caller that sends a request before it
  * has read the previous response is disconnected.
  */
-export function serveExchange(connection: Connection, answer: Exchange): void {
+export function serveExchange(connection: Connection, handler: Exchange): void {
   let isBusy = false
   const respond = async (request: Uint8Array): Promise<void> => {
     if (isBusy || connection.queuedBytes() > REQUEST_BYTES_MAX) return connection.close()
     isBusy = true
     try {
-      const result = await answer(request)
+      const result = await handler(request)
       connection.send(Uint8Array.of(RESULT), result)
       void connection.drained().then(() => releaseIfLong(result))
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      connection.send(Uint8Array.of(REFUSAL), utf8(thrown.message))
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      connection.send(Uint8Array.of(REJECTION), utf8(error.message))
     }
     isBusy = false
   }

@@ -8,7 +8,7 @@
 import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { GREETING_VERSION, HANDSHAKE_VERSIONS, isWithin, rangeText, type Versions } from './versions.ts'
+import { HELLO_VERSION, HANDSHAKE_VERSIONS, isWithin, rangeText, type Versions } from './versions.ts'
 
 export const NONCE_BYTES = 32
 const MAC_BYTES = 32
@@ -22,7 +22,7 @@ export interface Hello {
   readonly name: string
   /** Empty if the caller does not know its cluster yet. */
   readonly cluster: string
-  readonly door: string
+  readonly service: string
   readonly versions: Versions
   readonly nonce: Uint8Array
 }
@@ -56,9 +56,9 @@ export function encodeHandshake(message: HandshakeMessage): Uint8Array {
 function fieldsOf(message: HandshakeMessage): readonly Uint8Array[] {
   switch (message.kind) {
     case 'hello': {
-      const { role, name, cluster, door, versions, nonce } = message
-      const texts = [role, name, cluster, door].map(utf8)
-      return [utf8(MAGIC), u16(GREETING_VERSION), ...texts, u16(versions.from), u16(versions.to), nonce]
+      const { role, name, cluster, service, versions, nonce } = message
+      const texts = [role, name, cluster, service].map(utf8)
+      return [utf8(MAGIC), u16(HELLO_VERSION), ...texts, u16(versions.from), u16(versions.to), nonce]
     }
     case 'challenge':
       return [u16(message.version), message.nonce]
@@ -96,7 +96,7 @@ function messageFrom(fields: Fields, kind: HandshakeMessage['kind'] | undefined)
       return { kind, mac, name: fields.name(), cluster: fields.name(), about: fields.next() }
     }
     case 'refused':
-      return { kind, code: fields.name(), message: textFrom(fields.next()) }
+      return { kind, code: fields.name(), message: decodePeerText(fields.next()) }
     default:
       throw malformed()
   }
@@ -116,7 +116,7 @@ function helloFrom(fields: Fields): Hello {
     role: fields.name(),
     name: fields.name(),
     cluster: fields.name(),
-    door: fields.name(),
+    service: fields.name(),
     versions: { from: fields.number(), to: fields.number() },
     nonce: fields.exactly(NONCE_BYTES),
   }
@@ -164,7 +164,7 @@ export function malformed(): Fault<'handshake/protocol'> {
  * @throws Fault handshake/protocol if the bytes are not UTF-8, or contain control characters that could manipulate
  *   a terminal that displays the log
  */
-export function textFrom(bytes: Uint8Array): string {
+export function decodePeerText(bytes: Uint8Array): string {
   let text: string
   try {
     text = fromUtf8(bytes)
@@ -203,7 +203,7 @@ class Fields {
   name(): string {
     const field = this.next()
     if (field.length > NAME_BYTES_MAX) throw malformed()
-    return textFrom(field)
+    return decodePeerText(field)
   }
   end(): void {
     if (this.#at !== this.#bytes.length) throw malformed()

@@ -32,31 +32,31 @@ export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | '
  * - `overlay`: gossip with a member.
  * - `flip`: obtain read leases from a gateway.
  */
-export type Door = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay' | 'flip'
+export type ServiceName = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay' | 'flip'
 
 /** The identity that one end presents to the other. */
-export interface Own {
+export interface PeerIdentity {
   readonly name: string
   /** Undefined if this end does not know its cluster yet. */
   readonly cluster?: string | undefined
 }
 
 /** The caller's identity, and the service that it requests. */
-export interface Call extends Own {
+export interface ServiceRequest extends PeerIdentity {
   readonly role: Role
-  readonly door: Door
+  readonly service: ServiceName
   readonly versions: Versions
   readonly secret: string | undefined
 }
 
 /** A server's identity, and the services that it offers. */
-export interface House extends Own {
-  readonly doors: { readonly [D in Door]?: DoorTerms | undefined }
+export interface ServerIdentity extends PeerIdentity {
+  readonly services: { readonly [D in ServiceName]?: ServiceConfig | undefined }
   /** Returns the first message of the service's own protocol, at most 3 KiB. */
-  about(door: Door, version: number): Uint8Array
+  about(service: ServiceName, version: number): Uint8Array
 }
 
-export interface DoorTerms {
+export interface ServiceConfig {
   readonly versions: Versions
   readonly secret: string | undefined
 }
@@ -66,19 +66,19 @@ export interface Caller {
   readonly role: string
   readonly name: string
   readonly cluster: string | undefined
-  readonly door: Door
+  readonly service: ServiceName
   readonly version: number
 }
 
 /** What the caller knows about the server after the handshake. */
-export interface Host {
+export interface ServerInfo {
   readonly name: string
   readonly cluster: string | undefined
   readonly version: number
   readonly about: Uint8Array
 }
 
-export interface Greeting<Other> {
+export interface HandshakeMachine<Other> {
   /** The opening message. Only the caller has one. */
   readonly first?: Uint8Array
   /**
@@ -90,10 +90,10 @@ export interface Greeting<Other> {
 }
 
 /** Creates the caller's state machine. */
-export function callerGreeting(call: Call, nonce: Uint8Array): Greeting<Host> {
-  const { role, name, door, versions, secret } = call
+export function createCallerHandshake(call: ServiceRequest, nonce: Uint8Array): HandshakeMachine<ServerInfo> {
+  const { role, name, service, versions, secret } = call
   const hello = encodeHandshake({
-    ...{ kind: 'hello', role, name, cluster: call.cluster ?? '', door, versions, nonce },
+    ...{ kind: 'hello', role, name, cluster: call.cluster ?? '', service, versions, nonce },
   })
   const transcript = [hello]
   let version: number | undefined
@@ -101,7 +101,7 @@ export function callerGreeting(call: Call, nonce: Uint8Array): Greeting<Host> {
     first: hello,
     take(bytes) {
       const message = decodeHandshake(bytes)
-      if (message.kind === 'refused') throw refusalFrom(message)
+      if (message.kind === 'refused') throw rejectionFrom(message)
       if (message.kind === 'challenge' && version === undefined) {
         if (!isWithin(message.version, versions)) throw malformed()
         version = message.version
@@ -110,7 +110,7 @@ export function callerGreeting(call: Call, nonce: Uint8Array): Greeting<Host> {
         return { reply: proof }
       }
       if (message.kind !== 'welcome' || version === undefined) throw malformed()
-      if (!isSameProof(message.mac, proofOf('host', secret, [...transcript, vouchedFor(message)])))
+      if (!isSameProof(message.mac, proofOf('host', secret, [...transcript, signedFields(message)])))
         throw new Fault(
           'handshake/secret',
           'the server does not know the secret of this cluster: check the address, and set the same --secret on both ends',
@@ -121,38 +121,42 @@ export function callerGreeting(call: Call, nonce: Uint8Array): Greeting<Host> {
 }
 
 /** Creates the server's state machine. */
-export function hostGreeting(house: House, nonce: Uint8Array): Greeting<Caller> {
-  let begun: { readonly hello: Hello; readonly version: number; readonly terms: DoorTerms } | undefined
+export function createServerHandshake(server: ServerIdentity, nonce: Uint8Array): HandshakeMachine<Caller> {
+  let started: { readonly hello: Hello; readonly version: number; readonly config: ServiceConfig } | undefined
   const transcript: Uint8Array[] = []
   return {
     take(bytes) {
       const message = decodeHandshake(bytes)
-      if (message.kind === 'hello' && begun === undefined) {
-        const terms = termsFor(message, house)
-        const version = newestCommon(message, terms.versions, house.name)
-        begun = { hello: message, version, terms }
+      if (message.kind === 'hello' && started === undefined) {
+        const config = serviceConfigFor(message, server)
+        const version = newestCommon(message, config.versions, server.name)
+        started = { hello: message, version, config }
         const challenge = encodeHandshake({ kind: 'challenge', version, nonce })
         transcript.push(bytes, challenge)
         return { reply: challenge }
       }
-      if (message.kind !== 'proof' || begun === undefined) throw malformed()
-      const { hello, version, terms } = begun
-      checkProof(message.mac, transcript, terms.secret)
-      checkCluster(hello, house)
-      const door = hello.door as Door
-      const words = { name: house.name, cluster: house.cluster ?? '', about: house.about(door, version) }
-      const mac = proofOf('host', terms.secret, [...transcript, bytes, vouchedFor(words)])
+      if (message.kind !== 'proof' || started === undefined) throw malformed()
+      const { hello, version, config } = started
+      checkProof(message.mac, transcript, config.secret)
+      checkCluster(hello, server)
+      const service = hello.service as ServiceName
+      const welcome = {
+        name: server.name,
+        cluster: server.cluster ?? '',
+        about: server.about(service, version),
+      }
+      const mac = proofOf('host', config.secret, [...transcript, bytes, signedFields(welcome)])
       const { role, name, cluster } = hello
       return {
-        reply: encodeHandshake({ kind: 'welcome', mac, ...words }),
-        other: { role, name, cluster: known(cluster), door, version },
+        reply: encodeHandshake({ kind: 'welcome', mac, ...welcome }),
+        other: { role, name, cluster: known(cluster), service, version },
       }
     },
   }
 }
 
 /** Encodes the fields of a welcome that its MAC covers. */
-function vouchedFor({ name, cluster, about }: Omit<Welcome, 'kind' | 'mac'>): Uint8Array {
+function signedFields({ name, cluster, about }: Omit<Welcome, 'kind' | 'mac'>): Uint8Array {
   return encodeHandshake({ kind: 'welcome', mac: new Uint8Array(), name, cluster, about })
 }
 
@@ -160,25 +164,25 @@ function known(cluster: string): string | undefined {
   return cluster === '' ? undefined : cluster
 }
 
-function termsFor({ door }: Hello, house: House): DoorTerms {
-  const terms = Object.hasOwn(house.doors, door) ? house.doors[door as Door] : undefined
-  if (terms !== undefined) return terms
-  const there = Object.keys(house.doors).join(', ')
-  const toTrim =
-    door === 'trim' ? '. To let operators trim a feed, start the feed host with --trim-secret' : ''
+function serviceConfigFor({ service }: Hello, server: ServerIdentity): ServiceConfig {
+  const config = Object.hasOwn(server.services, service) ? server.services[service as ServiceName] : undefined
+  if (config !== undefined) return config
+  const offered = Object.keys(server.services).join(', ')
+  const trimHint =
+    service === 'trim' ? '. To let operators trim a feed, start the feed host with --trim-secret' : ''
   throw new Fault(
     'handshake/service',
-    `${house.name} has no service "${door}", only ${there}: check the address${toTrim}`,
-    { door },
+    `${server.name} has no service "${service}", only ${offered}: check the address${trimHint}`,
+    { service },
   )
 }
 
-function newestCommon({ door, name, versions }: Hello, ours: Versions, ourName: string): number {
+function newestCommon({ service, name, versions }: Hello, ours: Versions, ourName: string): number {
   const version = Math.min(versions.to, ours.to)
   if (version >= versions.from && version >= ours.from) return version
   throw new Fault(
     'handshake/version',
-    `no common version of the service "${door}": upgrade the older one, ${name} supports ${rangeText(versions)}, ${ourName} ${rangeText(ours)}`,
+    `no common version of the service "${service}": upgrade the older one, ${name} supports ${rangeText(versions)}, ${ourName} ${rangeText(ours)}`,
     { theirs: versions, ours },
   )
 }
@@ -197,18 +201,18 @@ function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: 
   )
 }
 
-function checkCluster({ name, cluster }: Hello, house: House): void {
-  if (cluster === '' || house.cluster === undefined || cluster === house.cluster) return
+function checkCluster({ name, cluster }: Hello, server: ServerIdentity): void {
+  if (cluster === '' || server.cluster === undefined || cluster === server.cluster) return
   throw new Fault(
     'handshake/cluster',
-    `another cluster: ${name} belongs to ${cluster}, ${house.name} to ${house.cluster}. Check the address`,
-    { theirs: cluster, ours: house.cluster },
+    `another cluster: ${name} belongs to ${cluster}, ${server.name} to ${server.cluster}. Check the address`,
+    { theirs: cluster, ours: server.cluster },
   )
 }
 
 /** The rejection codes that are passed through. An unauthenticated peer could send any code. */
 const CODE = /^(handshake\/[a-z]+|net\/timeout)$/
 
-function refusalFrom({ code, message }: HandshakeMessage & { kind: 'refused' }): Fault {
+function rejectionFrom({ code, message }: HandshakeMessage & { kind: 'refused' }): Fault {
   return new Fault(CODE.test(code) ? code : 'handshake/protocol', `rejected by peer: ${message}`)
 }

@@ -9,13 +9,13 @@ import type { Connection } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import { encodeHandshake, NONCE_BYTES } from './handshake-codec.ts'
 import {
-  type Call,
+  type ServiceRequest,
   type Caller,
-  callerGreeting,
-  type Greeting,
-  type Host,
-  hostGreeting,
-  type House,
+  createCallerHandshake,
+  type HandshakeMachine,
+  type ServerInfo,
+  createServerHandshake,
+  type ServerIdentity,
 } from './handshake-machine.ts'
 
 /** Time for a whole handshake, after which the connection is closed. */
@@ -23,7 +23,7 @@ export const HANDSHAKE_TIMEOUT_MS = 5_000
 /** Largest handshake message; a larger one closes the connection. */
 export const HANDSHAKE_BYTES_MAX = 4_096
 
-export interface GreetParts {
+export interface HandshakeDeps {
   readonly clock: Clock
   readonly random: Random
 }
@@ -33,12 +33,12 @@ export interface GreetParts {
  *
  * @throws Fault handshake/*, net/timeout, net/lost
  */
-export function greetHost<T>(
+export function initiateHandshake<T>(
   connection: Connection,
-  call: Call,
-  parts: GreetParts & { readonly take: (host: Host) => T },
+  call: ServiceRequest,
+  deps: HandshakeDeps & { readonly take: (host: ServerInfo) => T },
 ): Promise<T> {
-  return greet(connection, callerGreeting(call, parts.random.bytes(NONCE_BYTES)), parts)
+  return runHandshake(connection, createCallerHandshake(call, deps.random.bytes(NONCE_BYTES)), deps)
 }
 
 /**
@@ -46,26 +46,26 @@ export function greetHost<T>(
  *
  * @throws Fault handshake/*, net/timeout, net/lost
  */
-export function greetCaller<T>(
+export function acceptHandshake<T>(
   connection: Connection,
-  house: House,
-  parts: GreetParts & { readonly take: (caller: Caller) => T },
+  server: ServerIdentity,
+  deps: HandshakeDeps & { readonly take: (caller: Caller) => T },
 ): Promise<T> {
-  return greet(connection, hostGreeting(house, parts.random.bytes(NONCE_BYTES)), parts)
+  return runHandshake(connection, createServerHandshake(server, deps.random.bytes(NONCE_BYTES)), deps)
 }
 
-function greet<Other, T>(
+function runHandshake<Other, T>(
   connection: Connection,
-  greeting: Greeting<Other>,
+  machine: HandshakeMachine<Other>,
   { clock, take }: { readonly clock: Clock; readonly take: (other: Other) => T },
 ): Promise<T> {
   const { promise, resolve, reject } = Promise.withResolvers<T>()
-  let isOver = false
+  let isDone = false
   const end = (): void => {
-    isOver = true
+    isDone = true
     timer.cancel()
   }
-  const refuse = (fault: Fault): void => {
+  const abort = (fault: Fault): void => {
     end()
     reject(fault)
     connection.send(encodeHandshake({ kind: 'refused', code: fault.code, message: fault.message }))
@@ -73,35 +73,35 @@ function greet<Other, T>(
   }
   const timeMaxMs = HANDSHAKE_TIMEOUT_MS
   const timer = clock.after(timeMaxMs, () =>
-    refuse(new Fault('net/timeout', `the handshake with ${connection.peer} timed out after ${timeMaxMs} ms`)),
+    abort(new Fault('net/timeout', `the handshake with ${connection.peer} timed out after ${timeMaxMs} ms`)),
   )
   connection.onLost((cause) => {
     end()
-    reject(lostWhileGreeting(connection.peer, cause))
+    reject(lostDuringHandshake(connection.peer, cause))
   })
   const onMessage = (bytes: Uint8Array): void => {
-    if (isOver) return
+    if (isDone) return
     try {
-      const { reply, other } = greeting.take(bytes)
+      const { reply, other } = machine.take(bytes)
       if (reply !== undefined) connection.send(reply)
       if (other === undefined) return
       end()
       resolve(take(other))
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      if (!isOver) return refuse(thrown)
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      if (!isDone) return abort(error)
       // `take` rejected the peer, which has already completed its handshake and would not read a rejection
       // message.
-      reject(thrown)
+      reject(error)
       connection.close()
     }
   }
   connection.onMessage(onMessage, undefined, HANDSHAKE_BYTES_MAX)
-  if (greeting.first !== undefined) connection.send(greeting.first)
+  if (machine.first !== undefined) connection.send(machine.first)
   return promise
 }
 
-function lostWhileGreeting(peer: string, cause: unknown): Fault {
+function lostDuringHandshake(peer: string, cause: unknown): Fault {
   if (cause instanceof Fault && cause.code === 'handshake/tls') return cause
   const why = cause === undefined ? 'it was closed' : messageOf(cause)
   const message = `the connection to ${peer} was lost during the handshake: ${why}. If this persists, check the address and both releases`

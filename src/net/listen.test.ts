@@ -7,38 +7,38 @@ import type { Connection } from '#io/net/transport.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import '#test/support/core.ts'
-import { greetHost, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT_MS } from './handshake.ts'
-import type { House } from './handshake-machine.ts'
-import { listenAtDoor, PENDING_HANDSHAKES_MAX, REJECTIONS_LOGGED_MAX } from './listen.ts'
+import { initiateHandshake, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT_MS } from './handshake.ts'
+import type { ServerIdentity } from './handshake-machine.ts'
+import { listenForServices, PENDING_HANDSHAKES_MAX, REJECTIONS_LOGGED_MAX } from './listen.ts'
 
 const versions = { from: 1, to: 1 }
 const SECRET = 'what only the cluster knows'
-const houseWith = (secret: string | undefined): House => ({
+const serverWith = (secret: string | undefined): ServerIdentity => ({
   name: 'a host',
-  doors: { feed: { versions, secret } },
+  services: { feed: { versions, secret } },
   about: () => new Uint8Array(),
 })
-const call = { role: 'master', name: 'm1', door: 'feed', versions, secret: SECRET } as const
+const call = { role: 'master', name: 'm1', service: 'feed', versions, secret: SECRET } as const
 
 async function rig(logger: Logger = silent) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
-  const parts = { clock, random: createPrng(1), transport, logger }
-  const greeted: string[] = []
+  const deps = { clock, random: createPrng(1), transport, logger }
+  const authenticated: string[] = []
   const take = (connection: Connection, { name }: { readonly name: string }): void => {
-    greeted.push(name)
+    authenticated.push(name)
     connection.onMessage(() => {})
     connection.send(utf8('first word'))
   }
-  const { address } = await listenAtDoor('10.0.0.1:1', houseWith(SECRET), { ...parts, take })
+  const { address } = await listenForServices('10.0.0.1:1', serverWith(SECRET), { ...deps, take })
   const connect = () => transport.connect(address, { timeoutMs: 1 })
-  return { clock, parts, greeted, connect }
+  return { clock, deps, authenticated, connect }
 }
 
 test('listenForServices requires a secret on a non-local address', async () => {
-  const { parts } = await rig()
+  const { deps } = await rig()
   const listen = (address: string) =>
-    listenAtDoor(address, houseWith(undefined), { ...parts, take: () => {} })
+    listenForServices(address, serverWith(undefined), { ...deps, take: () => {} })
   await assert.rejects(listen('0.0.0.0:8650'), {
     code: 'handshake/secret-required',
     message: /--secret-file/,
@@ -48,18 +48,18 @@ test('listenForServices requires a secret on a non-local address', async () => {
 })
 
 test("a message sent right after the welcome reaches the caller's new handler", async () => {
-  const { clock, parts, greeted, connect } = await rig()
+  const { clock, deps, authenticated, connect } = await rig()
   const connection = await connect()
-  const heard: string[] = []
-  const take = (): void => connection.onMessage((message) => void heard.push(fromUtf8(message)))
-  const done = greetHost(connection, call, { ...parts, take })
+  const received: string[] = []
+  const take = (): void => connection.onMessage((message) => void received.push(fromUtf8(message)))
+  const done = initiateHandshake(connection, call, { ...deps, take })
   await clock.advance(10)
   await done
-  assert.deepEqual([greeted, heard], [['m1'], ['first word']])
+  assert.deepEqual([authenticated, received], [['m1'], ['first word']])
 })
 
 test('unauthenticated connections are closed on timeout, or earlier when there are too many', async () => {
-  const { clock, greeted, connect } = await rig()
+  const { clock, authenticated, connect } = await rig()
   let lost = 0
   const come = async (): Promise<void> => (await connect()).onLost(() => void lost++)
   const max = PENDING_HANDSHAKES_MAX
@@ -68,7 +68,7 @@ test('unauthenticated connections are closed on timeout, or earlier when there a
   assert.equal(lost, 3)
   await clock.advance(HANDSHAKE_TIMEOUT_MS)
   assert.equal(lost, max + 3)
-  assert.deepEqual(greeted, [])
+  assert.deepEqual(authenticated, [])
 })
 
 test('log lines for rejected callers are rate-limited, and the suppressed ones are counted', async () => {
@@ -88,10 +88,10 @@ test('log lines for rejected callers are rate-limited, and the suppressed ones a
 })
 
 test('a flood of unauthenticated connections does not evict an authenticated caller', async () => {
-  const { clock, parts, connect } = await rig()
+  const { clock, deps, connect } = await rig()
   const connection = await connect()
   const take = (): void => connection.onMessage(() => {})
-  await Promise.all([greetHost(connection, call, { ...parts, take }), clock.advance(10)])
+  await Promise.all([initiateHandshake(connection, call, { ...deps, take }), clock.advance(10)])
   let lost = 0
   connection.onLost(() => void lost++)
   for (let i = 0; i <= PENDING_HANDSHAKES_MAX; i++) await connect()

@@ -6,15 +6,15 @@
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import { type Connection, isLocal, type Listener, type Transport } from '#io/net/transport.ts'
-import { greetCaller, type GreetParts } from './handshake.ts'
-import type { Caller, House } from './handshake-machine.ts'
+import { acceptHandshake, type HandshakeDeps } from './handshake.ts'
+import type { Caller, ServerIdentity } from './handshake-machine.ts'
 
 /** Connections per listener that are still in their handshake; the oldest is closed on overflow. */
 export const PENDING_HANDSHAKES_MAX = 256
 /** Rejected connections logged individually per minute; the rest are reported as a count. */
 export const REJECTIONS_LOGGED_MAX = 100
 
-export interface DoorParts extends GreetParts {
+export interface ServiceListenerDeps extends HandshakeDeps {
   readonly transport: Transport
   readonly logger: Logger
   /** Receives an authenticated connection. It must set the connection's handlers before it returns. */
@@ -27,42 +27,46 @@ export interface DoorParts extends GreetParts {
  *
  * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
-export async function listenAtDoor(address: string, house: House, parts: DoorParts): Promise<Listener> {
-  for (const terms of Object.values(house.doors)) refuseOpen(address, terms?.secret)
-  const strangers = new Set<Connection>()
-  const logRefusal = createRefusalLog(parts)
-  const greet = async (connection: Connection): Promise<void> => {
-    strangers.add(connection)
+export async function listenForServices(
+  address: string,
+  server: ServerIdentity,
+  deps: ServiceListenerDeps,
+): Promise<Listener> {
+  for (const config of Object.values(server.services)) requireSecretUnlessLocal(address, config?.secret)
+  const unauthenticated = new Set<Connection>()
+  const logRejection = createRejectionLog(deps)
+  const authenticate = async (connection: Connection): Promise<void> => {
+    unauthenticated.add(connection)
     try {
-      await greetCaller(connection, house, { ...parts, take: (caller) => parts.take(connection, caller) })
-    } catch (thrown) {
-      logRefusal(connection.peer, thrown)
+      await acceptHandshake(connection, server, { ...deps, take: (caller) => deps.take(connection, caller) })
+    } catch (error) {
+      logRejection(connection.peer, error)
     } finally {
-      strangers.delete(connection)
+      unauthenticated.delete(connection)
     }
   }
-  return parts.transport.listen(address, (connection) => {
-    const [oldest] = strangers
-    if (oldest !== undefined && strangers.size >= PENDING_HANDSHAKES_MAX) {
-      strangers.delete(oldest)
+  return deps.transport.listen(address, (connection) => {
+    const [oldest] = unauthenticated
+    if (oldest !== undefined && unauthenticated.size >= PENDING_HANDSHAKES_MAX) {
+      unauthenticated.delete(oldest)
       oldest.close()
     }
-    void greet(connection)
+    void authenticate(connection)
   })
 }
 
 /** Creates a rate-limited log of rejected connections, because anyone can cause them without the secret. */
-function createRefusalLog({ clock, logger }: DoorParts): (peer: string, cause: unknown) => void {
+function createRejectionLog({ clock, logger }: ServiceListenerDeps): (peer: string, cause: unknown) => void {
   let minuteEndsMs = 0
-  let refused = 0
+  let rejected = 0
   return (peer, cause) => {
     let unlogged: number | undefined
     if (clock.nowMs() >= minuteEndsMs) {
-      if (refused > REJECTIONS_LOGGED_MAX) unlogged = refused - REJECTIONS_LOGGED_MAX
-      refused = 0
+      if (rejected > REJECTIONS_LOGGED_MAX) unlogged = rejected - REJECTIONS_LOGGED_MAX
+      rejected = 0
       minuteEndsMs = clock.nowMs() + 60_000
     }
-    if (++refused > REJECTIONS_LOGGED_MAX) return
+    if (++rejected > REJECTIONS_LOGGED_MAX) return
     logger.warn('rejected incoming connection', {
       peer,
       error: messageOf(cause),
@@ -76,7 +80,7 @@ function createRefusalLog({ clock, logger }: DoorParts): (peer: string, cause: u
  *
  * @throws Fault handshake/secret-required
  */
-export function refuseOpen(address: string, secret: string | undefined): void {
+export function requireSecretUnlessLocal(address: string, secret: string | undefined): void {
   // The transport rejects an address of any other form with its own error.
   const hasPort = /:\d+$/.test(address)
   if (secret !== undefined || !hasPort || isLocal(address)) return

@@ -27,7 +27,7 @@ const NEWEST = {
  * before its newest, which a server of the previous release accepts. A caller of the previous release does
  * the same, so a server accepts the newest three versions rather than two.
  */
-export const GREETING_VERSION = newestTwo('handshake').from
+export const HELLO_VERSION = newestTwo('handshake').from
 export const HANDSHAKE_VERSIONS: Versions = {
   from: Math.max(1, NEWEST.handshake - 2),
   to: NEWEST.handshake,
@@ -35,8 +35,8 @@ export const HANDSHAKE_VERSIONS: Versions = {
 export const LINK_VERSIONS = newestTwo('link')
 export const STATE_VERSIONS = newestTwo('state')
 export const CONTROL_VERSIONS = newestTwo('control')
-export const OVERLAY_VERSIONS = newestTwo('gossip')
-export const FLIP_VERSIONS = newestTwo('headSwitch')
+export const GOSSIP_VERSIONS = newestTwo('gossip')
+export const HEAD_SWITCH_VERSIONS = newestTwo('headSwitch')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /** Records stay on a feed for years, so every release reads all versions since the first. */
 export const RECORD_VERSIONS_READ: Versions = { from: 1, to: NEWEST.feedRecord }

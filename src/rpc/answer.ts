@@ -4,13 +4,13 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 
 /** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
-export type AnswerItem =
+export type ResponseItem =
   | { readonly kind: 'answered'; readonly json: string }
   /** The response object in parts, because its result is already encoded as bytes. */
-  | { readonly kind: 'encoded'; readonly parts: Parts }
+  | { readonly kind: 'encoded'; readonly parts: Deps }
   /**
    * A long response that is produced as it is read. It is always the only item, because batches are buffered.
    */
@@ -30,7 +30,7 @@ export type AnswerItem =
   | { readonly kind: 'retry'; readonly json: string }
 
 /** The JSON text of a response object: a string, a list of parts, or a stream. */
-export type ResponseText = string | Parts | ByteStream
+export type ResponseText = string | Deps | ByteStream
 
 /** Wraps a method result that is already encoded as JSON bytes, so that it is not serialised again. */
 export class EncodedResult {
@@ -47,7 +47,7 @@ export class EncodedResult {
   }
 
   /** Returns the result in a buffer that the caller may keep. A reusable buffer is copied and freed. */
-  own(): EncodedResult {
+  detach(): EncodedResult {
     if (this.free === undefined) return this
     const bytes = this.bytes.slice()
     this.free()
@@ -55,9 +55,9 @@ export class EncodedResult {
   }
 }
 
-export interface Answer {
+export interface RpcResponse {
   readonly batch: boolean
-  readonly items: readonly AnswerItem[]
+  readonly items: readonly ResponseItem[]
   /** The head at which the response was read. Absent if the response does not depend on a block. */
   readonly block?: BlockRef
   readonly verifiedNumber?: number

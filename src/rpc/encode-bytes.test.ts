@@ -11,7 +11,7 @@ import { bigintTo, concatBytes, fromUtf8, toHex } from '#lib/bytes.ts'
 import {
   type Json,
   logJson,
-  placeOf,
+  blockInfoOf,
   quantityOfBytes,
   quantityText,
   receiptJson,
@@ -19,14 +19,14 @@ import {
 } from './encode/encode.ts'
 import { JsonBytes } from './encode/json-bytes.ts'
 import {
-  logPlace,
+  createLogContext,
   type RawLog,
-  receiptPlace,
+  createReceiptContext,
   writeLog,
   writeRawLog,
   writeReceipt,
 } from './encode/receipt-bytes.ts'
-import { transactionPlace, writeTransaction } from './encode/transaction-bytes.ts'
+import { createTransactionContext, writeTransaction } from './encode/transaction-bytes.ts'
 
 const bytes = (length: number): fc.Arbitrary<Uint8Array> =>
   fc.uint8Array({ minLength: length, maxLength: length })
@@ -75,7 +75,9 @@ test('writeTransaction matches transactionJson for any transaction', () => {
       const transaction = decodeTransaction(encodeTransaction(unencoded))
       const { raw, hash } = transaction
       assert.equal(
-        written((out) => writeTransaction(out, transactionPlace(header), { raw, hash, sender, index })),
+        written((out) =>
+          writeTransaction(out, createTransactionContext(header), { raw, hash, sender, index }),
+        ),
         text(transactionJson(transaction, sender, header, index)),
       )
     }),
@@ -93,13 +95,13 @@ test('the byte encoding of a log matches logJson', () => {
       fc.nat(3_000),
       (log, header, hash, index, logIndex) => {
         const at = { transactionHash: hash, transactionIndex: index, logIndex }
-        const expected = text(logJson(log, placeOf(header), toHex(hash), index, logIndex))
+        const expected = text(logJson(log, blockInfoOf(header), toHex(hash), index, logIndex))
         assert.equal(
-          written((out) => writeLog(out, logPlace(header), log, at)),
+          written((out) => writeLog(out, createLogContext(header), log, at)),
           expected,
         )
         assert.equal(
-          written((out) => writeRawLog(out, logPlace(header), inARow(log), at)),
+          written((out) => writeRawLog(out, createLogContext(header), inARow(log), at)),
           expected,
         )
       },
@@ -112,8 +114,8 @@ function inARow({ address, topics, data }: Log): RawLog {
   const before = new Uint8Array(7).fill(1)
   const bytes = concatBytes(before, address, ...topics, data, before)
   const [addressAt, topicsAt, dataAt] = [7, 27, 27 + 32 * topics.length]
-  const places = { addressAt, topicsAt, dataAt, dataTo: dataAt + data.length }
-  return { bytes, topicCount: topics.length, ...places }
+  const offsets = { addressAt, topicsAt, dataAt, dataTo: dataAt + data.length }
+  return { bytes, topicCount: topics.length, ...offsets }
 }
 
 test('writeReceipt matches receiptJson for any receipt', () => {
@@ -129,7 +131,7 @@ test('writeReceipt matches receiptJson for any receipt', () => {
       const receipt = contractAddress === undefined ? always : { ...always, contractAddress }
       const { raw, hash } = transaction
       assert.equal(
-        written((out) => writeReceipt(out, receiptPlace(header), { raw, hash, receipt, ...rest })),
+        written((out) => writeReceipt(out, createReceiptContext(header), { raw, hash, receipt, ...rest })),
         text(receiptJson({ header, transaction, receipt, ...rest })),
       )
     }),

@@ -10,7 +10,7 @@ function calls(body: Body) {
   assert.equal(body.kind, 'calls')
   return body.items.map((item) => (item.kind === 'call' ? item.call : assert.fail(item.json)))
 }
-function refusal(body: Body): unknown {
+function rejection(body: Body): unknown {
   assert.equal(body.kind, 'refused')
   return JSON.parse(body.json)
 }
@@ -142,7 +142,7 @@ test('readBody reports invalid JSON as a parse error', () => {
     '[1}',
     '[{}}',
   ])
-    assert.deepEqual(refusal(read(text)), error, text)
+    assert.deepEqual(rejection(read(text)), error, text)
 })
 
 test('readBody checks the body limits before parsing', () => {
@@ -150,22 +150,24 @@ test('readBody checks the body limits before parsing', () => {
   const { elementsMax, depthMax, valuesMax } = BODY_LIMITS
   const batch = (count: number): string => `[${Array.from({ length: count }, () => one).join(',')}]`
   assert.equal(calls(read(batch(elementsMax))).length, elementsMax)
-  assert.deepEqual(refusal(read(batch(elementsMax + 1))), [{ ...refused(-32600, 'batch too large'), id: 3 }])
+  assert.deepEqual(rejection(read(batch(elementsMax + 1))), [
+    { ...refused(-32600, 'batch too large'), id: 3 },
+  ])
   // Parsing an invalid element is expensive, so parsing stops at the first one.
-  assert.deepEqual(refusal(read(`[${','.repeat(elementsMax + 1)}]`)), refused(-32700, 'parse error'))
+  assert.deepEqual(rejection(read(`[${','.repeat(elementsMax + 1)}]`)), refused(-32700, 'parse error'))
   const nested = (depth: number): string =>
     `{"jsonrpc":"2.0","id":1,"method":"m","params":${'['.repeat(depth)}${']'.repeat(depth)}}`
   assert.equal(calls(read(nested(depthMax - 1))).length, 1)
   assert.deepEqual(
-    refusal(read(nested(depthMax))),
+    rejection(read(nested(depthMax))),
     refused(-32600, `the request is nested deeper than ${depthMax} levels`),
   )
   assert.deepEqual(
-    refusal(read(nested(1_000_000))),
+    rejection(read(nested(1_000_000))),
     refused(-32600, `the request is nested deeper than ${depthMax} levels`),
   )
   const wide = `{"jsonrpc":"2.0","id":1,"method":"m","params":[${'{},'.repeat(valuesMax)}{}]}`
-  assert.deepEqual(refusal(read(wide)), refused(-32600, `the request has more than ${valuesMax} values`))
+  assert.deepEqual(rejection(read(wide)), refused(-32600, `the request has more than ${valuesMax} values`))
 })
 
 test('readBody treats the names of Object.prototype members as ordinary names', () => {
@@ -199,8 +201,8 @@ test('readBody reads a mutated batch that is still JSON like its elements one by
   fc.assert(
     fc.property(list, fc.array(change, { maxLength: 2 }), spaces, (asked, changes, around) => {
       const text = changes.reduce((before, { at, cut, scrap }) => {
-        const place = 1 + (at % (before.length - 1))
-        return before.slice(0, place) + scrap + before.slice(place + cut)
+        const offset = 1 + (at % (before.length - 1))
+        return before.slice(0, offset) + scrap + before.slice(offset + cut)
       }, JSON.stringify(asked))
       const body = read(around + text + around)
       let values: unknown

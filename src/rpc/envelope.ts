@@ -5,9 +5,9 @@
  */
 import { assert } from '#lib/assert.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { goText } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/go-text.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
-import { outline, type OutlineLimits, trimmed } from './outline.ts'
+import { outline, type OutlineLimits, trimJson } from './outline.ts'
 import { rpcLimits } from './limits.ts'
 
 /** Depth and number of values bound what a body may allocate. */
@@ -49,7 +49,7 @@ export function readBody(bytes: Uint8Array): Body {
   // Reject binary data, such as a compressed body, early. Decoding would replace its invalid UTF-8 byte by
   // byte.
   if (!JSON_STARTS.has(bytes[0])) return refused({ code: CODE.parse, message: 'parse error' })
-  const text = goText(bytes)
+  const text = decodeUtf8Lossy(bytes)
   const found = outline(text, BODY_LIMITS)
   switch (found.kind) {
     case 'single':
@@ -81,7 +81,7 @@ function refused(error: RpcError): Body {
 
 /** A plain number or string is valid JSON, but not a request. */
 function isJson(text: string): boolean {
-  return parsed(text) !== undefined
+  return tryParse(text) !== undefined
 }
 
 /**
@@ -91,7 +91,7 @@ function isJson(text: string): boolean {
 function batchTooLarge(text: string, ranges: readonly (readonly [number, number])[]): Body {
   let idText = 'null'
   for (const [from, to] of ranges) {
-    const item = readCall(trimmed(text.slice(from, to)))
+    const item = readCall(trimJson(text.slice(from, to)))
     if (item === undefined) return refused({ code: CODE.parse, message: 'parse error' })
     if (item.kind !== 'call' || item.call.notification) continue
     idText = item.call.idText
@@ -102,29 +102,29 @@ function batchTooLarge(text: string, ranges: readonly (readonly [number, number]
 }
 
 function readSingle(text: string): Body {
-  const item = readCall(trimmed(text))
+  const item = readCall(trimJson(text))
   return item === undefined
     ? refused({ code: CODE.parse, message: 'parse error' })
     : { kind: 'calls', batch: false, items: [item] }
 }
 
 function readBatch(text: string, ranges: readonly (readonly [number, number])[]): Body {
-  if (ranges.length === 1 && trimmed(text.slice(...(ranges[0] as [number, number]))) === '') {
+  if (ranges.length === 1 && trimJson(text.slice(...(ranges[0] as [number, number]))) === '') {
     return refused({ code: CODE.invalidRequest, message: 'empty batch' })
   }
-  const values = parsed(text)
+  const values = tryParse(text)
   if (values === undefined) return refused({ code: CODE.parse, message: 'parse error' })
   assert(
     Array.isArray(values) && values.length === ranges.length,
     'batch outline does not match the parsed array',
   )
   // Parsing the whole text once is cheaper than parsing each element.
-  const items = ranges.map(([from, to], i) => callOf(values[i], trimmed(text.slice(from, to))))
+  const items = ranges.map(([from, to], i) => callOf(values[i], trimJson(text.slice(from, to))))
   return { kind: 'calls', batch: true, items }
 }
 
 /** Parses JSON, or returns undefined if the text is invalid. */
-function parsed(text: string): unknown {
+function tryParse(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
@@ -134,7 +134,7 @@ function parsed(text: string): unknown {
 
 /** Parses one call, or returns undefined if the text is not JSON. */
 function readCall(text: string): BodyItem | undefined {
-  const value = parsed(text)
+  const value = tryParse(text)
   return value === undefined ? undefined : callOf(value, text)
 }
 
@@ -159,7 +159,7 @@ function callOf(value: unknown, text: string): BodyItem {
 function textOfId(id: unknown, text: string): string | undefined {
   switch (typeof id) {
     case 'number':
-      return usualNumber(id, text) ?? sourceOfId(text)
+      return fastNumericId(id, text) ?? sourceOfId(text)
     case 'string':
       return text.includes('\\') ? sourceOfId(text) : JSON.stringify(id)
     case 'object':
@@ -173,13 +173,14 @@ function textOfId(id: unknown, text: string): string | undefined {
  * Matches a numeric id in its common positions: second, last, or directly before a final `jsonrpc` member. A
  * member next to an outer brace belongs to the request itself, not to its params.
  */
-const USUAL = /^\{"jsonrpc": ?"2\.0", ?"id": ?(\d{1,15}),|"id": ?(\d{1,15})(?:, ?"jsonrpc": ?"2\.0")?\}$/
+const COMMON_ID_PATTERN =
+  /^\{"jsonrpc": ?"2\.0", ?"id": ?(\d{1,15}),|"id": ?(\d{1,15})(?:, ?"jsonrpc": ?"2\.0")?\}$/
 
 /** On a slice of a batch, a pattern is twice as fast as `startsWith`. */
 const ID_SECOND = /^\{"jsonrpc":"2\.0","id":/
 const ID_AT = '{"jsonrpc":"2.0","id":'.length
 
-function usualNumber(id: number, text: string): string | undefined {
+function fastNumericId(id: number, text: string): string | undefined {
   const written = `${id}`
   if (
     ID_SECOND.test(text) &&
@@ -187,7 +188,7 @@ function usualNumber(id: number, text: string): string | undefined {
     text.charCodeAt(ID_AT + written.length) === COMMA
   )
     return written
-  const found = USUAL.exec(text)
+  const found = COMMON_ID_PATTERN.exec(text)
   const digits = found?.[1] ?? found?.[2]
   return digits !== undefined && Number(digits) === id ? digits : undefined
 }

@@ -5,9 +5,9 @@
  * requests or bytes in flight. The rejection is a 503 with code -32005, which client libraries retry.
  * Operator endpoints are always admitted.
  */
-import { createClientFinder } from '#lib/fairness/client-of.ts'
+import { createCallerResolver } from '#lib/fairness/client-of.ts'
 import { Fault } from '#lib/fault.ts'
-import { type ClientKey, clientKey } from '#lib/fairness/room.ts'
+import { type CallerKey, toCallerKey } from '#lib/fairness/room.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
 import { json, RETRY_AFTER, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'
@@ -41,13 +41,13 @@ export interface RpcGate {
   enter(head: Head): RpcHttpResponse<string> | undefined
   grown(head: Head, bodyBytes: number): RpcHttpResponse<string> | undefined
   left(head: Head): void
-  clientOf(head: Head): ClientKey
+  clientOf(head: Head): CallerKey
   /** Returns the gate for the messages of a WebSocket that was opened by this request. */
   messagesOf(head: Head): MessageGate
 }
 
 export interface MessageGate {
-  readonly client: ClientKey
+  readonly client: CallerKey
   /** Returns undefined if the message is admitted, in which case `left` must be called when it is done. */
   enter(bytes: number): RpcError | undefined
   left(bytes: number): void
@@ -61,7 +61,7 @@ export interface MessageGate {
 
 export type GateReason = 'memory' | 'caller_limit' | 'body_limit'
 
-interface UnderWay {
+interface Usage {
   requests: number
   /** Total length of the caller's large bodies. */
   bytes: number
@@ -96,44 +96,44 @@ export function createGate(
   },
 ): RpcGate {
   const { trustedProxies = [] } = options
-  const nameOf = createClientFinder(trustedProxies)
+  const nameOf = createCallerResolver(trustedProxies)
   if (nameOf === undefined)
     throw new Fault(
       'options/invalid',
       `--trusted-proxies is "${trustedProxies.join()}", but must be a list of IP addresses and CIDR networks, such as 127.0.0.1,10.0.0.0/8`,
     )
-  const clients = new Map<string, UnderWay>()
+  const clients = new Map<string, Usage>()
   /** The caller that finished last. It stays in the map because it often sends the next request. */
   let idle = ''
   /** The bytes counted for each large body in flight. */
   const counted = new Map<Head, number>()
   let bytes = 0
-  const refuse = (reason: GateReason, message: string): RpcError => {
+  const reject = (reason: GateReason, message: string): RpcError => {
     parts.refused(reason)
     return { code: CODE.limit, message }
   }
   /** Raises a body's counted size from `before` to `length`, if the limits allow it. */
-  const weigh = (client: UnderWay, length: number, before = 0): RpcError | undefined => {
+  const reserveBytes = (client: Usage, length: number, before = 0): RpcError | undefined => {
     const more = largeBytes(length) - before
     if (more <= 0) return undefined
     if (client.bytes > before && client.bytes + more > CLIENT_BODIES_BYTES_MAX)
-      return refuse('body_limit', 'too many large bodies of one client, try again')
-    if (bytes + more > LARGE_BODIES_BYTES_MAX) return refuse('body_limit', 'too many large bodies, try again')
+      return reject('body_limit', 'too many large bodies of one client, try again')
+    if (bytes + more > LARGE_BODIES_BYTES_MAX) return reject('body_limit', 'too many large bodies, try again')
     client.bytes += more
     bytes += more
     return undefined
   }
   const enter = (name: string, length: number): RpcError | undefined => {
-    if (parts.isShort()) return refuse('memory', 'short of memory, try again')
+    if (parts.isShort()) return reject('memory', 'short of memory, try again')
     const known = clients.get(name)
     const client = known ?? { requests: 0, bytes: 0 }
     if (client.requests >= options.callerRequestsMax)
-      return refuse(
+      return reject(
         'caller_limit',
         `too many requests of one client (max ${options.callerRequestsMax}), try again`,
       )
-    const refusal = weigh(client, length)
-    if (refusal !== undefined) return refusal
+    const rejection = reserveBytes(client, length)
+    if (rejection !== undefined) return rejection
     client.requests++
     if (known === undefined) clients.set(name, client)
     return undefined
@@ -154,9 +154,9 @@ export function createGate(
     const bytes = SUBSCRIPTION_BYTES + callBytes
     const own = (subscribed.get(name) ?? 0) + bytes
     if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
-      return refuse('caller_limit', 'too many subscriptions of one client, or too long criteria')
+      return reject('caller_limit', 'too many subscriptions of one client, or too long criteria')
     if (subscribedBytes + bytes > SUBSCRIPTIONS_BYTES_MAX)
-      return refuse('caller_limit', 'too many subscriptions, try again')
+      return reject('caller_limit', 'too many subscriptions, try again')
     subscribed.set(name, own)
     subscribedBytes += bytes
     return undefined
@@ -177,18 +177,18 @@ export function createGate(
       const declared = head.headers['content-length'] ?? ''
       const length =
         declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
-      const refusal = enter(nameOf(head), length)
-      if (refusal === undefined && largeBytes(length) > 0) counted.set(head, length)
-      return asResponse(refusal)
+      const rejection = enter(nameOf(head), length)
+      if (rejection === undefined && largeBytes(length) > 0) counted.set(head, length)
+      return asResponse(rejection)
     },
     grown(head, bodyBytes) {
       if (head.method !== 'POST') return undefined
       const client = clients.get(nameOf(head))
       const before = counted.get(head) ?? 0
       if (client === undefined) return undefined
-      const refusal = weigh(client, bodyBytes, before)
-      if (refusal === undefined) counted.set(head, Math.max(before, largeBytes(bodyBytes)))
-      return asResponse(refusal)
+      const rejection = reserveBytes(client, bodyBytes, before)
+      if (rejection === undefined) counted.set(head, Math.max(before, largeBytes(bodyBytes)))
+      return asResponse(rejection)
     },
     left(head) {
       if (head.method !== 'POST') return
@@ -196,11 +196,11 @@ export function createGate(
       if (length !== undefined) counted.delete(head)
       left(nameOf(head), length ?? 0)
     },
-    clientOf: (head) => clientKey(nameOf(head)),
+    clientOf: (head) => toCallerKey(nameOf(head)),
     messagesOf(head) {
       const name = nameOf(head)
       return {
-        client: clientKey(name),
+        client: toCallerKey(name),
         enter: (length) => enter(name, length),
         left: (length) => left(name, largeBytes(length)),
         subscribe: (callBytes) => subscribe(name, callBytes),

@@ -4,8 +4,8 @@
  * POST / serves JSON-RPC, GET serves the operator endpoints, and everything else is rejected with geth's
  * messages. A caller may request a minimum block (X-Min-Block), but never a specific head.
  */
-import { type ByteStream, inARow } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
+import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
+import type { Deps } from '#lib/bytes.ts'
 import type { ResponseText } from './answer.ts'
 import { CODE, errorText } from './errors.ts'
 import { conditionText } from '#telemetry/condition-table.ts'
@@ -50,15 +50,15 @@ const PREFLIGHT = {
 }
 
 /** Returns the code of a condition that callers should see although the process keeps serving. */
-export type ShownCondition = () => string | undefined
+export type PublicCondition = () => string | undefined
 
-export interface Pages<R extends RpcHttpRequest> {
+export interface Endpoints<R extends RpcHttpRequest> {
   /** Handles a POST to `/`. `minBlock` is the minimum block number, or 0 for any. */
   post(request: R, minBlock: number): RpcHttpResponse | Promise<RpcHttpResponse>
   readonly isReady: () => boolean
   /** The reason why the process is not ready. */
   readonly notReady: string
-  readonly condition?: ShownCondition | undefined
+  readonly condition?: PublicCondition | undefined
   readonly metrics: RenderMetrics
   /** Additional GET endpoints by path. */
   readonly more?: Readonly<Record<string, () => RpcHttpResponse>>
@@ -70,17 +70,17 @@ export interface Pages<R extends RpcHttpRequest> {
  *
  * @param bodyBytesMax undefined if the server already rejects longer bodies
  */
-export function answerHttp<R extends RpcHttpRequest>(
+export function handleHttp<R extends RpcHttpRequest>(
   request: R,
   bodyBytesMax: number | undefined,
-  pages: Pages<R>,
+  endpoints: Endpoints<R>,
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   const { target } = request
   const path = target.includes('?') ? target.slice(0, target.indexOf('?')) : target
-  if (request.method === 'POST' && path === '/') return answerPost(request, bodyBytesMax, pages)
+  if (request.method === 'POST' && path === '/') return handlePost(request, bodyBytesMax, endpoints)
   if (request.method === 'OPTIONS') return preflight(request)
   if (request.method !== 'GET' && request.method !== 'HEAD') return text(405, 'method not allowed')
-  return answerGet(path, pages)
+  return handleGet(path, endpoints)
 }
 
 /**
@@ -88,15 +88,15 @@ export function answerHttp<R extends RpcHttpRequest>(
  * standard, §3.3.4).
  */
 function preflight({ headers }: RpcHttpRequest): RpcHttpResponse {
-  const wanted = headers['access-control-request-headers'] ?? 'Content-Type'
-  return { status: 204, headers: { ...PREFLIGHT, 'access-control-allow-headers': wanted }, body: '' }
+  const requested = headers['access-control-request-headers'] ?? 'Content-Type'
+  return { status: 204, headers: { ...PREFLIGHT, 'access-control-allow-headers': requested }, body: '' }
 }
 
-type GetPages = Omit<Pages<RpcHttpRequest>, 'post'>
+type GetEndpoints = Omit<Endpoints<RpcHttpRequest>, 'post'>
 
-function answerGet(
+function handleGet(
   path: string,
-  { isReady, notReady, condition, metrics, more }: GetPages,
+  { isReady, notReady, condition, metrics, more }: GetEndpoints,
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   switch (path) {
     case '/': // health checks of load balancers
@@ -119,10 +119,10 @@ function ready(code: string | undefined): RpcHttpResponse {
   return text(200, `ready, but ${conditionText(code)}`, { 'x-drover-condition': code })
 }
 
-function answerPost<R extends RpcHttpRequest>(
+function handlePost<R extends RpcHttpRequest>(
   request: R,
   bodyBytesMax: number | undefined,
-  pages: Pages<R>,
+  endpoints: Endpoints<R>,
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   const { headers, body } = request
   if (!isJsonType(headers['content-type'] ?? ''))
@@ -136,7 +136,7 @@ function answerPost<R extends RpcHttpRequest>(
       400,
       errorText('null', { code: CODE.invalidRequest, message: 'X-Min-Block is not a block number' }),
     )
-  return pages.post(request, minBlock)
+  return endpoints.post(request, minBlock)
 }
 
 function isBlank(body: Uint8Array): boolean {
@@ -153,7 +153,7 @@ function isJsonType(field: string): boolean {
 }
 
 /** The responses to one body, with the metadata that determines the HTTP status and headers. */
-export interface AnswerFacts extends Pick<RpcHttpResponse, 'taken' | 'sent'> {
+export interface RenderableResponse extends Pick<RpcHttpResponse, 'taken' | 'sent'> {
   readonly batch: boolean
   /** Response objects in order, without notifications. */
   readonly jsons: readonly ResponseText[]
@@ -167,27 +167,27 @@ export interface AnswerFacts extends Pick<RpcHttpResponse, 'taken' | 'sent'> {
   readonly forwarded?: boolean | 'upstream' | undefined
 }
 
-export type AnswerRenderer = (facts: AnswerFacts) => RpcHttpResponse
+export type ResponseRenderer = (response: RenderableResponse) => RpcHttpResponse
 
 /**
  * Creates a function that renders JSON-RPC responses as HTTP responses. Consecutive responses are usually at
  * the same block and then share one headers object, so a server can cache by its identity.
  */
-export function createAnswerRenderer(shown?: ShownCondition): AnswerRenderer {
-  let last: Said | undefined
+export function createResponseRenderer(publicCondition?: PublicCondition): ResponseRenderer {
+  let last: HeaderFields | undefined
   let headers: Readonly<Record<string, string>> = {}
-  return (facts) => {
-    const { batch, jsons, retry, block, verifiedNumber, forwarded, taken, sent } = facts
-    const condition = shown?.()
-    if (last === undefined || last.condition !== condition || !isSame(last, facts)) {
+  return (response) => {
+    const { batch, jsons, retry, block, verifiedNumber, forwarded, taken, sent } = response
+    const condition = publicCondition?.()
+    if (last === undefined || last.condition !== condition || !isSame(last, response)) {
       last = {
         condition,
         retry,
         block,
         verifiedNumber,
         forwarded,
-        isOwnHead: facts.isOwnHead,
-        session: facts.session,
+        isOwnHead: response.isOwnHead,
+        session: response.session,
       }
       headers = headersOf(last)
     }
@@ -198,12 +198,12 @@ export function createAnswerRenderer(shown?: ShownCondition): AnswerRenderer {
 }
 
 /** The metadata that appears in headers. */
-type Said = Pick<
-  AnswerFacts,
+type HeaderFields = Pick<
+  RenderableResponse,
   'retry' | 'block' | 'verifiedNumber' | 'forwarded' | 'isOwnHead' | 'session'
 > & { readonly condition?: string | undefined }
 
-function isSame(a: Said, b: Said): boolean {
+function isSame(a: HeaderFields, b: HeaderFields): boolean {
   if (a.isOwnHead !== b.isOwnHead || a.session !== b.session) return false
   const sameBlock =
     a.block === b.block || (a.block?.number === b.block?.number && a.block?.hash === b.block?.hash)
@@ -220,7 +220,7 @@ function headersOf({
   isOwnHead,
   session,
   condition,
-}: Said): Record<string, string> {
+}: HeaderFields): Record<string, string> {
   return {
     ...JSON_HEADERS,
     ...(block && { 'x-block-number': String(block.number), 'x-block-hash': block.hash }),
@@ -241,8 +241,8 @@ function headersOf({
 function listOf(jsons: readonly ResponseText[]): ResponseText {
   if (jsons.every((one) => typeof one === 'string')) return `[${jsons.join(',')}]`
   const texts = jsons.flatMap((one, i) => [[i === 0 ? '[' : ','], typeof one === 'string' ? [one] : one])
-  const isWhole = (text: Parts | ByteStream): text is Parts => !('next' in text)
-  return texts.every(isWhole) ? [...texts.flat(), ']'] : inARow([...texts, [']']])
+  const isBuffered = (text: Deps | ByteStream): text is Deps => !('next' in text)
+  return texts.every(isBuffered) ? [...texts.flat(), ']'] : concatStreams([...texts, [']']])
 }
 
 /** Creates an HTTP response with the JSON content type and CORS headers. */

@@ -16,7 +16,7 @@ export interface Method {
    * account, and a `scan` grows with its parameters. Both start on an RPC thread and move to a compute worker
    * when `pace()` requires it. A `compute` call starts on a compute worker.
    */
-  readonly lane: 'light' | 'scan' | 'compute'
+  readonly costClass: 'light' | 'scan' | 'compute'
   /**
    * Whether a master may forward the call to its execution client, for `pending` or for blocks older than
    * every replica's history.
@@ -36,9 +36,9 @@ export interface Method {
   readonly about: `${string}→ ${string}: ${string}`
 }
 
-const light = { where: 'replica', lane: 'light', forwarded: true, repeatable: true } as const
-const scan = { ...light, lane: 'scan' } as const
-const compute = { ...light, lane: 'compute' } as const
+const light = { where: 'replica', costClass: 'light', forwarded: true, repeatable: true } as const
+const scan = { ...light, costClass: 'scan' } as const
+const compute = { ...light, costClass: 'compute' } as const
 /** Methods about the replica or the chain's rules. An execution client would return a different result. */
 const own = { ...light, forwarded: false } as const
 /** The parameter at `index` is a tag, number or hash (EIP-1898). */
@@ -334,13 +334,13 @@ export const METHODS = {
   drover_getStorageRange: {
     ...own,
     ...at(3),
-    lane: 'compute',
+    costClass: 'compute',
     about:
       'address, start:slot?, limit:quantity?, block? → object: `storage` in the order of its keys, and the `next` start or null',
   },
   drover_getLogs: {
     ...own,
-    lane: 'scan',
+    costClass: 'scan',
     about:
       'filter, cursor:text?, limit:quantity? → object: a page of `logs` of any range, its `cursor`, and whether `more` follow',
   },

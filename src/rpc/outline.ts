@@ -72,7 +72,7 @@ function endOfString(text: string, quote: number): number {
 }
 
 /** Trims JSON whitespace. `String.prototype.trim` would also remove characters that JSON does not allow. */
-export function trimmed(text: string): string {
+export function trimJson(text: string): string {
   const from = skipSpace(text, 0)
   let to = text.length
   while (to > from && isSpace(text.charCodeAt(to - 1))) to--

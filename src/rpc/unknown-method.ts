@@ -1,5 +1,5 @@
 /** Builds the error for a JSON-RPC method that is not in the method table. */
-import { unsubscribed } from './decode/subscription.ts'
+import { decodeUnsubscribe } from './decode/subscription.ts'
 import type { Call } from './envelope.ts'
 import { CODE, type RpcError, RpcFailure } from './errors.ts'
 
@@ -15,10 +15,10 @@ export function unknownMethod({ method, params }: Pick<Call, 'method' | 'params'
   if (!method.endsWith('_unsubscribe'))
     return { code: CODE.methodNotFound, message: `the method ${name} does not exist/is not available` }
   try {
-    unsubscribed(params)
+    decodeUnsubscribe(params)
     return { code: CODE.server, message: 'subscription not found' }
-  } catch (thrown) {
-    if (thrown instanceof RpcFailure) return thrown.error
-    throw thrown
+  } catch (error) {
+    if (error instanceof RpcFailure) return error.error
+    throw error
   }
 }

@@ -5,23 +5,23 @@ import { recordLogContract } from '#io/record-log/record-log.contract.ts'
 import { createPrng } from '#lib/prng.ts'
 import '#test/support/core.ts'
 import { FEED } from './cluster/addresses.ts'
-import { createFeedWatch } from './cluster/feed-watch.ts'
+import { createFeedMonitor } from './cluster/feed-watch.ts'
 import { feedHostProgram } from './cluster/feed-host.ts'
-import { feedDoor } from './net/feed-door.ts'
+import { createFeedConnector } from './net/feed-door.ts'
 import { createNetwork } from './net/network.ts'
 import { createTransport } from './net/transport.ts'
 import { createSimDisk } from './storage/disk.ts'
 import { createStoreDisk } from './storage/key-value.ts'
 import { pump } from './testing/pump.ts'
-import type { Life } from './world/life.ts'
+import type { Incarnation } from './world/life.ts'
 import { SimProcess } from './world/process.ts'
 import { createWorld } from './world/world.ts'
 
 /** Starts an idle process to own the simulated I/O. */
-function idle(name: string, world = createWorld(1, 'short')): Life {
+function idle(name: string, world = createWorld(1, 'short')): Incarnation {
   const process = new SimProcess(name, world, () => new Promise(() => {}))
   process.start()
-  return process.life() as Life
+  return process.incarnation() as Incarnation
 }
 
 keyValueContract({
@@ -36,11 +36,11 @@ recordLogContract('simulated feed host', async () => {
   const running = pump(world)
   const network = createNetwork(world)
   const disk = createSimDisk(createPrng('disk'))
-  new SimProcess('feed', world, feedHostProgram({ disk, network, watch: createFeedWatch(world) })).start()
+  new SimProcess('feed', world, feedHostProgram({ disk, network, monitor: createFeedMonitor(world) })).start()
   const again = async () => {
     for (;;) {
       try {
-        return await feedDoor(FEED, 'operator', { life: idle('reader', world), network })()
+        return await createFeedConnector(FEED, 'operator', { incarnation: idle('reader', world), network })()
       } catch {
         continue // the host is not listening yet; each attempt takes simulated time
       }

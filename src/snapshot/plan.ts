@@ -23,7 +23,7 @@ export interface PlanInputs {
  * Computes the availability (0 to 1), downtime per year in milliseconds, machine count, disk bytes and
  * monthly cost of a deployment. Clusters are assumed to fail independently.
  */
-export function planOf(inputs: PlanInputs) {
+export function planCapacity(inputs: PlanInputs) {
   const { mtbfMs, mttrMs, clusters, replicas, clientBytes, snapshotBytes, feedBytes } = inputs
   // Ether Cattle's formula, a = 1 − (1 − mtbf / (mttr + mtbf))^N. Computing the complement preserves
   // precision.

@@ -63,7 +63,7 @@ test('branchSnapshot returns the same data as a store in which the branch is can
   fc.assert(
     fc.property(plans, plans, plans, (common, branch, chain) => {
       const builder = createChainBuilder()
-      const [here, there] = [0, 1].map((): Store => {
+      const [store, reference] = [0, 1].map((): Store => {
         const store = openStore(memoryKeyValue(), { compress: stored })
         store.initialise(builder.identity, builder.genesis)
         return store
@@ -77,12 +77,12 @@ test('branchSnapshot returns the same data as a store in which the branch is can
         let parent = leaves
         return all.map((each) => (parent = builder.next({ ...blockOf(each, extra), parent })))
       }
-      const beside = grown(branch, 'beside')
-      apply(here, [...shared, ...grown(chain, 'chain')])
-      apply(there, [...shared, ...beside])
-      const [snapshot, twin] = [here.snapshot(), there.snapshot()]
+      const sideChain = grown(branch, 'beside')
+      apply(store, [...shared, ...grown(chain, 'chain')])
+      apply(reference, [...shared, ...sideChain])
+      const [snapshot, twin] = [store.snapshot(), reference.snapshot()]
       const last = leaves.block.header.number + branch.length
-      assert.deepEqual(told(branchSnapshot(snapshot, beside), last), told(twin, last))
+      assert.deepEqual(dumpSnapshot(branchSnapshot(snapshot, sideChain), last), dumpSnapshot(twin, last))
       snapshot.release()
       twin.release()
     }),
@@ -92,7 +92,7 @@ test('branchSnapshot returns the same data as a store in which the branch is can
 /**
  * Collects all data of a snapshot up to block `last`, and for a few blocks above it, which must not exist.
  */
-function told(snapshot: Snapshot, last: number): unknown {
+function dumpSnapshot(snapshot: Snapshot, last: number): unknown {
   return Array.from({ length: last + 3 }, (_, number) => {
     const hash = snapshot.hashAt(number)
     const logs: unknown[] = []
@@ -102,9 +102,15 @@ function told(snapshot: Snapshot, last: number): unknown {
       logs.push({ addressAt, topicsAt, topicCount, dataAt, logIndex, transactionIndex, row })
       return true
     })
-    const { transactionHash, ...place } = snapshot.logPlace(number) ?? {}
+    const { transactionHash, ...context } = snapshot.logContext(number) ?? {}
     return {
-      ...{ hash, place, logs, hashes: snapshot.transactionHashes(number), first: transactionHash?.(0) },
+      ...{
+        hash,
+        place: context,
+        logs,
+        hashes: snapshot.transactionHashes(number),
+        first: transactionHash?.(0),
+      },
       ...{ header: snapshot.header(number), number: hash && snapshot.numberOf(hash) },
       ...{
         block: snapshot.block(number),

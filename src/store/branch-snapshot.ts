@@ -86,7 +86,7 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         number,
         ({ delta }) => keysOf(delta),
         (n) => snapshot.changedBy(n),
-      ) ?? NOTHING,
+      ) ?? NO_CHANGES,
     nextSlot(address, first, number) {
       changedSlots ??= frames.flatMap(({ delta }) => keysOf(delta).slots)
       const own = changedSlots.filter(
@@ -97,12 +97,12 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         ...own.map(({ key }) => key),
       ])
     },
-    proofsAt(number, asked) {
-      const rows = this.trieRows(number, asked)
+    proofsAt(number, readPace) {
+      const rows = this.trieRows(number, readPace)
       return rows && proofsOf(rows, this.stateAt(number))
     },
-    trieRows(number = head.number, asked = pace) {
-      const below = snapshot.trieRows(Math.min(number, from - 1), asked)
+    trieRows(number = head.number, readPace = pace) {
+      const below = snapshot.trieRows(Math.min(number, from - 1), readPace)
       if (below === undefined || number < from) return below
       return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
     },
@@ -139,7 +139,7 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         ({ block }) => block.transactions.map(({ hash }) => hash),
         (n) => snapshot.transactionHashes(n),
       ),
-    logPlace: (number) =>
+    logContext: (number) =>
       at(
         number,
         ({ block: { header, transactions } }) => ({
@@ -148,9 +148,9 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
           timestamp: header.timestamp,
           transactionHash: (index: number) => transactions[index]?.hash,
         }),
-        (n) => snapshot.logPlace(n),
+        (n) => snapshot.logContext(n),
       ),
-    receipts: (number, asked) => at(number, receiptsOf, (n) => snapshot.receipts(n, asked)),
+    receipts: (number, readPace) => at(number, receiptsOf, (n) => snapshot.receipts(n, readPace)),
     gasUsed: (number) =>
       at(
         number,
@@ -180,7 +180,7 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
   }
 }
 
-const NOTHING: ChangedKeys = { accounts: [], slots: [] }
+const NO_CHANGES: ChangedKeys = { accounts: [], slots: [] }
 
 function keysOf(delta: Frame['delta']): ChangedKeys {
   const { accounts, slots } = delta

@@ -18,40 +18,49 @@ import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, SLOT_KEY_BYTES, Tag } fro
 import { NOT_WIDENED, valueBefore, type Widening } from './bulk/stretches.ts'
 import { nextSlot } from './history/next-slot.ts'
 import { mergedTo, type Status } from './meta.ts'
-import { filledSlots, waitingAfter, waitingBefore, type WaitingBlocks } from './diff-layers/waiting.ts'
+import { nonZeroSlots, valueAfterLayers, valueBeforeLayers, type DiffLayers } from './diff-layers/waiting.ts'
 
 export function flatState(
   tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
-  place: Place,
-  holes: Holes = NO_HOLES,
+  position: StatePosition,
+  partialState: PartialState = FULL_STATE,
 ): StateView {
-  return new FlatState(tx, place, holes)
+  return new FlatState(tx, position, partialState)
 }
 
 /** Returns a view of the state tables alone, for a store without diff layers. */
 export function latestState(tx: Pick<ReadTx, 'get' | 'seek' | 'next'>, head: number): StateView {
-  return flatState(tx, { number: head, head, widening: NOT_WIDENED, waiting: [] })
+  return flatState(tx, { number: head, head, widening: NOT_WIDENED, diffLayers: [] })
 }
 
 /** Returns the position from which {@link flatState} reads the state after block `number`. */
-export function placeOf(number: number, status: Readonly<Status>, waiting: WaitingBlocks): Place {
-  return { number, head: status.waiting.merge?.to ?? mergedTo(status), widening: status.widening, waiting }
+export function statePosition(
+  number: number,
+  status: Readonly<Status>,
+  diffLayers: DiffLayers,
+): StatePosition {
+  return {
+    number,
+    head: status.diffLayers.merge?.to ?? mergedTo(status),
+    widening: status.widening,
+    diffLayers,
+  }
 }
 
-const NO_HOLES: Holes = { hasHoles: false }
+const FULL_STATE: PartialState = { hasPartialState: false }
 const SLOTS = 1n << 256n
 
-interface Place {
+interface StatePosition {
   readonly number: number
   /** The newest block of which the tables contain any change. */
   readonly head: number
   readonly widening: Widening
-  readonly waiting: WaitingBlocks
+  readonly diffLayers: DiffLayers
 }
 
-interface Holes {
+interface PartialState {
   /** If true, a key without a row is missing, unless the base layers have it. */
-  readonly hasHoles: boolean
+  readonly hasPartialState: boolean
   /** Opens the base layers, which are read only for keys without a row. */
   readonly below?: (() => BaseReader) | undefined
 }
@@ -62,21 +71,25 @@ const slotProbe = makeProbe(SLOT_KEY_BYTES, Tag.slot)
 
 class FlatState implements StateView {
   readonly #tx: Pick<ReadTx, 'get' | 'seek' | 'next'>
-  readonly #place: Place
-  readonly #holes: Holes
+  readonly #position: StatePosition
+  readonly #partialState: PartialState
 
-  constructor(tx: Pick<ReadTx, 'get' | 'seek' | 'next'>, place: Place, holes: Holes) {
+  constructor(
+    tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
+    position: StatePosition,
+    partialState: PartialState,
+  ) {
     this.#tx = tx
-    this.#place = place
-    this.#holes = holes
+    this.#position = position
+    this.#partialState = partialState
   }
 
   account(address: Address, out: Uint8Array): Lookup {
     accountProbe.key.set(address)
     const row = this.#read('accounts', accountProbe)
     if (row === undefined) {
-      const { hasHoles, below } = this.#holes
-      return hasHoles ? (below?.().account(address, out) ?? Lookup.missing) : Lookup.absent
+      const { hasPartialState, below } = this.#partialState
+      return hasPartialState ? (below?.().account(address, out) ?? Lookup.missing) : Lookup.absent
     }
     if (row.length === 0) return Lookup.absent
     decodeAccount(row, out)
@@ -87,24 +100,24 @@ class FlatState implements StateView {
     slotProbe.key.set(address)
     slotProbe.key.set(slot, 20)
     const row = this.#read('storage', slotProbe)
-    if (row === undefined && this.#holes.hasHoles && this.#holes.below !== undefined)
-      return this.#holes.below().slot(address, slot, out)
+    if (row === undefined && this.#partialState.hasPartialState && this.#partialState.below !== undefined)
+      return this.#partialState.below().slot(address, slot, out)
     if (row === undefined || row.length === 0) {
       out.fill(0, 0, 32)
-      return row === undefined && this.#holes.hasHoles ? Lookup.missing : Lookup.absent
+      return row === undefined && this.#partialState.hasPartialState ? Lookup.missing : Lookup.absent
     }
     decodeSlot(row, out)
     return Lookup.found
   }
 
   hasStorage(address: Address): boolean {
-    const { number, head, waiting } = this.#place
-    if (number >= head) return filledSlots(this.#tx, waiting, { address, number }).next().done !== true
+    const { number, head, diffLayers } = this.#position
+    if (number >= head) return nonZeroSlots(this.#tx, diffLayers, { address, number }).next().done !== true
     // Only a master that re-derives an old block gets here, and its short history bounds the scan.
-    const place = { ...this.#place, waiting: waiting.filter((block) => block.number <= number) }
+    const position = { ...this.#position, diffLayers: diffLayers.filter((block) => block.number <= number) }
     const value = new Uint8Array(32)
     for (let from = 0n; from < SLOTS; ) {
-      const slot = nextSlot(this.#tx, { address, from: bigintTo(from, 32) }, place)
+      const slot = nextSlot(this.#tx, { address, from: bigintTo(from, 32) }, position)
       if (slot === undefined) break
       if (this.slot(address, slot, value) === Lookup.found) return true
       from = bigintFrom(slot) + 1n
@@ -113,23 +126,23 @@ class FlatState implements StateView {
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {
-    return getParts(this.#tx, 'code', codeHash) ?? this.#holes.below?.().code(codeHash)
+    return getParts(this.#tx, 'code', codeHash) ?? this.#partialState.below?.().code(codeHash)
   }
 
   blockHash(number: number, out: Uint8Array): Lookup {
-    const hash = number > this.#place.number ? undefined : readBlockHash(this.#tx, number)
+    const hash = number > this.#position.number ? undefined : readBlockHash(this.#tx, number)
     if (hash === undefined) return Lookup.absent
     out.set(hash)
     return Lookup.found
   }
 
   #read(table: 'accounts' | 'storage', probe: Probe): Uint8Array | undefined {
-    const { number, head, waiting } = this.#place
+    const { number, head, diffLayers } = this.#position
     return (
-      waitingAfter(waiting, probe.tagged, number) ??
-      (number < head ? valueBefore(this.#tx, 'history', probe.history, this.#place) : undefined) ??
+      valueAfterLayers(diffLayers, probe.tagged, number) ??
+      (number < head ? valueBefore(this.#tx, 'history', probe.history, this.#position) : undefined) ??
       this.#tx.get(table, probe.key) ??
-      (this.#holes.hasHoles ? waitingBefore(waiting, probe.tagged) : undefined)
+      (this.#partialState.hasPartialState ? valueBeforeLayers(diffLayers, probe.tagged) : undefined)
     )
   }
 }

@@ -2,7 +2,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import type { ToldFork } from '#chain/fork/rules.ts'
+import type { AnnouncedFork } from '#chain/fork/rules.ts'
 
 /** The cluster, chain, generation and feed of a store. A store is never used with another identity. */
 export interface StoreIdentity {
@@ -30,26 +30,26 @@ export interface StoreIdentity {
  * The first block of a store that starts in the middle of a chain. The store does not receive that block's
  * state, so a key that no block has changed since is missing, not absent.
  */
-export interface LivingStart {
+export interface StoreStartBlock {
   readonly header: Header
   /** Hashes of the preceding blocks in ascending order, 32 bytes each. */
   readonly hashesBelow: Uint8Array
   /** Present if the store also starts in the middle of a feed. */
-  readonly joined?: FeedPlace
+  readonly joined?: FeedCursor
 }
 
 /** A hard fork that a master has reported. */
-export interface StoredFork extends ToldFork {
+export interface StoredFork extends AnnouncedFork {
   /** The reporting master's id. Empty for a fork that is already active. */
   readonly by: string
 }
 
 /** Everything a store needs to resume reading its feed at one position. */
-export interface FeedPlace {
+export interface FeedCursor {
   /** The position of the next record to read. */
   readonly position: number
   readonly machine: Uint8Array
-  readonly marks: Pick<Heads, 'safe' | 'finalized'>
+  readonly finality: Pick<Heads, 'safe' | 'finalized'>
   /** The store's encoded row of forks that masters have reported. */
   readonly forks?: Uint8Array
   /** All rows of the side-chain table. */

@@ -10,16 +10,16 @@ import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintTo, compareBytes, concatBytes, equalBytes, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { KeyValue, WriteTx } from '#io/storage/key-value.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
 import { putBlock, putHash, putHeader, sinkInto } from './rows/chain-rows.ts'
-import type { FeedPlace, LivingStart, StoreIdentity } from './identity.ts'
+import type { FeedCursor, StoreStartBlock, StoreIdentity } from './identity.ts'
 import {
   FORKS_KEY,
   IDENTITY_KEY,
   INITIALISING_KEY,
-  putHasHoles,
+  putHasPartialState,
   putIdentity,
   putKeepsTrie,
   putMachine,
@@ -30,7 +30,7 @@ import {
   removeRestart,
   type Status,
   mergedTo,
-  NONE_WAITING,
+  NO_DIFF_LAYERS,
 } from './meta.ts'
 import { removeValues } from './diff-layers/waiting-block.ts'
 import { putParts, removeParts } from './parts.ts'
@@ -46,40 +46,40 @@ const HASH_BYTES = 32
 export function initialiseStore(
   kv: KeyValue,
   identity: StoreIdentity,
-  start: Genesis | LivingStart,
-  options: { readonly compress: Compress; readonly trie: boolean },
+  start: Genesis | StoreStartBlock,
+  options: { readonly compress: Compressor; readonly trie: boolean },
 ): void {
   emptyStore(kv)
   if ('accounts' in start) writeGenesis(kv, identity, start, options)
-  else kv.write((tx) => beginInTheMiddle(tx, identity, start))
+  else kv.write((tx) => initialiseAtStartBlock(tx, identity, start))
 }
 
 /**
  * Initialises a partial-state store at its start block. Full blocks are stored only from the next block on,
  * because the start block's body is not on the feed.
  */
-export function beginInTheMiddle(tx: WriteTx, identity: StoreIdentity, start: LivingStart): void {
+export function initialiseAtStartBlock(tx: WriteTx, identity: StoreIdentity, start: StoreStartBlock): void {
   putFirstBlock(tx, start)
-  putStatus(tx, statusInTheMiddle(start))
-  if (start.joined !== undefined) putFeedPlace(tx, start.joined)
-  putHasHoles(tx)
+  putStatus(tx, statusAtStartBlock(start))
+  if (start.joined !== undefined) putFeedCursor(tx, start.joined)
+  putHasPartialState(tx)
   putIdentity(tx, identity)
   tx.remove('meta', INITIALISING_KEY)
 }
 
-export function putFeedPlace(tx: WriteTx, { position, machine, marks, side, forks }: FeedPlace): void {
+export function putFeedCursor(tx: WriteTx, { position, machine, finality, side, forks }: FeedCursor): void {
   const status = readStatus(tx)
   putStatus(tx, {
     ...status,
     position,
-    heads: { ...status.heads, safe: marks.safe, finalized: marks.finalized },
+    heads: { ...status.heads, safe: finality.safe, finalized: finality.finalized },
   })
   putMachine(tx, machine)
   if (forks !== undefined) putParts(tx, 'meta', FORKS_KEY, forks)
   for (const { key, value } of side) tx.put('side', key, value)
 }
 
-function putFirstBlock(tx: WriteTx, { header, hashesBelow }: LivingStart): void {
+function putFirstBlock(tx: WriteTx, { header, hashesBelow }: StoreStartBlock): void {
   const count = hashesBelow.length / HASH_BYTES
   assert(count <= header.number, 'the start block must not have more ancestor hashes than ancestors')
   for (let i = 0; i < count; i++)
@@ -87,7 +87,7 @@ function putFirstBlock(tx: WriteTx, { header, hashesBelow }: LivingStart): void 
   putHeader(sinkInto(tx), header, [])
 }
 
-function statusInTheMiddle({ header }: LivingStart): Status {
+function statusAtStartBlock({ header }: StoreStartBlock): Status {
   return { ...firstStatus(refOf(header)), chainFrom: header.number + 1 }
 }
 
@@ -95,16 +95,16 @@ function statusInTheMiddle({ header }: LivingStart): Status {
  * Invalidates the store's contents within the caller's transaction, and resets `status` to that of a new
  * store at `start`. {@link finishRestart} completes the restart.
  */
-export function restartAt(tx: WriteTx, status: Status, start: LivingStart): void {
+export function restartAt(tx: WriteTx, status: Status, start: StoreStartBlock): void {
   const { sequence, position } = status
   for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
-  const waiting = { ...NONE_WAITING, undone: (status.waiting.undone + 1) >>> 0 }
+  const diffLayers = { ...NO_DIFF_LAYERS, undone: (status.diffLayers.undone + 1) >>> 0 }
   const number = start.header.number
   Object.assign(status, {
-    ...statusInTheMiddle(start),
+    ...statusAtStartBlock(start),
     sequence,
     position,
-    waiting,
+    diffLayers,
     catchingUpTo: number,
   })
   tx.remove('meta', BASE_KEY)
@@ -133,10 +133,10 @@ function writeGenesis(
   kv: KeyValue,
   identity: StoreIdentity,
   genesis: Genesis,
-  { compress, trie }: { readonly compress: Compress; readonly trie: boolean },
+  { compress, trie }: { readonly compress: Compressor; readonly trie: boolean },
 ): void {
   inChunks(kv, stateRows(genesis), (tx, { table, key, value }) => tx.put(table, key, value))
-  if (trie) refuseOtherRoot(buildTrie(kv), genesis)
+  if (trie) verifyStateRoot(buildTrie(kv), genesis)
   kv.write((tx) => {
     for (const { hash, code } of genesis.codes) putParts(tx, 'code', hash, code)
     putBlock(sinkInto(tx), genesisBlock(genesis), compress)
@@ -158,7 +158,7 @@ export function firstStatus(head: BlockRef): Status {
     indexed: head.number,
     catchingUpTo: undefined,
     widening: NOT_WIDENED,
-    waiting: NONE_WAITING,
+    diffLayers: NO_DIFF_LAYERS,
     heads: { head, safe: head, finalized: head, verified: head },
   }
 }
@@ -168,7 +168,7 @@ export function firstStatus(head: BlockRef): Status {
  *
  * @throws Fault store/state-root
  */
-export function refuseOtherRoot(root: Uint8Array, { header }: Pick<Genesis, 'header'>): void {
+export function verifyStateRoot(root: Uint8Array, { header }: Pick<Genesis, 'header'>): void {
   // anvil's block 0 always has the root of the empty state. Its block 1 has a correct root.
   if (equalBytes(root, header.stateRoot) || toHex(header.stateRoot) === EMPTY_TRIE_ROOT) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]

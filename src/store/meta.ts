@@ -10,7 +10,7 @@ import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes
 import { Fault } from '#lib/fault.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from './codec/bytes.ts'
-import type { Heads, LivingStart, StoredFork, StoreIdentity } from './identity.ts'
+import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './bulk/stretches.ts'
 import { configText } from '#chain/fork/later-forks.ts'
@@ -24,7 +24,7 @@ const STATUS_KEY = utf8('status')
 const MACHINE_PREFIX = utf8('machine')
 const TRIE_KEY = utf8('trie')
 export const FORKS_KEY = utf8('forks')
-const HOLES_KEY = utf8('holes')
+const PARTIAL_STATE_KEY = utf8('holes')
 const RESTART_KEY = utf8('restart')
 
 /** Small values that change with every commit. */
@@ -45,14 +45,14 @@ export interface Status {
   /** The progress of compacting history into wider segments. */
   widening: Widening
   heads: Heads
-  waiting: Waiting
+  diffLayers: DiffLayerStatus
 }
 
 /**
  * Describes the diff layers: the newest blocks, which are not fully merged into the state tables
  * (store/diff-layers/README.md).
  */
-export interface Waiting {
+export interface DiffLayerStatus {
   readonly blocks: number
   readonly changes: number
   /** The merge in progress: the tables include the blocks up to `to` for all tagged keys below `next`. */
@@ -61,11 +61,11 @@ export interface Waiting {
   readonly undone: number
 }
 
-export const NONE_WAITING: Waiting = { blocks: 0, changes: 0, merge: undefined, undone: 0 }
+export const NO_DIFF_LAYERS: DiffLayerStatus = { blocks: 0, changes: 0, merge: undefined, undone: 0 }
 
 /** Returns the last block that is fully merged into the state tables. */
-export function mergedTo({ heads, waiting }: Readonly<Status>): number {
-  return heads.head.number - waiting.blocks
+export function mergedTo({ heads, diffLayers }: Readonly<Status>): number {
+  return heads.head.number - diffLayers.blocks
 }
 
 /**
@@ -168,7 +168,7 @@ function decodeStatus(row: Uint8Array): Status {
     historyFrom,
     chainFrom,
     olderBlocks: from.u32(),
-    waiting: readWaiting(from),
+    diffLayers: readDiffLayerStatus(from),
     indexed,
     catchingUpTo,
     widening,
@@ -194,7 +194,7 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.raw(fromHex(ref.hash))
   }
   out.u32(status.olderBlocks)
-  const { blocks, changes, undone, merge } = status.waiting
+  const { blocks, changes, undone, merge } = status.diffLayers
   for (const count of [blocks, changes, undone]) out.u32(count)
   out.u8(merge === undefined ? 0 : 1)
   if (merge !== undefined) {
@@ -225,23 +225,23 @@ export function putKeepsTrie(tx: WriteTx): void {
  * Reports whether the store has partial state because it started without one. A key without a row is then
  * missing, and an absent key has an empty row. This is fixed when the store is created.
  */
-export function readHasHoles(tx: Pick<ReadTx, 'get'>): boolean {
-  return tx.get('meta', HOLES_KEY) !== undefined
+export function readHasPartialState(tx: Pick<ReadTx, 'get'>): boolean {
+  return tx.get('meta', PARTIAL_STATE_KEY) !== undefined
 }
 
-export function putHasHoles(tx: WriteTx): void {
-  tx.put('meta', HOLES_KEY, utf8('a key without a row is missing'))
+export function putHasPartialState(tx: WriteTx): void {
+  tx.put('meta', PARTIAL_STATE_KEY, utf8('a key without a row is missing'))
 }
 
 /** Reads the start block of an unfinished restart, if there is one. */
-export function readRestart(tx: Pick<ReadTx, 'get'>): LivingStart | undefined {
+export function readRestart(tx: Pick<ReadTx, 'get'>): StoreStartBlock | undefined {
   const row = getParts(tx, 'meta', RESTART_KEY)
   if (row === undefined) return undefined
   const { header, hashesBelow } = JSON.parse(fromUtf8(row)) as Record<'header' | 'hashesBelow', Hex>
   return { header: headerFromRlp(fromHex(header)), hashesBelow: fromHex(hashesBelow) }
 }
 
-export function putRestart(tx: WriteTx, { header, hashesBelow }: LivingStart): void {
+export function putRestart(tx: WriteTx, { header, hashesBelow }: StoreStartBlock): void {
   const text = JSON.stringify({ header: toHex(header.rlp), hashesBelow: toHex(hashesBelow) })
   replaceParts(tx, 'meta', RESTART_KEY, utf8(text))
 }
@@ -250,7 +250,7 @@ export function removeRestart(tx: WriteTx): void {
   removeParts(tx, 'meta', RESTART_KEY)
 }
 
-function readWaiting(from: ByteReader): Waiting {
+function readDiffLayerStatus(from: ByteReader): DiffLayerStatus {
   const counts = { blocks: from.u32(), changes: from.u32(), undone: from.u32() }
   return { ...counts, merge: from.u8() === 0 ? undefined : { to: from.u32(), next: from.sized().slice() } }
 }

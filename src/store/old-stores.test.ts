@@ -129,7 +129,7 @@ for (const name of readdirSync(FOLDER)) {
       const ref = refOf((header = frame.block.header))
       store.commit((writer) => {
         writer.apply(frame)
-        writer.setMarks({ safe: ref, finalized: ref, verified: ref })
+        writer.setFinality({ safe: ref, finalized: ref, verified: ref })
         writer.index(9)
         writer.joinPostings(9)
         writer.widenHistory(9)

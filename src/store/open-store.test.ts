@@ -71,7 +71,7 @@ test('commit stores and replaces finality, fork-choice state and side-chain fram
   const large = new Uint8Array(10_000).fill(7)
   store.commit((writer) => {
     writer.apply(first)
-    writer.setMarks({ safe: ref, finalized: ref, verified: ref })
+    writer.setFinality({ safe: ref, finalized: ref, verified: ref })
     writer.setMachine(42, large)
     writer.putSide(utf8('a'), large)
     writer.putSide(utf8('a\0'), utf8('other'))
@@ -139,11 +139,11 @@ test('Snapshot.receipt agrees with Snapshot.receipts for logs of any length', ()
   assert.ok(list)
   for (const [index, receipt] of all.entries()) assert.deepEqual(snapshot.receipt(1, index, list), receipt)
   assert.equal(snapshot.receipt(1, all.length, list), undefined)
-  const place = snapshot.logPlace(1)
-  assert.equal(place?.hash, snapshot.hashAt(1))
-  assert.equal(place?.timestamp, snapshot.header(1)?.timestamp)
+  const context = snapshot.logContext(1)
+  assert.equal(context?.hash, snapshot.hashAt(1))
+  assert.equal(context?.timestamp, snapshot.header(1)?.timestamp)
   assert.deepEqual(
-    all.map((_, i) => place?.transactionHash(i)),
+    all.map((_, i) => context?.transactionHash(i)),
     snapshot.transactionHashes(1),
   )
   snapshot.release()
@@ -196,7 +196,7 @@ test('initialise rejects a store with another identity and reports both identiti
   for (const other of others) {
     assert.throws(
       () => store.initialise({ ...builder.identity, ...other }, builder.genesis),
-      (thrown) => faultCode(thrown) === 'store/foreign',
+      (error) => faultCode(error) === 'store/foreign',
     )
   }
 })

@@ -7,7 +7,7 @@ import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
 import {
   BlockHashes,
@@ -21,19 +21,19 @@ import {
   readTransactionHashes,
 } from './rows/chain-rows.ts'
 import { readGroup, readGroups } from './rows/body-rows.ts'
-import { Below, type Layers } from './base-state/below.ts'
+import { BaseLayers, type BaseSources } from './base-state/below.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
-import { readTopRows } from './base-state/overlay.ts'
+import { readLocalRows } from './base-state/overlay.ts'
 import { bulkApply, dropAboveHead } from './bulk/bulk-apply.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
-import { countStretches } from './bulk/stretches.ts'
-import { flatState, placeOf } from './flat-state.ts'
-import { isToPrune } from './history/pruning.ts'
+import { countSegments } from './bulk/stretches.ts'
+import { flatState, statePosition } from './flat-state.ts'
+import { shouldPrune } from './history/pruning.ts'
 import { runsToJoin } from './log-index/log-postings.ts'
 import { changedKeys } from './history/history.ts'
 import { nextSlot } from './history/next-slot.ts'
-import type { LivingStart, StoreIdentity } from './identity.ts'
+import type { StoreStartBlock, StoreIdentity } from './identity.ts'
 import { finishRestart, initialiseStore } from './initialise.ts'
 import { LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
 import {
@@ -41,25 +41,25 @@ import {
   putStatus,
   readForks,
   readIdentity,
-  readHasHoles,
+  readHasPartialState,
   readKeepsTrie,
   readMachine,
   readStatus,
   type Status,
 } from './meta.ts'
 import { getParts } from './parts.ts'
-import type { Chore, LogPlace, Snapshot } from './snapshot.ts'
+import type { MaintenanceTask, LogContext, Snapshot } from './snapshot.ts'
 import type { Store } from './store.ts'
 import { readRawBlock, readStoredBlock, readStoredReceipt, readStoredReceipts } from './stored-block.ts'
 import { proofsOf, trieAt } from './trie/proofs.ts'
-import { sidePrefix, storeWriter, wideningOf, type Writing } from './writer.ts'
+import { sidePrefix, storeWriter, wideningOf, type WriteContext } from './writer.ts'
 import { MERGE_POLICY, type MergePolicy } from './diff-layers/limits.ts'
-import { isToMerge, settle } from './diff-layers/merge.ts'
-import { type WaitingBlocks, WaitingCache } from './diff-layers/waiting.ts'
-import { readBaseMark } from './chunks/base-mark.ts'
+import { shouldMerge, flushDiffLayers } from './diff-layers/merge.ts'
+import { type DiffLayers, DiffLayerCache } from './diff-layers/waiting.ts'
+import { readBaseMarker } from './chunks/base-mark.ts'
 
-export interface StoreOptions extends Layers {
-  readonly compress: Compress
+export interface StoreOptions extends BaseSources {
+  readonly compress: Compressor
   /** Keep a state trie. Only used when the store is created; an existing store keeps its setting. */
   readonly trie?: boolean
   /**
@@ -84,19 +84,19 @@ export function openStore(
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
   /** Cached, because it is fixed when the store is created and never read before that. */
-  let holes: boolean | undefined
-  const hasHoles = (tx: Pick<ReadTx, 'get'>): boolean => (holes ??= readHasHoles(tx))
+  let isPartial: boolean | undefined
+  const hasPartialState = (tx: Pick<ReadTx, 'get'>): boolean => (isPartial ??= readHasPartialState(tx))
   let part: Part | undefined
   const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
-  const cache = new WaitingCache()
-  const how = (tx: Pick<ReadTx, 'get'>): Writing => ({
+  const cache = new DiffLayerCache()
+  const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
     policy,
     cache,
-    hasHoles: hasHoles(tx),
+    hasPartialState: hasPartialState(tx),
     holds: partIn(tx),
   })
-  refuseOtherPart(identity(), holds)
+  verifyPart(identity(), holds)
   return {
     identity,
     forks: () => reading(kv, readForks),
@@ -105,42 +105,42 @@ export function openStore(
       const stored = identity()
       if (trie && !('accounts' in start)) throw noStateForTrie()
       if (stored === undefined) return initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
-      refuseForeign(stored, wanted)
+      verifyIdentity(stored, wanted)
       if (trie && !reading(kv, readKeepsTrie)) throw noTrie()
     },
     keepsTrie: () => reading(kv, readKeepsTrie),
-    hasHoles: () => reading(kv, hasHoles),
+    hasPartialState: () => reading(kv, hasPartialState),
     finishRestart: () => finishRestart(kv),
     snapshot() {
       const tx = kv.read()
-      return bindSnapshot(tx, statusOf(tx), how(tx), layers)
+      return bindSnapshot(tx, statusOf(tx), writeContext(tx), layers)
     },
     commit(change) {
       try {
         return kv.write((tx) => {
           const status = readStatus(tx)
           status.sequence += 1
-          change(storeWriter(tx, status, how(tx)))
+          change(storeWriter(tx, status, writeContext(tx)))
           putStatus(tx, status)
           return status.sequence
         })
-      } catch (thrown) {
-        cache.forget()
-        throw thrown
+      } catch (error) {
+        cache.clear()
+        throw error
       }
     },
-    settle: () => settle(kv, reading(kv, how)),
+    flushDiffLayers: () => flushDiffLayers(kv, reading(kv, writeContext)),
     historyBytes: () => HISTORY_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
     dropAboveHead: () => dropAboveHead(kv, compress),
     bulk(bytesMax = Number.POSITIVE_INFINITY) {
       const { heads, catchingUpTo } = reading(kv, readStatus)
-      const parts = reading(kv, (tx) => ({ kv, keepsTrie: readKeepsTrie(tx), ...how(tx) }))
+      const parts = reading(kv, (tx) => ({ kv, keepsTrie: readKeepsTrie(tx), ...writeContext(tx) }))
       return bulkApply(parts, { head: heads.head, isHalfWay: catchingUpTo !== undefined, bytesMax })
     },
   }
 }
 
-function checked(identity: StoreIdentity, start: Genesis | LivingStart): Genesis | LivingStart {
+function checked(identity: StoreIdentity, start: Genesis | StoreStartBlock): Genesis | StoreStartBlock {
   assert(
     !('accounts' in start) || identity.genesisHash === start.header.hash,
     'the genesis hash in the identity must match the genesis block',
@@ -155,7 +155,7 @@ function noStateForTrie(): Fault {
   )
 }
 
-function refuseForeign(stored: StoreIdentity, wanted: StoreIdentity): void {
+function verifyIdentity(stored: StoreIdentity, wanted: StoreIdentity): void {
   for (const field of ['cluster', 'chainId', 'genesisHash', 'generation', 'feed'] as const) {
     if (stored[field] === wanted[field]) continue
     throw new Fault(
@@ -166,7 +166,7 @@ function refuseForeign(stored: StoreIdentity, wanted: StoreIdentity): void {
   }
 }
 
-function refuseOtherPart(identity: StoreIdentity | undefined, wanted: Part | undefined): void {
+function verifyPart(identity: StoreIdentity | undefined, wanted: Part | undefined): void {
   const stored = identity && (identity.holds ?? 'all')
   if (stored === undefined || wanted === undefined || stored === wanted) return
   throw new Fault(
@@ -186,35 +186,36 @@ function noTrie(): Fault {
 function bindSnapshot(
   tx: ReadTx,
   status: Readonly<Status>,
-  { hasHoles, holds, compress, cache, policy }: Writing,
-  layers: Layers,
+  { hasPartialState, holds, compress, cache, policy }: WriteContext,
+  layers: BaseSources,
 ): Snapshot {
   const { head } = status.heads
   const chainFrom = status.chainFrom - status.olderBlocks
-  const isHere = (number: number): boolean => number >= chainFrom && number <= head.number
+  const hasBlock = (number: number): boolean => number >= chainFrom && number <= head.number
   /** A partial-state store has only the header of its start block. */
-  const headersFrom = hasHoles ? status.chainFrom - 1 : status.chainFrom
-  const isNamed = (number: number): boolean =>
+  const headersFrom = hasPartialState ? status.chainFrom - 1 : status.chainFrom
+  const hasHeader = (number: number): boolean =>
     number >= Math.min(headersFrom, chainFrom) && number <= head.number
   const logRow = new LogRow()
   const first = (): BlockRef => ({ number: headersFrom, hash: firstHash(tx, headersFrom) })
   const hashAt = (number: number): BlockHash | undefined => {
-    const hash = isNamed(number) ? readBlockHash(tx, number) : undefined
+    const hash = hasHeader(number) ? readBlockHash(tx, number) : undefined
     return hash && hashText(hash)
   }
-  let blocks: WaitingBlocks | undefined
-  const waiting = (): WaitingBlocks => (blocks ??= cache.at(tx, status))
-  let below: Below | undefined
-  const readBelow = (): Below => (below ??= new Below(layers, { first, hashAt }, readBaseMark(tx)))
+  let blocks: DiffLayers | undefined
+  const diffLayers = (): DiffLayers => (blocks ??= cache.at(tx, status))
+  let below: BaseLayers | undefined
+  const baseLayers = (): BaseLayers =>
+    (below ??= new BaseLayers(layers, { first, hashAt }, readBaseMarker(tx)))
   return {
     sequence: status.sequence,
     heads: status.heads,
     position: status.position,
     historyFrom: status.historyFrom,
-    chore: () => choreOf(tx, status, policy),
+    nextMaintenanceTask: () => selectMaintenanceTask(tx, status, policy),
     chainFrom,
     headersFrom,
-    hasHoles,
+    hasPartialState,
     holds,
     machine: () => readMachine(tx),
     stateAt(number) {
@@ -222,12 +223,12 @@ function bindSnapshot(
         number >= status.historyFrom && number <= head.number,
         'state must be read within the state history window',
       )
-      return flatState(tx, placeOf(number, status, waiting()), {
-        hasHoles,
-        below: hasHoles ? readBelow : undefined,
+      return flatState(tx, statePosition(number, status, diffLayers()), {
+        hasPartialState,
+        below: hasPartialState ? baseLayers : undefined,
       })
     },
-    seeksAt: (number) => countStretches({ number, head: head.number, widening: status.widening }),
+    seeksAt: (number) => countSegments({ number, head: head.number, widening: status.widening }),
     changedBy(number) {
       assert(
         number > status.historyFrom && number <= head.number,
@@ -235,7 +236,8 @@ function bindSnapshot(
       )
       return changedKeys(tx, number)
     },
-    nextSlot: (address, from, number) => nextSlot(tx, { address, from }, placeOf(number, status, waiting())),
+    nextSlot: (address, from, number) =>
+      nextSlot(tx, { address, from }, statePosition(number, status, diffLayers())),
     proofsAt(number, pace) {
       const rows = this.trieRows(number, pace)
       return rows && proofsOf(rows, this.stateAt(number))
@@ -245,42 +247,43 @@ function bindSnapshot(
       return trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
     },
     first,
-    baseMark: () => readBaseMark(tx),
-    copied: () => (hasHoles && status.catchingUpTo === undefined ? readBelow().copied : undefined),
-    topRows(number, wanted) {
-      return readTopRows(tx, { state: this.stateAt(number), waiting: waiting() }, wanted)
+    baseMarker: () => readBaseMarker(tx),
+    stateSyncMarker: () =>
+      hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
+    localRows(number, wanted) {
+      return readLocalRows(tx, { state: this.stateAt(number), diffLayers: diffLayers() }, wanted)
     },
     joinPoint: () => readJoinPoint(tx),
     hashAt,
-    header: (number) => (isNamed(number) ? readHeader(tx, number) : undefined),
+    header: (number) => (hasHeader(number) ? readHeader(tx, number) : undefined),
     numberOf(hash) {
       const number = readNumber(tx, hash)
-      return number !== undefined && isNamed(number) ? number : undefined
+      return number !== undefined && hasHeader(number) ? number : undefined
     },
-    block: (number) => (isHere(number) ? readStoredBlock(tx, number, compress) : undefined),
-    rawBlock: (number, header) => (isHere(number) ? readRawBlock(tx, number, compress, header) : undefined),
+    block: (number) => (hasBlock(number) ? readStoredBlock(tx, number, compress) : undefined),
+    rawBlock: (number, header) => (hasBlock(number) ? readRawBlock(tx, number, compress, header) : undefined),
     visitTransactions(number, visit) {
-      for (const group of isHere(number) ? readGroups(tx, number, compress) : [])
+      for (const group of hasBlock(number) ? readGroups(tx, number, compress) : [])
         visitTransactions(group, visit)
     },
     transactionGroup: (number, group) =>
-      isHere(number) ? readGroup(tx, { number, group }, compress) : undefined,
-    transactionHashes: (number) => (isHere(number) ? readTransactionHashes(tx, number) : undefined),
-    logPlace: (number) => (isHere(number) ? readLogPlace(tx, number) : undefined),
+      hasBlock(number) ? readGroup(tx, { number, group }, compress) : undefined,
+    transactionHashes: (number) => (hasBlock(number) ? readTransactionHashes(tx, number) : undefined),
+    logContext: (number) => (hasBlock(number) ? readLogContext(tx, number) : undefined),
     receipts: (number, pace) =>
-      isHere(number) ? readStoredReceipts(tx, number, { compress, pace }) : undefined,
+      hasBlock(number) ? readStoredReceipts(tx, number, { compress, pace }) : undefined,
     gasUsed(number) {
       const list = this.receiptList(number)
       return list && decodeGasUsed(list)
     },
-    receiptList: (number) => (isHere(number) ? readReceiptList(tx, number, compress) : undefined),
+    receiptList: (number) => (hasBlock(number) ? readReceiptList(tx, number, compress) : undefined),
     receipt: (number, index, list) => readStoredReceipt(tx, { number, index }, { list, logRow }),
     transaction(hash: Hash32) {
-      const place = findTransaction(tx, hash)
-      return place && isHere(place.number) ? place : undefined
+      const location = findTransaction(tx, hash)
+      return location && hasBlock(location.number) ? location : undefined
     },
     logs(number, visit) {
-      if (isHere(number)) visitLogs(tx, number, visit, logRow)
+      if (hasBlock(number)) visitLogs(tx, number, visit, logRow)
     },
     identity() {
       const identity = readIdentity(tx)
@@ -304,12 +307,16 @@ function bindSnapshot(
   }
 }
 
-function choreOf(tx: ReadTx, status: Readonly<Status>, policy: MergePolicy): Chore | undefined {
-  if (isToPrune(tx, status)) return 'prune'
+function selectMaintenanceTask(
+  tx: ReadTx,
+  status: Readonly<Status>,
+  policy: MergePolicy,
+): MaintenanceTask | undefined {
+  if (shouldPrune(tx, status)) return 'prune'
   if (runsToJoin(tx, status) !== undefined) return 'joinPostings'
   if (wideningOf(status).moving > 0) return 'widen'
   // Merging comes last, because applying new blocks also merges when the writer has little idle time.
-  return isToMerge(status, policy) ? 'merge' : undefined
+  return shouldMerge(status, policy) ? 'merge' : undefined
 }
 
 /** Returns the hash of the store's start block. */
@@ -319,7 +326,7 @@ function firstHash(tx: ReadTx, headersFrom: number): BlockHash {
   return hashText(hash)
 }
 
-function readLogPlace(tx: ReadTx, number: number): LogPlace {
+function readLogContext(tx: ReadTx, number: number): LogContext {
   const hashes = new BlockHashes(tx, number)
   const hash = hashes.block()
   const timestamp = readTimestamp(tx, number)

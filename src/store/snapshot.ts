@@ -11,17 +11,17 @@ import type { StateView } from '#chain/state-view.ts'
 import type { Pace } from '#lib/pace.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
-import type { Compress } from '#io/compress.ts'
-import type { CopyMark } from './base-state/copy-mark.ts'
+import type { Compressor } from '#io/compress.ts'
+import type { StateSyncMarker } from './base-state/copy-mark.ts'
 import type { JoinPoint } from './base-state/join-point.ts'
-import type { TopRows } from './base-state/overlay.ts'
-import type { TransactionVisit } from './codec/body.ts'
+import type { LocalRows } from './base-state/overlay.ts'
+import type { TransactionVisitor } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './log-index/log-search.ts'
 import type { StateProofs } from './trie/proofs.ts'
-import type { BaseMark } from './chunks/base-mark.ts'
+import type { BaseMarker } from './chunks/base-mark.ts'
 
-export type Chore = 'prune' | 'merge' | 'joinPostings' | 'widen'
+export type MaintenanceTask = 'prune' | 'merge' | 'joinPostings' | 'widen'
 
 export interface Snapshot {
   identity(): StoreIdentity
@@ -37,11 +37,11 @@ export interface Snapshot {
   /** The oldest block whose state can be read. */
   readonly historyFrom: number
   /** Returns the most urgent task for an idle writer, apart from indexing new blocks. */
-  chore(): Chore | undefined
+  nextMaintenanceTask(): MaintenanceTask | undefined
   /** The oldest block with header, body and receipts in the store (the base). */
   readonly chainFrom: number
   /** True if the store started without a state, so that keys may be missing. */
-  readonly hasHoles: boolean
+  readonly hasPartialState: boolean
   /** The part of the chain that the store holds. Reads outside it find nothing and must not be made. */
   readonly holds: Part
   /** Returns the store's start block. The store has every state change since that block. */
@@ -49,17 +49,17 @@ export interface Snapshot {
   /**
    * Identifies the snapshot that the store is based on. If there is one, `stateSyncMarker` returns undefined.
    */
-  baseMark(): BaseMark | undefined
+  baseMarker(): BaseMarker | undefined
   /**
    * Returns the progress of state sync, or undefined if there is no synced state that is valid for this
    * chain.
    */
-  copied(): CopyMark | undefined
+  stateSyncMarker(): StateSyncMarker | undefined
   /**
    * Reads one page of the keys that blocks have changed, from a tagged key on, with their values after block
    * `number`.
    */
-  topRows(number: number, wanted: { readonly from: Uint8Array; readonly rowsMax: number }): TopRows
+  localRows(number: number, wanted: { readonly from: Uint8Array; readonly rowsMax: number }): LocalRows
   /**
    * Returns what another store needs to start at this head, or undefined if the side-chain frames are too
    * large.
@@ -105,14 +105,14 @@ export interface Snapshot {
    */
   rawBlock(number: number, header?: Header): RawBlock | undefined
   /** Visits a block's transactions in order, without copying. The cheapest way to read a few fields. */
-  visitTransactions(number: number, visit: TransactionVisit): void
+  visitTransactions(number: number, visit: TransactionVisitor): void
   /**
    * Reads the nth group of `GROUP_TRANSACTIONS` transactions without reading the others. Empty past the last
    * group.
    */
   transactionGroup(number: number, group: number): Pick<RawBlock, 'senders' | 'transactions'> | undefined
   /** Reads the block-level fields that all logs of a block share. */
-  logPlace(number: number): LogPlace | undefined
+  logContext(number: number): LogContext | undefined
   /** The transaction hashes in order. Cheaper than reading the block. */
   transactionHashes(number: number): readonly Hash32[] | undefined
   /** Reads all receipts of a block with their logs. `pace` is called for each log. */
@@ -141,7 +141,7 @@ export interface Snapshot {
     visit: (number: number, log: StoredLog) => boolean,
   ): void
   /** The compression used for side-chain frames. */
-  readonly compress: Compress
+  readonly compress: Compressor
   /** Reads an encoded side-chain frame (see `StoreWriter.putSide`). */
   side(key: Uint8Array): Uint8Array | undefined
   release(): void
@@ -194,7 +194,7 @@ export interface StoredLog {
   readonly dataTo: number
 }
 
-export interface LogPlace {
+export interface LogContext {
   readonly hash: BlockHash
   readonly number: number
   /** Unix time in seconds. */

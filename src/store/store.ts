@@ -7,7 +7,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { BlockRows } from './rows/block-rows.ts'
-import type { Heads, LivingStart, StoredFork, StoreIdentity } from './identity.ts'
+import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import type { Snapshot } from './snapshot.ts'
 import type { ReadKey } from './chunks/lookup.ts'
 
@@ -21,7 +21,7 @@ export interface Store {
    * interrupted attempt is repeated from the start.
    * @throws Fault store/foreign where the store belongs to another cluster, chain, generation, feed or schema
    */
-  initialise(identity: StoreIdentity, start: Genesis | LivingStart): void
+  initialise(identity: StoreIdentity, start: Genesis | StoreStartBlock): void
   /**
    * Reports whether the store maintains a state trie. If so, it verifies the state root of each applied block
    * and can generate Merkle proofs.
@@ -31,7 +31,7 @@ export interface Store {
    * Reports whether the store started without a state. If so, every applied frame must include the previous
    * values.
    */
-  hasHoles(): boolean
+  hasPartialState(): boolean
   /**
    * Completes a pending `StoreWriter.restartAt` in several transactions, and does nothing if there is none.
    * An interrupted attempt is repeated by the next call.
@@ -42,7 +42,7 @@ export interface Store {
   /** Runs `change` in one transaction, which an exception rolls back. Returns the new commit sequence. */
   commit(change: (writer: StoreWriter) => void): number
   /** Merges all diff layers, in several transactions. Call it before reading the state tables directly. */
-  settle(): void
+  flushDiffLayers(): void
   /** Returns the approximate disk usage of history in bytes. */
   historyBytes(): number
   /**
@@ -74,7 +74,7 @@ export interface BulkApply {
    * that state is written and this object must not be used again. Without a trie the root is not checked. In
    * a store that an earlier run left incomplete, only `finish` can check it.
    */
-  provesRoot(): boolean
+  verifyRoot(): boolean
   /**
    * Writes the remaining rows, and moves the head and `historyFrom` to the last block. `change` runs in the
    * last transaction.
@@ -111,13 +111,13 @@ export interface StoreWriter {
    * Makes a snapshot the base layer of a partial-state store. Its block must be finalized and canonical
    * (chunks/sweep.ts).
    */
-  standOn(snapshot: { readonly id: string; readonly block: BlockRef }): void
+  setBaseSnapshot(snapshot: { readonly id: string; readonly block: BlockRef }): void
   /**
    * Deletes local rows whose values the base snapshot also has, for as long as `shouldContinue` returns true.
    */
-  sweep(chunks: (id: string) => ReadKey, goesOn: () => boolean): void
+  sweep(chunks: (id: string) => ReadKey, shouldContinue: () => boolean): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
-  setMarks(marks: Omit<Heads, 'head'>): void
+  setFinality(finality: Omit<Heads, 'head'>): void
   /** Stores the fork-choice state, which may have any size, and the next feed position to read. */
   setMachine(position: number, state: Uint8Array): void
   /**
@@ -125,7 +125,7 @@ export interface StoreWriter {
    * identity, the heads from `setFinality` and the fork-choice state are kept. The store must not be used
    * before `finishRestart`.
    */
-  restartAt(start: LivingStart): void
+  restartAt(start: StoreStartBlock): void
   /**
    * Records that the head is moving to this block in several transactions. The store must not be served until
    * this is reset to undefined.
@@ -152,7 +152,7 @@ export interface StoreWriter {
    */
   pruneHistory(number: number, rowsMax: number): boolean
   /** True while history can be widened further. */
-  isToWiden(): boolean
+  shouldWiden(): boolean
   /**
    * Moves about `rowsMax` rows of old history into wider segments, which readers search with fewer seeks.
    * Returns true when nothing is left to move.

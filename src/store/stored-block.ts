@@ -9,7 +9,7 @@ import type { Log, Receipt } from '#chain/transaction/receipt.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { assert } from '#lib/assert.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
 import { blockSize } from './rows/block-size.ts'
 import { type Provenance, readBody } from './rows/body-rows.ts'
@@ -24,7 +24,7 @@ type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
  * Reads and decodes a block, or returns undefined if it is not stored. A genesis or base block has no
  * transactions.
  */
-export function readStoredBlock(tx: Reads, number: number, compress: Compress): StoredBlock | undefined {
+export function readStoredBlock(tx: Reads, number: number, compress: Compressor): StoredBlock | undefined {
   const found = readBlock(tx, number, compress)
   if (found === undefined) return undefined
   const transactions = found.block.transactions.map(({ raw }) => raw)
@@ -34,7 +34,7 @@ export function readStoredBlock(tx: Reads, number: number, compress: Compress): 
 export function readRawBlock(
   tx: Reads,
   number: number,
-  compress: Compress,
+  compress: Compressor,
   header = readHeader(tx, number),
 ): RawBlock | undefined {
   const stored = header && readBody(tx, number, compress)
@@ -47,7 +47,7 @@ export function readRawBlock(
 export function readStoredReceipts(
   tx: Reads,
   number: number,
-  { compress, pace }: { readonly compress: Compress; readonly pace?: Pace | undefined },
+  { compress, pace }: { readonly compress: Compressor; readonly pace?: Pace | undefined },
 ): readonly StoredReceipt[] | undefined {
   const rows = readReceiptRows(tx, number, compress)
   if (rows === undefined) return undefined
@@ -97,7 +97,7 @@ export function readStoredReceipt(
 export function readFrame(
   tx: Reads,
   number: number,
-  compress: Compress,
+  compress: Compressor,
   delta: () => Pick<Frame, 'delta' | 'before'>,
 ): Frame {
   const found = readBlock(tx, number, compress)
@@ -121,7 +121,7 @@ export function readFrame(
 function readBlock(
   tx: Reads,
   number: number,
-  compress: Compress,
+  compress: Compressor,
 ): { block: Block; provenance: Provenance } | undefined {
   const header = readHeader(tx, number)
   const stored = header && readBody(tx, number, compress)

@@ -10,7 +10,7 @@ import type { ChainConfig } from '#chain/fork/rules.ts'
 import { Fault } from '#lib/fault.ts'
 import type { StoreIdentity } from './identity.ts'
 import { withForks } from '#chain/fork/later-forks.ts'
-import type { Board } from './progress/shared-status.ts'
+import type { SharedStatus } from './progress/shared-status.ts'
 import type { Store } from './store.ts'
 
 /**
@@ -24,11 +24,11 @@ import type { Store } from './store.ts'
 export function storedConfig(
   given: ChainConfig | undefined,
   store: () => Pick<Store, 'identity' | 'forks'> | undefined,
-  board: Pick<Board, 'forksRevision'>,
+  sharedStatus: Pick<SharedStatus, 'forksRevision'>,
 ): ChainConfig {
   let read: { readonly revision: number; readonly config: ChainConfig } | undefined
   const config = (): ChainConfig => {
-    const revision = board.forksRevision()
+    const revision = sharedStatus.forksRevision()
     if (read?.revision !== revision)
       read = {
         revision,
@@ -50,7 +50,7 @@ export function storedConfig(
       return config().schedule
     },
     rulesAt: (number, timestamp) => config().rulesAt(number, timestamp),
-    pretendedRules: (block) => config().pretendedRules(block),
+    simulatedRules: (block) => config().simulatedRules(block),
   }
 }
 

@@ -11,17 +11,17 @@ import type { StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
-import { heldOf } from './rows/held-frame.ts'
+import { trimFrame } from './rows/held-frame.ts'
 import { applyDelta } from './diff-layers/apply-delta.ts'
-import { isToMerge, mergeStep, type Merging } from './diff-layers/merge.ts'
+import { shouldMerge, mergeStep, type MergeContext } from './diff-layers/merge.ts'
 import { undoDelta } from './diff-layers/undo-delta.ts'
 import { moveToRun } from './history/runs.ts'
 import { POSTINGS } from './log-index/posting-runs.ts'
 import type { Heads } from './identity.ts'
-import { flatState, placeOf } from './flat-state.ts'
+import { flatState, statePosition } from './flat-state.ts'
 import { restartAt } from './initialise.ts'
 import { indexBlock, runsToJoin, unindexBlock } from './log-index/log-postings.ts'
 import { mergedTo, putForks, putMachine, readKeepsTrie, type Status } from './meta.ts'
@@ -30,8 +30,8 @@ import { prune } from './history/pruning.ts'
 import type { StoreWriter } from './store.ts'
 import { readFrame } from './stored-block.ts'
 import { keyedTo, nextWidening, widen, type Widening } from './bulk/stretches.ts'
-import { applyToTrie, keyLayers, undoInTrie } from './trie/block-trie.ts'
-import { standOn, sweep } from './chunks/sweep.ts'
+import { applyToTrie, keyChangeSets, undoInTrie } from './trie/block-trie.ts'
+import { setBaseSnapshot, sweep } from './chunks/sweep.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
 /**
@@ -45,24 +45,24 @@ const WITHOUT_DELTA = {
   deltaHash: new Uint8Array(32),
 } as const
 
-export interface Writing extends Merging {
-  readonly compress: Compress
+export interface WriteContext extends MergeContext {
+  readonly compress: Compressor
   readonly holds: Part
 }
 
-export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWriter {
-  const { compress, hasHoles, cache, policy } = how
+export function storeWriter(tx: WriteTx, status: Status, context: WriteContext): StoreWriter {
+  const { compress, hasPartialState, cache, policy } = context
   return {
     head: () => status.heads.head,
-    apply(whole) {
-      const frame = heldOf(whole, how.holds)
+    apply(fullFrame) {
+      const frame = trimFrame(fullFrame, context.holds)
       const { header } = frame.block
       const { head } = status.heads
       assert(header.parentHash === head.hash, 'an applied block must extend the head')
       assert(header.number === head.number + 1, 'the number of an applied block must follow that of the head')
-      applyDelta(tx, status, { ...frame, head: refOf(header) }, how)
+      applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
       if (readKeepsTrie(tx))
-        proveRoot(tx, frame, flatState(tx, placeOf(header.number, status, cache.at(tx, status))))
+        proveRoot(tx, frame, flatState(tx, statePosition(header.number, status, cache.at(tx, status))))
       putBlock(sinkInto(tx), frame, compress)
     },
     undo() {
@@ -72,7 +72,7 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
         unindexBlock(tx, head.number)
         status.indexed -= 1
       }
-      const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, status, how))
+      const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, status, context))
       undoInTrie(tx, head.number)
       removeBlock(tx, frame.block.header, frame.receipts)
       const parent = readHeader(tx, head.number - 1)
@@ -91,17 +91,17 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
       status.olderBlocks += 1
     },
     setForks: (forks) => putForks(tx, forks),
-    standOn: (snapshot) => standOn(tx, snapshot),
-    sweep: (chunks, goesOn) => sweep(tx, { status, cache }, { chunks, goesOn }),
-    setMarks(marks: Omit<Heads, 'head'>) {
-      status.heads = { ...marks, head: status.heads.head }
+    setBaseSnapshot: (snapshot) => setBaseSnapshot(tx, snapshot),
+    sweep: (chunks, shouldContinue) => sweep(tx, { status, cache }, { chunks, shouldContinue }),
+    setFinality(finality: Omit<Heads, 'head'>) {
+      status.heads = { ...finality, head: status.heads.head }
     },
     setMachine(position, state) {
       status.position = position
       putMachine(tx, state)
     },
     restartAt(start) {
-      assert(hasHoles, 'only a partial-state store can be restarted at a newer block')
+      assert(hasPartialState, 'only a partial-state store can be restarted at a newer block')
       restartAt(tx, status, start)
     },
     setCatchingUpTo(number) {
@@ -127,13 +127,13 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
       if (runs !== undefined) moveToRun(tx, POSTINGS, runs, postingsMax)
     },
     merge() {
-      if (isToMerge(status, policy)) mergeStep(tx, status, how, policy.stepChanges)
+      if (shouldMerge(status, policy)) mergeStep(tx, status, context, policy.stepChanges)
     },
-    isToWiden: () => wideningOf(status).moving > 0,
+    shouldWiden: () => wideningOf(status).moving > 0,
     widenHistory(rowsMax) {
       const widening = wideningOf(status)
       if (widening.keyed < keyedTo(widening))
-        status.widening = { ...widening, keyed: keyLayers(tx, widening, rowsMax) }
+        status.widening = { ...widening, keyed: keyChangeSets(tx, widening, rowsMax) }
       else status.widening = widening.moving > 0 ? widen(tx, widening, rowsMax) : widening
       return wideningOf(status).moving === 0
     },

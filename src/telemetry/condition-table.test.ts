@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { whyAway } from './condition-table.ts'
+import { notReadyReason } from './condition-table.ts'
 
 test('notReadyReason lists the blocking conditions first, then those that may be their cause', () => {
-  const text = whyAway(['feed/unreachable', 'replica/catching-up', 'replica/catching-up']) ?? ''
+  const text = notReadyReason(['feed/unreachable', 'replica/catching-up', 'replica/catching-up']) ?? ''
   assert.deepEqual(text.match(/\([a-z/-]+\)/g), ['(replica/catching-up)', '(feed/unreachable)'])
 })
 
 test('notReadyReason is undefined under a non-blocking condition', () => {
-  assert.equal(whyAway(['feed/unreachable']), undefined)
+  assert.equal(notReadyReason(['feed/unreachable']), undefined)
 })

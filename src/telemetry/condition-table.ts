@@ -6,9 +6,9 @@
  */
 export interface Condition {
   /** The log message when the condition starts, and the text that `/ready` returns. */
-  readonly says: string
+  readonly message: string
   /** The log message when the condition clears. */
-  readonly over: string
+  readonly resolved: string
   readonly remedy: string
   /** `unready` makes `/ready` return 503, so that load balancers route to other members. */
   readonly ready: 'ready' | 'unready'
@@ -18,175 +18,179 @@ export interface Condition {
 
 export const CONDITIONS = {
   'replica/catching-up': {
-    says: 'catching up with the feed',
-    over: 'caught up with the feed; serving',
+    message: 'catching up with the feed',
+    resolved: 'caught up with the feed; serving',
     remedy: 'wait; the log reports the progress',
     ready: 'unready',
     level: 'info',
   },
   'replica/behind': {
-    says: 'sync is behind the feed',
-    over: 'sync has caught up with the feed',
+    message: 'sync is behind the feed',
+    resolved: 'sync has caught up with the feed',
     remedy: 'it catches up automatically; if it does not, check the load of the machine and its disk',
     ready: 'unready',
     level: 'warn',
   },
   'replica/bad-frame': {
-    says: 'sync has stopped at a bad frame',
-    over: 'sync has resumed',
+    message: 'sync has stopped at a bad frame',
+    resolved: 'sync has resumed',
     remedy:
       "see the log for the reason; fence the master that published the frame, or install a fixed release and remove the store's directory",
     ready: 'unready',
     level: 'error',
   },
   'store/disk-low': {
-    says: 'the disk is full: block writes are paused',
-    over: 'disk space is available again: block writes have resumed',
+    message: 'the disk is full: block writes are paused',
+    resolved: 'disk space is available again: block writes have resumed',
     remedy: 'free disk space; writing resumes automatically',
     ready: 'unready',
     level: 'error',
   },
   'state-sync/stalled': {
-    says: 'state sync is stalled: the execution client serves the missing state',
-    over: 'state sync has resumed',
+    message: 'state sync is stalled: the execution client serves the missing state',
+    resolved: 'state sync has resumed',
     remedy: "see the replica's log for the reason; it retries automatically",
     ready: 'ready',
     level: 'warn',
   },
   'feed/unreachable': {
-    says: 'the feed is unreachable or rejects the connection: retrying',
-    over: 'the feed is reachable again',
+    message: 'the feed is unreachable or rejects the connection: retrying',
+    resolved: 'the feed is reachable again',
     remedy: 'see the log for the reason; check the feed host or the brokers, and the network',
     ready: 'ready',
     level: 'warn',
   },
   'feed/silent': {
-    says: 'the feed is silent: no records from any master',
-    over: 'the feed is delivering records again',
+    message: 'the feed is silent: no records from any master',
+    resolved: 'the feed is delivering records again',
     remedy: 'check the masters, and the feed host or the brokers',
     ready: 'ready',
     level: 'warn',
   },
   'feed/stale': {
-    says: 'the feed has been silent for longer than --stale-after: this replica is out of service until records arrive again',
-    over: 'the feed is delivering records steadily again: this replica is back in service',
+    message:
+      'the feed has been silent for longer than --stale-after: this replica is out of service until records arrive again',
+    resolved: 'the feed is delivering records steadily again: this replica is back in service',
     remedy: 'check the masters, and the feed host or the brokers',
     ready: 'unready',
     level: 'error',
   },
   'feed/low-retention': {
-    says: 'feed retention is low: this replica could not catch up after more than a short downtime',
-    over: 'feed retention is sufficient again',
+    message: 'feed retention is low: this replica could not catch up after more than a short downtime',
+    resolved: 'feed retention is sufficient again',
     remedy: 'avoid stopping this replica for long, and increase the retention of the feed',
     ready: 'ready',
     level: 'warn',
   },
   'feed/disputed': {
-    says: 'two masters disagree about a block: the head is stalled until one is fenced',
-    over: 'no block is disputed any more',
+    message: 'two masters disagree about a block: the head is stalled until one is fenced',
+    resolved: 'no block is disputed any more',
     remedy:
       'drover status names both masters and a key: check that key on a node that you trust, then run drover fence',
     ready: 'ready',
     level: 'error',
   },
   'feed/unconfirmed': {
-    says: 'too few masters confirm new blocks: the head waits for as many execution clients as --master-quorum requires',
-    over: 'new blocks no longer wait for other masters',
+    message:
+      'too few masters confirm new blocks: the head waits for as many execution clients as --master-quorum requires',
+    resolved: 'new blocks no longer wait for other masters',
     remedy:
       'check the other masters and their execution clients; masters with the same --client-id count once',
     ready: 'ready',
     level: 'error',
   },
   'memory/low': {
-    says: 'memory is low: rejecting new requests',
-    over: 'memory has recovered',
+    message: 'memory is low: rejecting new requests',
+    resolved: 'memory has recovered',
     remedy: 'give the process more memory, or add replicas',
     ready: 'ready',
     level: 'error',
   },
   'gateway/head-stalled': {
-    says: 'the served head is stalled although a newer head exists',
-    over: 'the served head is advancing again',
+    message: 'the served head is stalled although a newer head exists',
+    resolved: 'the served head is advancing again',
     remedy: 'compare the releases and options of the replicas; see the gateway log for the reason',
     ready: 'ready',
     level: 'error',
   },
   'gateway/feed-missing': {
-    says: 'the linked replicas do not have the head that the gateways serve',
-    over: 'the served head is no longer missing among the linked replicas',
+    message: 'the linked replicas do not have the head that the gateways serve',
+    resolved: 'the served head is no longer missing among the linked replicas',
     remedy:
       'configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force',
     ready: 'unready',
     level: 'error',
   },
   'gateway/no-lease': {
-    says: 'the gateway cannot obtain a read lease, so it cannot serve the head of its group',
-    over: 'the gateway obtains read leases again',
+    message: 'the gateway cannot obtain a read lease, so it cannot serve the head of its group',
+    resolved: 'the gateway obtains read leases again',
     remedy:
       'check the quorum of the control store, and that each gateway can reach the --group-listen address of the others',
     ready: 'unready',
     level: 'error',
   },
   'maintenance/overdue': {
-    says: 'maintenance of an execution client is taking longer than announced',
-    over: 'no maintenance is overdue any more',
+    message: 'maintenance of an execution client is taking longer than announced',
+    resolved: 'no maintenance is overdue any more',
     remedy: 'drover maintain --status shows which execution client is affected',
     ready: 'ready',
     level: 'warn',
   },
   'chain/stalled': {
-    says: 'the chain is stalled: masters send heartbeats, but none has a new block',
-    over: 'the chain no longer counts as stalled',
+    message: 'the chain is stalled: masters send heartbeats, but none has a new block',
+    resolved: 'the chain no longer counts as stalled',
     remedy: 'check the execution clients and their consensus clients',
     ready: 'ready',
     level: 'warn',
   },
   'master/client-unreachable': {
-    says: 'the execution client is unreachable',
-    over: 'the execution client is reachable again',
+    message: 'the execution client is unreachable',
+    resolved: 'the execution client is reachable again',
     remedy: 'check the execution client and the --client address',
     ready: 'unready',
     level: 'warn',
   },
   'master/client-behind': {
-    says: "the execution client is behind the cluster's head",
-    over: 'the execution client no longer counts as behind',
+    message: "the execution client is behind the cluster's head",
+    resolved: 'the execution client no longer counts as behind',
     remedy: 'check its consensus client and its peers; --engine and --peer-clients help it catch up',
     ready: 'unready',
     level: 'warn',
   },
   'master/block-rejected': {
-    says: 'a block from the execution client was rejected: this master publishes no later blocks',
-    over: 'blocks from the execution client are accepted again',
+    message: 'a block from the execution client was rejected: this master publishes no later blocks',
+    resolved: 'blocks from the execution client are accepted again',
     remedy:
       "the log names the block and the reason; compare the chain's rules with those of the execution client",
     ready: 'ready',
     level: 'warn',
   },
   'fork/ahead': {
-    says: 'the chain has scheduled a fork that this release does not know',
-    over: 'no unknown fork is ahead any more',
+    message: 'the chain has scheduled a fork that this release does not know',
+    resolved: 'no unknown fork is ahead any more',
     remedy: 'upgrade drover before the fork, replicas first; drover status shows its name and date',
     ready: 'ready',
     level: 'warn',
   },
   'fork/stopped': {
-    says: 'a master has stopped before a fork that its release does not know: the last block before it is served',
-    over: 'blocks no longer wait at a fork',
+    message:
+      'a master has stopped before a fork that its release does not know: the last block before it is served',
+    resolved: 'blocks no longer wait at a fork',
     remedy: 'upgrade drover, replicas first; stores and feed are kept',
     ready: 'ready',
     level: 'error',
   },
   'fork/passed': {
-    says: 'the head is past a fork that this release does not know: execution clients serve calls, fees, transactions and receipts',
-    over: 'the rules of the head are known again',
+    message:
+      'the head is past a fork that this release does not know: execution clients serve calls, fees, transactions and receipts',
+    resolved: 'the rules of the head are known again',
     remedy: 'upgrade this replica; its store is kept',
     ready: 'ready',
     level: 'error',
   },
   'client/state-changed': {
-    says: 'a dev node has changed its state without a block: it serves the reads that differ',
-    over: "the dev node's state matches its blocks again, as far as it was read",
+    message: 'a dev node has changed its state without a block: it serves the reads that differ',
+    resolved: "the dev node's state matches its blocks again, as far as it was read",
     remedy: 'no action needed: replicas receive the new state with the next block that changes it',
     ready: 'ready',
     level: 'info',
@@ -201,7 +205,7 @@ const CODES = Object.keys(CONDITIONS) as readonly ConditionCode[]
  * Conditions that callers see. The first active one appears in `/ready` and in the X-Drover-Condition header
  * of each response.
  */
-export const SHOWN_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/passed']
+export const PUBLIC_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/passed']
 
 /** Looks up a condition. Returns undefined for an unknown code, which another release may send. */
 export function conditionOf(code: string): Condition | undefined {
@@ -211,7 +215,7 @@ export function conditionOf(code: string): Condition | undefined {
 /** Formats a condition for an operator: its message, code and remedy. An unknown code is returned as is. */
 export function conditionText(code: string): string {
   const found = conditionOf(code)
-  return found === undefined ? code : `${found.says} (${code}): ${found.remedy}`
+  return found === undefined ? code : `${found.message} (${code}): ${found.remedy}`
 }
 
 /** Encodes conditions as a bit set in table order, for memory that threads share. */
@@ -230,10 +234,10 @@ export function conditionsIn(bits: number): readonly ConditionCode[] {
  * The `unready` conditions come first, then the others, which may be their cause. For example, a replica with
  * a wrong secret never catches up because it cannot reach the feed.
  */
-export function whyAway(codes: readonly string[]): string | undefined {
-  const isAway = (code: string): boolean => conditionOf(code)?.ready === 'unready'
-  if (!codes.some(isAway)) return undefined
-  const all = new Set([...codes.filter(isAway), ...codes])
+export function notReadyReason(codes: readonly string[]): string | undefined {
+  const isUnready = (code: string): boolean => conditionOf(code)?.ready === 'unready'
+  if (!codes.some(isUnready)) return undefined
+  const all = new Set([...codes.filter(isUnready), ...codes])
   return [...all].map(conditionText).join('\n')
 }
 
@@ -241,17 +245,17 @@ export function whyAway(codes: readonly string[]): string | undefined {
  * Creates a tracker for the condition that a gateway reports to callers: the first of `PUBLIC_CONDITIONS`
  * that is active on any of its replicas.
  */
-export function createShownCondition() {
+export function createPublicCondition() {
   const members = new Map<string, ConditionCode>()
   let shown: ConditionCode | undefined
   return {
     now: () => shown,
     update(member: string, codes: readonly string[] = []): void {
-      const own = SHOWN_CONDITIONS.find((code) => codes.includes(code))
+      const own = PUBLIC_CONDITIONS.find((code) => codes.includes(code))
       if (own === members.get(member)) return
       if (own === undefined) members.delete(member)
       else members.set(member, own)
-      shown = SHOWN_CONDITIONS.find((code) => [...members.values()].includes(code))
+      shown = PUBLIC_CONDITIONS.find((code) => [...members.values()].includes(code))
     },
   }
 }

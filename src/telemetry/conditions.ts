@@ -11,7 +11,7 @@ export interface Conditions<C extends ConditionCode = ConditionCode> {
    *
    * @param fields additional log fields, such as the reason
    */
-  set(code: C, isSo: boolean, facts?: Fields): void
+  set(code: C, isActive: boolean, fields?: Fields): void
   has(code: C): boolean
   /** Returns the active conditions, in the order of `codes`. */
   all(): readonly C[]
@@ -24,29 +24,29 @@ export interface Conditions<C extends ConditionCode = ConditionCode> {
  */
 export function createConditions<C extends ConditionCode>(
   codes: readonly C[],
-  parts: {
+  deps: {
     readonly log: Logger
     readonly gauge: { set(value: number, labels: { readonly code: C }): void }
     /** Called with the active conditions after each change. */
     readonly changed?: (codes: readonly C[]) => void
   },
 ): Conditions<C> {
-  const { log, gauge, changed } = parts
-  const present = new Set<C>()
-  const all = (): readonly C[] => codes.filter((code) => present.has(code))
+  const { log, gauge, changed } = deps
+  const active = new Set<C>()
+  const all = (): readonly C[] => codes.filter((code) => active.has(code))
   for (const code of codes) gauge.set(0, { code })
   return {
-    set(code, isSo, facts) {
-      if (present.has(code) === isSo) return
-      const { says, over, remedy, level } = CONDITIONS[code]
-      if (isSo) present.add(code)
-      else present.delete(code)
-      gauge.set(isSo ? 1 : 0, { code })
-      if (isSo) log[level](says, { code, ...facts, remedy })
-      else log.info(over, { code, ...facts })
+    set(code, isActive, fields) {
+      if (active.has(code) === isActive) return
+      const { message, resolved, remedy, level } = CONDITIONS[code]
+      if (isActive) active.add(code)
+      else active.delete(code)
+      gauge.set(isActive ? 1 : 0, { code })
+      if (isActive) log[level](message, { code, ...fields, remedy })
+      else log.info(resolved, { code, ...fields })
       changed?.(all())
     },
-    has: (code) => present.has(code),
+    has: (code) => active.has(code),
     all,
   }
 }

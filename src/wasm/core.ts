@@ -12,7 +12,7 @@ import { KeccakInstance } from './keccak-instance.ts'
  * The raw exports of `crates/src/`. A returned number is a `Status` of codec.rs (0: done), unless it is a
  * length or a pointer.
  */
-export interface CoreExports {
+export interface WasmExports {
   readonly memory: WebAssembly.Memory
   alloc(length: number): number
   in_buf(length: number): number
@@ -40,7 +40,7 @@ export interface CoreExports {
 /**
  * The imports of `crates/src/host.rs`: pointers into the instance's memory. A negative result ends the run.
  */
-export interface CoreImports {
+export interface WasmImports {
   account(address: number, out: number): number
   storage(address: number, slot: number, out: number): number
   code(hash: number, outPointer: number): number
@@ -52,7 +52,7 @@ export interface CoreImports {
     input: number,
     length: number,
     out: number,
-    room: number,
+    capacity: number,
   ): number
   tick(): number
   record(events: number, length: number): number
@@ -62,21 +62,21 @@ export interface CoreImports {
 const VIEWS = 64
 
 /** An instance and its memory as bytes. The byte array is replaced whenever the memory has grown. */
-export class CoreInstance {
-  readonly exports: CoreExports
+export class WasmInstance {
+  readonly exports: WasmExports
   /** The message of the module's last Rust panic. */
   panicText = ''
   #bytes = new Uint8Array(0)
   readonly #views: Uint8Array[] = []
 
-  constructor(module: WebAssembly.Module, imports: CoreImports) {
+  constructor(module: WebAssembly.Module, imports: WasmImports) {
     const host = {
       ...imports,
       panic: (at: number, length: number) => {
         this.panicText = fromUtf8(this.memory().slice(at, at + length))
       },
     }
-    this.exports = new WebAssembly.Instance(module, { host }).exports as unknown as CoreExports
+    this.exports = new WebAssembly.Instance(module, { host }).exports as unknown as WasmExports
   }
 
   /** Returns the instance's memory, valid until the instance next allocates. */
@@ -118,7 +118,7 @@ export class CoreInstance {
   }
 }
 
-const unreachableImports: CoreImports = {
+const unreachableImports: WasmImports = {
   account: () => -1,
   storage: () => -1,
   code: () => -1,
@@ -131,15 +131,15 @@ const unreachableImports: CoreImports = {
 // The only singleton allowed in a thread. Pure code hashes everywhere, and passing a hasher to every function
 // would add nothing.
 let installed:
-  | { readonly module: WebAssembly.Module; readonly hash: CoreInstance; readonly keccak: KeccakInstance }
+  | { readonly module: WebAssembly.Module; readonly hash: WasmInstance; readonly keccak: KeccakInstance }
   | undefined
 
 /**
  * Installs the compiled module for this thread. Call it at thread startup, or in a test, before any hashing
  * or execution. Later calls have no effect.
  */
-export function installCore(module: WebAssembly.Module): void {
-  installed ??= { module, hash: new CoreInstance(module, unreachableImports), keccak: new KeccakInstance() }
+export function installWasm(module: WebAssembly.Module): void {
+  installed ??= { module, hash: new WasmInstance(module, unreachableImports), keccak: new KeccakInstance() }
 }
 
 /**
@@ -169,7 +169,7 @@ export function nativeCode(): NativeCode | undefined {
 }
 
 /** The instance for hashing and recovery. Host imports never run inside it, so they may use it. */
-export function hashInstance(): CoreInstance {
+export function hashInstance(): WasmInstance {
   assert(installed !== undefined, 'installWasm must be called in this thread first')
   return installed.hash
 }
@@ -181,7 +181,7 @@ export function keccakInstance(): KeccakInstance {
 }
 
 /** A fresh EVM instance (about 0.3 ms). */
-export function newInstance(imports: CoreImports): CoreInstance {
+export function newInstance(imports: WasmImports): WasmInstance {
   assert(installed !== undefined, 'installWasm must be called in this thread first')
-  return new CoreInstance(installed.module, imports)
+  return new WasmInstance(installed.module, imports)
 }

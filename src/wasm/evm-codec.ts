@@ -3,7 +3,7 @@ import { Fault } from '#lib/fault.ts'
 import {
   type BlockChanges,
   type Credit,
-  type CoreRules,
+  type EvmChainRules,
   type EvmEnvironment,
   type EvmLog,
   type EvmOutcome,
@@ -80,7 +80,10 @@ export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8A
   return w.written()
 }
 
-function encodeRules(w: FlatWriter, { baseFeeRecipient, codeBytesMax = 0, precompiles }: CoreRules): void {
+function encodeRules(
+  w: FlatWriter,
+  { baseFeeRecipient, codeBytesMax = 0, precompiles }: EvmChainRules,
+): void {
   w.u8(baseFeeRecipient === undefined ? 0 : 1)
   w.bytes(baseFeeRecipient ?? new Uint8Array(20), 20)
   w.u32(codeBytesMax)

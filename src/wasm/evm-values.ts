@@ -59,14 +59,14 @@ export interface EvmEnvironment {
    */
   readonly precompiles?: readonly PrecompileChange[]
   /** Chain-specific rules. Absent on Ethereum. */
-  readonly chain?: CoreRules | undefined
+  readonly chain?: EvmChainRules | undefined
 }
 
 /** `RuleSet` of crates/src/rules. Ethereum's number is 0. */
 export const RULE_SET = { opStack: 1, bor: 2 } as const
 
 /** How a chain's EVM differs from Ethereum's within a transaction. */
-export interface CoreRules {
+export interface EvmChainRules {
   readonly ruleSet: (typeof RULE_SET)[keyof typeof RULE_SET]
   /** 20 bytes. Undefined: the base fee is burnt. */
   readonly baseFeeRecipient: Uint8Array | undefined
@@ -155,7 +155,7 @@ export interface EvmLog {
   readonly data: Uint8Array
 }
 
-interface Ran {
+interface RunResult {
   /** After refunds, and at least the floor of EIP-7623. Receipts have this value. */
   readonly gasUsed: bigint
   /** Before refunds. */
@@ -177,7 +177,7 @@ export type MissingKey =
   | { readonly kind: 'code'; readonly hash: Hex }
   | { readonly kind: 'blockHash'; readonly number: number }
 
-export interface Halted extends Ran {
+export interface Halted extends RunResult {
   readonly kind: 'halt'
   /** revm's name for the halt reason. */
   readonly reason: string
@@ -197,8 +197,8 @@ export interface Halted extends Ran {
 }
 
 export type EvmOutcome =
-  | (Ran & { readonly kind: 'success'; readonly created?: Uint8Array })
-  | (Ran & { readonly kind: 'revert' })
+  | (RunResult & { readonly kind: 'success'; readonly created?: Uint8Array })
+  | (RunResult & { readonly kind: 'revert' })
   | Halted
   /** The transaction is not valid in this block. `reason` is revm's message. */
   | { readonly kind: 'invalid'; readonly reason: string }

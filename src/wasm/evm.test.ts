@@ -108,7 +108,7 @@ test('a trap throws a Fault, and the next run uses a new instance', () => {
   evm.bind(stateWith({ code: () => absurd }), environment)
   assert.throws(
     () => evm.call(callTo(2)),
-    (thrown) => faultCode(thrown) === 'wasm/trap',
+    (error) => faultCode(error) === 'wasm/trap',
   )
   evm.bind(world.view, environment)
   assert.equal(outputOf(evm.call(callTo(2))), 42n)

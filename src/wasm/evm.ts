@@ -8,7 +8,7 @@
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import { type CoreInstance, newInstance } from './core.ts'
+import { type WasmInstance, newInstance } from './core.ts'
 import {
   decodeChanges,
   decodeOutcome,
@@ -29,7 +29,7 @@ import type {
   SystemCall,
 } from './evm-values.ts'
 import { createHost } from './host-imports.ts'
-import { kindsOf, type RunWatcher } from './run-watcher.ts'
+import { eventMaskOf, type RunWatcher } from './run-watcher.ts'
 
 /** Enough for most inputs; the writer grows for larger ones. */
 const INPUT_BYTES = 1_024
@@ -59,7 +59,7 @@ export interface Evm {
    * @param kept the number of logs in the run's outcome
    * @returns the total, and the zero-based position of each kept log among all emitted logs
    */
-  logPlaces(kept: number): { readonly made: number; readonly places: readonly number[] }
+  logPositions(kept: number): { readonly total: number; readonly positions: readonly number[] }
   /** Runs a call from the system address and keeps its changes in the session. */
   systemCall(address: Uint8Array, data: Uint8Array): EvmOutcome
   /**
@@ -70,9 +70,9 @@ export interface Evm {
   /**
    * Adds wei to accounts in the session, once per account. Returns `missing` if the host lacks one of them.
    */
-  credit(credits: readonly Credit[]): Changed
+  credit(credits: readonly Credit[]): ChangeResult
   /** Replaces the code of an account in the session. */
-  setCode(address: Uint8Array, code: Uint8Array): Changed
+  setCode(address: Uint8Array, code: Uint8Array): ChangeResult
   /** Reads an account from the session, in the format of {@link HostState}. */
   account(address: Uint8Array, out: Uint8Array): number
   /** Reads a storage slot from the session, in the format of {@link HostState}. */
@@ -85,21 +85,21 @@ export interface Evm {
   drop(): void
 }
 
-type Changed = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
+type ChangeResult = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
 
 // Part of the thread's only allowed singleton (`module.ts`). An instance costs 9 MB, and its code cache is
 // reused between runs.
-let ofThread: Evm | undefined
-let ofCalls: Evm | undefined
+let blockEvmInstance: Evm | undefined
+let callEvmInstance: Evm | undefined
 
 /** All EVMs of this thread that are not garbage-collected yet. */
-const made = new Set<WeakRef<Evm>>()
+const liveEvms = new Set<WeakRef<Evm>>()
 
 /** Frees the memory and caches of this thread's instances. The next run creates a new instance. */
 export function dropInstances(): void {
-  for (const ref of made) {
+  for (const ref of liveEvms) {
     const evm = ref.deref()
-    if (evm === undefined) made.delete(ref)
+    if (evm === undefined) liveEvms.delete(ref)
     else evm.drop()
   }
 }
@@ -109,8 +109,8 @@ export function dropInstances(): void {
  * outcome without awaiting anything in between.
  */
 export function threadEvm(): Evm {
-  ofThread ??= createEvm()
-  return ofThread
+  blockEvmInstance ??= createEvm()
+  return blockEvmInstance
 }
 
 /**
@@ -118,19 +118,19 @@ export function threadEvm(): Evm {
  * open. All callers share it, because an instance retains the memory of its largest run.
  */
 export function callEvm(): Evm {
-  ofCalls ??= createEvm()
-  return ofCalls
+  callEvmInstance ??= createEvm()
+  return callEvmInstance
 }
 
 export function createEvm(): Evm {
   let environment: EvmEnvironment | undefined
-  let instance: CoreInstance | undefined
+  let instance: WasmInstance | undefined
   let running = false
   let session = false
   /** Reused for every input. */
   const writer = new FlatWriter(INPUT_BYTES)
 
-  const core = (): CoreInstance => {
+  const getInstance = (): WasmInstance => {
     if (instance === undefined) {
       instance = newInstance(host.imports)
       instance.exports.code_cache(CODE_CACHE_BYTES)
@@ -140,23 +140,23 @@ export function createEvm(): Evm {
     }
     return instance
   }
-  const host = createHost(core)
+  const host = createHost(getInstance)
 
   /**
    * A trapped instance has a leaked stack, so the next run gets a new one. An import can trap too, when it
    * allocates.
    */
   const trapped = (cause: unknown): Fault => {
-    const said = instance?.panicText || messageOf(cause)
+    const message = instance?.panicText || messageOf(cause)
     instance = undefined
-    return new Fault('wasm/trap', `EVM WebAssembly module trapped: ${said}`, {}, { cause })
+    return new Fault('wasm/trap', `EVM WebAssembly module trapped: ${message}`, {}, { cause })
   }
   /** Calls into the instance, converting a trap to Fault wasm/trap. */
-  const enter = <T>(run: (core: CoreInstance) => T): T => {
+  const enter = <T>(run: (wasm: WasmInstance) => T): T => {
     assert(!running, 'host import must not re-enter the instance')
-    host.thrown = undefined
+    host.error = undefined
     if (host.missing.length > 0) host.missing = []
-    const entered = core()
+    const entered = getInstance()
     running = true
     try {
       return run(entered)
@@ -166,7 +166,7 @@ export function createEvm(): Evm {
       running = false
     }
   }
-  const outcomeOf = (input: Uint8Array, run: (core: CoreInstance) => void): EvmOutcome => {
+  const outcomeOf = (input: Uint8Array, run: (wasm: WasmInstance) => void): EvmOutcome => {
     const output = enter((entered) => {
       entered.input(input)
       run(entered)
@@ -183,18 +183,18 @@ export function createEvm(): Evm {
     if (watcher === undefined) return run(0, 0)
     host.watcher = watcher
     try {
-      return run(kindsOf(watcher), watcher.steps?.textBytesMax ?? 0)
+      return run(eventMaskOf(watcher), watcher.steps?.textBytesMax ?? 0)
     } finally {
       host.watcher = undefined
     }
   }
   const rethrow = (): void => {
-    if (host.thrown === undefined) return
-    const { by } = host.thrown
+    if (host.error === undefined) return
+    const { by } = host.error
     if (by instanceof WebAssembly.RuntimeError) throw trapped(by)
     throw by
   }
-  const change = (name: 'block_credit' | 'block_set_code', input: Uint8Array): Changed => {
+  const change = (name: 'block_credit' | 'block_set_code', input: Uint8Array): ChangeResult => {
     const status = enter((entered) => {
       entered.input(input)
       return entered.exports[name](input.length)
@@ -242,14 +242,14 @@ export function createEvm(): Evm {
         outcomeOf(input, ({ exports }) => exports.block_tx(input.length, kinds, stepsBytesMax)),
       )
     },
-    logPlaces(kept) {
+    logPositions(kept) {
       const reader = new FlatReader(
         enter((entered) => {
           entered.exports.log_places(kept)
           return entered.outputView()
         }),
       )
-      return { made: reader.u32(), places: reader.list(kept, () => reader.u32()) }
+      return { total: reader.u32(), positions: reader.list(kept, () => reader.u32()) }
     },
     systemCall: (to, data) => evm.systemCalls([{ to, data }]),
     systemCalls(calls) {
@@ -277,13 +277,13 @@ export function createEvm(): Evm {
       if (!running && !session) instance = undefined
     },
   }
-  made.add(new WeakRef(evm))
+  liveEvms.add(new WeakRef(evm))
   return evm
 }
 
-function send(core: CoreInstance, environment: Uint8Array): void {
-  core.input(environment)
-  expectDone(core.exports.set_env(environment.length))
+function send(wasm: WasmInstance, environment: Uint8Array): void {
+  wasm.input(environment)
+  expectDone(wasm.exports.set_env(environment.length))
 }
 
 function expectDone(status: number): void {

@@ -24,23 +24,23 @@ export class FlatWriter {
     return this
   }
   u8(value: number): void {
-    const at = this.#room(1)
+    const at = this.#reserve(1)
     this.#bytes[at] = value
   }
   u32(value: number): void {
-    const at = this.#room(4)
+    const at = this.#reserve(4)
     this.#view.setUint32(at, value, true)
   }
   u64(value: bigint): void {
     if (value === 0n) return this.zeros(8)
     assert(value > 0n && value >> 64n === 0n, 'value must fit in 64 bits')
-    const at = this.#room(8)
+    const at = this.#reserve(8)
     this.#view.setBigUint64(at, value, true)
   }
   u128(value: bigint): void {
     if (value === 0n) return this.zeros(16)
     assert(value > 0n && value >> 128n === 0n, 'value must fit in 128 bits')
-    const at = this.#room(16)
+    const at = this.#reserve(16)
     // The view writes the low 64 bits of the value.
     this.#view.setBigUint64(at, value, true)
     this.#view.setBigUint64(at + 8, value >> 64n, true)
@@ -48,24 +48,24 @@ export class FlatWriter {
   u256(value: bigint): void {
     if (value === 0n) return this.zeros(32)
     assert(value > 0n && value >> 256n === 0n, 'value must fit in 256 bits')
-    const at = this.#room(32)
+    const at = this.#reserve(32)
     for (let i = 0; i < 4; i++) this.#view.setBigUint64(at + 8 * i, value >> BigInt(192 - 64 * i))
   }
   zeros(count: number): void {
-    const at = this.#room(count)
+    const at = this.#reserve(count)
     // `fill` calls into V8's runtime, which costs more for so few bytes.
     for (let i = at; i < at + count; i++) this.#bytes[i] = 0
   }
   bytes(bytes: Uint8Array, length = bytes.length): void {
     assert(bytes.length === length, 'byte length must match the field')
-    const at = this.#room(length)
+    const at = this.#reserve(length)
     this.#bytes.set(bytes, at)
   }
   written(): Uint8Array {
     return this.#bytes.subarray(0, this.#length)
   }
 
-  #room(more: number): number {
+  #reserve(more: number): number {
     const at = this.#length
     this.#length += more
     if (this.#length > this.#bytes.length) {

@@ -6,9 +6,9 @@
 import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import { type CoreImports, type CoreInstance, nativeCode } from './core.ts'
+import { type WasmImports, type WasmInstance, nativeCode } from './core.ts'
 import type { HostState, MissingKey } from './evm-values.ts'
-import { type RunWatcher, tell } from './run-watcher.ts'
+import { type RunWatcher, dispatchEvents } from './run-watcher.ts'
 
 const ACCOUNT_BYTES = 72
 /** The EVM stops at the first missing key, so this limit is only a safeguard. */
@@ -16,12 +16,12 @@ const MISSING_KEYS_MAX = 16
 
 /** The state that the imports of one instance read, and the failures since the run began. */
 export interface Host {
-  readonly imports: CoreImports
+  readonly imports: WasmImports
   state: HostState | undefined
   pace: Pace
   /** The watcher of the current run. */
   watcher: RunWatcher | undefined
-  thrown: { readonly by: unknown } | undefined
+  error: { readonly by: unknown } | undefined
   missing: MissingKey[]
 }
 
@@ -30,8 +30,8 @@ export interface Host {
  *
  * @param getInstance returns the instance that calls these imports
  */
-export function createHost(core: () => CoreInstance): Host {
-  const bytes = (at: number, length: number): Uint8Array => core().view(at, length)
+export function createHost(getInstance: () => WasmInstance): Host {
+  const bytes = (at: number, length: number): Uint8Array => getInstance().view(at, length)
   /** Code can make many reads without a jump, so each read also calls `pace`. */
   const state = (): HostState => {
     assert(host.state !== undefined, 'state must be bound before a run')
@@ -39,7 +39,7 @@ export function createHost(core: () => CoreInstance): Host {
     return host.state
   }
   const failed = (by: unknown): number => {
-    host.thrown = { by }
+    host.error = { by }
     return -1
   }
   const noted = (key: MissingKey): number => {
@@ -50,7 +50,7 @@ export function createHost(core: () => CoreInstance): Host {
     state: undefined,
     pace: unpaced,
     watcher: undefined,
-    thrown: undefined,
+    error: undefined,
     missing: [],
     imports: {
       account(address, out) {
@@ -75,7 +75,7 @@ export function createHost(core: () => CoreInstance): Host {
           const code = state().code(bytes(hash, 32))
           return code === undefined
             ? noted({ kind: 'code', hash: toHex(bytes(hash, 32)) })
-            : handOver(core(), code, outPointer)
+            : copyCodeIn(getInstance(), code, outPointer)
         } catch (by) {
           return failed(by)
         }
@@ -89,14 +89,14 @@ export function createHost(core: () => CoreInstance): Host {
           return failed(by)
         }
       },
-      precompile: (spec, address, gas, input, length, out, room) =>
-        nativeCode()?.precompile(spec, address, gas, bytes(input >>> 0, length), bytes(out, room)) ?? 0,
+      precompile: (spec, address, gas, input, length, out, capacity) =>
+        nativeCode()?.precompile(spec, address, gas, bytes(input >>> 0, length), bytes(out, capacity)) ?? 0,
       tick() {
         try {
           host.pace()
           return 0
         } catch (by) {
-          host.thrown = { by }
+          host.error = { by }
           return 1
         }
       },
@@ -104,15 +104,15 @@ export function createHost(core: () => CoreInstance): Host {
         try {
           host.pace()
           assert(host.watcher !== undefined, 'events must be recorded only for a watched run')
-          tell(
+          dispatchEvents(
             host.watcher,
-            core()
+            getInstance()
               .memory()
               .subarray(events, events + length),
           )
           return 0
         } catch (by) {
-          host.thrown = { by }
+          host.error = { by }
           return 1
         }
       },
@@ -122,10 +122,10 @@ export function createHost(core: () => CoreInstance): Host {
 }
 
 /** Copies the code into memory that the module allocates and owns. Returns the code's length. */
-function handOver(core: CoreInstance, code: Uint8Array, outPointer: number): number {
+function copyCodeIn(instance: WasmInstance, code: Uint8Array, outPointer: number): number {
   if (code.length === 0) return 0
-  const pointer = core.exports.alloc(code.length)
-  const memory = core.memory()
+  const pointer = instance.exports.alloc(code.length)
+  const memory = instance.memory()
   memory.set(code, pointer)
   new DataView(memory.buffer).setUint32(outPointer, pointer, true)
   return code.length

@@ -137,7 +137,7 @@ function section(id: number, bytes: readonly number[]): number[] {
 }
 
 function name(text: string): number[] {
-  return [text.length, ...Array.from(text, (letter) => letter.charCodeAt(0))]
+  return [text.length, ...Array.from(text, (char) => char.charCodeAt(0))]
 }
 
 /** LEB128. */

@@ -10,18 +10,18 @@ export class KeccakStream {
     .exports as unknown as KeccakExports
   readonly #memory = new Uint8Array(this.#exports.memory.buffer)
   /** Bytes at INPUT_AT that do not fill a block yet. */
-  #waiting = 0
+  #buffered = 0
 
   update(data: Uint8Array): this {
     for (let at = 0; at < data.length; ) {
-      const piece = data.subarray(at, at + BUFFER_BYTES - this.#waiting)
-      this.#memory.set(piece, INPUT_AT + this.#waiting)
+      const piece = data.subarray(at, at + BUFFER_BYTES - this.#buffered)
+      this.#memory.set(piece, INPUT_AT + this.#buffered)
       at += piece.length
-      const length = this.#waiting + piece.length
-      this.#waiting = length % RATE_BYTES
+      const length = this.#buffered + piece.length
+      this.#buffered = length % RATE_BYTES
       if (length < RATE_BYTES) break
       this.#exports.absorb(INPUT_AT, Math.floor(length / RATE_BYTES))
-      this.#memory.copyWithin(INPUT_AT, INPUT_AT + length - this.#waiting, INPUT_AT + length)
+      this.#memory.copyWithin(INPUT_AT, INPUT_AT + length - this.#buffered, INPUT_AT + length)
     }
     return this
   }
@@ -29,7 +29,7 @@ export class KeccakStream {
   /** Returns the 32-byte hash of all bytes so far. */
   digest(): Uint8Array {
     const memory = this.#memory
-    const [end, last] = [INPUT_AT + this.#waiting, INPUT_AT + RATE_BYTES - 1]
+    const [end, last] = [INPUT_AT + this.#buffered, INPUT_AT + RATE_BYTES - 1]
     const saved = memory.slice(0, end)
     memory.fill(0, end, last)
     memory[end] = 0x01

@@ -8,10 +8,10 @@ import { keccak256 } from './keccak.ts'
 
 /** The reference implementation: keccak-256 from the module compiled from Rust. */
 function compiled(data: Uint8Array): Uint8Array {
-  const core = hashInstance()
-  core.input(data)
-  core.exports.keccak(data.length)
-  return core.output()
+  const instance = hashInstance()
+  instance.input(data)
+  instance.exports.keccak(data.length)
+  return instance.output()
 }
 
 test('keccak256 matches the published hashes of empty input, a short string and zeros', () => {

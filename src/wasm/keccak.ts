@@ -23,8 +23,8 @@ export function transientKeccak256(data: Uint8Array): Uint8Array {
 
 /** Computes the 32-byte SHA-256 hash, as used for the requests hash of EIP-7685. */
 export function sha256(data: Uint8Array): Uint8Array {
-  const core = hashInstance()
-  core.input(data)
-  core.exports.sha256(data.length)
-  return core.output()
+  const instance = hashInstance()
+  instance.input(data)
+  instance.exports.sha256(data.length)
+  return instance.output()
 }

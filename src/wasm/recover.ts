@@ -7,11 +7,11 @@ import { hashInstance, nativeCode } from './core.ts'
 import { SPEC } from './evm-values.ts'
 
 const ORDER = 0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n
-export const ECRECOVER = { address: 1, gas: 3_000, inputBytes: 128, answerBytes: 36 } as const
+export const ECRECOVER = { address: 1, gas: 3_000, inputBytes: 128, outputBytes: 36 } as const
 
 // These buffers are reused, because V8 must move a new array off its heap before native code can access it.
-const asked = new Uint8Array(ECRECOVER.inputBytes)
-const answer = new Uint8Array(ECRECOVER.answerBytes)
+const input = new Uint8Array(ECRECOVER.inputBytes)
+const output = new Uint8Array(ECRECOVER.outputBytes)
 
 /**
  * Recovers the 20-byte address that signed a message hash, or returns undefined if the signature is invalid.
@@ -23,13 +23,13 @@ export function recoverAddress(
   s: bigint,
 ): Uint8Array | undefined {
   if (r <= 0n || s <= 0n || r >= ORDER || s >= ORDER || yParity < 0 || yParity > 1) return undefined
-  asked.set(messageHash, 0)
-  asked[63] = 27 + yParity
-  asked.set(bigintTo(r, 32), 64)
-  asked.set(bigintTo(s, 32), 96)
-  const written = nativeCode()?.precompile(SPEC.frontier, ECRECOVER.address, ECRECOVER.gas, asked, answer)
-  if (written === answer.length) return answer.slice(-20)
-  const core = hashInstance()
-  core.input(concatBytes(messageHash, asked.subarray(64), Uint8Array.of(yParity)))
-  return core.exports.recover() === 1 ? core.output() : undefined
+  input.set(messageHash, 0)
+  input[63] = 27 + yParity
+  input.set(bigintTo(r, 32), 64)
+  input.set(bigintTo(s, 32), 96)
+  const written = nativeCode()?.precompile(SPEC.frontier, ECRECOVER.address, ECRECOVER.gas, input, output)
+  if (written === output.length) return output.slice(-20)
+  const instance = hashInstance()
+  instance.input(concatBytes(messageHash, input.subarray(64), Uint8Array.of(yParity)))
+  return instance.exports.recover() === 1 ? instance.output() : undefined
 }

@@ -23,7 +23,7 @@ export interface EnteredFrame {
   readonly input: Uint8Array
 }
 
-export interface LeftFrame {
+export interface ExitedFrame {
   readonly kind: 'success' | 'revert' | 'halt'
   readonly gasUsed: bigint
   /** revm's name for the halt reason, or empty. The next fields describe where the frame stopped. */
@@ -77,7 +77,7 @@ export interface RunWatcher {
   readonly frames?: {
     /** Calls, creations and self-destructs, each followed by its `exit`. */
     enter(frame: EnteredFrame): void
-    exit(left: LeftFrame): void
+    exit(left: ExitedFrame): void
     /** A log of the current frame. It is discarded if that frame or an enclosing one fails. */
     log?(log: EvmLog): void
   }
@@ -104,7 +104,7 @@ export interface StepWatcher {
   text(piece: Uint8Array): void
 }
 
-const WANTED = {
+const EVENT_MASK = {
   frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128, operations: 256,
 } as const // biome-ignore format: one table
 const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5 } as const
@@ -112,25 +112,25 @@ const TOUCH = { named: 1, reached: 2, created: 4, destructed: 8 } as const
 const ENDS = ['success', 'revert', 'halt'] as const
 
 /** Returns the bit mask of events that a watcher selects: the `kinds` argument of watch.rs. */
-export function kindsOf({ frames, touched, operations, steps }: RunWatcher): number {
+export function eventMaskOf({ frames, touched, operations, steps }: RunWatcher): number {
   if (steps !== undefined) {
     assert(
       (frames ?? touched ?? operations) === undefined,
       'a step watcher cannot be combined with other watchers',
     )
     return (
-      WANTED.steps |
-      (steps.hasMemory ? WANTED.memory : 0) |
-      (steps.hasStack ? WANTED.stack : 0) |
-      (steps.hasStorage ? WANTED.storage : 0) |
-      (steps.hasReturnData ? WANTED.returnData : 0)
+      EVENT_MASK.steps |
+      (steps.hasMemory ? EVENT_MASK.memory : 0) |
+      (steps.hasStack ? EVENT_MASK.stack : 0) |
+      (steps.hasStorage ? EVENT_MASK.storage : 0) |
+      (steps.hasReturnData ? EVENT_MASK.returnData : 0)
     )
   }
   return (
-    (frames ? WANTED.frames : 0) |
-    (operations ? WANTED.operations : 0) |
-    (touched ? WANTED.touched : 0) |
-    (touched?.hasCodes === true ? WANTED.codes : 0)
+    (frames ? EVENT_MASK.frames : 0) |
+    (operations ? EVENT_MASK.operations : 0) |
+    (touched ? EVENT_MASK.touched : 0) |
+    (touched?.hasCodes === true ? EVENT_MASK.codes : 0)
   )
 }
 
@@ -139,7 +139,7 @@ export function kindsOf({ frames, touched, operations, steps }: RunWatcher): num
  *
  * @param record a sequence of complete events
  */
-export function tell(watcher: RunWatcher, record: Uint8Array): void {
+export function dispatchEvents(watcher: RunWatcher, record: Uint8Array): void {
   if (watcher.steps !== undefined) return watcher.steps.text(record)
   const r = new FlatReader(record)
   while (!r.isAtEnd()) {
@@ -149,7 +149,7 @@ export function tell(watcher: RunWatcher, record: Uint8Array): void {
         watcher.frames?.enter(readEntered(r))
         break
       case EVENT.exit:
-        watcher.frames?.exit(readLeft(r))
+        watcher.frames?.exit(readExited(r))
         break
       case EVENT.log: {
         const log = readLog(r)
@@ -173,7 +173,7 @@ function readEntered(r: FlatReader): EnteredFrame {
   return { opcode, from, to, gas: r.u64(), input: r.sized(), ...(hasValue && { value }) }
 }
 
-function readLeft(r: FlatReader): LeftFrame {
+function readExited(r: FlatReader): ExitedFrame {
   const kind = ENDS[r.u8()]
   assert(kind !== undefined, 'unknown frame outcome from the WebAssembly module')
   const gasUsed = r.u64()

@@ -56,7 +56,7 @@ async function workOf(project: string) {
   const { encodedJson } = await load<typeof import('#rpc/encode/json-bytes.ts')>(
     'src/rpc/encode/json-bytes.ts',
   )
-  const { receiptPlace, writeReceipt } = await load<typeof import('#rpc/encode/receipt-bytes.ts')>(
+  const { createReceiptContext, writeReceipt } = await load<typeof import('#rpc/encode/receipt-bytes.ts')>(
     'src/rpc/encode/receipt-bytes.ts',
   )
   const codes = recorded.readCodes(BLOCKS)
@@ -77,7 +77,7 @@ async function workOf(project: string) {
         transactions: sources.map(({ raw }) => raw),
         hashes: sources.map(({ hash }) => hash),
       }
-      const place = receiptPlace(block.header)
+      const place = createReceiptContext(block.header)
       const receiptsJson = () =>
         encodedJson((out) => sources.forEach((one) => writeReceipt(out, place, one))).free?.()
       return { execute, receiptsJson, blockJson: () => encodedBlock(stored, 'full').free?.() }

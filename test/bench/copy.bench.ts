@@ -6,8 +6,8 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { bytesOnDisk } from '#store/lmdb/data-file.ts'
-import { COPIED, type Pool, type PoolMember, startPool } from '#test/e2e/geth/attached/pool.ts'
-import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { SYNC_PROGRESS_METRIC, type Pool, type PoolMember, startPool } from '#test/e2e/geth/attached/pool.ts'
+import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 
@@ -23,7 +23,7 @@ export const bench: Bench = {
     const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 2)
     await using stack = new AsyncDisposableStack()
     const chain = { seed: 'copy', history: 12, finalityLag: 8, blockTimeMs: 250 }
-    const rig = await startLivingRig({ accounts, slots: 3 * accounts, ...chain })
+    const rig = await startAttachedRig({ accounts, slots: 3 * accounts, ...chain })
     stack.defer(rig.stop)
     const pool = await startPool(rig.socket)
     stack.defer(pool.stop)
@@ -39,7 +39,7 @@ export const bench: Bench = {
 
 type Round = Awaited<ReturnType<typeof copyOnce>>
 
-async function copyOnce(load: number, rig: LivingRig, pool: Pool) {
+async function copyOnce(load: number, rig: AttachedRig, pool: Pool) {
   const replica = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', `${load}`)
   const startNs = copierCpuNs(replica)
   const looks = await watch(replica)
@@ -65,7 +65,7 @@ async function copyOnce(load: number, rig: LivingRig, pool: Pool) {
 async function watch(replica: PoolMember) {
   const looks = []
   for (let i = 0; i < LOOKS_MAX; i++, await sleep(LOOK_EVERY_MS)) {
-    const share = await replica.metric(COPIED)
+    const share = await replica.metric(SYNC_PROGRESS_METRIC)
     if (share === 1) return looks
     const leftSeconds = await replica.metric('drover_replica_state_sync_remaining_seconds')
     const status = readFileSync(`/proc/${replica.process.pid}/status`, 'utf8')
@@ -83,7 +83,7 @@ function copierCpuNs({ process: { pid } }: PoolMember): number {
 }
 
 /** From the announcement of each block until it was the client's head. */
-function importsMs({ network, client }: LivingRig, fromMs: number, toMs: number): number[] {
+function importsMs({ network, client }: AttachedRig, fromMs: number, toMs: number): number[] {
   return [...client.headAtMs].flatMap(([hash, headMs]) => {
     const builtMs = network.builtAtMs.get(hash) ?? 0
     return builtMs >= fromMs && headMs < toMs ? headMs - builtMs : []

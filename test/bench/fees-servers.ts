@@ -58,9 +58,9 @@ export async function startServers(
       servers: [serverOf('replica', replica.url, replica.process), serverOf('geth', geth.http, geth)],
       stop,
     }
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
 }
 

@@ -1,5 +1,5 @@
 /** Measures for how long each of three gateways holds new requests when the head moves, by their own histograms. */
-import { holdMsAtMost, holdsAt, startFront } from '#test/e2e/cluster/front.ts'
+import { holdMsAtMost, holdsAt, startGatewayGroup } from '#test/e2e/cluster/front.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openRig } from '#test/e2e/cluster/rig.ts'
 import { wholeFlag } from '#tools/flags.ts'
@@ -15,7 +15,7 @@ export const bench: Bench = {
     await using ends = new AsyncDisposableStack()
     const rig = ends.adopt(await openRig({ blockTimeMs: BLOCK_MS }), (one) => one.close())
     await rig.cluster.gateway.process.stop()
-    const front = ends.use(await startFront([rig.cluster]))
+    const front = ends.use(await startGatewayGroup([rig.cluster]))
     await sleep(BLOCK_MS * wholeFlag(flags, 'blocks', quick ? 40 : 240))
     const coordinator = await front.coordinator()
     const rows = front.urls.map(async (url, i) => {

@@ -50,7 +50,7 @@ export const bench: Bench = {
         0,
       )
     let snapshot = await folded.fold([])
-    for (const { store } of [first, unfolded]) store.commit((writer) => writer.standOn(snapshot))
+    for (const { store } of [first, unfolded]) store.commit((writer) => writer.setBaseSnapshot(snapshot))
     for (let day = 1; day <= DAYS; day++) {
       const changed = some(slots * SHARE_A_DAY)
       for (const one of day === 1 ? [first, folded, unfolded] : [folded, unfolded]) one.write(changed, day)
@@ -99,8 +99,8 @@ function storeIn(dataPath: string, name: string, scope: Scope) {
         layers,
         block: refOf(genesis.header),
       } as Manifest)
-      store.commit((writer) => writer.standOn(snapshot))
-      for (let rows = 0; inSnapshot(store, (view) => view.baseMark()?.next.length); )
+      store.commit((writer) => writer.setBaseSnapshot(snapshot))
+      for (let rows = 0; inSnapshot(store, (view) => view.baseMarker()?.next.length); )
         store.commit((writer) => writer.sweep(chunks, () => ++rows % 1_000 > 0))
       return snapshot
     },

@@ -153,8 +153,8 @@ async function startServers(): Promise<{ readonly servers: readonly Server[]; st
         result(`http://127.0.0.1:${server.port}`, 'eth_getBalance', [DEV_ACCOUNTS[0], 'latest']),
       )
     return { servers, stop }
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
 }

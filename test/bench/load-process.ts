@@ -19,7 +19,7 @@ process.on('message', (order: LoadOrder) => {
   const tell = (news: LoadNews): void => void process.send?.(news)
   run(order).then(
     (report) => tell({ kind: 'done', report }),
-    (thrown: unknown) => tell({ kind: 'failed', message: String(thrown) }),
+    (error: unknown) => tell({ kind: 'failed', message: String(error) }),
   )
 })
 process.on('disconnect', () => process.exit(0))

@@ -58,7 +58,7 @@ function indexSome(store: Store): boolean {
     isDone = writer.index(10_000)
     writer.joinPostings(24_000)
   })
-  return isDone && inSnapshot(store, ({ chore }) => chore()) !== 'joinPostings'
+  return isDone && inSnapshot(store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) !== 'joinPostings'
 }
 
 function measure(store: Store, blocks: number, server: string): BenchRow[] {

@@ -9,7 +9,7 @@ import { join, resolve } from 'node:path'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { type Alloc, DEVNET_CHAIN_ID, Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
-import { startFront } from '#test/e2e/cluster/front.ts'
+import { startGatewayGroup } from '#test/e2e/cluster/front.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
@@ -104,9 +104,9 @@ export async function startServers(
       await inStep(ours, source)
     }
     return { servers, grow, chain: { ...script.chain, transactions: full.transactions }, stop }
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
 }
 
@@ -253,7 +253,7 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   )
   stops.push(() => bare.stop())
   await bare.start()
-  const front = await startFront([cluster], { gateways: [UNCACHED.gatewayOptions] })
+  const front = await startGatewayGroup([cluster], { gateways: [UNCACHED.gatewayOptions] })
   stops.push(front[Symbol.asyncDispose])
   const pids = [front.gateways[0]?.pid, cluster.replicas[0]?.process.pid] as number[]
   const granted = { server: 'gateway with grants', port: Number(new URL(front.urls[0] as string).port), pids }

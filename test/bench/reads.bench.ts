@@ -142,8 +142,8 @@ async function measureOnce(
     const report = probe !== undefined && probe.us > SLOW_US ? probe : await measure(load, order, server.pids)
     cell.us.push(report.us)
     cell.perSecond.push(report.requests / report.seconds)
-  } catch (thrown) {
-    say(`${what.what} at ${server.server}, ${connections} connections: ${String(thrown).slice(0, 200)}`)
+  } catch (error) {
+    say(`${what.what} at ${server.server}, ${connections} connections: ${String(error).slice(0, 200)}`)
   }
 }
 

@@ -20,7 +20,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { writeBlocks } from '#snapshot/create/blocks.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
-import { overlay, type SortedRows } from '#store/chunks/sorted-rows.ts'
+import { mergeLayers, type SortedRows } from '#store/chunks/sorted-rows.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeAccount } from '#store/rows/rows.ts'
@@ -62,7 +62,7 @@ export const bench: Bench = {
       await grow(wholeFlag(flags, 'behind', 64))
       say('the snapshot is written')
     }
-    await appendBeat(feed).then(() => feed.close())
+    await appendHeartbeat(feed).then(() => feed.close())
     const rows: BenchRow[] = []
     // The replica that restores from the directory then serves as the peer of the second one.
     for (const [what, place] of Object.entries({
@@ -166,7 +166,7 @@ async function beginFeed(feed: RecordLog): Promise<(blocks: number) => Promise<v
         settings: { agree: 1 },
       },
       ...{ base: refOf(header), baseHeader: header.rlp, baseStateRoot: toHex(header.stateRoot) },
-      living: { chainConfig, hashesBelow: new Uint8Array(0) },
+      startBlock: { chainConfig, hashesBelow: new Uint8Array(0) },
     }),
   ])
   const [next, compress, recent] = [createBlocks(createWorld(1_000_000), header), createZstd(), [] as Frame[]]
@@ -187,10 +187,12 @@ async function beginFeed(feed: RecordLog): Promise<(blocks: number) => Promise<v
 }
 
 /** As the masters of a real feed do. Without a beat, a restore reads all records in search of a gap. */
-async function appendBeat(feed: RecordLog): Promise<void> {
+async function appendHeartbeat(feed: RecordLog): Promise<void> {
   const [client, { next }] = [{ id: 'bench', version: 'bench' }, await feed.bounds()]
   const head = refOf(genesis.header)
-  await feed.append([record({ kind: 'beat', phase: 'syncing', head, client, livingFrom: 0, readTo: next })])
+  await feed.append([
+    record({ kind: 'beat', phase: 'syncing', head, client, startBlockNumber: 0, readTo: next }),
+  ])
 }
 
 async function writeSnapshot(dir: string, megabytes: number): Promise<void> {
@@ -222,7 +224,7 @@ async function writeSnapshot(dir: string, megabytes: number): Promise<void> {
       repository,
       step: async () => {},
     }),
-    layers: [await repository.writeRun(overlay([filler(megabytes), [[owner]]]), 'none')],
+    layers: [await repository.writeRun(mergeLayers([filler(megabytes), [[owner]]]), 'none')],
     joinPoint: await repository.put(encodeJoinPoint(point)),
   })
   await kv.close()

@@ -3,9 +3,9 @@
  * block. The baseline is the prestate tracer, which gives the same values without a proof. All are asked for
  * the same blocks through the socket, in turns of a few blocks.
  */
-import { startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { needs } from '#test/support/needs.ts'
-import { askSocket } from '#test/support/socket-rpc.ts'
+import { socketRequest } from '#test/support/socket-rpc.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { median } from './load.ts'
@@ -50,8 +50,8 @@ export const bench: Bench = {
     const blocks = Math.min(STATE_BLOCKS_MAX, wholeFlag(flags, 'blocks', quick ? 20 : 100))
     const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 3)
     const payments = wholeFlag(flags, 'payments', 20)
-    const history = { history: blocks + 1, payments, seed: 'witness', say }
-    const rig = await startLivingRig({ accounts, slots: 3 * accounts, ...history })
+    const history = { history: blocks + 1, payments, seed: 'witness', log: say }
+    const rig = await startAttachedRig({ accounts, slots: 3 * accounts, ...history })
     try {
       const asked = rig.network.chain.slice(-blocks)
       const costs = WAYS.map((way) => ({ way, ms: [] as number[], kilobytes: [] as number[] }))
@@ -99,7 +99,7 @@ async function measured(
   let characters = 0
   for (const block of blocks) {
     const [method, params] = request(block)
-    const answer = await askSocket(socket, JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+    const answer = await socketRequest(socket, JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     if (answer.includes('"error"')) throw new Error(`${method}: ${answer.slice(0, 500)}`)
     characters += answer.length
   }

@@ -15,28 +15,28 @@ import { M1 } from '#test/bench/m1/blocks.ts'
 import { type GeneratedFeed, generateFeed } from '#test/bench/m1/generated-feed.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer } from '#test/support/json-rpc.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 import { scaled } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
-import { groupsMissing, openMemoryGroup } from './memory-group.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
+import { cgroupsMissing, openMemoryCgroup } from './memory-group.ts'
 
 const MB = 1_000_000
 /** The run without a limit comes first, as the baseline for the others. */
 const LIMITS_MB = [undefined, 1_024, 512]
 /** Allowed slowdown under a limit, where file pages are read again and garbage collection runs more often. */
-const TIMES_AS_LONG_MAX = 4
-const GIVEN_UP_MS = scaled(240_000)
+const SLOWDOWN_MAX = 4
+const TIMEOUT_MS = scaled(240_000)
 const APPENDED_BLOCKS = 32
-const LOOK_MS = 250
+const POLL_MS = 250
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'catch-up',
   summary: 'empty replicas catch up with --blocks N of the M1 workload under decreasing memory limits',
   flags: ['blocks'],
   checkFlags: parseFlags,
-  missing: groupsMissing,
-  async run({ quick, flags, say }) {
+  missing: cgroupsMissing,
+  async run({ quick, flags, log: progress }) {
     const { blocks } = parseFlags({ quick, flags })
     const dir = mkdtempSync(join(tmpdir(), 'drover-chaos-'))
     const violations: string[] = []
@@ -53,17 +53,19 @@ export const fire: Fire = {
       const log = await cluster.openFeed()
       await fill(log, feed, blocks)
       await log.close()
-      say(`published ${blocks} blocks to the feed`)
-      let usualMs = 0
+      progress(`published ${blocks} blocks to the feed`)
+      let baselineMs = 0
       for (const [i, limitMB] of LIMITS_MB.entries()) {
         const name = limitMB === undefined ? 'unlimited' : `${limitMB}MB`
-        const it = await caughtUp(cluster.replicas[i] as Cluster['replicas'][number], limitMB, blocks)
+        const it = await runCatchUp(cluster.replicas[i] as Cluster['replicas'][number], limitMB, blocks)
         Object.assign(counts, { [`${name}_ms`]: it.tookMs, [`${name}_anonymous_MB`]: it.anonymousMB })
         for (const wrong of it.wrong) violations.push(`${name}: ${wrong}`)
-        if (limitMB === undefined) usualMs = it.tookMs
-        if (it.tookMs > TIMES_AS_LONG_MAX * usualMs)
-          violations.push(`${name}: ready after ${it.tookMs} ms, compared with ${usualMs} ms without a limit`)
-        say(`${name}: ready after ${it.tookMs} ms, peak anonymous memory ${it.anonymousMB} MB`)
+        if (limitMB === undefined) baselineMs = it.tookMs
+        if (it.tookMs > SLOWDOWN_MAX * baselineMs)
+          violations.push(
+            `${name}: ready after ${it.tookMs} ms, compared with ${baselineMs} ms without a limit`,
+          )
+        progress(`${name}: ready after ${it.tookMs} ms, peak anonymous memory ${it.anonymousMB} MB`)
       }
     } finally {
       await cluster.stop()
@@ -84,22 +86,22 @@ async function fill(log: RecordLog, { next }: GeneratedFeed, blocks: number): Pr
   }
 }
 
-interface CaughtUp {
+interface CatchUpResult {
   readonly tookMs: number
   readonly anonymousMB: number
   readonly wrong: readonly string[]
 }
 
 /** Starts a replica with an empty store, and stops it when it is ready. */
-async function caughtUp(
+async function runCatchUp(
   { process: { args }, url }: Cluster['replicas'][number],
   limitMB: number | undefined,
   blocks: number,
-): Promise<CaughtUp> {
+): Promise<CatchUpResult> {
   const process = new DroverProcess(...args)
   rmSync(args[args.indexOf('--datadir') + 1] as string, { recursive: true, force: true })
-  const group = limitMB === undefined ? undefined : openMemoryGroup(`catch-up-${limitMB}`, limitMB * MB)
-  if (group !== undefined) process.inGroup(group.procs)
+  const group = limitMB === undefined ? undefined : openMemoryCgroup(`catch-up-${limitMB}`, limitMB * MB)
+  if (group !== undefined) process.inCgroup(group.procs)
   const wrong: string[] = []
   const startedMs = performance.now()
   let anonymousMB = 0
@@ -107,17 +109,17 @@ async function caughtUp(
     await process.start()
     while (process.isRunning && !(await serves(url, blocks))) {
       anonymousMB = Math.max(anonymousMB, anonymousMBOf(process.pid))
-      if (performance.now() - startedMs > GIVEN_UP_MS) {
+      if (performance.now() - startedMs > TIMEOUT_MS) {
         wrong.push(
-          `the replica did not serve block ${blocks} within ${GIVEN_UP_MS} ms:\n${process.log.slice(-1_500)}`,
+          `the replica did not serve block ${blocks} within ${TIMEOUT_MS} ms:\n${process.log.slice(-1_500)}`,
         )
         break
       }
-      await sleep(LOOK_MS)
+      await sleep(POLL_MS)
     }
     const tookMs = Math.round(performance.now() - startedMs)
     if (!process.isRunning)
-      wrong.push(`the replica exited (${process.ending}):\n${process.log.slice(-1_500)}`)
+      wrong.push(`the replica exited (${process.exitStatus}):\n${process.log.slice(-1_500)}`)
     if (group !== undefined && group.kills() > 0) wrong.push(`the kernel killed ${group.kills()} processes`)
     return { tookMs, anonymousMB, wrong }
   } finally {
@@ -128,7 +130,7 @@ async function caughtUp(
 
 async function serves(url: string, block: number): Promise<boolean> {
   const { ok } = await fetch(`${url}/ready`).catch(() => ({ ok: false }))
-  return ok && Number((await answer(url, 'eth_blockNumber', [])).result) === block
+  return ok && Number((await rpcCall(url, 'eth_blockNumber', [])).result) === block
 }
 
 /**
@@ -140,7 +142,7 @@ function anonymousMBOf(pid: number | undefined): number {
   return Math.round(Number(/^RssAnon:\s+(\d+) kB$/m.exec(status)?.[1] ?? 0) / 1_000)
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     blocks: wholeFlag(flags, 'blocks', quick ? 500 : 3_000),
   } as const

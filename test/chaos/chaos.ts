@@ -4,29 +4,29 @@
  * Its result depends on counts, not on the speed of the machine; only `verdicts`, `dos` and `gossip` check
  * timings.
  */
-export interface Fire {
+export interface ChaosScenario {
   readonly name: string
   /** One line that describes the fault and its target. */
   readonly summary: string
   /** Names of the scenario's own flags. Each takes a value. */
   readonly flags: readonly string[]
   /** Exits on an invalid flag value. Called before `missing`, so the error is the same on every machine. */
-  checkFlags?(options: Pick<FireOptions, 'quick' | 'flags'>): void
+  checkFlags?(options: Pick<ChaosOptions, 'quick' | 'flags'>): void
   /** Returns the program, privilege or flag that is missing, or undefined if the scenario can run here. */
-  missing?(flags: FireOptions['flags']): string | undefined
-  run(options: FireOptions): Promise<FireReport>
+  missing?(flags: ChaosOptions['flags']): string | undefined
+  run(options: ChaosOptions): Promise<ChaosReport>
 }
 
-export interface FireOptions {
+export interface ChaosOptions {
   /** True for a short run of at most a minute. */
   readonly quick: boolean
   /** Values of the scenario's own flags. */
   readonly flags: Readonly<Record<string, string>>
   /** Prints a line of progress. */
-  readonly say: (line: string) => void
+  readonly log: (line: string) => void
 }
 
-export interface FireReport {
+export interface ChaosReport {
   /** A one-line summary of the run. */
   readonly verdict: string
   /** Failed checks. The scenario passes if there are none. */

@@ -5,42 +5,42 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
-import { Hammer } from '#test/e2e/cluster/hammer.ts'
-import { grows } from '#test/e2e/cluster/judge.ts'
+import { ConsistencyProbe } from '#test/e2e/cluster/hammer.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { numberFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { openRig, type Rig } from './rig.ts'
 
-const CROWDS = [16, 256]
+const CALLER_COUNTS = [16, 256]
 const REORG_DEPTH_MAX = 4
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'clients',
   summary: '16 and 256 callers at one gateway under kills and reorgs (--seconds N for each level)',
   flags: ['seconds'],
   checkFlags: parseFlags,
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : undefined),
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { seconds } = parseFlags({ quick, flags })
     const violations: string[] = []
     const counts: Record<string, number> = { kills: 0, reorgs: 0 }
-    for (const clients of CROWDS) {
+    for (const clients of CALLER_COUNTS) {
       const rig = await openRig({ blockTimeMs: 300 })
-      const hammers = Array.from({ length: clients }, () => new Hammer(rig.cluster.gateway.url))
+      const probes = Array.from({ length: clients }, () => new ConsistencyProbe(rig.cluster.gateway.url))
       try {
-        await disturb(rig, seconds, counts, violations)
-        await Promise.all(hammers.map((hammer) => hammer.stop()))
-        const answers = hammers.reduce((sum, hammer) => sum + hammer.answers, 0)
+        await injectFaults(rig, seconds, counts, violations)
+        await Promise.all(probes.map((hammer) => hammer.stop()))
+        const answers = probes.reduce((sum, hammer) => sum + hammer.responses, 0)
         counts[`answers_${clients}`] = answers
         violations.push(
-          ...hammers.flatMap(({ wrongs }) => wrongs.map((wrong) => `${clients} callers: ${wrong}`)),
+          ...probes.flatMap(({ violations }) => violations.map((wrong) => `${clients} callers: ${wrong}`)),
         )
-        if (hammers.some((hammer) => hammer.answers === 0))
+        if (probes.some((hammer) => hammer.responses === 0))
           violations.push(`${clients} callers: one of them received no response`)
-        say(`${clients} callers: ${answers} responses, ${violations.length} violations`)
+        log(`${clients} callers: ${answers} responses, ${violations.length} violations`)
       } finally {
-        await Promise.all(hammers.map((hammer) => hammer.stop()))
+        await Promise.all(probes.map((hammer) => hammer.stop()))
         await rig.close()
       }
     }
@@ -53,7 +53,7 @@ export const fire: Fire = {
 }
 
 /** Repeatedly kills a process or triggers a reorg, and waits each time until the cluster has recovered. */
-async function disturb(
+async function injectFaults(
   rig: Rig,
   seconds: number,
   counts: Record<string, number>,
@@ -74,14 +74,14 @@ async function disturb(
         await victim?.start()
         counts['kills'] = (counts['kills'] ?? 0) + 1
       }
-      await grows(gateway.url, 2)
-    } catch (thrown) {
-      violations.push(`turn ${turn}: ${messageOf(thrown)}`)
+      await waitForNewBlocks(gateway.url, 2)
+    } catch (error) {
+      violations.push(`turn ${turn}: ${messageOf(error)}`)
     }
   }
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     seconds: numberFlag(flags, 'seconds', quick ? 12 : 300),
   } as const

@@ -7,22 +7,22 @@ import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
-import { groupsMissing, openMemoryGroup } from './memory-group.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
+import { cgroupsMissing, openMemoryCgroup } from './memory-group.ts'
 
 const LIMIT_BYTES = 128_000_000
 const OVERLOAD = 10
 const CONNECTIONS_MAX = 1_000
 const BATCHES = 250
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'control-memory',
   summary: 'control store members run in 128 MB under ten times the load that they can serve',
   flags: ['seconds'],
   checkFlags: parseFlags,
-  missing: groupsMissing,
+  missing: cgroupsMissing,
   async run({ quick, flags }) {
-    const groups = [1, 2, 3].map((id) => openMemoryGroup(`control-${id}`, LIMIT_BYTES))
+    const groups = [1, 2, 3].map((id) => openMemoryCgroup(`control-${id}`, LIMIT_BYTES))
     try {
       await using rig = await startControlRig('drover', { groups: groups.map(({ procs }) => procs) })
       const counts = await overload(rig, parseFlags({ quick, flags }).seconds)
@@ -39,7 +39,7 @@ export const fire: Fire = {
         counts: {
           ...counts,
           kills,
-          highestMegabytes: Math.round(Math.max(...groups.map((group) => group.highestBytes())) / 1e6),
+          highestMegabytes: Math.round(Math.max(...groups.map((group) => group.peakBytes())) / 1e6),
         },
         missing: counts.times < OVERLOAD ? ['enough CPU to offer ten times the capacity'] : [],
       }
@@ -116,7 +116,7 @@ async function offer(
   return { ...counts, broken: counts.broken + busy.size }
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     seconds: wholeFlag(flags, 'seconds', quick ? 8 : 30),
   } as const

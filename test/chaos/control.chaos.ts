@@ -10,12 +10,12 @@ import { type ControlRig, ENGINES, startControlRig } from '#test/e2e/control/rig
 import { needs } from '#test/support/needs.ts'
 import { scaled } from '#test/support/wait.ts'
 import { refuse, wholeFlag, wordFlag } from '#tools/flags.ts'
-import type { Fire } from './chaos.ts'
+import type { ChaosScenario } from './chaos.ts'
 
 const TIMEOUT_MS = 5_000
 const RECOVERY_MS_MAX = scaled(60_000)
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'control',
   summary: 'control store members are killed and paused; every history must be linearizable',
   flags: ['engine', 'seconds', 'pause-ms', 'seed'],
@@ -43,11 +43,11 @@ export const fire: Fire = {
     const observers = [userOf('d'), userOf('e')]
     const watching = Promise.all(users.map((user) => workload.watch(user)))
     const [faults] = await Promise.all([
-      disturb(rig, random, 1_000 * wholeFlag(flags, 'seconds', quick ? 30 : 600)).finally(() =>
+      injectFaults(rig, random, 1_000 * wholeFlag(flags, 'seconds', quick ? 30 : 600)).finally(() =>
         workload.stop(),
       ),
       ...observers.map((user) => workload.observe(user)),
-      ...users.flatMap((user) => [workload.use(user), workload.lock(user)]),
+      ...users.flatMap((user) => [workload.runOperations(user), workload.lock(user)]),
     ])
     const unsettled = await Promise.race([
       workload.settle(users[0]).then(async () => void (await watching)),
@@ -71,7 +71,7 @@ export const fire: Fire = {
  * Kills and pauses members. One that exits by itself fails the run, because `rig.leader` waits for all of
  * them.
  */
-async function disturb(
+async function injectFaults(
   rig: ControlRig,
   random: Prng,
   lastsMs: number,

@@ -13,9 +13,9 @@ import { ROOT } from '#tools/release/bundle.ts'
 import { buildAndStartImage } from './deploy/image.ts'
 import { applyManifests, runPods } from './deploy/kubernetes.ts'
 import { makeRelease } from './deploy/release.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
-const PARTS: Record<string, { programs: readonly string[]; run(dir: string): unknown }> = {
+const CHECKS: Record<string, { programs: readonly string[]; run(dir: string): unknown }> = {
   systemd: { programs: ['systemd-analyze'], run: verifyUnits },
   image: { programs: ['buildah'], run: buildAndStartImage },
   manifests: { programs: ['kube-apiserver', 'kubectl', ETCD], run: applyManifests },
@@ -23,28 +23,28 @@ const PARTS: Record<string, { programs: readonly string[]; run(dir: string): unk
   pods: { programs: [anvilPath() ?? 'anvil'], run: runPods },
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'deploy',
   summary:
     'systemd verifies the units, buildah builds and starts the image, Kubernetes accepts the manifests',
   flags: ['only'],
   missing(flags) {
-    const lacks = chosen(flags).map(([name]) => lacksOf(name))
+    const lacks = selectedChecks(flags).map(([name]) => missingPrerequisites(name))
     return lacks.every(({ length }) => length > 0) ? `it needs ${lacks.flat().join(', ')}` : undefined
   },
-  async run({ flags, say }) {
+  async run({ flags, log }) {
     const [held, violations, missing]: [string[], string[], string[]] = [[], [], []]
-    for (const [name, part] of chosen(flags)) {
-      const absent = lacksOf(name)
+    for (const [name, part] of selectedChecks(flags)) {
+      const absent = missingPrerequisites(name)
       missing.push(...absent)
       if (absent.length > 0) continue
-      say(name)
+      log(name)
       const dir = mkdtempSync(join(tmpdir(), 'drover-deploy-'))
       try {
         await part.run(dir)
         held.push(name)
-      } catch (thrown) {
-        violations.push(`${name}: ${messageOf(thrown)}`)
+      } catch (error) {
+        violations.push(`${name}: ${messageOf(error)}`)
       } finally {
         rmSync(dir, { recursive: true, force: true })
       }
@@ -53,13 +53,13 @@ export const fire: Fire = {
   },
 }
 
-function chosen(flags: FireOptions['flags']) {
-  const only = wordFlag(flags, 'only', Object.keys(PARTS))
-  return Object.entries(PARTS).filter(([name]) => name === (only ?? name))
+function selectedChecks(flags: ChaosOptions['flags']) {
+  const only = wordFlag(flags, 'only', Object.keys(CHECKS))
+  return Object.entries(CHECKS).filter(([name]) => name === (only ?? name))
 }
 
-function lacksOf(name: string): string[] {
-  const programs = PARTS[name]?.programs ?? []
+function missingPrerequisites(name: string): string[] {
+  const programs = CHECKS[name]?.programs ?? []
   const absent = programs.filter((program) => spawnSync(program, ['--help']).error !== undefined)
   const isDirty = name === 'release' && spawnSync('git', ['status', '--porcelain']).stdout.length > 0
   return isDirty ? [...absent, 'a tree without uncommitted changes'] : absent

@@ -9,39 +9,44 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { messageOf } from '#lib/fault.ts'
-import { eachBlockOnce, exactReplicas, grows, likeFromScratch } from '#test/e2e/cluster/judge.ts'
+import {
+  assertEachBlockOnce,
+  assertReplicasMatchClient,
+  waitForNewBlocks,
+  assertStoresMatchFreshReplica,
+} from '#test/e2e/cluster/judge.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import type { Fire } from './chaos.ts'
+import type { ChaosScenario } from './chaos.ts'
 import { openRig, type Rig } from './rig.ts'
 import { limitFileSize, mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 
-const SEEN_MS = 60_000
+const WAIT_MS = 60_000
 /** Long enough for a process to exit if it cannot survive the fault. */
-const STAND_MS = 3_000
+const SURVIVAL_MS = 3_000
 const HOUR_MS = 3_600_000
 const BIG_DATA_BYTES = 60_000
 
-interface Scene {
+interface CaseContext {
   readonly rig: Rig
   readonly disks: { readonly feed: SmallDisk; readonly m1: SmallDisk; readonly r1: SmallDisk }
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'disk',
   summary: 'full disks on feed host, master and replica; a failing disk; a flipped bit; wall-clock jumps',
   flags: ['only'],
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : smallDisksMissing()),
-  async run({ say, flags }) {
+  async run({ log, flags }) {
     const mounts: SmallDisk[] = []
     const mount = (dir: string, megabytes: number): SmallDisk => {
       const disk = mountSmallDisk(dir, megabytes)
       mounts.push(disk)
       return disk
     }
-    let disks: Scene['disks'] | undefined
+    let disks: CaseContext['disks'] | undefined
     const rig = await openRig({
       blockTimeMs: 250,
       prepare(dir) {
@@ -58,28 +63,28 @@ export const fire: Fire = {
     const violations: string[] = []
     let passed = 0
     try {
-      const scene = { rig, disks: disks as Scene['disks'] }
-      for (const [name, play] of Object.entries(scenes)) {
+      const context = { rig, disks: disks as CaseContext['disks'] }
+      for (const [name, runCase] of Object.entries(cases)) {
         if (flags['only'] !== undefined && flags['only'] !== name) continue
         try {
           const startedMs = performance.now()
-          await play(scene)
-          await grows(rig.cluster.gateway.url, 2)
+          await runCase(context)
+          await waitForNewBlocks(rig.cluster.gateway.url, 2)
           passed++
-          say(`${name}: passed (${Math.round((performance.now() - startedMs) / 1_000)} s)`)
-        } catch (thrown) {
-          violations.push(`${name}: ${messageOf(thrown)}`)
-          say(`${name}: ${messageOf(thrown)}`)
+          log(`${name}: passed (${Math.round((performance.now() - startedMs) / 1_000)} s)`)
+        } catch (error) {
+          violations.push(`${name}: ${messageOf(error)}`)
+          log(`${name}: ${messageOf(error)}`)
           for (const disk of mounts) disk.empty() // otherwise all later cases would fail too
         }
       }
       await rig.quiet()
       for (const check of [
-        () => exactReplicas(rig.cluster, rig.anvil),
-        () => eachBlockOnce(rig.cluster),
-        () => likeFromScratch(rig.cluster, rig.genesisFile),
+        () => assertReplicasMatchClient(rig.cluster, rig.anvil),
+        () => assertEachBlockOnce(rig.cluster),
+        () => assertStoresMatchFreshReplica(rig.cluster, rig.genesisFile),
       ])
-        await check().catch((thrown: unknown) => violations.push(messageOf(thrown).slice(0, 1_000)))
+        await check().catch((error: unknown) => violations.push(messageOf(error).slice(0, 1_000)))
     } finally {
       await rig.close()
     }
@@ -91,19 +96,19 @@ export const fire: Fire = {
   },
 }
 
-const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
+const cases: Readonly<Record<string, (context: CaseContext) => Promise<void>>> = {
   'feed-full': async ({ rig, disks }) => {
     const { feed, master, gateway } = rig.cluster
     disks.feed.fill()
-    await said(feed, /no space left for .*feed/)
-    await stands(rig, [feed, master, gateway.process])
+    await waitForLog(feed, /no space left for .*feed/)
+    await assertSurvives(rig, [feed, master, gateway.process])
     disks.feed.empty()
   },
   'feed-failing': async ({ rig }) => {
     const { feed, master, gateway, dir } = { ...rig.cluster, dir: rig.dir }
     limitFileSize(feed.pid as number, statSync(lastSegment(dir)).size)
-    await said(feed, /disk I\/O failed on .*EFBIG/)
-    await stands(rig, [feed, master, gateway.process])
+    await waitForLog(feed, /disk I\/O failed on .*EFBIG/)
+    await assertSurvives(rig, [feed, master, gateway.process])
     limitFileSize(feed.pid as number, undefined)
   },
   'replica-full': async ({ rig, disks }) => {
@@ -112,13 +117,13 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     const big = bigTraffic(rig)
     try {
       disks.r1.fill()
-      await said(first.process, /the disk is full: block writes are paused/)
+      await waitForLog(first.process, /the disk is full: block writes are paused/)
       const stuckAt = Number(await result(first.url, 'eth_blockNumber'))
-      await grows(rig.cluster.gateway.url, 2)
+      await waitForNewBlocks(rig.cluster.gateway.url, 2)
       if (Number(await result(first.url, 'eth_getTransactionCount', [DEV_ACCOUNTS[0], 'latest'])) === 0)
         throw new Error('the replica does not serve its stored blocks')
       disks.r1.empty()
-      await waitFor('the replica to resume', SEEN_MS, async () =>
+      await waitFor('the replica to resume', WAIT_MS, async () =>
         Number(await result(first.url, 'eth_blockNumber')) > stuckAt + 2 ? true : undefined,
       )
     } finally {
@@ -130,10 +135,10 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     const big = bigTraffic(rig)
     try {
       disks.m1.fill()
-      await said(master, /store\/disk-low|no room for/)
-      await stands(rig, [master, gateway.process, feed])
+      await waitForLog(master, /store\/disk-low|no room for/)
+      await assertSurvives(rig, [master, gateway.process, feed])
       disks.m1.empty()
-      await grows(gateway.url, 2)
+      await waitForNewBlocks(gateway.url, 2)
     } finally {
       clearInterval(big)
     }
@@ -143,17 +148,17 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     await feed.stop()
     const file = lastSegment(rig.dir)
     const whole = readFileSync(file)
-    const flipped = Buffer.from(whole)
+    const corrupted = Buffer.from(whole)
     const at = Math.floor(whole.length / 2)
-    flipped[at] = (flipped[at] as number) ^ 1
-    writeFileSync(file, flipped)
+    corrupted[at] = (corrupted[at] as number) ^ 1
+    writeFileSync(file, corrupted)
     const refused = await feed.start().then(
       () => 'it started',
-      (thrown: unknown) => messageOf(thrown),
+      (error: unknown) => messageOf(error),
     )
     if (!/damaged at byte \d+.*feed\/damaged/s.test(refused))
       throw new Error(`no clear error: ${refused.slice(-300)}`)
-    if (!readFileSync(file).equals(flipped)) throw new Error('the feed host modified a corrupt segment')
+    if (!readFileSync(file).equals(corrupted)) throw new Error('the feed host modified a corrupt segment')
     writeFileSync(file, whole)
     await feed.start()
   },
@@ -169,13 +174,13 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
         await one.stop()
         await one.start()
       }
-      await grows(gateway.url, 2)
+      await waitForNewBlocks(gateway.url, 2)
       for (const hours of [1, -2, 0]) {
-        const seen = all.map((one) => said(one, /the wall clock jumped by/))
+        const seen = all.map((one) => waitForLog(one, /the wall clock jumped by/))
         writeFileSync(file, String(hours * HOUR_MS))
         await Promise.all(seen)
         const before = Number(await result(gateway.url, 'eth_blockNumber'))
-        await grows(gateway.url, 4)
+        await waitForNewBlocks(gateway.url, 4)
         if (Number(await result(gateway.url, 'eth_blockNumber')) < before)
           throw new Error('the head moved backwards')
       }
@@ -197,27 +202,27 @@ function bigTraffic({ anvil }: Rig): NodeJS.Timeout {
   const [, from, to] = DEV_ACCOUNTS
   const data = `0x${'ab'.repeat(BIG_DATA_BYTES)}`
   return setInterval(() => {
-    void answer(anvil.http, 'eth_sendTransaction', [{ from, to, data, gas: '0x500000' }]).catch(() => {})
+    void rpcCall(anvil.http, 'eth_sendTransaction', [{ from, to, data, gas: '0x500000' }]).catch(() => {})
   }, 200)
 }
 
 /** Waits for a new log line of the process that matches `what`. */
-async function said(process: DroverProcess, what: RegExp): Promise<void> {
+async function waitForLog(process: DroverProcess, what: RegExp): Promise<void> {
   const before = process.log.length
-  const isSaid = (): boolean => what.test(process.log.slice(Math.min(before, process.log.length - 1)))
+  const isLogged = (): boolean => what.test(process.log.slice(Math.min(before, process.log.length - 1)))
   await waitFor(
     `drover ${process.args[0]} to log ${what}`,
-    SEEN_MS,
-    () => isSaid() || !process.isRunning || undefined,
+    WAIT_MS,
+    () => isLogged() || !process.isRunning || undefined,
   )
   if (!process.isRunning)
-    throw new Error(`drover ${process.args[0]} exited (${process.ending}): ${process.log.slice(-500)}`)
+    throw new Error(`drover ${process.args[0]} exited (${process.exitStatus}): ${process.log.slice(-500)}`)
 }
 
 /** Checks that none of the processes exits and that the gateway still responds. */
-async function stands({ cluster }: Rig, processes: readonly DroverProcess[]): Promise<void> {
+async function assertSurvives({ cluster }: Rig, processes: readonly DroverProcess[]): Promise<void> {
   await result(cluster.gateway.url, 'eth_getBalance', [DEV_ACCOUNTS[0], 'latest'])
-  await sleep(STAND_MS)
+  await sleep(SURVIVAL_MS)
   await result(cluster.gateway.url, 'eth_getBalance', [DEV_ACCOUNTS[0], 'latest'])
   for (const process of processes)
     if (!process.isRunning) throw new Error(`drover ${process.args[0]} exited: ${process.log.slice(-500)}`)

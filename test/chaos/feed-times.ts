@@ -10,7 +10,7 @@ const REOPEN_MS = 200
 
 export class FeedTimes {
   /** The `performance.now()` at which each frame was complete, by block hash. */
-  readonly wholeAtMs = new Map<string, number>()
+  readonly completeAtMs = new Map<string, number>()
   readonly #stop = new AbortController()
   readonly #done: Promise<void>
 
@@ -36,7 +36,7 @@ export class FeedTimes {
             next = position + 1
             const { body } = decodeRecord(bytes)
             if (body.kind !== 'framePart' || body.index < body.count - 1) continue
-            if (!this.wholeAtMs.has(body.block.hash)) this.wholeAtMs.set(body.block.hash, nowMs)
+            if (!this.completeAtMs.has(body.block.hash)) this.completeAtMs.set(body.block.hash, nowMs)
           }
         }
       } catch {

@@ -21,9 +21,9 @@ export interface Flood {
 }
 
 /** Delay before a rejected caller retries. */
-const AGAIN_MS = 5
+const RETRY_MS = 5
 const HEAD_END = '\r\n\r\n'
-const REFUSAL_CHARACTERS_MAX = 500
+const REJECTION_LENGTH_MAX = 500
 
 /**
  * Starts the flood.
@@ -41,7 +41,7 @@ export function startFlood(options: {
   const { body } = options
   const bytes = `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
   const tasks = Array.from({ length: options.clients * options.connectionsEach }, (_, i) =>
-    askOn(options.port, `127.0.1.${1 + (i % options.clients)}`, bytes, counts, state),
+    requestLoop(options.port, `127.0.1.${1 + (i % options.clients)}`, bytes, counts, state),
   )
   return {
     counts,
@@ -52,7 +52,7 @@ export function startFlood(options: {
   }
 }
 
-async function askOn(
+async function requestLoop(
   port: number,
   localAddress: string,
   bytes: string,
@@ -77,9 +77,9 @@ async function askOn(
       const status = head.slice(9, 12)
       if (status === '200') counts.answered++
       else if (status === '503' && head.includes('"code":-32005')) counts.refused++
-      else counts.wrong.push(head.slice(0, REFUSAL_CHARACTERS_MAX))
+      else counts.wrong.push(head.slice(0, REJECTION_LENGTH_MAX))
       if (!state.running) socket.destroy()
-      else setTimeout(() => (state.running ? ask() : socket.destroy()), status === '200' ? 0 : AGAIN_MS)
+      else setTimeout(() => (state.running ? ask() : socket.destroy()), status === '200' ? 0 : RETRY_MS)
     }
     socket.on('data', (part: Buffer) => {
       if (bodyLeft < 0) {
@@ -88,7 +88,7 @@ async function askOn(
         if (end < 0) return
         const length = Number(/content-length: *(\d+)/i.exec(head)?.[1] ?? 0)
         bodyLeft = length - (head.length - end - HEAD_END.length)
-        head = head.slice(0, end + REFUSAL_CHARACTERS_MAX)
+        head = head.slice(0, end + REJECTION_LENGTH_MAX)
       } else bodyLeft -= part.length
       if (bodyLeft <= 0) done()
     })
@@ -99,6 +99,6 @@ async function askOn(
     clearInterval(watch)
     if (!state.running) return
     counts.lost++
-    await sleep(AGAIN_MS)
+    await sleep(RETRY_MS)
   }
 }

@@ -7,9 +7,9 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { holdMsAtMost, holdsAt, startFront, type TestFront } from '#test/e2e/cluster/front.ts'
+import { holdMsAtMost, holdsAt, startGatewayGroup, type TestGatewayGroup } from '#test/e2e/cluster/front.ts'
 import { CHANGING_ACCOUNT } from '#test/e2e/cluster/geth-rig.ts'
-import { grows } from '#test/e2e/cluster/judge.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
 import { makeLaterRelease } from '#test/e2e/cluster/later-release.ts'
 import { type KafkaRig, keepLogs, openKafkaRig } from '#test/e2e/cluster/rig.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
@@ -18,7 +18,7 @@ import { needs } from '#test/support/needs.ts'
 import { numberFlag, wholeFlag } from '#tools/flags.ts'
 import type { Verdict } from '#test/consistency/checker.ts'
 import { Clients, type ClientsOptions } from '#test/consistency/clients.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 const BLOCK_MS = { fast: 250, slow: 2_000 }
 const REORG_EVERY_BLOCKS = 8
@@ -27,7 +27,7 @@ const BATCH_BALANCES = 60
 const QUICK_FAULTS = 3
 const PAUSE_MS = 2_500
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'gateways',
   summary:
     'callers switch between three gateways while processes fail, compared with two geth nodes behind HAProxy',
@@ -35,14 +35,14 @@ export const fire: Fire = {
   checkFlags: parseFlags,
   missing: () => needs('geth', 'kafka', 'haproxy').skip,
   async run(options) {
-    const { quick, flags, say } = options
+    const { quick, flags, log } = options
     await using ends = new AsyncDisposableStack()
     const rig = ends.adopt(await openKafkaRig({ blockTimeMs: BLOCK_MS.slow, blocks: 'light' }), (one) =>
       one.close(),
     )
     await rig.cluster.gateway.process.stop()
-    const front = ends.use(await startFront([rig.cluster], { members: 3 }))
-    ends.defer(() => keepAllLogs(rig, front, flags['logs']))
+    const group = ends.use(await startGatewayGroup([rig.cluster], { members: 3 }))
+    ends.defer(() => keepAllLogs(rig, group, flags['logs']))
     const chain = ends.use(await growChain(rig))
     const asking = {
       reference: rig.reference.http,
@@ -50,26 +50,26 @@ export const fire: Fire = {
       balances: BATCH_BALANCES,
       clients: parseFlags({ quick, flags }).clients,
     }
-    const geth = await askGeth(rig, chain, {
+    const geth = await runGethBaseline(rig, chain, {
       ...asking,
       forMs: 1_000 * parseFlags({ quick, flags }).gethSeconds,
     })
-    say(`two geth: ${summaryOf(geth)}`)
+    log(`two geth: ${summaryOf(geth)}`)
 
-    const balancer = ends.use(await startHaproxy(front.urls, rig.dir))
+    const balancer = ends.use(await startHaproxy(group.urls, rig.dir))
     const clients = new Clients({ ...asking, urls: [balancer.url] })
     chain.reorgs = 0
-    const { faults, wrongs } = await disturb({ rig, front, chain, clients }, options)
+    const { faults, violations } = await injectFaults({ rig, group, chain, clients }, options)
     const ours = await clients.stop()
     return {
       verdict: `${faults} faults. Drover: ${summaryOf(ours)}. Two geth: ${summaryOf(geth)}`,
-      violations: [...ours.violations, ...wrongs],
+      violations: [...ours.violations, ...violations],
       counts: {
         ...{
           ...ours.counts,
           faults,
           reorgs: chain.reorgs,
-          holdMsMedianAtMost: holdMsAtMost(await holdsAt(front.urls), 0.5),
+          holdMsMedianAtMost: holdMsAtMost(await holdsAt(group.urls), 0.5),
         },
         ...Object.fromEntries(Object.entries(geth.counts).map(([name, count]) => [`geth ${name}`, count])),
       },
@@ -102,7 +102,7 @@ async function growChain({ network }: KafkaRig): Promise<Chain> {
   })
 }
 
-async function askGeth(
+async function runGethBaseline(
   { network, dir }: KafkaRig,
   chain: Chain,
   asking: Omit<ClientsOptions, 'urls'> & { forMs: number },
@@ -128,39 +128,39 @@ async function askGeth(
  * Injects one fault after another until there are enough responses or time runs out. The first half of the
  * run has fast blocks.
  */
-async function disturb(
-  { rig, front, chain, clients }: { rig: KafkaRig; front: TestFront; chain: Chain; clients: Clients },
-  { quick, flags, say }: FireOptions,
-): Promise<{ faults: number; wrongs: string[] }> {
+async function injectFaults(
+  { rig, group, chain, clients }: { rig: KafkaRig; group: TestGatewayGroup; chain: Chain; clients: Clients },
+  { quick, flags, log }: ChaosOptions,
+): Promise<{ faults: number; violations: string[] }> {
   const wanted = parseFlags({ quick, flags }).answers
   const { counts } = clients.checker
-  const all = await faultsOf(rig, front)
-  const wrongs: string[] = []
+  const all = await faultsOf(rig, group)
+  const violations: string[] = []
   const [startMs, maxMs] = [performance.now(), 1_000 * parseFlags({ quick, flags }).seconds]
   const progress = (): number => Math.max(counts.answers / wanted, (performance.now() - startMs) / maxMs)
   let faults = 0
   for (; progress() < 1 || faults < (quick ? QUICK_FAULTS : all.length); faults++) {
-    const [name, strike] = all[faults % all.length] as Fault
+    const [name, inject] = all[faults % all.length] as Fault
     const before = counts.failed
     chain.blockMs = progress() < 0.5 ? BLOCK_MS.fast : BLOCK_MS.slow
-    await strike(Math.floor(faults / all.length))
-    await Promise.all(front.urls.map((url) => grows(url, 2)))
+    await inject(Math.floor(faults / all.length))
+    await Promise.all(group.urls.map((url) => waitForNewBlocks(url, 2)))
     const failed = counts.failed - before
     const line = `${name}: ${failed} requests failed${failed > 0 ? ` (${clients.failure})` : ''}`
-    say(`${line}; ${counts.answers} responses, ${counts.stepsBack} head regressions`)
+    log(`${line}; ${counts.answers} responses, ${counts.stepsBack} head regressions`)
     // Only the loss of a gateway may fail requests: those in flight on its connections.
-    if (failed > 0 && !/gateway|coordinator/.test(name)) wrongs.push(line)
+    if (failed > 0 && !/gateway|coordinator/.test(name)) violations.push(line)
   }
-  return { faults, wrongs }
+  return { faults, violations }
 }
 
-type Fault = readonly [name: string, strike: (round: number) => Promise<unknown>]
+type Fault = readonly [name: string, inject: (round: number) => Promise<unknown>]
 
-async function faultsOf({ cluster, dir }: KafkaRig, front: TestFront): Promise<readonly Fault[]> {
+async function faultsOf({ cluster, dir }: KafkaRig, group: TestGatewayGroup): Promise<readonly Fault[]> {
   const release = await makeLaterRelease(join(dir, 'release'), 1)
   const replicas = cluster.replicas.map(({ process }) => process)
   const of = (all: readonly DroverProcess[], round: number) => all[round % all.length] as DroverProcess
-  const follower = async () => of(front.gateways, front.gateways.indexOf(await front.coordinator()) + 1)
+  const follower = async () => of(group.gateways, group.gateways.indexOf(await group.coordinator()) + 1)
   const kill = (process: DroverProcess) => process.kill('SIGKILL').then(() => process.start())
   const upgrade = (process: DroverProcess) => process.stop().then(() => process.from(release).start())
   const pause = async (process: DroverProcess): Promise<void> => {
@@ -170,16 +170,16 @@ async function faultsOf({ cluster, dir }: KafkaRig, front: TestFront): Promise<r
   }
   return [
     ['kill a replica', (round) => kill(of(replicas, round))],
-    ['kill the coordinator', () => front.coordinator().then(kill)],
-    ['pause the coordinator', () => front.coordinator().then(pause)],
+    ['kill the coordinator', () => group.coordinator().then(kill)],
+    ['pause the coordinator', () => group.coordinator().then(pause)],
     ['kill a master', (round) => kill(of(cluster.masters, round))],
     ['pause another gateway', () => follower().then(pause)],
     ['pause a replica', (round) => pause(of(replicas, round + 1))],
-    ['kill a member of the control store', (round) => kill(of(front.members, round))],
+    ['kill a member of the control store', (round) => kill(of(group.members, round))],
     ['kill another gateway', () => follower().then(kill)],
     ['pause a master', (round) => pause(of(cluster.masters, round + 1))],
-    ['upgrade the coordinator', () => front.coordinator().then(upgrade)],
-    ['pause a member of the control store', (round) => pause(of(front.members, round + 1))],
+    ['upgrade the coordinator', () => group.coordinator().then(upgrade)],
+    ['pause a member of the control store', (round) => pause(of(group.members, round + 1))],
     ['upgrade a replica', (round) => upgrade(of(replicas, round))],
   ]
 }
@@ -189,13 +189,13 @@ function summaryOf({ counts }: Verdict): string {
   return `${answers} responses in ${requests} requests, ${stepsBack} head regressions, ${shownButUnknown} blocks served and later unknown, ${tornBatches} torn batches`
 }
 
-function keepAllLogs(rig: KafkaRig, { gateways }: TestFront, dir: string | undefined): void {
+function keepAllLogs(rig: KafkaRig, { gateways }: TestGatewayGroup, dir: string | undefined): void {
   if (dir === undefined) return
   keepLogs(rig, dir)
   for (const [i, { log }] of gateways.entries()) writeFileSync(join(dir, `g${i + 1}.log`), log)
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     clients: wholeFlag(flags, 'clients', 64),
     gethSeconds: wholeFlag(flags, 'geth-seconds', quick ? 4 : 60),

@@ -4,7 +4,7 @@
  */
 import type { HeadWatch } from './head-watch.ts'
 import type { Hex } from '#test/e2e/geth/devnet.ts'
-import type { FedClient } from '#test/e2e/geth/fed-client.ts'
+import type { DrivenClient } from '#test/e2e/geth/fed-client.ts'
 import type { Network } from '#test/e2e/geth/network.ts'
 import type { FeedTimes } from './feed-times.ts'
 
@@ -27,7 +27,7 @@ export interface Delays {
    *
    * @param dead the execution client of the master that died at `fromMs`
    */
-  afterDeath(fromMs: number, dead: FedClient, watch: HeadWatch | undefined): Delay
+  afterDeath(fromMs: number, dead: DrivenClient, watch: HeadWatch | undefined): Delay
   ofDeaths(): Record<string, number>
 }
 
@@ -35,9 +35,13 @@ const NONE: Delay = { ms: 0, toSurvivorMs: 0, toFeedMs: 0 }
 
 export function createDelays(network: Network, feed: FeedTimes, blockTimeMs: number): Delays {
   const deaths: Delay[] = []
-  const earliest = (hash: Hex, clients: readonly FedClient[]): number =>
+  const earliest = (hash: Hex, clients: readonly DrivenClient[]): number =>
     Math.min(...clients.map((client) => client.headAtMs.get(hash) ?? Infinity))
-  const since = (fromMs: number, survivors: readonly FedClient[], watch: HeadWatch | undefined): Delay[] => {
+  const since = (
+    fromMs: number,
+    survivors: readonly DrivenClient[],
+    watch: HeadWatch | undefined,
+  ): Delay[] => {
     const nowMs = performance.now()
     return network.chain.flatMap(({ number, hash }) => {
       const hadAtMs = earliest(hash, network.clients)
@@ -46,13 +50,13 @@ export function createDelays(network: Network, feed: FeedTimes, blockTimeMs: num
         Math.max(0, Math.min(atMs ?? Infinity, nowMs) - hadAtMs)
       const ms = after(watch?.seenAtMs[number])
       const toSurvivorMs = Math.min(ms, after(earliest(hash, survivors)))
-      return [{ ms, toSurvivorMs, toFeedMs: after(feed.wholeAtMs.get(hash)) }]
+      return [{ ms, toSurvivorMs, toFeedMs: after(feed.completeAtMs.get(hash)) }]
     })
   }
   return {
     since(name, fromMs, watch) {
       const all = since(fromMs, network.clients, watch).map(({ ms }) => ms)
-      return { [`${name}_delay_p50_ms`]: at(all, 0.5), [`${name}_delay_max_ms`]: at(all, 1) }
+      return { [`${name}_delay_p50_ms`]: quantile(all, 0.5), [`${name}_delay_max_ms`]: quantile(all, 1) }
     },
     afterDeath(fromMs, dead, watch) {
       const survivors = network.clients.filter((client) => client !== dead)
@@ -66,18 +70,18 @@ export function createDelays(network: Network, feed: FeedTimes, blockTimeMs: num
       const ofSurvivors = deaths.map(({ ms, toSurvivorMs }) => ms - toSurvivorMs)
       return {
         leader_deaths: deaths.length,
-        death_delay_p50_ms: at(all, 0.5),
-        death_delay_p90_ms: at(all, 0.9),
-        death_delay_max_ms: at(all, 1),
-        survivor_delay_p50_ms: at(ofSurvivors, 0.5),
-        survivor_delay_max_ms: at(ofSurvivors, 1),
+        death_delay_p50_ms: quantile(all, 0.5),
+        death_delay_p90_ms: quantile(all, 0.9),
+        death_delay_max_ms: quantile(all, 1),
+        survivor_delay_p50_ms: quantile(ofSurvivors, 0.5),
+        survivor_delay_max_ms: quantile(ofSurvivors, 1),
       }
     },
   }
 }
 
 /** Returns a quantile of the delays, from 0 (the minimum) to 1 (the maximum). */
-function at(delays: readonly number[], part: number): number {
+function quantile(delays: readonly number[], part: number): number {
   const sorted = delays.toSorted((a, b) => a - b)
   return Math.round(sorted[Math.floor((sorted.length - 1) * part)] ?? 0)
 }

@@ -3,16 +3,16 @@
  * backwards.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { answer } from '#test/support/json-rpc.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 import { scaled } from '#test/support/wait.ts'
 
-const ANSWER_MS_MAX = scaled(45_000)
+const RESPONSE_TIMEOUT_MS = scaled(45_000)
 
 export class HeadWatch {
   highest = -1
   /** The `performance.now()` at which each block, or a later one, was first served, by block number. */
   readonly seenAtMs: number[] = []
-  readonly wrongs: string[] = []
+  readonly violations: string[] = []
   /** Number of requests without a valid response. */
   unanswered = 0
   readonly #name: string
@@ -37,8 +37,13 @@ export class HeadWatch {
     while (this.#running) {
       await sleep(this.#everyMs)
       try {
-        const { result } = await answer(this.#url, 'eth_blockNumber', [], AbortSignal.timeout(ANSWER_MS_MAX))
-        if (typeof result === 'string') this.#saw(Number(result))
+        const { result } = await rpcCall(
+          this.#url,
+          'eth_blockNumber',
+          [],
+          AbortSignal.timeout(RESPONSE_TIMEOUT_MS),
+        )
+        if (typeof result === 'string') this.#observe(Number(result))
         else this.unanswered++
       } catch {
         this.unanswered++
@@ -46,8 +51,8 @@ export class HeadWatch {
     }
   }
 
-  #saw(number: number): void {
-    if (number < this.highest) this.wrongs.push(`${this.#name}: head ${number} after ${this.highest}`)
+  #observe(number: number): void {
+    if (number < this.highest) this.violations.push(`${this.#name}: head ${number} after ${this.highest}`)
     for (let at = Math.max(this.highest, -1) + 1; at <= number; at++) this.seenAtMs[at] = performance.now()
     this.highest = Math.max(this.highest, number)
   }

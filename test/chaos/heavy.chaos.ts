@@ -22,10 +22,10 @@ import { type LoadOrder, type LoadReport, startLoad } from '#test/bench/load.ts'
 import { rootAfter } from '#test/bench/m1/root-after.ts'
 import { addressOf, slotKey } from '#test/bench/m1/world.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
-import { post, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { post, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { numberFlag, wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './chaos.ts'
+import type { ChaosScenario } from './chaos.ts'
 
 const WORLD_SLOTS = 50_000
 const READY_MS = 300_000
@@ -37,36 +37,36 @@ const PROFILE = { ...M1, accounts: 60, slots: 90 }
 /** The block time of mainnet. */
 const BLOCK_MS = 12_000
 const LIGHT_EVERY_MS = 10
-const LOAD_CORE = 1
+const LOAD_CPU = 1
 /** A period of light reads only. If replicas are unresponsive even then, the machine is too busy. */
-const CALM_MS = 5_000
+const BASELINE_MS = 5_000
 const SLOTS = 1_024
 /** The state history in blocks. It is long enough to keep the queried block's state available. */
-const HORIZON = 512
+const STATE_HISTORY = 512
 /** Delay before a caller retries. Each retry counts as a rejection. */
-const AGAIN_MS = 20
+const RETRY_MS = 20
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'heavy',
   summary:
     '--clients N send heavy requests for --seconds N over --blocks N of the M1 workload, alongside light reads',
   flags: ['clients', 'seconds', 'blocks', 'replicas', 'block-ms'],
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const clients = wholeFlag(flags, 'clients', 10)
     const seconds = numberFlag(flags, 'seconds', quick ? 15 : 60)
     const blocks = wholeFlag(flags, 'blocks', quick ? 96 : 1_024)
     const replicas = wholeFlag(flags, 'replicas', 4)
     const blockMs = wholeFlag(flags, 'block-ms', BLOCK_MS)
-    const rig = await openRig({ blocks, replicas }, say)
+    const rig = await openRig({ blocks, replicas }, log)
     // Light reads run in a separate process: this one compares long responses, which would inflate their
     // latency.
-    const load = startLoad({ core: LOAD_CORE })
+    const load = startLoad({ core: LOAD_CPU })
     try {
-      const kinds = kindsAt(blocks)
-      const expected = await calmly(rig.cluster, kinds)
+      const kinds = heavyRequestsAt(blocks)
+      const expected = await fetchExpected(rig.cluster, kinds)
       const { url } = rig.cluster.gateway
       const evictionsBefore = await evictionsOf(url)
-      await load.run(lightReads(url, CALM_MS / 1_000))
+      await load.run(lightReads(url, BASELINE_MS / 1_000))
       const calm = (await evictionsOf(url)) - evictionsBefore
       const counts = noCounts()
       // Comparing long responses is the callers' work, and real callers run on their own machines.
@@ -75,7 +75,7 @@ export const fire: Fire = {
       const [light] = await Promise.all([
         load.run(lightReads(url, seconds)),
         ...Array.from({ length: clients }, (_, i) =>
-          askOn(url, { kinds, expected, first: i, endMs }, counts),
+          requestLoop(url, { kinds, expected, first: i, endMs }, counts),
         ),
         rig.grow(endMs, blockMs),
       ])
@@ -88,13 +88,13 @@ export const fire: Fire = {
   },
 }
 
-interface Kind {
+interface HeavyRequest {
   readonly method: string
   readonly params: readonly unknown[]
 }
 
 /** Returns the heavy requests, all pinned to one block so that the correct responses do not change. */
-function kindsAt(block: number): readonly Kind[] {
+function heavyRequestsAt(block: number): readonly HeavyRequest[] {
   const at = `0x${block.toString(16)}`
   const event = toHex(slotKey(0, 20))
   const slots = Array.from({ length: SLOTS }, (_, i) => toHex(slotKey(0, i)))
@@ -112,16 +112,19 @@ interface Counts {
   answered: number
   refused: number
   /** The messages of rejected requests, by method. */
-  readonly refusals: Set<string>
+  readonly rejections: Set<string>
   readonly wrong: string[]
 }
 
 const noCounts = (): Counts => ({
-  ...{ answered: 0, refused: 0, refusals: new Set<string>(), wrong: [] },
+  ...{ answered: 0, refused: 0, rejections: new Set<string>(), wrong: [] },
 })
 
 /** Fetches the expected responses before the load starts. All replicas must agree on them. */
-async function calmly({ replicas }: Cluster, kinds: readonly Kind[]): Promise<readonly string[]> {
+async function fetchExpected(
+  { replicas }: Cluster,
+  kinds: readonly HeavyRequest[],
+): Promise<readonly string[]> {
   const answers: string[] = []
   for (const { method, params } of kinds) {
     const texts = new Set<string>()
@@ -136,14 +139,14 @@ async function calmly({ replicas }: Cluster, kinds: readonly Kind[]): Promise<re
   return answers
 }
 
-async function textOf(url: string, { method, params }: Kind): Promise<string> {
+async function textOf(url: string, { method, params }: HeavyRequest): Promise<string> {
   return (await post(url, { jsonrpc: '2.0', id: 1, method, params })).text()
 }
 
-async function askOn(
+async function requestLoop(
   url: string,
   asks: {
-    readonly kinds: readonly Kind[]
+    readonly kinds: readonly HeavyRequest[]
     readonly expected: readonly string[]
     readonly first: number
     readonly endMs: number
@@ -153,19 +156,19 @@ async function askOn(
   const { kinds, expected, first, endMs } = asks
   for (let turn = first; performance.now() < endMs; turn++) {
     const which = turn % kinds.length
-    const kind = kinds[which] as Kind
+    const kind = kinds[which] as HeavyRequest
     const text = await textOf(url, kind)
     if (text === expected[which]) counts.answered++
-    else if (isRefusal(text)) {
+    else if (isRejection(text)) {
       counts.refused++
-      counts.refusals.add(`${kind.method}: ${text}`)
-      await sleep(AGAIN_MS)
+      counts.rejections.add(`${kind.method}: ${text}`)
+      await sleep(RETRY_MS)
     } else counts.wrong.push(`${kind.method}: ${text.slice(0, 300)}`)
   }
 }
 
-function isRefusal(text: string): boolean {
-  const { error } = JSON.parse(text) as RpcAnswer
+function isRejection(text: string): boolean {
+  const { error } = JSON.parse(text) as JsonRpcResponse
   return error !== undefined && [-32002, -32005].includes(error.code)
 }
 
@@ -189,7 +192,7 @@ async function evictionsOf(url: string): Promise<number> {
 }
 
 function report(
-  { answered, refused, refusals, wrong }: Counts,
+  { answered, refused, rejections, wrong }: Counts,
   light: LoadReport,
   shape: Readonly<Record<'clients' | 'replicas' | 'seconds' | 'blocks' | 'calm' | 'evictions', number>>,
 ) {
@@ -198,7 +201,7 @@ function report(
   if (answered === 0) violations.push('no heavy request succeeded')
   const { calm, evictions } = shape
   if (calm === 0) {
-    if (refused > 0) violations.push(`${refused} heavy requests were rejected: ${[...refusals].join(', ')}`)
+    if (refused > 0) violations.push(`${refused} heavy requests were rejected: ${[...rejections].join(', ')}`)
     if (light.failures > 0)
       violations.push(`${light.failures} light reads failed, the first: ${light.firstFailure}`)
     if (evictions > 0) violations.push(`a replica was evicted as dead ${evictions} times`)
@@ -230,7 +233,7 @@ interface Rig {
 /** Starts a feed of M1 blocks with valid state roots, and replicas that have caught up with it. */
 async function openRig(
   { blocks, replicas }: { readonly blocks: number; readonly replicas: number },
-  say: (line: string) => void,
+  progress: (line: string) => void,
 ): Promise<Rig> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-heavy-'))
   const genesisFile = join(dir, 'genesis.json')
@@ -244,7 +247,7 @@ async function openRig(
   try {
     const cluster = await startCluster({
       ...UNCACHED,
-      ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas, horizon: HORIZON },
+      ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas, horizon: STATE_HISTORY },
       // The result must not depend on a slow machine, so calls may run as long as a gateway waits for them.
       replicaOptions: ['--trie', '--rpc-evm-timeout', '30s'],
       onFeed: (log) => log.append([feed.generation]),
@@ -252,7 +255,7 @@ async function openRig(
     const log = await cluster.openFeed()
     for (let i = 0; i < blocks; i++) await log.append(feed.next())
     await log.close()
-    say(`published ${blocks} blocks to the feed`)
+    progress(`published ${blocks} blocks to the feed`)
     await waitFor(
       'the gateway to serve the last block',
       READY_MS,
@@ -261,7 +264,7 @@ async function openRig(
           `"0x${blocks.toString(16)}"`,
         ) || undefined,
     )
-    say('all replicas have caught up')
+    progress('all replicas have caught up')
     return {
       cluster,
       grow: (endMs, blockMs) => growUntil(cluster, feed, { endMs, blockMs }),
@@ -270,9 +273,9 @@ async function openRig(
         await close()
       },
     }
-  } catch (thrown) {
+  } catch (error) {
     await close()
-    throw thrown
+    throw error
   }
 }
 

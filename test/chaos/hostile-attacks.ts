@@ -4,12 +4,12 @@
  */
 import { messageOf } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
-import { createHostile, type HostileRequest, wrongAnswer } from './hostile-bodies.ts'
+import { createHostileRequests, type HostileRequest, validateResponse } from './hostile-bodies.ts'
 import type { HostileCall, HostileCalls } from './hostile-calls.ts'
 import { openHostileSocket } from './hostile-socket.ts'
-import { LastAnswered, openRaw, sendMutatedHead } from './raw-http.ts'
+import { ClosedByServerError, openRaw, sendMutatedHead } from './raw-http.ts'
 
-export interface Siege {
+export interface AttackContext {
   readonly url: string
   readonly prng: Prng
   readonly calls: HostileCalls
@@ -35,10 +35,10 @@ const TRY_AGAIN_LATER = 1013
 
 export async function overHttp(
   requests: number,
-  { url, prng, calls, violations, count }: Siege,
+  { url, prng, calls, violations, count }: AttackContext,
 ): Promise<void> {
   const port = Number(new URL(url).port)
-  const next = createHostile(prng.unit, calls.any)
+  const next = createHostileRequests(prng.unit, calls.any)
   let left = requests
   await inParallel(CONNECTIONS, async () => {
     let connection = openRaw(port)
@@ -46,14 +46,14 @@ export async function overHttp(
       const current = connection
       try {
         const { status, contentType, body } = await (await current).post(request.body, request.contentType)
-        const wrong = wrongAnswer(status, contentType, body, request.maySayNothing)
+        const wrong = validateResponse(status, contentType, body, request.allowsEmptyResponse)
         if (wrong !== undefined)
           violations.push(`${wrong}: ${startOf(request.body)} → ${status} ${startOf(body)}`)
         count(outcomeOf(body))
-      } catch (thrown) {
+      } catch (error) {
         if (connection === current) connection = openRaw(port)
-        if (thrown instanceof LastAnswered && attempt < ATTEMPTS_MAX) await ask(request, attempt + 1)
-        else violations.push(`no response (${messageOf(thrown)}): ${startOf(request.body)}`)
+        if (error instanceof ClosedByServerError && attempt < ATTEMPTS_MAX) await ask(request, attempt + 1)
+        else violations.push(`no response (${messageOf(error)}): ${startOf(request.body)}`)
       }
     }
     await inParallel(PIPELINE, async () => {
@@ -69,9 +69,9 @@ export async function overHttp(
  */
 export async function overSockets(
   requests: number,
-  { url, prng, calls, violations, count }: Siege,
+  { url, prng, calls, violations, count }: AttackContext,
 ): Promise<void> {
-  const next = createHostile(prng.unit, calls.any)
+  const next = createHostileRequests(prng.unit, calls.any)
   const open = () => openHostileSocket(url, violations)
   let left = requests
   await inParallel(CONNECTIONS, async () => {
@@ -79,12 +79,12 @@ export async function overSockets(
     for (; left-- > 0; count('sockets')) {
       let request = next()
       while (!request.isJson && !prng.chance(NOT_JSON_CHANCE)) request = next()
-      if (request.maySayNothing) {
+      if (request.allowsEmptyResponse) {
         if (!telling.isOpen()) telling = await open()
         telling.send(request.body)
         continue
       }
-      const answer = await asking.ask(request.body)
+      const answer = await asking.request(request.body)
       if (typeof answer === 'string') count(outcomeOf(answer))
       else violations.push(`no response (closed with ${answer}): ${startOf(request.body)}`)
       if (typeof answer === 'string' && !answer.includes('"code":-32700')) continue
@@ -98,7 +98,7 @@ export async function overSockets(
 /** Subscribes beyond the limit on each connection, then drops the connection without a closing handshake. */
 export async function subscriptions(
   requests: number,
-  { url, calls, violations, count }: Siege,
+  { url, calls, violations, count }: AttackContext,
 ): Promise<void> {
   for (let left = requests; left > 0; ) {
     const socket = await openHostileSocket(url, violations)
@@ -106,7 +106,7 @@ export async function subscriptions(
     await inParallel(SUBSCRIBING_AT_ONCE, async () => {
       for (; left > until && socket.isOpen(); count('subscriptions')) {
         left--
-        const answer = await socket.ask(textOf(calls.subscription()))
+        const answer = await socket.request(textOf(calls.subscription()))
         if (typeof answer === 'string') count(`subscription_${outcomeOf(answer)}`)
         else if (answer !== TRY_AGAIN_LATER)
           violations.push(`a subscription flood was closed with code ${answer}`)
@@ -117,19 +117,22 @@ export async function subscriptions(
 }
 
 /** Sends resource-exhaustion calls, alternating between HTTP and a WebSocket. */
-export async function bombs(requests: number, { url, calls, violations, count }: Siege): Promise<void> {
+export async function bombs(
+  requests: number,
+  { url, calls, violations, count }: AttackContext,
+): Promise<void> {
   const byHttp = async (text: string): Promise<string> => {
     const connection = await openRaw(Number(new URL(url).port))
     const { status, contentType, body } = await connection
       .post(Buffer.from(text), 'application/json')
       .finally(connection.close)
-    const wrong = wrongAnswer(status, contentType, body, false)
+    const wrong = validateResponse(status, contentType, body, false)
     if (wrong !== undefined) throw new Error(wrong)
     return body
   }
   const bySocket = async (text: string): Promise<string> => {
     const socket = await openHostileSocket(url, violations)
-    const answer = await socket.ask(text)
+    const answer = await socket.request(text)
     socket.close()
     if (typeof answer === 'number') throw new Error(`closed with ${answer}`)
     return answer
@@ -140,13 +143,16 @@ export async function bombs(requests: number, { url, calls, violations, count }:
       const text = textOf(calls.bomb())
       await (left % 2 === 0 ? byHttp : bySocket)(text).then(
         (answer) => count(`bomb_${outcomeOf(answer)}`),
-        (thrown) => violations.push(`no valid response (${messageOf(thrown)}): ${text}`),
+        (error) => violations.push(`no valid response (${messageOf(error)}): ${text}`),
       )
     }
   })
 }
 
-export async function mutatedHeads(heads: number, { url, prng, violations, count }: Siege): Promise<void> {
+export async function mutatedHeads(
+  heads: number,
+  { url, prng, violations, count }: AttackContext,
+): Promise<void> {
   let left = heads
   await inParallel(CONNECTIONS, async () => {
     for (; left-- > 0; count('heads')) {
@@ -164,8 +170,8 @@ function outcomeOf(answer: string): string {
   return code === undefined ? 'result' : `error_${code}`
 }
 
-function inParallel(lanes: number, run: () => Promise<void>): Promise<unknown> {
-  return Promise.all(Array.from({ length: lanes }, run))
+function inParallel(concurrency: number, run: () => Promise<void>): Promise<unknown> {
+  return Promise.all(Array.from({ length: concurrency }, run))
 }
 
 function textOf(call: HostileCall): string {

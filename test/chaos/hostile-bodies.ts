@@ -2,7 +2,7 @@
 import type { HostileCall } from './hostile-calls.ts'
 
 const WHITE_SPACE = Buffer.from(' \t\r\n')
-const STRANGE: readonly unknown[] = [
+const EDGE_VALUES: readonly unknown[] = [
   null, true, -1, 1e308, 0.1, '', '0x', '0x0g', 'latest', `0x${'f'.repeat(70)}`, [], {}, [[]], { a: { b: [] } },
   '\u0000', '\ud800', '💣'.repeat(50), { __proto__: 1, constructor: 2 }, '0x'.padEnd(5_000, '0'), Number.MAX_SAFE_INTEGER,
 ] // biome-ignore format: one table
@@ -12,7 +12,7 @@ export interface HostileRequest {
   readonly contentType: string
   readonly isJson: boolean
   /** True if the body holds only notifications or no calls. An empty response is then valid. */
-  readonly maySayNothing: boolean
+  readonly allowsEmptyResponse: boolean
 }
 
 /**
@@ -20,7 +20,10 @@ export interface HostileRequest {
  *
  * @param random returns numbers from 0 to 1
  */
-export function createHostile(random: () => number, anyCall: () => HostileCall): () => HostileRequest {
+export function createHostileRequests(
+  random: () => number,
+  anyCall: () => HostileCall,
+): () => HostileRequest {
   const upTo = (n: number): number => Math.floor(random() * n)
   const oneOf = <T>(list: readonly T[]): T => list[upTo(list.length)] as T
   const good = (): Record<string, unknown> => ({ jsonrpc: '2.0', id: upTo(1_000), ...anyCall() })
@@ -30,17 +33,17 @@ export function createHostile(random: () => number, anyCall: () => HostileCall):
     const params = call['params'] as unknown[]
     switch (upTo(8)) {
       case 0:
-        params[upTo(params.length + 1)] = oneOf(STRANGE)
+        params[upTo(params.length + 1)] = oneOf(EDGE_VALUES)
         break
       case 1:
-        call['params'] = oneOf(STRANGE)
+        call['params'] = oneOf(EDGE_VALUES)
         break
       case 2:
-        call['id'] = oneOf(STRANGE)
+        call['id'] = oneOf(EDGE_VALUES)
         break
       case 3:
         call['method'] = oneOf([
-          ...STRANGE,
+          ...EDGE_VALUES,
           'eth_'.repeat(upTo(2_000)),
           'eth_subscribe',
           'admin_peers',
@@ -48,16 +51,16 @@ export function createHostile(random: () => number, anyCall: () => HostileCall):
         ])
         break
       case 4:
-        call['jsonrpc'] = oneOf(STRANGE)
+        call['jsonrpc'] = oneOf(EDGE_VALUES)
         break
       case 5:
         delete call[oneOf(['id', 'method', 'params', 'jsonrpc'])]
         break
       case 6:
-        call[oneOf(['extra', 'ID', '__proto__', ''])] = oneOf(STRANGE)
+        call[oneOf(['extra', 'ID', '__proto__', ''])] = oneOf(EDGE_VALUES)
         break
       case 7:
-        for (let i = upTo(40); i > 0; i--) params.push(oneOf(STRANGE))
+        for (let i = upTo(40); i > 0; i--) params.push(oneOf(EDGE_VALUES))
     }
     return call
   }
@@ -79,7 +82,7 @@ export function createHostile(random: () => number, anyCall: () => HostileCall):
   const batch = (): string => {
     const length = oneOf([0, 1, 2, 10, 100, 1_000, 1_001, 1_500])
     const item = oneOf<() => unknown>([
-      () => oneOf(STRANGE),
+      () => oneOf(EDGE_VALUES),
       spoiled,
       good,
       () => ({ jsonrpc: '2.0', method: 'eth_chainId' }),
@@ -126,31 +129,31 @@ export function createHostile(random: () => number, anyCall: () => HostileCall):
       random() < 0.95
         ? 'application/json'
         : oneOf(['text/plain', '', 'application/json;x', 'a/b', 'APPLICATION/JSON'])
-    return { body, contentType, ...natureOf(body) }
+    return { body, contentType, ...classifyBody(body) }
   }
 }
 
-function natureOf(body: Uint8Array): Pick<HostileRequest, 'isJson' | 'maySayNothing'> {
+function classifyBody(body: Uint8Array): Pick<HostileRequest, 'isJson' | 'allowsEmptyResponse'> {
   try {
     const calls: unknown[] = [JSON.parse(Buffer.from(body).toString())].flat()
     const hasNoId = (call: unknown): boolean => typeof call === 'object' && call !== null && !('id' in call)
-    return { isJson: true, maySayNothing: calls.length > 0 && calls.every(hasNoId) }
+    return { isJson: true, allowsEmptyResponse: calls.length > 0 && calls.every(hasNoId) }
   } catch {
-    return { isJson: false, maySayNothing: body.every((byte) => WHITE_SPACE.includes(byte)) } // like geth: HTTP 200 with an empty body
+    return { isJson: false, allowsEmptyResponse: body.every((byte) => WHITE_SPACE.includes(byte)) } // like geth: HTTP 200 with an empty body
   }
 }
 
 /** Validates a JSON-RPC response. Returns what is wrong with it, or undefined if it is valid. */
-export function wrongAnswer(
+export function validateResponse(
   status: number,
   contentType: string,
   body: string,
-  maySayNothing: boolean,
+  allowsEmptyResponse: boolean,
 ): string | undefined {
   if (![200, 400, 413, 415, 503].includes(status)) return `status ${status}`
   if (!contentType.startsWith('application/json'))
     return status === 413 || status === 415 || body === '' ? undefined : 'no JSON'
-  if (body === '') return maySayNothing ? undefined : 'an empty response'
+  if (body === '') return allowsEmptyResponse ? undefined : 'an empty response'
   let parsed: unknown
   try {
     parsed = JSON.parse(body)
@@ -160,13 +163,13 @@ export function wrongAnswer(
   const items: readonly unknown[] = Array.isArray(parsed) ? parsed : [parsed]
   if (items.length === 0) return 'an empty list'
   for (const item of items) {
-    const wrong = wrongItem(item)
+    const wrong = validateItem(item)
     if (wrong !== undefined) return wrong
   }
   return undefined
 }
 
-function wrongItem(item: unknown): string | undefined {
+function validateItem(item: unknown): string | undefined {
   if (typeof item !== 'object' || item === null || Array.isArray(item))
     return 'a response that is not an object'
   const { jsonrpc, id, result, error } = item as Record<string, unknown>

@@ -48,7 +48,7 @@ const RUNNING_CODE = SIGNATURES.filter(({ params }) =>
 )
 
 /** Value generators, looked up by parameter name and then by type. */
-type Makers = Partial<Record<string, () => unknown>>
+type Generators = Partial<Record<string, () => unknown>>
 
 /**
  * Creates the call generator.
@@ -81,15 +81,15 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
     filter: () => ({ fromBlock: number(), toBlock: number(), ...criteria() }),
     traceFilter: () => ({ fromBlock: 'latest', toBlock: number(), toAddress: some(address) }),
   } satisfies Record<TypeName & Uncapitalize<TypeName>, () => unknown>
-  const around = (called: () => unknown): Makers => ({
+  const around = (called: () => unknown): Generators => ({
     ...{ call: called, types, options: () => pick(TRACERS) },
     calls: () => [called(), called()].map((one) => [one, types()]),
     simulation: () => ({ blockStateCalls: [{ calls: [called(), called()] }], traceTransfers: true }),
   })
-  const fill = ({ method, params }: Signature & { method: string }, byName: Makers): HostileCall => ({
+  const fill = ({ method, params }: Signature & { method: string }, byName: Generators): HostileCall => ({
     method,
     params: params.map(({ name, type, isList }) => {
-      const make = (byType as Makers)[type] ?? byType.object
+      const make = (byType as Generators)[type] ?? byType.object
       return byName[name]?.() ?? (isList ? some(make) : make())
     }),
   })

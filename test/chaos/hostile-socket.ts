@@ -2,14 +2,14 @@
 import { once } from 'node:events'
 import { scaled } from '#test/support/wait.ts'
 import { WebSocket } from 'ws'
-import { wrongAnswer } from './hostile-bodies.ts'
+import { validateResponse } from './hostile-bodies.ts'
 
 export interface HostileSocket {
   /**
    * Sends a message and resolves with the next response, whichever message that belongs to, or with the close
    * code if the connection closes first.
    */
-  ask(message: Uint8Array | string): Promise<string | number>
+  request(message: Uint8Array | string): Promise<string | number>
   /** Sends a message that may get no response. */
   send(message: Uint8Array): void
   isOpen(): boolean
@@ -17,7 +17,7 @@ export interface HostileSocket {
 }
 
 /** Far above any timeout of the server. When it expires, the connection is terminated with code 1006. */
-const ANSWER_MS_MAX = scaled(150_000)
+const RESPONSE_TIMEOUT_MS = scaled(150_000)
 /** On a busy machine the handshake may exceed the server's timeout, so connecting is retried. */
 const CONNECTS_MAX = 3
 const NOTIFICATION = /^\{"jsonrpc":"2\.0","method":"\w+","params":\{"subscription":"0x[^]*\}\}$/
@@ -25,13 +25,13 @@ const NOTIFICATION = /^\{"jsonrpc":"2\.0","method":"\w+","params":\{"subscriptio
 export async function openHostileSocket(url: string, violations: string[]): Promise<HostileSocket> {
   const socket = await connect(url)
   const waiting: ((answer: string | number) => void)[] = []
-  const timer = setTimeout(() => socket.terminate(), ANSWER_MS_MAX)
+  const timer = setTimeout(() => socket.terminate(), RESPONSE_TIMEOUT_MS)
   let endCode: number | undefined
   socket.on('message', (data: Buffer) => {
     const text = data.toString()
     if (NOTIFICATION.test(text)) return
     timer.refresh()
-    const wrong = wrongAnswer(200, 'application/json', text, false)
+    const wrong = validateResponse(200, 'application/json', text, false)
     if (wrong !== undefined) violations.push(`${wrong} over a WebSocket: ${text.slice(0, 200)}`)
     waiting.shift()?.(text)
   })
@@ -42,7 +42,7 @@ export async function openHostileSocket(url: string, violations: string[]): Prom
     for (const resolve of waiting.splice(0)) resolve(code)
   })
   return {
-    async ask(message) {
+    async request(message) {
       socket.send(message)
       return endCode ?? new Promise((resolve) => waiting.push(resolve))
     },
@@ -57,8 +57,8 @@ async function connect(url: string, attempt = 1): Promise<WebSocket> {
   try {
     await once(socket, 'open')
     return socket
-  } catch (thrown) {
-    if (attempt === CONNECTS_MAX) throw thrown
+  } catch (error) {
+    if (attempt === CONNECTS_MAX) throw error
     return connect(url, attempt + 1)
   }
 }

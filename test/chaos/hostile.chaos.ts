@@ -15,8 +15,15 @@ import type { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
-import { bombs, mutatedHeads, overHttp, overSockets, type Siege, subscriptions } from './hostile-attacks.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
+import {
+  bombs,
+  mutatedHeads,
+  overHttp,
+  overSockets,
+  type AttackContext,
+  subscriptions,
+} from './hostile-attacks.ts'
 import { createHostileCalls } from './hostile-calls.ts'
 import { anonymousBytes } from './rig.ts'
 
@@ -32,7 +39,7 @@ const SHARES = [
 ] as const
 const ROUNDS = 8
 /** Maximum number of violations printed after a round. */
-const SAID_MAX = 5
+const LOGGED_MAX = 5
 const MIB = 1024 * 1024
 const PEAK_BYTES_MAX = 1_024 * MIB
 /**
@@ -42,8 +49,8 @@ const PEAK_BYTES_MAX = 1_024 * MIB
  * MiB per thread.
  */
 const GROWTH_BYTES_MAX = { objects: 64 * MIB, EVMs: 128 * MIB, malloc: 64 * MIB }
-type Part = keyof typeof GROWTH_BYTES_MAX
-const PARTS = Object.keys(GROWTH_BYTES_MAX) as Part[]
+type MemoryCategory = keyof typeof GROWTH_BYTES_MAX
+const MEMORY_CATEGORIES = Object.keys(GROWTH_BYTES_MAX) as MemoryCategory[]
 const ARENA_BYTES = 64 * MIB
 const SETTLE_MS = 1_000
 /** A process returns freed pages every five seconds (io/node/memory/allocator.ts). */
@@ -59,22 +66,22 @@ interface Target {
   readonly process: DroverProcess
   peakBytes: number
   /** Memory in bytes after each round, measured after a garbage collection. */
-  readonly settled: Record<Part | 'all', number>[]
+  readonly settled: Record<MemoryCategory | 'all', number>[]
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'hostile',
   summary:
     'hostile requests over HTTP and WebSockets at a replica and a gateway (--requests N, --heads N, --seed N)',
   flags: ['requests', 'heads', 'seed'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { requests, heads, seed } = parseFlags({ quick, flags })
-    say(`seed ${seed}`)
+    log(`seed ${seed}`)
     // Each bomb runs until its gas ends, also on a busy machine.
     const replicaOptions = ['--rpc-evm-timeout', '60s']
-    await using chain = await collecting(() => startTokenChain({ replicas: 1, replicaOptions }))
+    await using chain = await withCollectOnSignal(() => startTokenChain({ replicas: 1, replicaOptions }))
     const violations: string[] = []
     const counts: Record<string, number> = { seed }
     const count = (name: string): void => void (counts[name] = (counts[name] ?? 0) + 1)
@@ -92,21 +99,25 @@ export const fire: Fire = {
       for (let round = 1; round <= ROUNDS; round++)
         for (const { name, url, process, settled } of targets) {
           const known = violations.length
-          const siege = { url, prng, violations, count, calls: createHostileCalls(prng, hashesOf(chain)) }
-          const attacks = SHARES.map(([attack, share]) => attack(part(requests * share), siege))
-          await liveThrough(Promise.all([...attacks, mutatedHeads(part(heads), siege)]), chain, siege)
+          const context = { url, prng, violations, count, calls: createHostileCalls(prng, hashesOf(chain)) }
+          const attacks = SHARES.map(([attack, share]) => attack(part(requests * share), context))
+          await runBackgroundLoad(
+            Promise.all([...attacks, mutatedHeads(part(heads), context)]),
+            chain,
+            context,
+          )
           const bytes = await collect(process, round)
           settled.push(bytes)
-          const parts = PARTS.map((part) => `${part} ${mib(bytes[part])}`).join(', ')
-          say(
+          const parts = MEMORY_CATEGORIES.map((part) => `${part} ${mib(bytes[part])}`).join(', ')
+          log(
             `${name}, round ${round} of ${ROUNDS}: ${mib(bytes.all)} (${parts}), ${violations.length} violations`,
           )
-          violations.slice(known, known + SAID_MAX).forEach(say)
+          violations.slice(known, known + LOGGED_MAX).forEach(log)
         }
       await chain.grow()
       await chain.served()
-    } catch (thrown) {
-      violations.unshift(`the run was aborted: ${messageOf(thrown)}`)
+    } catch (error) {
+      violations.unshift(`the run was aborted: ${messageOf(error)}`)
     }
     clearInterval(watch)
     const processes = [master, ...targets.map(({ process }) => process)]
@@ -125,7 +136,7 @@ export const fire: Fire = {
  * Runs `start` with collect-on-signal.ts preloaded into the processes that it spawns, so that `collect` works
  * on them.
  */
-async function collecting<T>(start: () => Promise<T>): Promise<T> {
+async function withCollectOnSignal<T>(start: () => Promise<T>): Promise<T> {
   process.env['NODE_OPTIONS'] = `--expose-gc --import=${join(import.meta.dirname, 'collect-on-signal.ts')}`
   try {
     return await start()
@@ -173,10 +184,10 @@ function hashesOf({ blocks }: TokenChain): readonly string[] {
 }
 
 /** Keeps the chain growing and another caller reading a balance while the attacks run. */
-async function liveThrough(
+async function runBackgroundLoad(
   attacks: Promise<unknown>,
   chain: TokenChain,
-  { url, violations, count }: Siege,
+  { url, violations, count }: AttackContext,
 ): Promise<void> {
   const body = { jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [HOLDERS[0], 'latest'] }
   let isOver = false
@@ -204,7 +215,7 @@ async function liveThrough(
 
 function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
   if (peakBytes > PEAK_BYTES_MAX) return [`the ${name} used ${mib(peakBytes)}`]
-  return PARTS.flatMap((part) => {
+  return MEMORY_CATEGORIES.flatMap((part) => {
     const bytes = settled.map((round) => round[part])
     const growthBytes = Math.min(...bytes.slice(-2)) - Math.max(...bytes.slice(0, ROUNDS / 2))
     return growthBytes > GROWTH_BYTES_MAX[part]
@@ -223,7 +234,7 @@ function mib(bytes = 0): string {
   return `${Math.round(bytes / MIB)} MiB`
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     requests: wholeFlag(flags, 'requests', quick ? 10_000 : 1_000_000),
     heads: wholeFlag(flags, 'heads', quick ? 600 : 50_000),

@@ -17,7 +17,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
 import { LIBRARIES, needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 /** ponder reads all but the last 30 blocks with its historical sync, which queries ranges. */
 const HISTORY_BLOCKS = 40
@@ -32,27 +32,27 @@ interface Indexer extends AsyncDisposable {
   get(path: string): Promise<string>
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'indexer',
   summary: 'ponder indexes through a gateway and through geth, under reorgs and replica kills (--reorgs N)',
   flags: ['reorgs'],
   checkFlags: parseFlags,
   missing: () => needs('geth', 'libraries').skip,
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { reorgs } = parseFlags({ quick, flags })
     await using chain = await startTokenChain({ replicas: 2 })
     while (chain.blocks.length < HISTORY_BLOCKS) await chain.grow()
     await chain.served()
     const { url } = chain.cluster.gateway
     await using theirs = await startIndexer(chain.geth.http, chain.geth.webSocket, (line) =>
-      say(`ponder at geth: ${line}`),
+      log(`ponder at geth: ${line}`),
     )
     await using ours = await startIndexer(url, url.replace('http', 'ws'), (line) =>
-      say(`ponder at the gateway: ${line}`),
+      log(`ponder at the gateway: ${line}`),
     )
     const followed = () => follow(chain, [theirs, ours])
     await followed()
-    say('both indexers have synced the history')
+    log('both indexers have synced the history')
     const violations: string[] = []
     const over = new AbortController()
     const reorganise = async (): Promise<void> => {
@@ -61,13 +61,13 @@ export const fire: Fire = {
         await followed()
         await chain.reorg(1 + (i % DEPTH_MAX))
         await followed()
-        say(`both indexers have followed a reorg of depth ${1 + (i % DEPTH_MAX)}`)
+        log(`both indexers have followed a reorg of depth ${1 + (i % DEPTH_MAX)}`)
       }
     }
     const [kills] = await Promise.all([
       killReplicas(chain, over.signal),
       reorganise()
-        .catch((thrown) => violations.push(messageOf(thrown)))
+        .catch((error) => violations.push(messageOf(error)))
         .finally(() => over.abort()),
     ])
     const [wanted, got] = [await eventsOf(theirs), await eventsOf(ours)]
@@ -133,7 +133,7 @@ async function eventsOf(indexer: Indexer): Promise<unknown[]> {
   return (JSON.parse(await indexer.get('/events')) as { json: string }[]).map(({ json }) => JSON.parse(json))
 }
 
-async function startIndexer(http: string, webSocket: string, say: (line: string) => void): Promise<Indexer> {
+async function startIndexer(http: string, webSocket: string, log: (line: string) => void): Promise<Indexer> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-ponder-'))
   cpSync(join(import.meta.dirname, '..', 'e2e', 'clients', 'ponder'), dir, { recursive: true })
   symlinkSync(join(LIBRARIES, 'node_modules'), join(dir, 'node_modules'))
@@ -155,7 +155,7 @@ async function startIndexer(http: string, webSocket: string, say: (line: string)
   process.once('exit', () => child.kill('SIGKILL'))
   for (const input of [child.stdout, child.stderr])
     createInterface({ input }).on('line', (line) => {
-      if (!line.includes('INFO')) say(line)
+      if (!line.includes('INFO')) log(line)
     })
   return {
     get: async (path) => (await fetch(`http://127.0.0.1:${port}${path}`)).text(),
@@ -167,7 +167,7 @@ async function startIndexer(http: string, webSocket: string, say: (line: string)
   }
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     reorgs: wholeFlag(flags, 'reorgs', quick ? DEPTH_MAX : 5 * DEPTH_MAX),
   } as const

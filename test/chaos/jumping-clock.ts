@@ -5,14 +5,14 @@
 import { readFileSync } from 'node:fs'
 
 const file = process.env['CHAOS_CLOCK_FILE']
-const LOOK_EVERY_MS = 50
+const POLL_MS = 50
 
 if (file !== undefined) {
   const RealDate = Date
   let offsetMs = 0
   let lookedMs = Number.NEGATIVE_INFINITY
   const now = (): number => {
-    if (performance.now() - lookedMs > LOOK_EVERY_MS) {
+    if (performance.now() - lookedMs > POLL_MS) {
       lookedMs = performance.now()
       const next = Number(readFileSync(file, 'utf8') || 0)
       if (next !== offsetMs) process.stderr.write(`the wall clock jumped by ${next - offsetMs} ms\n`)
@@ -25,5 +25,5 @@ if (file !== undefined) {
       Reflect.construct(target, args.length === 0 ? [now()] : args, type) as Date,
     get: (target, name, receiver) => (name === 'now' ? now : Reflect.get(target, name, receiver)) as unknown,
   })
-  setInterval(() => Date.now(), LOOK_EVERY_MS).unref()
+  setInterval(() => Date.now(), POLL_MS).unref()
 }

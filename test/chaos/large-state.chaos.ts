@@ -10,16 +10,16 @@ import { createPrng } from '#lib/prng.ts'
 import { bytesOnDisk, dataFile, PAGE_BYTES } from '#store/lmdb/data-file.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { reading } from '#io/storage/key-value.ts'
-import { addRange, beginCopy, copiedPacks, rangeIn } from '#store/base-state/copy.ts'
-import { type CopyMark, readMark } from '#store/base-state/copy-mark.ts'
+import { addRange, resetSyncedState, readPacks, decodeRange } from '#store/base-state/copy.ts'
+import { type StateSyncMarker, readSyncMarker } from '#store/base-state/copy-mark.ts'
 import { type Entry, isEnd, nextHash } from '#store/base-state/entries.ts'
-import { type PoolMember, startPool, untilWhole } from '#test/e2e/geth/attached/pool.ts'
-import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { type PoolMember, startPool, untilStateSynced } from '#test/e2e/geth/attached/pool.ts'
+import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import type { Fire } from './chaos.ts'
-import { groupsMissing, openMemoryGroup } from './memory-group.ts'
+import type { ChaosScenario } from './chaos.ts'
+import { cgroupsMissing, openMemoryCgroup } from './memory-group.ts'
 
 const MEMORY_BYTES = 512 << 20
 const ACCOUNTS = 100_000
@@ -30,16 +30,16 @@ const VALUE = new Uint8Array(20).fill(1)
 const SLOT_BYTES = 58
 const BATCH = 100
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'large-state',
   summary: 'a replica with a state of five times its memory applies full blocks and serves reads from disk',
   flags: [],
-  missing: () => needs('geth').skip ?? groupsMissing(),
-  async run({ quick, say }) {
+  missing: () => needs('geth').skip ?? cgroupsMissing(),
+  async run({ quick, log }) {
     await using stack = new AsyncDisposableStack()
-    const group = openMemoryGroup('large-state', MEMORY_BYTES)
+    const group = openMemoryCgroup('large-state', MEMORY_BYTES)
     stack.defer(group.remove)
-    const rig = await startLivingRig({
+    const rig = await startAttachedRig({
       accounts: ACCOUNTS,
       slots: SLOTS,
       seed: 1,
@@ -51,18 +51,18 @@ export const fire: Fire = {
     const pool = await startPool(rig.socket)
     stack.defer(pool.stop)
     const replica = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '100')
-    await untilWhole(replica)
+    await untilStateSynced(replica)
     await replica.process.stop()
     const path = join(replica.dataPath, 'copy')
     const slots = await inflate(path, Math.ceil((5 * MEMORY_BYTES) / SLOT_BYTES / SLOTS))
-    say(`${slots} slots in ${Math.round(bytesOnDisk(path) / 2 ** 20)} MiB`)
-    await replica.process.inGroup(group.procs).start()
+    log(`${slots} slots in ${Math.round(bytesOnDisk(path) / 2 ** 20)} MiB`)
+    await replica.process.inCgroup(group.procs).start()
 
     const rounds = []
     for (let round = 0; round < (quick ? 2 : 10); round++) {
       const [servedMs, read] = await Promise.all([serveBlock(rig, replica), readSlots(rig, replica, round)])
       rounds.push({ servedMs, ...read })
-      say(JSON.stringify(rounds.at(-1)))
+      log(JSON.stringify(rounds.at(-1)))
     }
     const counts = {
       storeToMemory: bytesOnDisk(path) / MEMORY_BYTES,
@@ -92,11 +92,11 @@ export const fire: Fire = {
 async function inflate(path: string, times: number): Promise<number> {
   const small = openLmdb({ path, mode: 'reader', durable: true })
   const large = openLmdb({ path: `${path}.large`, mode: 'writer', durable: true })
-  const mark = reading(small, readMark) as CopyMark
+  const mark = reading(small, readSyncMarker) as StateSyncMarker
   let slots = 0
-  for (let from = beginCopy(large, mark.since).next; !isEnd(from); ) {
-    const range = rangeIn(
-      reading(small, (tx) => copiedPacks(tx, mark, { from, packsMax: 8 })),
+  for (let from = resetSyncedState(large, mark.since).next; !isEnd(from); ) {
+    const range = decodeRange(
+      reading(small, (tx) => readPacks(tx, mark, { from, packsMax: 8 })),
       from,
     )
     const entries = range.entries.flatMap((entry) =>
@@ -125,7 +125,7 @@ function withNeighbours(entry: Entry, times: number): Entry[] {
  * Adds a block, and returns the milliseconds from its announcement to the execution client until the replica
  * serves it.
  */
-async function serveBlock({ network }: LivingRig, { url }: PoolMember): Promise<number> {
+async function serveBlock({ network }: AttachedRig, { url }: PoolMember): Promise<number> {
   await network.block()
   const startMs = performance.now()
   const isServed = async () =>
@@ -138,13 +138,13 @@ async function serveBlock({ network }: LivingRig, { url }: PoolMember): Promise<
  * Reads a tenth of the storage contracts' slots in random order. No slot is read in two rounds, so none comes
  * from a cache.
  */
-async function readSlots({ world, twin }: LivingRig, { url, process }: PoolMember, round: number) {
+async function readSlots({ world, twin }: AttachedRig, { url, process }: PoolMember, round: number) {
   const prng = createPrng(round)
-  const calls = Array.from({ length: (world.keepers * world.slotsEach) / 10 }, (_, i) => {
-    const slot = world.keeperSlot(10 * Math.floor(i / world.keepers) + round)
+  const calls = Array.from({ length: (world.storageContracts * world.slotsEach) / 10 }, (_, i) => {
+    const slot = world.storageSlot(10 * Math.floor(i / world.storageContracts) + round)
     return {
       order: prng.unit(),
-      call: ['eth_getStorageAt', [world.keeper(i % world.keepers), slot, '0x4']] as const,
+      call: ['eth_getStorageAt', [world.storageContract(i % world.storageContracts), slot, '0x4']] as const,
     }
   })
     .sort((a, b) => a.order - b.order)

@@ -15,18 +15,18 @@ import { viem } from '#test/e2e/clients/users/viem.ts'
 import { web3Js } from '#test/e2e/clients/users/web3-js.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { needs } from '#test/support/needs.ts'
-import type { Fire } from './chaos.ts'
+import type { ChaosScenario } from './chaos.ts'
 
 const USERS = Object.entries({ viem, ethers, 'web3.js': web3Js, 'web3.py': web3Py, cast })
 const BLOCK_PAUSE_MS = 1_000
 const BLOCKS_PER_SEND_MAX = 100
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'libraries',
   summary: 'viem, ethers, web3.js, web3.py and cast must get the same results from a gateway as from geth',
   flags: [],
   missing: () => needs('geth', 'libraries').skip,
-  async run({ say }) {
+  async run({ log }) {
     const reader = new Wallet('reader')
     const senders = Array.from({ length: 4 * USERS.length }, (_, i) => new Wallet(`sender ${i}`))
     await using chain = await startTokenChain({ replicas: 1, funded: [reader, ...senders] })
@@ -44,7 +44,7 @@ export const fire: Fire = {
     const violations: string[] = []
     let equal = 0
     const compare = async (what: string, run: (url: string) => Promise<Results>): Promise<void> => {
-      for (const [way, theirs, ours] of ways) {
+      for (const [transport, theirs, ours] of ways) {
         try {
           const [wanted, got] = JSON.parse(stringify([await run(theirs), await run(ours)])) as [
             Results,
@@ -54,11 +54,11 @@ export const fire: Fire = {
             if (isDeepStrictEqual(got[name], wanted[name])) equal++
             else
               violations.push(
-                `${what} over ${way}, ${name}: ${stringify(got[name])}, not ${stringify(wanted[name])}`,
+                `${what} over ${transport}, ${name}: ${stringify(got[name])}, not ${stringify(wanted[name])}`,
               )
-          say(`${what} over ${way}: ${stringify(got['revert'] ?? got).slice(0, 100)}`)
-        } catch (thrown) {
-          violations.push(`${what} over ${way}: ${messageOf(thrown).slice(-1_000)}`)
+          log(`${what} over ${transport}: ${stringify(got['revert'] ?? got).slice(0, 100)}`)
+        } catch (error) {
+          violations.push(`${what} over ${transport}: ${messageOf(error).slice(-1_000)}`)
         }
       }
     }

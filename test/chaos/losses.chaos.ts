@@ -10,7 +10,7 @@ import { messageOf } from '#lib/fault.ts'
 import { rpc } from '#gateway/testing/stage.ts'
 import { startLoad } from '#test/bench/load.ts'
 import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clients/token-chain.ts'
-import { startFront, statusAt } from '#test/e2e/cluster/front.ts'
+import { startGatewayGroup, statusAt } from '#test/e2e/cluster/front.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
@@ -18,11 +18,11 @@ import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
 
 const WAIT_MS = 90_000
-const JOINING_AT_ONCE = 100
+const CONNECT_CONCURRENCY = 100
 const FILTERS = 100
 const LOAD_SECONDS = 3
 const READS = [
@@ -41,27 +41,27 @@ interface Rig {
   readonly chain: TokenChain
   readonly gateways: readonly Gateway[]
   readonly violations: string[]
-  readonly say: (line: string) => void
+  readonly log: (line: string) => void
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'failover',
   summary:
     'replicas are killed under load, then one of three gateways with WebSocket subscribers (--kills N, --clients N)',
   flags: ['kills', 'clients'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { kills, clients } = parseFlags({ quick, flags })
     await using chain = await startTokenChain({ replicas: 3 })
     await chain.cluster.gateway.process.stop()
-    await using front = await startFront([chain.cluster], {
+    await using group = await startGatewayGroup([chain.cluster], {
       gateways: Array(3).fill(UNCACHED.gatewayOptions),
     })
-    const gateways = front.gateways.map((process, i) => ({ process, url: front.urls[i] as string }))
-    const rig: Rig = { chain, gateways, violations: [], say }
-    const load = await loseReplicas(kills, rig)
-    const crowd = await loseGateway(clients, rig)
+    const gateways = group.gateways.map((process, i) => ({ process, url: group.urls[i] as string }))
+    const rig: Rig = { chain, gateways, violations: [], log }
+    const load = await failReplicas(kills, rig)
+    const crowd = await failGateway(clients, rig)
     return {
       verdict: `${kills} replicas killed and ${kills} paused: ${load.failed} of ${load.requests} requests failed; of ${clients} WebSockets ${crowd.resumed} resumed in ${crowd.resumeMs} ms, ${crowd.wrong} have a gap or a duplicate`,
       violations: rig.violations,
@@ -70,7 +70,7 @@ export const fire: Fire = {
   },
 }
 
-async function loseReplicas(kills: number, { chain, gateways, violations, say }: Rig) {
+async function failReplicas(kills: number, { chain, gateways, violations, log }: Rig) {
   await using stack = new AsyncDisposableStack()
   const load = stack.adopt(startLoad({ core: 1 }), (one) => one.close())
   const counts = { requests: 0, failed: 0 }
@@ -95,13 +95,13 @@ async function loseReplicas(kills: number, { chain, gateways, violations, say }:
     if (failures > 0) violations.push(`${failures} requests failed in round ${round + 1}: ${firstFailure}`)
     counts.requests += requests
     counts.failed += failures
-    say(`round ${round + 1}: ${failures} of ${requests} failed, the slowest took ${Math.round(maxMs)} ms`)
+    log(`round ${round + 1}: ${failures} of ${requests} failed, the slowest took ${Math.round(maxMs)} ms`)
     await killed?.start()
   }
   return counts
 }
 
-async function loseGateway(clients: number, { chain, gateways, violations, say }: Rig) {
+async function failGateway(clients: number, { chain, gateways, violations, log }: Rig) {
   const [victim, ...others] = gateways as [Gateway, Gateway, Gateway]
   const sockets = new RawSubscribers()
   const crowd = Array.from({ length: clients }, () => new Follower())
@@ -131,7 +131,7 @@ async function loseGateway(clients: number, { chain, gateways, violations, say }
   await chain.reorg(1)
   await servedAt(others)
   const skipped = chain.blocks.at(-2)?.hash // this block never was the head
-  say(
+  log(
     `killed when ${orphans.filter((one) => one.read().logs.length === 4).length} of its ${orphans.length} subscribers had received the whole block`,
   )
   const startMs = performance.now()
@@ -140,7 +140,7 @@ async function loseGateway(clients: number, { chain, gateways, violations, say }
   await chain.grow()
   await servedAt(others)
 
-  const logs = kept(
+  const logs = retainedLogs(
     (await result(chain.geth.http, 'eth_getLogs', [{ fromBlock: `0x${first.toString(16)}` }])) as Log[],
   )
   const heads = chain.blocks
@@ -148,16 +148,19 @@ async function loseGateway(clients: number, { chain, gateways, violations, say }
     .map(({ hash }) => hash as string)
     .filter((hash) => hash !== skipped)
   const isExact = (one: Follower): boolean =>
-    kept(one.read().logs) === logs && one.heads.filter((hash) => heads.includes(hash)).join() === heads.join()
+    retainedLogs(one.read().logs) === logs &&
+    one.heads.filter((hash) => heads.includes(hash)).join() === heads.join()
   await waitFor('all events at each subscriber', WAIT_MS, () => crowd.every(isExact) || undefined).catch(
-    (thrown) => say(messageOf(thrown)),
+    (error) => log(messageOf(error)),
   )
   const wrong = crowd.filter((one) => !isExact(one))
   violations.push(
-    ...wrong.map((one) => `a subscriber received the heads ${one.heads} and the logs ${kept(one.logs)}`),
+    ...wrong.map(
+      (one) => `a subscriber received the heads ${one.heads} and the logs ${retainedLogs(one.logs)}`,
+    ),
   )
   for (const [i, later] of (await poll(others[0].url)).entries())
-    if (kept([...(polled[i] ?? []), ...later]) !== logs)
+    if (retainedLogs([...(polled[i] ?? []), ...later]) !== logs)
       violations.push(`the logs of filter ${i} differ from geth's`)
   for (const { client } of crowd) client?.socket.destroy()
   return { resumed: orphans.length, resumeMs, wrong: wrong.length, filters: FILTERS }
@@ -170,14 +173,14 @@ async function joinAll(crowd: readonly Follower[], gateways: readonly Gateway[],
     for (const [i, one] of rest) {
       const { url } = gateways[i % gateways.length] as Gateway
       const { heads, logs } = one.read().cursors
-      const wishes = [
+      const subscriptions = [
         ['newHeads', { cursor: heads }],
         ['logs', { address: TOKEN, cursor: logs }],
       ]
-      one.client = await waitFor('a subscription', WAIT_MS, () => sockets.join(url, wishes))
+      one.client = await waitFor('a subscription', WAIT_MS, () => sockets.join(url, subscriptions))
     }
   }
-  await Promise.all(Array.from({ length: JOINING_AT_ONCE }, lane))
+  await Promise.all(Array.from({ length: CONNECT_CONCURRENCY }, lane))
 }
 
 interface Log {
@@ -190,7 +193,7 @@ interface Log {
  * Renders the logs that a subscriber keeps after applying removals. Duplicates and removals of unknown logs
  * stay in the text.
  */
-function kept(logs: readonly Log[]): string {
+function retainedLogs(logs: readonly Log[]): string {
   const names: string[] = []
   for (const { blockHash, logIndex, removed } of logs) {
     const name = `${blockHash.slice(0, 10)}/${logIndex}`
@@ -220,7 +223,7 @@ class Follower {
   }
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     kills: wholeFlag(flags, 'kills', quick ? 1 : 6, 0),
     clients: wholeFlag(flags, 'clients', quick ? 300 : 10_000),

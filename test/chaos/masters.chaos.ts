@@ -12,28 +12,28 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
-import { Hammer } from '#test/e2e/cluster/hammer.ts'
+import { ConsistencyProbe } from '#test/e2e/cluster/hammer.ts'
 import { HeadWatch } from './head-watch.ts'
-import { exactReplicas, likeFromScratch } from '#test/e2e/cluster/judge.ts'
-import { onFeed, publishedSince } from '#test/e2e/cluster/published.ts'
-import { allServe } from '#test/e2e/cluster/windows.ts'
+import { assertReplicasMatchClient, assertStoresMatchFreshReplica } from '#test/e2e/cluster/judge.ts'
+import { withFeed, publishedSince } from '#test/e2e/cluster/published.ts'
+import { waitUntilAllServe } from '#test/e2e/cluster/windows.ts'
 import { keepLogs, type KafkaRig, leaderOf, openKafkaRig } from '#test/e2e/cluster/rig.ts'
 import { GETH, KAFKA_LIBS } from '#test/support/needs.ts'
 import { existsSync } from 'node:fs'
-import type { FedClient } from '#test/e2e/geth/fed-client.ts'
+import type { DrivenClient } from '#test/e2e/geth/fed-client.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'
-import { carryOut, describe, drawFaults } from './faults.ts'
+import { injectFault, describe, drawFaults } from './faults.ts'
 import { FeedTimes } from './feed-times.ts'
-import type { Fire, FireOptions, FireReport } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions, ChaosReport } from './chaos.ts'
 import { createDelays, type Delays } from './head-delays.ts'
 
 const BLOCK_TIME_MS = 400
 const MASTERS = 2
 const GATEWAY_EVERY_MS = 10
 const REPLICA_EVERY_MS = 50
-const HAMMER_EVERY_MS = 100
-const BACK_MS = 90_000
+const PROBE_EVERY_MS = 100
+const RECOVERY_MS = 90_000
 /** On an idle machine, importing a block takes a quarter of this. */
 const IMPORT_MS_PER_BLOCK = 100
 /** Maximum number of blocks that a recovered replica may lag behind the chain. */
@@ -43,7 +43,7 @@ const BEHIND_MAX = 2
  * faults.
  */
 const WASTED_PERCENT_MAX = 3
-const WASTED_JUDGED_BLOCKS_MIN = 1_000
+const WASTED_CHECK_BLOCKS_MIN = 1_000
 const REORG_DEPTH_MAX = 3
 const LEADER_DOWN_MS = 3_000
 /** The sequence of rounds, which repeats. */
@@ -55,15 +55,15 @@ type Kind = (typeof KINDS)[number]
 interface Run {
   readonly rig: KafkaRig
   readonly watches: readonly HeadWatch[]
-  readonly hammer: Hammer
+  readonly probe: ConsistencyProbe
   readonly feedTimes: FeedTimes
   readonly delays: Delays
   readonly violations: string[]
   readonly counts: Record<string, number | string>
-  readonly say: (line: string) => void
+  readonly log: (line: string) => void
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'masters',
   summary:
     'random SIGKILL, SIGSTOP and restarts of masters, execution clients and brokers (--blocks N --seed N --brokers 1|3 --pause-max MS --logs DIR --only faults|broker|leader|reorg)',
@@ -73,10 +73,10 @@ export const fire: Fire = {
     existsSync(GETH) && existsSync(join(KAFKA_LIBS, '.done'))
       ? undefined
       : 'geth or Kafka: npm run setup:peers',
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const seed = flags['seed'] ?? String(Math.floor(Math.random() * 1e9))
     const { blocks, calm, pauseMsMax, only, brokers } = parseFlags({ quick, flags })
-    say(`seed ${seed}, brokers: ${brokers}`)
+    log(`seed ${seed}, brokers: ${brokers}`)
     const rig = await openKafkaRig({ blockTimeMs: BLOCK_TIME_MS, masters: MASTERS, replicas: 4, brokers })
     const { gateway, replicas } = rig.cluster
     const feedTimes = new FeedTimes(rig.cluster.openFeed)
@@ -86,20 +86,20 @@ export const fire: Fire = {
         new HeadWatch('gateway', gateway.url, GATEWAY_EVERY_MS),
         ...replicas.map(({ url }, i) => new HeadWatch(`r${i + 1}`, url, REPLICA_EVERY_MS)),
       ],
-      hammer: new Hammer(gateway.url, HAMMER_EVERY_MS),
+      probe: new ConsistencyProbe(gateway.url, PROBE_EVERY_MS),
       feedTimes,
       delays: createDelays(rig.network, feedTimes, BLOCK_TIME_MS),
       violations: [],
       counts: { seed, brokers },
-      say,
+      log,
     }
     try {
-      await attempt(run, 'at the beginning', () => returned(run))
+      await attempt(run, 'at the beginning', () => waitForRecovery(run))
       await quietTime(run, calm)
-      await disturb(run, { blocks, pauseMsMax, seed, kinds: only === undefined ? ROUNDS : [only] })
-      return await judge(run)
+      await injectFaults(run, { blocks, pauseMsMax, seed, kinds: only === undefined ? ROUNDS : [only] })
+      return await verify(run)
     } finally {
-      await Promise.all([run.hammer, run.feedTimes, ...run.watches].map((one) => one.stop()))
+      await Promise.all([run.probe, run.feedTimes, ...run.watches].map((one) => one.stop()))
       if (flags['logs'] !== undefined) keepLogs(rig, flags['logs'])
       await rig.close()
     }
@@ -114,7 +114,7 @@ async function quietTime(run: Run, blocks: number): Promise<void> {
     const { next } = await log.bounds()
     const fromMs = performance.now()
     const wanted = rig.network.chain.length + blocks
-    await waitFor(`${blocks} blocks`, BACK_MS + blocks * BLOCK_TIME_MS * 4, () =>
+    await waitFor(`${blocks} blocks`, RECOVERY_MS + blocks * BLOCK_TIME_MS * 4, () =>
       run.watches.every(({ highest }) => highest >= wanted) ? true : undefined,
     )
     const { frames, blocks: whole, wastedBytes } = await publishedSince(log, next)
@@ -128,7 +128,7 @@ async function quietTime(run: Run, blocks: number): Promise<void> {
   }
 }
 
-async function disturb(
+async function injectFaults(
   run: Run,
   plan: {
     readonly blocks: number
@@ -152,19 +152,19 @@ async function disturb(
         pauseMsMax: plan.pauseMsMax,
       })
       faults += drawn.length
-      run.say(`block ${rig.network.chain.length}, round ${round}: ${describe(drawn)}`)
-      const done = drawn.map((fault) => attempt(run, describe([fault]), () => carryOut(rig, fault)))
+      run.log(`block ${rig.network.chain.length}, round ${round}: ${describe(drawn)}`)
+      const done = drawn.map((fault) => attempt(run, describe([fault]), () => injectFault(rig, fault)))
       await Promise.all(done)
     } else if (kind === 'leader') {
       faults++
-      await attempt(run, 'the leading master', () => withoutLeader(run))
+      await attempt(run, 'the leading master', () => killLeader(run))
     } else {
       reorgs++
       const depth = prng.between(1, REORG_DEPTH_MAX)
-      run.say(`block ${rig.network.chain.length}, round ${round}: reorg of depth ${depth}`)
+      run.log(`block ${rig.network.chain.length}, round ${round}: reorg of depth ${depth}`)
       await rig.network.reorg(depth)
     }
-    await attempt(run, `after round ${round} (${kind})`, () => returned(run))
+    await attempt(run, `after round ${round} (${kind})`, () => waitForRecovery(run))
     if (violations.length > before) break // later checks would only report the same violation again
   }
   Object.assign(counts, { faults, reorgs, blocks: rig.network.chain.length - first })
@@ -174,16 +174,16 @@ async function disturb(
  * Kills the leader while the other master serves the head, and measures how long users wait for the next
  * blocks.
  */
-async function withoutLeader(run: Run): Promise<void> {
-  const { rig, delays, say } = run
-  for (const client of rig.network.clients) await imported(client, rig.network.chain.length)
-  await allServe(rig, BACK_MS)
+async function killLeader(run: Run): Promise<void> {
+  const { rig, delays, log } = run
+  for (const client of rig.network.clients) await waitForImport(client, rig.network.chain.length)
+  await waitUntilAllServe(rig, RECOVERY_MS)
   const { name, master, client } = await leaderOf(rig)
   const fromMs = performance.now()
   await master.kill('SIGKILL')
   await sleep(LEADER_DOWN_MS)
   const slowest = delays.afterDeath(fromMs, client, run.watches[0])
-  say(
+  log(
     `block ${rig.network.chain.length}: kill the leader ${name}, slowest block after ${Math.round(slowest.ms)} ms: ${Math.round(slowest.toSurvivorMs)} to the other client, ${Math.round(slowest.toFeedMs)} to the feed`,
   )
   await master.start()
@@ -193,8 +193,8 @@ async function withoutLeader(run: Run): Promise<void> {
  * Waits until an execution client is at the head. The rig re-imports the whole chain into a wiped client
  * block by block, and that time must not count against Drover.
  */
-async function imported(client: FedClient, blocks: number): Promise<void> {
-  await waitFor('an execution client to reach the head', BACK_MS + blocks * IMPORT_MS_PER_BLOCK, () =>
+async function waitForImport(client: DrivenClient, blocks: number): Promise<void> {
+  await waitFor('an execution client to reach the head', RECOVERY_MS + blocks * IMPORT_MS_PER_BLOCK, () =>
     client.isUpToDate ? true : undefined,
   ).catch((cause: unknown) => {
     throw new Error(`an execution client did not reach the head: ${client.describe()}`, { cause })
@@ -202,46 +202,54 @@ async function imported(client: FedClient, blocks: number): Promise<void> {
 }
 
 /** Waits until all processes run and every server is at the chain's head. */
-async function returned({ rig, watches }: Run): Promise<void> {
+async function waitForRecovery({ rig, watches }: Run): Promise<void> {
   for (const process of rig.cluster.masters)
     if (!process.isRunning) {
-      const { ending, log } = process
+      const { exitStatus, log } = process
       await process.start()
-      throw new Error(`${process.args[2]} exited unexpectedly (${ending}): ${log.slice(-1_500)}`)
+      throw new Error(`${process.args[2]} exited unexpectedly (${exitStatus}): ${log.slice(-1_500)}`)
     }
   const wanted = rig.network.chain.length
-  await waitFor(`block ${wanted} at ${watches.length} servers`, BACK_MS, () =>
+  await waitFor(`block ${wanted} at ${watches.length} servers`, RECOVERY_MS, () =>
     watches.every(({ highest }) => highest >= wanted - BEHIND_MAX) ? true : undefined,
   )
 }
 
-async function judge(run: Run): Promise<FireReport> {
-  const { rig, watches, hammer, violations, counts, delays } = run
+async function verify(run: Run): Promise<ChaosReport> {
+  const { rig, watches, probe, violations, counts, delays } = run
   const { cluster, network } = rig
   await rig.quiet()
   for (const client of network.clients)
-    await attempt(run, 'an execution client at the head', () => imported(client, network.chain.length))
-  await attempt(run, 'replicas and client', () => exactReplicas(cluster, rig.reference, rig.accounts))
-  await Promise.all([hammer, ...watches].map((one) => one.stop()))
-  violations.push(
-    ...network.clients.flatMap(({ refused }) => refused.map((one) => `an execution client rejected ${one}`)),
+    await attempt(run, 'an execution client at the head', () => waitForImport(client, network.chain.length))
+  await attempt(run, 'replicas and client', () =>
+    assertReplicasMatchClient(cluster, rig.reference, rig.accounts),
   )
-  violations.push(...hammer.wrongs, ...watches.flatMap(({ wrongs }) => wrongs))
-  if (hammer.answers === 0) violations.push('no request succeeded: there was no load')
+  await Promise.all([probe, ...watches].map((one) => one.stop()))
+  violations.push(
+    ...network.clients.flatMap(({ rejected }) =>
+      rejected.map((one) => `an execution client rejected ${one}`),
+    ),
+  )
+  violations.push(...probe.violations, ...watches.flatMap(({ violations }) => violations))
+  if (probe.responses === 0) violations.push('no request succeeded: there was no load')
   await attempt(run, 'the feed', async () => {
-    const { frameBytes, wastedBytes, frames, blocks } = await onFeed(cluster, (log) => publishedSince(log, 0))
+    const { frameBytes, wastedBytes, frames, blocks } = await withFeed(cluster, (log) =>
+      publishedSince(log, 0),
+    )
     const missing = network.chain.filter(({ hash }) => !blocks.has(hash))
     if (missing.length > 0)
       violations.push(`not on the feed: ${missing.map(({ number }) => number).join(', ')}`)
     const percent = (wastedBytes / frameBytes) * 100
     Object.assign(counts, { frames, repeated_frames: frames - blocks.size, frame_bytes: frameBytes })
     Object.assign(counts, { wasted_bytes: wastedBytes, wasted_percent: Number(percent.toFixed(2)) })
-    if (percent >= WASTED_PERCENT_MAX && network.chain.length >= WASTED_JUDGED_BLOCKS_MIN)
+    if (percent >= WASTED_PERCENT_MAX && network.chain.length >= WASTED_CHECK_BLOCKS_MIN)
       violations.push(`${percent.toFixed(1)} % of the frame bytes were duplicates`)
   })
-  await attempt(run, 'a store built from scratch', () => likeFromScratch(cluster, rig.genesisFile))
+  await attempt(run, 'a store built from scratch', () =>
+    assertStoresMatchFreshReplica(cluster, rig.genesisFile),
+  )
   const wipes = network.clients.reduce((sum, client) => sum + client.wipes, 0)
-  Object.assign(counts, { wipes, answers: hammer.answers, ...delays.ofDeaths() })
+  Object.assign(counts, { wipes, answers: probe.responses, ...delays.ofDeaths() })
   return {
     verdict: `${counts['faults']} faults and ${counts['reorgs']} reorgs over ${counts['blocks']} blocks; nothing missing, no head regression, ${counts['wasted_percent']} % duplicate bytes`,
     violations,
@@ -252,13 +260,13 @@ async function judge(run: Run): Promise<FireReport> {
 async function attempt(run: Run, what: string, check: () => Promise<unknown>): Promise<void> {
   try {
     await check()
-  } catch (thrown) {
-    run.violations.push(`${what}: ${messageOf(thrown).slice(0, 2_000)}`)
-    run.say(`violated: ${what}: ${messageOf(thrown).slice(0, 300)}`)
+  } catch (error) {
+    run.violations.push(`${what}: ${messageOf(error).slice(0, 2_000)}`)
+    run.log(`violated: ${what}: ${messageOf(error).slice(0, 300)}`)
   }
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     blocks: wholeFlag(flags, 'blocks', quick ? 60 : 2_000),
     calm: wholeFlag(flags, 'calm', quick ? 10 : 100),

@@ -3,12 +3,12 @@ import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'n
 import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
 
-export interface MemoryGroup {
+export interface MemoryCgroup {
   /** Path of `cgroup.procs`. A process joins the cgroup by writing its PID to this file. */
   readonly procs: string
   /** Returns the number of processes in the cgroup that were OOM-killed. */
   kills(): number
-  highestBytes(): number
+  peakBytes(): number
   remove(): void
 }
 
@@ -16,32 +16,32 @@ const V1 = '/sys/fs/cgroup/memory'
 const V2 = '/sys/fs/cgroup'
 
 /** Returns why this machine cannot create memory cgroups, or undefined if it can. */
-export function groupsMissing(): string | undefined {
+export function cgroupsMissing(): string | undefined {
   try {
-    openMemoryGroup('probe', 64 * 1024 * 1024).remove()
+    openMemoryCgroup('probe', 64 * 1024 * 1024).remove()
     return undefined
-  } catch (thrown) {
-    return `cannot create a memory cgroup: ${messageOf(thrown)}`
+  } catch (error) {
+    return `cannot create a memory cgroup: ${messageOf(error)}`
   }
 }
 
-export function openMemoryGroup(name: string, bytes: number): MemoryGroup {
-  const second = existsSync(join(V2, 'cgroup.controllers'))
-  const dir = join(second ? V2 : V1, `drover-chaos-${process.pid}-${name}`)
-  if (second && !readFileSync(join(V2, 'cgroup.subtree_control'), 'utf8').includes('memory'))
+export function openMemoryCgroup(name: string, bytes: number): MemoryCgroup {
+  const isV2 = existsSync(join(V2, 'cgroup.controllers'))
+  const dir = join(isV2 ? V2 : V1, `drover-chaos-${process.pid}-${name}`)
+  if (isV2 && !readFileSync(join(V2, 'cgroup.subtree_control'), 'utf8').includes('memory'))
     writeFileSync(join(V2, 'cgroup.subtree_control'), '+memory')
   mkdirSync(dir)
-  writeFileSync(join(dir, second ? 'memory.max' : 'memory.limit_in_bytes'), String(bytes))
-  const swap = join(dir, second ? 'memory.swap.max' : 'memory.memsw.limit_in_bytes')
-  if (existsSync(swap)) writeFileSync(swap, second ? '0' : String(bytes))
+  writeFileSync(join(dir, isV2 ? 'memory.max' : 'memory.limit_in_bytes'), String(bytes))
+  const swap = join(dir, isV2 ? 'memory.swap.max' : 'memory.memsw.limit_in_bytes')
+  if (existsSync(swap)) writeFileSync(swap, isV2 ? '0' : String(bytes))
   return {
     procs: join(dir, 'cgroup.procs'),
     kills() {
-      const text = readFileSync(join(dir, second ? 'memory.events' : 'memory.oom_control'), 'utf8')
+      const text = readFileSync(join(dir, isV2 ? 'memory.events' : 'memory.oom_control'), 'utf8')
       return Number(/^oom_kill (\d+)$/m.exec(text)?.[1] ?? 0)
     },
-    highestBytes: () =>
-      Number(readFileSync(join(dir, second ? 'memory.peak' : 'memory.max_usage_in_bytes'), 'utf8')),
+    peakBytes: () =>
+      Number(readFileSync(join(dir, isV2 ? 'memory.peak' : 'memory.max_usage_in_bytes'), 'utf8')),
     remove: () => rmdirSync(dir),
   }
 }

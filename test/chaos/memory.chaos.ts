@@ -7,13 +7,13 @@
 import { statfsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { numberFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { startFlood } from './flood.ts'
-import { groupsMissing, type MemoryGroup, openMemoryGroup } from './memory-group.ts'
+import { cgroupsMissing, type MemoryCgroup, openMemoryCgroup } from './memory-group.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
 import { openRig } from './rig.ts'
 
@@ -22,17 +22,17 @@ const CODE_ADDRESS = `0x${'c0'.repeat(20)}`
 const CODE_BYTES = 24_576
 const CALLS = 100
 const TMPFS = 0x01_02_19_94
-const BACK_MS = 10_000
-const TIMES_OFFERED = 10
+const RECOVERY_MS = 10_000
+const OVERLOAD_FACTOR = 10
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'memory',
   summary:
     'a replica in 512 MB and a gateway in 256 MB under ten times what they can serve (--seconds N each)',
   flags: ['seconds'],
   checkFlags: parseFlags,
-  missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : groupsMissing()),
-  async run({ quick, flags, say }) {
+  missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : cgroupsMissing()),
+  async run({ quick, flags, log }) {
     const { seconds } = parseFlags({ quick, flags })
     const rig = await openRig({
       ...UNCACHED,
@@ -42,7 +42,7 @@ export const fire: Fire = {
         genesis.alloc[CODE_ADDRESS] = { balance: '0x0', code: `0x${'5b'.repeat(CODE_BYTES)}` }
       },
     })
-    const groups: MemoryGroup[] = []
+    const groups: MemoryCgroup[] = []
     const confined: DroverProcess[] = []
     const violations: string[] = []
     const counts: Record<string, number> = { seconds }
@@ -56,18 +56,18 @@ export const fire: Fire = {
         { name: 'gateway', bytes: 256 * MB, target: gateway },
       ]
       for (const { name, bytes, target } of targets) {
-        const group = openMemoryGroup(name, bytes)
+        const group = openMemoryCgroup(name, bytes)
         groups.push(group)
         await target.process.stop()
-        const process = new DroverProcess(...target.process.args).inGroup(group.procs)
+        const process = new DroverProcess(...target.process.args).inCgroup(group.procs)
         confined.push(process)
         await process.start()
-        await waitFor(`the ${name} to be ready`, BACK_MS, async () =>
+        await waitFor(`the ${name} to be ready`, RECOVERY_MS, async () =>
           (await fetch(`${target.url}/ready`)).ok ? true : undefined,
         )
         await flood({ name, url: target.url, process, group, seconds }, counts, violations)
         kills += group.kills()
-        say(`${name}: ${JSON.stringify(counts)}`)
+        log(`${name}: ${JSON.stringify(counts)}`)
       }
     } finally {
       for (const process of confined) await process.stop()
@@ -80,7 +80,7 @@ export const fire: Fire = {
 }
 
 async function flood(
-  it: { name: string; url: string; process: DroverProcess; group: MemoryGroup; seconds: number },
+  it: { name: string; url: string; process: DroverProcess; group: MemoryCgroup; seconds: number },
   counts: Record<string, number>,
   violations: string[],
 ): Promise<void> {
@@ -99,36 +99,37 @@ async function flood(
   await sleep(it.seconds * 1_000)
   await flooding.stop()
   const { offered, answered, refused, lost, wrong } = flooding.counts
-  const say = (what: string): number => violations.push(`${it.name}: ${what}`)
-  if (!it.process.isRunning) say(`exited (${it.process.ending}):\n${it.process.log.slice(-1_500)}`)
-  if (it.group.kills() > 0) say(`the kernel killed ${it.group.kills()} processes`)
-  for (const one of new Set(wrong)) say(`neither a valid response nor a rejection: ${one}`)
-  if (answered === 0) say('no request succeeded')
-  if (offered < TIMES_OFFERED * answered)
-    say(`the load was too low: ${offered} requests for ${answered} responses`)
+  const violate = (what: string): number => violations.push(`${it.name}: ${what}`)
+  if (!it.process.isRunning) violate(`exited (${it.process.exitStatus}):\n${it.process.log.slice(-1_500)}`)
+  if (it.group.kills() > 0) violate(`the kernel killed ${it.group.kills()} processes`)
+  for (const one of new Set(wrong)) violate(`neither a valid response nor a rejection: ${one}`)
+  if (answered === 0) violate('no request succeeded')
+  if (offered < OVERLOAD_FACTOR * answered)
+    violate(`the load was too low: ${offered} requests for ${answered} responses`)
   const left = performance.now()
   try {
-    await waitFor(`the ${it.name} to recover`, BACK_MS, async () => {
-      const { result: number } = await answer(it.url, 'eth_blockNumber', [])
+    await waitFor(`the ${it.name} to recover`, RECOVERY_MS, async () => {
+      const { result: number } = await rpcCall(it.url, 'eth_blockNumber', [])
       const page = await (await fetch(`${it.url}/metrics`)).text()
       return number !== undefined && /drover_memory_pressure 0/.test(page) ? true : undefined
     })
     const code = await result(it.url, 'eth_getCode', [CODE_ADDRESS, 'latest'])
-    if (typeof code !== 'string' || code.length !== 2 + 2 * CODE_BYTES) say("the contract's code has changed")
-  } catch (thrown) {
-    say(String(thrown))
+    if (typeof code !== 'string' || code.length !== 2 + 2 * CODE_BYTES)
+      violate("the contract's code has changed")
+  } catch (error) {
+    violate(String(error))
   }
   Object.assign(counts, {
     [`${it.name}_offered`]: offered,
     [`${it.name}_answered`]: answered,
     [`${it.name}_refused`]: refused,
     [`${it.name}_lost`]: lost,
-    [`${it.name}_highest_bytes`]: it.group.highestBytes(),
+    [`${it.name}_highest_bytes`]: it.group.peakBytes(),
     [`${it.name}_back_ms`]: Math.round(performance.now() - left),
   })
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     seconds: numberFlag(flags, 'seconds', quick ? 10 : 120),
   } as const

@@ -14,11 +14,11 @@ import { Network } from '#test/e2e/geth/network.ts'
 import type { Scenario } from '#test/e2e/geth/scenario.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
-import { answer } from '#test/support/json-rpc.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 import { GETH } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { numberFlag, wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 const BLOCK_TIME_MS = 1_000
 const BEHIND_BLOCKS = 20
@@ -26,14 +26,14 @@ const WALLETS = 50
 const READ_EVERY_MS = 20
 const READY_MS = 90_000
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'master-outage',
   summary:
     'one of two masters hangs, is partitioned or lags, under forwarded reads and transactions (--seconds N per fault, --transactions N)',
   flags: ['seconds', 'transactions'],
   checkFlags: parseFlags,
   missing: () => (existsSync(GETH) ? undefined : 'geth: npm run setup:peers'),
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { seconds, transactions } = parseFlags({ quick, flags })
     const rig = await openRig()
     const violations: string[] = []
@@ -44,15 +44,15 @@ export const fire: Fire = {
       await users.during(seconds, 0)
       counts['calm_p99_ms'] = users.percentile99()
       for (const fault of faultsOf(rig)) {
-        say(fault.name)
+        log(fault.name)
         await fault.begin()
         await users.during(seconds, Math.ceil(transactions / FAULTS))
         await fault.end()
         counts[`${fault.name}_p99_ms`] = users.percentile99()
-        violations.push(...users.takeWrongs().map((wrong) => `${fault.name}: ${wrong}`))
-        await rig.whole()
+        violations.push(...users.takeViolations().map((wrong) => `${fault.name}: ${wrong}`))
+        await rig.waitUntilHealthy()
       }
-      const lost = await lostOf(rig.cluster.gateway.url, sent)
+      const lost = await findLost(rig.cluster.gateway.url, sent)
       violations.push(...lost.map((hash) => `transaction ${hash} was accepted but never included`))
       Object.assign(counts, { sent: sent.length, lost: lost.length, reads: users.reads })
       const verdict = `${sent.length} transactions accepted, ${lost.length} lost; ${users.reads} forwarded reads`
@@ -70,7 +70,7 @@ interface Rig {
   /** The connections from the gateway to each master. */
   readonly cables: readonly Cable[]
   /** Resolves when both masters serve the head. */
-  whole(): Promise<void>
+  waitUntilHealthy(): Promise<void>
   close(): Promise<void>
 }
 
@@ -107,10 +107,10 @@ async function openRig(): Promise<Rig> {
         return status === 200 && masters.every(({ ok }) => ok) ? true : undefined
       }).then(() => {})
     await whole()
-    return { network, cluster, wallets, cables, whole, close }
-  } catch (thrown) {
+    return { network, cluster, wallets, cables, waitUntilHealthy: whole, close }
+  } catch (error) {
     await close()
-    throw thrown
+    throw error
   }
 }
 
@@ -220,7 +220,7 @@ class Users {
   readonly #wallets: readonly Wallet[]
   readonly #sent: Hex[]
   #times: number[] = []
-  #wrongs: string[] = []
+  #violations: string[] = []
 
   /** @param sent receives the hash of each accepted transaction */
   constructor(url: string, wallets: readonly Wallet[], sent: Hex[]) {
@@ -239,8 +239,8 @@ class Users {
     const sorted = this.#times.toSorted((a, b) => a - b)
     return Math.round(sorted[Math.ceil(0.99 * sorted.length) - 1] ?? 0)
   }
-  takeWrongs(): readonly string[] {
-    return this.#wrongs.splice(0)
+  takeViolations(): readonly string[] {
+    return this.#violations.splice(0)
   }
 
   async #read(endMs: number): Promise<void> {
@@ -252,7 +252,7 @@ class Users {
           | { number: Hex }
           | undefined
         if (pending !== undefined && Number(pending.number) < latest)
-          this.#wrongs.push(`pending is ${Number(pending.number)}, latest was ${latest}`)
+          this.#violations.push(`pending is ${Number(pending.number)}, latest was ${latest}`)
       } else await this.#ask('eth_getTransactionByHash', [`0x${i.toString(16).padStart(64, '0')}`])
       this.#times.push(performance.now() - startMs)
       this.reads++
@@ -272,31 +272,31 @@ class Users {
 
   async #ask(method: string, params: readonly unknown[]): Promise<unknown> {
     try {
-      const { result, error } = await answer(this.#url, method, params)
-      if (error !== undefined) this.#wrongs.push(`${method}: ${error.code} ${error.message}`)
+      const { result, error } = await rpcCall(this.#url, method, params)
+      if (error !== undefined) this.#violations.push(`${method}: ${error.code} ${error.message}`)
       return result
-    } catch (thrown) {
-      this.#wrongs.push(`${method}: ${messageOf(thrown)}`)
+    } catch (error) {
+      this.#violations.push(`${method}: ${messageOf(error)}`)
       return undefined
     }
   }
 }
 
 /** Returns the transactions that still have no receipt after all have had time to be included. */
-async function lostOf(url: string, sent: readonly Hex[]): Promise<readonly Hex[]> {
+async function findLost(url: string, sent: readonly Hex[]): Promise<readonly Hex[]> {
   let missing = [...sent]
   const endMs = performance.now() + scaled(READY_MS)
   while (missing.length > 0 && performance.now() < endMs) {
     const still: Hex[] = []
     for (const hash of missing)
-      if (!(await answer(url, 'eth_getTransactionReceipt', [hash])).result) still.push(hash)
+      if (!(await rpcCall(url, 'eth_getTransactionReceipt', [hash])).result) still.push(hash)
     missing = still
     await sleep(BLOCK_TIME_MS)
   }
   return missing
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     seconds: numberFlag(flags, 'seconds', quick ? 6 : 30),
     transactions: wholeFlag(flags, 'transactions', quick ? 200 : 1_000),

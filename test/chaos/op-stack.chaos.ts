@@ -2,26 +2,26 @@
 import { messageOf } from '#lib/fault.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'op-stack',
   summary: 'clusters follow a real op-geth from Bedrock to Jovian, through deposits, failures and reorgs',
   flags: ['blocks', 'seed'],
   checkFlags: parseFlags,
   missing: () => needs('op-geth').skip,
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const counts = { blocks: parseFlags({ quick, flags }).blocks, seed: flags['seed'] ?? '1' }
-    const { playOpStack } = await import('#test/e2e/chains/op-stack.ts')
-    const violations = await playOpStack(counts, say).then(
+    const { runOpStack } = await import('#test/e2e/chains/op-stack.ts')
+    const violations = await runOpStack(counts, log).then(
       () => [],
-      (thrown: unknown) => [messageOf(thrown)],
+      (error: unknown) => [messageOf(error)],
     )
     return { verdict: `${counts.blocks} blocks of op-geth`, violations, counts }
   },
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     blocks: wholeFlag(flags, 'blocks', quick ? 70 : 1_000, 70),
   } as const

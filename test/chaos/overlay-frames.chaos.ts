@@ -5,19 +5,19 @@
 import { setImmediate } from 'node:timers/promises'
 import { installCommittedCore } from '#cli/shared/core.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
-import { attack } from '#gossip/testing/hostile.ts'
+import { fuzzMember } from '#gossip/testing/hostile.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './chaos.ts'
+import type { ChaosScenario } from './chaos.ts'
 
 /** Catches an unbounded table that the fuzzer's own checks do not cover. */
 const HEAP_GROWTH_MB_MAX = 64
-const WEIGH_EVERY_TICKS = 20
+const HEAP_SAMPLE_TICKS = 20
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'gossip-frames',
   summary: 'authenticated peers send a gossip member random and hostile frames',
   flags: ['frames', 'seed'],
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     installCommittedCore()
     const frames = wholeFlag(flags, 'frames', quick ? 500_000 : 10_000_000)
     // Capturing stack traces for rejected frames would take a third of the run time.
@@ -26,11 +26,11 @@ export const fire: Fire = {
     Error.stackTraceLimit = 0
     const heaps = [heapMb()]
     let ticks = 0
-    const most = await attack(frames, wholeFlag(flags, 'seed', 1), async (sent) => {
+    const most = await fuzzMember(frames, wholeFlag(flags, 'seed', 1), async (sent) => {
       await setImmediate() // yield, so that Ctrl-C works
-      if (ticks++ % WEIGH_EVERY_TICKS !== 0) return
+      if (ticks++ % HEAP_SAMPLE_TICKS !== 0) return
       heaps.push(heapMb())
-      say(`${sent} frames, a heap of ${heaps.at(-1)} MB`)
+      log(`${sent} frames, a heap of ${heaps.at(-1)} MB`)
     })
     const heapGrowthMb = Math.max(...heaps) - Math.min(...heaps)
     const violations = heapGrowthMb > HEAP_GROWTH_MB_MAX ? [`the heap grew: ${heaps.join(', ')} MB`] : []

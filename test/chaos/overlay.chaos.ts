@@ -3,42 +3,42 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'
-import type { Fire } from './chaos.ts'
-import { Remote } from './gossip/remote.ts'
+import type { ChaosScenario } from './chaos.ts'
+import { RemoteMember } from './gossip/remote.ts'
 
 const WAIT_MS = 40_000
 const TREND_MS = 12_000
 
-interface Stage {
-  readonly living: [Remote, Remote, ...Remote[]]
+interface Context {
+  readonly alive: [RemoteMember, RemoteMember, ...RemoteMember[]]
   readonly host: string
   readonly facts: number
   /** Records a measurement, and a violation if it exceeds `most`. */
-  note(name: string, value: number, most?: number): void
+  record(name: string, value: number, most?: number): void
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'gossip',
   summary:
     'gossip members join at once, broadcast facts, vote falsely and pause; then a third of them are killed',
   flags: ['members', 'host'],
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const members = wholeFlag(flags, 'members', quick ? 20 : 60, 9)
     const host = wordFlag(flags, 'host', ['127.0.0.1', '[::1]']) ?? '127.0.0.1'
-    const [counts, violations, all] = [{} as Record<string, number>, [] as string[], [] as Remote[]]
-    const note: Stage['note'] = (name, value, most = Number.POSITIVE_INFINITY) => {
+    const [counts, violations, all] = [{} as Record<string, number>, [] as string[], [] as RemoteMember[]]
+    const record: Context['record'] = (name, value, most = Number.POSITIVE_INFINITY) => {
       counts[name] = Number(value.toFixed(3))
-      say(`${name}: ${counts[name]}`)
+      log(`${name}: ${counts[name]}`)
       if (!(value <= most)) violations.push(`${name} is ${counts[name]}, above ${most}`)
     }
     const killAll = (): void => all.forEach(({ child }) => child.kill('SIGKILL'))
     process.once('exit', killAll) // a paused process does not notice that its parent has exited
     try {
-      for (let n = 0; n < members; n++) await (all[n] = new Remote(n)).order('loaded')
-      const stage: Stage = { living: [...all] as Stage['living'], host, facts: quick ? 20 : 300, note }
-      for (const scene of [join, trends, facts, votes, away, killThird]) await scene(stage)
-    } catch (thrown) {
-      violations.push(messageOf(thrown))
+      for (let n = 0; n < members; n++) await (all[n] = new RemoteMember(n)).call('loaded')
+      const context: Context = { alive: [...all] as Context['alive'], host, facts: quick ? 20 : 300, record }
+      for (const step of [join, trends, facts, votes, pauseMember, killThird]) await step(context)
+    } catch (error) {
+      violations.push(messageOf(error))
     } finally {
       killAll()
     }
@@ -46,11 +46,11 @@ export const fire: Fire = {
   },
 }
 
-async function join({ living, host, note }: Stage): Promise<void> {
-  const [first, ...others] = living
-  first.address = await first.order('listen', host, [])
-  for (const one of others) one.address = await one.order('listen', host, [first.address])
-  note('joinedMs', await untilAgreed(living))
+async function join({ alive, host, record }: Context): Promise<void> {
+  const [first, ...others] = alive
+  first.address = await first.call('listen', host, [])
+  for (const one of others) one.address = await one.call('listen', host, [first.address])
+  record('joinedMs', await untilAgreed(alive))
   await sleep(3_000)
 }
 
@@ -58,24 +58,24 @@ async function join({ living, host, note }: Stage): Promise<void> {
  * Compares the bytes sent to spread trends with a full push, which sends the whole table to every neighbour
  * each second. All frames count, including keep-alives.
  */
-async function trends({ living, note }: Stage): Promise<void> {
-  const before = await reportsOf(living)
-  const over = sleep(TREND_MS).then(() => reportsOf(living))
-  const agreed = timeUntil('all trends', () => living.every(({ view }) => view.trends === living.length))
-  await Promise.all(living.map((one) => one.order('trend')))
-  note('trendsAgreedMs', await agreed)
+async function trends({ alive, record }: Context): Promise<void> {
+  const before = await reportsOf(alive)
+  const over = sleep(TREND_MS).then(() => reportsOf(alive))
+  const agreed = timeUntil('all trends', () => alive.every(({ view }) => view.trends === alive.length))
+  await Promise.all(alive.map((one) => one.call('trend')))
+  record('trendsAgreedMs', await agreed)
   const after = await over
   const grown = (of: 'sentBytes' | 'cpuMs'): number =>
     sum(after.map((one) => one[of])) - sum(before.map((one) => one[of]))
   const pushed = sum(
     after.map(({ tableBytes, neighbours }) => (tableBytes * neighbours.length * TREND_MS) / 1_000),
   )
-  note('bytesOfFullPush', grown('sentBytes') / pushed, living.length >= 60 ? 1 / 20 : 1)
-  note('bytesPerMemberAndSecond', (1_000 * grown('sentBytes')) / TREND_MS / living.length)
-  note('percentOfACorePerMember', (100 * grown('cpuMs')) / TREND_MS / living.length)
-  note(
+  record('bytesOfFullPush', grown('sentBytes') / pushed, alive.length >= 60 ? 1 / 20 : 1)
+  record('bytesPerMemberAndSecond', (1_000 * grown('sentBytes')) / TREND_MS / alive.length)
+  record('percentOfACorePerMember', (100 * grown('cpuMs')) / TREND_MS / alive.length)
+  record(
     'differentRankings',
-    new Set(await Promise.all(living.map((one) => one.order('trending')))).size - 1,
+    new Set(await Promise.all(alive.map((one) => one.call('trending')))).size - 1,
     0,
   )
 }
@@ -84,15 +84,15 @@ async function trends({ living, note }: Stage): Promise<void> {
  * Measures broadcast latency. Members take turns publishing a soft setting; its latency is the time until the
  * last member has it.
  */
-async function facts({ living, facts, note }: Stage): Promise<void> {
-  const toldMs: number[] = []
+async function facts({ alive, facts, record }: Context): Promise<void> {
+  const sentAtMs: number[] = []
   for (let i = 0; i < facts; i++) {
-    toldMs.push(await (living[i % living.length] as Remote).order('set', `fact ${i}`))
+    sentAtMs.push(await (alive[i % alive.length] as RemoteMember).call('set', `fact ${i}`))
     await sleep(150)
   }
   await sleep(1_000)
-  const reports = await reportsOf(living)
-  const times = toldMs
+  const reports = await reportsOf(alive)
+  const times = sentAtMs
     .map(
       (atMs, i) =>
         Math.max(
@@ -100,86 +100,86 @@ async function facts({ living, facts, note }: Stage): Promise<void> {
         ) - atMs,
     )
     .sort((a, b) => a - b)
-  note('factMedianMs', times[facts / 2] as number)
+  record('factMedianMs', times[facts / 2] as number)
   // The bound only checks for delivery: a setting that never arrives has an infinite delay.
-  note('factP99Ms', times[Math.ceil(0.99 * facts) - 1] as number, scaled(WAIT_MS))
-  note('factMostMs', times.at(-1) as number)
-  note(
+  record('factP99Ms', times[Math.ceil(0.99 * facts) - 1] as number, scaled(WAIT_MS))
+  record('factMostMs', times.at(-1) as number)
+  record(
     'withoutLastSetting',
     reports.filter(({ settingsAtMs }) => !(`fact ${facts - 1}` in settingsAtMs)).length,
     0,
   )
 }
 
-async function votes({ living, note }: Stage): Promise<void> {
-  const [{ address }, ...others] = living
-  for (let i = 0; i < 8; i++) await Promise.all([others[0].order('vote', address), sleep(250)])
-  note('evictedByOneLiar', accusedAmong(living), 0)
+async function votes({ alive, record }: Context): Promise<void> {
+  const [{ address }, ...others] = alive
+  for (let i = 0; i < 8; i++) await Promise.all([others[0].call('vote', address), sleep(250)])
+  record('evictedByOneLiar', countSuspected(alive), 0)
   const evicted = timeUntil('the verdict', () => others.every(({ view }) => view.failing.includes(address)))
-  await Promise.all(others.slice(0, 3).map((one) => one.order('vote', address)))
-  note('evictedByThreeMs', await evicted)
+  await Promise.all(others.slice(0, 3).map((one) => one.call('vote', address)))
+  record('evictedByThreeMs', await evicted)
 }
 
-async function away({ living, note }: Stage): Promise<void> {
-  const [first, sleeper] = living
-  const before = await sleeper.order('report')
-  const others = living.filter((one) => one !== sleeper)
-  sleeper.order('sleep').catch(() => {}) // a later command fails if the process has exited
+async function pauseMember({ alive, record }: Context): Promise<void> {
+  const [first, paused] = alive
+  const before = await paused.call('report')
+  const others = alive.filter((one) => one !== paused)
+  paused.call('sleep').catch(() => {}) // a later command fails if the process has exited
   const isUnlinked = async () =>
-    (await reportsOf(others)).every(({ neighbours }) => !neighbours.includes(sleeper.address))
-  note('pausedUnlinkedMs', await timeUntil('new links', isUnlinked))
+    (await reportsOf(others)).every(({ neighbours }) => !neighbours.includes(paused.address))
+  record('pausedUnlinkedMs', await timeUntil('new links', isUnlinked))
   await untilAgreed(others)
-  await first.order('set', 'meanwhile')
+  await first.call('set', 'meanwhile')
   await sleep(1_500)
-  sleeper.child.kill('SIGCONT')
-  const isLevel = async () =>
-    'meanwhile' in (await sleeper.order('report')).settingsAtMs && living.every((one) => one.sees(living))
-  note('levelAfterAnHourMs', await timeUntil('the paused member to catch up', isLevel))
-  note('copiesOtherThanOne', Math.abs((await sleeper.order('report')).copies - before.copies - 1), 0)
+  paused.child.kill('SIGCONT')
+  const isCaughtUp = async () =>
+    'meanwhile' in (await paused.call('report')).settingsAtMs && alive.every((one) => one.sees(alive))
+  record('levelAfterAnHourMs', await timeUntil('the paused member to catch up', isCaughtUp))
+  record('copiesOtherThanOne', Math.abs((await paused.call('report')).copies - before.copies - 1), 0)
 }
 
 /** Kills a third of the members, including the contact through which all others joined. */
-async function killThird({ living: all, note }: Stage): Promise<void> {
-  const living = all.filter(({ n }) => n % 3 !== 0)
-  for (const one of all) one.accused.clear()
-  for (const one of all) if (!living.includes(one)) one.child.kill('SIGKILL')
-  note('healedMs', await timeUntil('the gossip network to heal', () => isHealed(living)))
+async function killThird({ alive: all, record }: Context): Promise<void> {
+  const alive = all.filter(({ n }) => n % 3 !== 0)
+  for (const one of all) one.suspected.clear()
+  for (const one of all) if (!alive.includes(one)) one.child.kill('SIGKILL')
+  record('healedMs', await timeUntil('the gossip network to heal', () => isHealed(alive)))
   // Query only after the repair, which on two cores leaves the caller too little time to collect all
   // responses.
-  const { holders, sum: load } = await all[1].order('query', 3)
-  note(
+  const { holders, sum: load } = await all[1].call('query', 3)
+  record(
     'holdersMissed',
-    living.filter(({ n, address }) => (n % 2 === 0 && n > 3) !== holders.includes(address)).length,
+    alive.filter(({ n, address }) => (n % 2 === 0 && n > 3) !== holders.includes(address)).length,
     0,
   )
-  note('sumStatedError', load?.error ?? Number.NaN)
-  note('sumTrueError', Math.abs(sum(living.map(({ n }) => n)) - (load?.value ?? Number.NaN)), load?.error)
+  record('sumStatedError', load?.error ?? Number.NaN)
+  record('sumTrueError', Math.abs(sum(alive.map(({ n }) => n)) - (load?.value ?? Number.NaN)), load?.error)
   await sleep(3_000)
-  note('aliveCalledDead', accusedAmong(living), 0)
+  record('aliveCalledDead', countSuspected(alive), 0)
 }
 
 /**
  * Returns true if every survivor has detected the dead members, and symmetric links connect all survivors.
  */
-async function isHealed(living: readonly Remote[]): Promise<boolean> {
-  if (!living.every((one) => one.sees(living))) return false
-  const reports = await reportsOf(living)
-  const links = new Map(living.map(({ address }, i) => [address, reports[i]?.neighbours ?? []]))
-  const reached = new Set([living[0]?.address ?? ''])
+async function isHealed(alive: readonly RemoteMember[]): Promise<boolean> {
+  if (!alive.every((one) => one.sees(alive))) return false
+  const reports = await reportsOf(alive)
+  const links = new Map(alive.map(({ address }, i) => [address, reports[i]?.neighbours ?? []]))
+  const reached = new Set([alive[0]?.address ?? ''])
   for (const address of reached)
     for (const peer of links.get(address) ?? []) {
       if (!links.get(peer)?.includes(address)) return false
       reached.add(peer)
     }
-  return reached.size === living.length
+  return reached.size === alive.length
 }
 
-function accusedAmong(living: readonly Remote[]): number {
-  return living.filter(({ address }) => living.some(({ accused }) => accused.has(address))).length
+function countSuspected(alive: readonly RemoteMember[]): number {
+  return alive.filter(({ address }) => alive.some(({ suspected }) => suspected.has(address))).length
 }
 
-function untilAgreed(living: readonly Remote[]): Promise<number> {
-  return timeUntil('all members to agree on who is alive', () => living.every((one) => one.sees(living)))
+function untilAgreed(alive: readonly RemoteMember[]): Promise<number> {
+  return timeUntil('all members to agree on who is alive', () => alive.every((one) => one.sees(alive)))
 }
 
 async function timeUntil(what: string, holds: () => boolean | Promise<boolean>): Promise<number> {
@@ -188,8 +188,8 @@ async function timeUntil(what: string, holds: () => boolean | Promise<boolean>):
   return Math.round(performance.now() - startMs)
 }
 
-function reportsOf(living: readonly Remote[]) {
-  return Promise.all(living.map((one) => one.order('report')))
+function reportsOf(alive: readonly RemoteMember[]) {
+  return Promise.all(alive.map((one) => one.call('report')))
 }
 
 function sum(values: readonly number[]): number {

@@ -3,7 +3,7 @@
  */
 import { connect, type Socket } from 'node:net'
 
-export interface RawAnswer {
+export interface RawResponse {
   readonly status: number
   readonly contentType: string
   readonly body: string
@@ -13,14 +13,14 @@ export interface RawAnswer {
  * The server announced that it would close the connection after its last response (RFC 9112 §9.6). It did not
  * process later requests, so they can be retried.
  */
-export class LastAnswered extends Error {}
+export class ClosedByServerError extends Error {}
 
 export interface RawConnection {
   /**
    * Sends a POST. Rejects if the connection closes first, with `ClosedByServerError` if the server announced
    * the close.
    */
-  post(body: Uint8Array, contentType: string): Promise<RawAnswer>
+  post(body: Uint8Array, contentType: string): Promise<RawResponse>
   close(): void
 }
 
@@ -33,14 +33,14 @@ export async function openRaw(port: number, localAddress = '127.0.0.1'): Promise
     socket.once('error', reject)
   })
   socket.setNoDelay(true)
-  const waiting: PromiseWithResolvers<RawAnswer>[] = []
+  const waiting: PromiseWithResolvers<RawResponse>[] = []
   let isLast = false
-  const inbox = createInbox((answer, last) => {
+  const inbox = createResponseParser((answer, last) => {
     waiting.shift()?.resolve(answer)
     isLast ||= last
     if (isLast) socket.destroy()
   })
-  const ending = (): Error => (isLast ? new LastAnswered() : new Error('the connection ended'))
+  const ending = (): Error => (isLast ? new ClosedByServerError() : new Error('the connection ended'))
   const fail = (): void => {
     for (const one of waiting.splice(0)) one.reject(ending())
   }
@@ -49,7 +49,7 @@ export async function openRaw(port: number, localAddress = '127.0.0.1'): Promise
   socket.on('data', inbox)
   return {
     post(body, contentType) {
-      const one = Promise.withResolvers<RawAnswer>()
+      const one = Promise.withResolvers<RawResponse>()
       if (socket.destroyed) return Promise.reject(ending())
       waiting.push(one)
       writePost(socket, body, contentType)
@@ -72,7 +72,9 @@ function writePost(socket: Socket, body: Uint8Array, contentType: string): void 
  * Splits incoming bytes into responses. The chunks of a long response are concatenated only once, because
  * doing so for every chunk would be slower than the server.
  */
-function createInbox(deliver: (answer: RawAnswer, last: boolean) => void): (bytes: Buffer) => void {
+function createResponseParser(
+  deliver: (answer: RawResponse, last: boolean) => void,
+): (bytes: Buffer) => void {
   let parts: Buffer[] = []
   let held = 0
   /**
@@ -85,7 +87,7 @@ function createInbox(deliver: (answer: RawAnswer, last: boolean) => void): (byte
     held += bytes.length
     if (held < wanted) return
     let rest = Buffer.concat(parts, held)
-    for (let found = takeAnswer(rest); ; found = takeAnswer(rest)) {
+    for (let found = parseResponse(rest); ; found = parseResponse(rest)) {
       if (typeof found === 'number') {
         wanted = found
         break
@@ -99,7 +101,7 @@ function createInbox(deliver: (answer: RawAnswer, last: boolean) => void): (byte
 }
 
 /** Parses the first response. If it is incomplete, returns its length instead, or 0 if that is unknown. */
-function takeAnswer(bytes: Buffer): { answer: RawAnswer; last: boolean; end: number } | number {
+function parseResponse(bytes: Buffer): { answer: RawResponse; last: boolean; end: number } | number {
   const headEnd = bytes.indexOf(HEAD_END)
   if (headEnd < 0) return 0
   const head = bytes.toString('latin1', 0, headEnd)
@@ -142,7 +144,7 @@ const HEADS: readonly string[] = [
 ]
 const STRANGE_BYTES = [0, 9, 10, 13, 32, 58, 59, 127, 128, 255]
 /** Time to wait for a response. A mutated head may be incomplete, and then the server waits for the rest. */
-const PATIENCE_MS = 30
+const RESPONSE_TIMEOUT_MS = 30
 
 /**
  * Sends a request head with changed, missing or duplicated bytes. Resolves with the status, or 0 if there is
@@ -158,13 +160,14 @@ export async function sendMutatedHead(port: number, random: () => number): Promi
   }
   const socket = connect({ port, host: '127.0.0.1' })
   const { promise, resolve } = Promise.withResolvers<number>()
-  let said = ''
-  const timer = setTimeout(() => resolve(0), PATIENCE_MS)
+  let received = ''
+  const timer = setTimeout(() => resolve(0), RESPONSE_TIMEOUT_MS)
   socket.on('error', () => resolve(0))
   socket.on('close', () => resolve(0))
   socket.on('data', (part: Buffer) => {
-    said += part.toString('latin1')
-    if (said.length >= 12) resolve(/^HTTP\/1\.[01] \d{3}/.test(said) ? Number(said.slice(9, 12)) : -1)
+    received += part.toString('latin1')
+    if (received.length >= 12)
+      resolve(/^HTTP\/1\.[01] \d{3}/.test(received) ? Number(received.slice(9, 12)) : -1)
   })
   socket.write(Uint8Array.from(bytes))
   const status = await promise

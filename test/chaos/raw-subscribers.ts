@@ -15,14 +15,14 @@ export interface Client {
 }
 
 const UPGRADE = `GET / HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n\r\n`
-const TAPE_BYTES = 64 * 1024 * 1024
-const NAP_MS = 1
+const RECORDING_BYTES = 64 * 1024 * 1024
+const SLEEP_MS = 1
 
 type Reader = (bytes: Buffer, atMs: number) => void
 
 export class RawSubscribers {
   readonly #buffer = Buffer.alloc(65_536)
-  readonly #tape = Buffer.alloc(TAPE_BYTES, 1)
+  readonly #recording = Buffer.alloc(RECORDING_BYTES, 1)
   readonly #reads: { readonly reader: Reader; readonly end: number; readonly atMs: number }[] = []
   #isRecording = false
 
@@ -32,8 +32,8 @@ export class RawSubscribers {
    * @param subscriptions the parameters of each `eth_subscribe`
    * @throws if a subscription is rejected
    */
-  async join(url: string, wishes: readonly unknown[]): Promise<Client> {
-    const calls = wishes.map((params, id) => ({ jsonrpc: '2.0', id, method: 'eth_subscribe', params }))
+  async join(url: string, subscriptions: readonly unknown[]): Promise<Client> {
+    const calls = subscriptions.map((params, id) => ({ jsonrpc: '2.0', id, method: 'eth_subscribe', params }))
     const inbox: Client['inbox'] = []
     const answered = Promise.withResolvers<void>()
     let message = { text: '', atMs: 0 }
@@ -76,23 +76,23 @@ export class RawSubscribers {
     await cause
     const cell = new Int32Array(new SharedArrayBuffer(4))
     for (const endMs = performance.now() + durationMs; performance.now() < endMs; await nextTurn())
-      Atomics.wait(cell, 0, 0, NAP_MS)
+      Atomics.wait(cell, 0, 0, SLEEP_MS)
     this.#isRecording = false
-    this.#play()
+    this.#replay()
   }
 
   #keep(reader: Reader, length: number): true {
     const from = this.#reads.at(-1)?.end ?? 0
-    const end = from + this.#buffer.copy(this.#tape, from, 0, length)
+    const end = from + this.#buffer.copy(this.#recording, from, 0, length)
     this.#reads.push({ reader, end, atMs: performance.now() })
-    if (!this.#isRecording || end + this.#buffer.length > TAPE_BYTES) this.#play()
+    if (!this.#isRecording || end + this.#buffer.length > RECORDING_BYTES) this.#replay()
     return true
   }
 
-  #play(): void {
+  #replay(): void {
     let from = 0
     for (const { reader, end, atMs } of this.#reads.splice(0)) {
-      reader(this.#tape.subarray(from, end), atMs)
+      reader(this.#recording.subarray(from, end), atMs)
       from = end
     }
   }

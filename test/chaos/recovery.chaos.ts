@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { existsSync, globSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
-import type { FedClient } from '#test/e2e/geth/fed-client.ts'
+import type { DrivenClient } from '#test/e2e/geth/fed-client.ts'
 import { TRIM_SECRET } from '#test/e2e/geth/attached/pool.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { drover, killedWhen, shellCommandFor, untilLogged, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
@@ -18,26 +18,26 @@ import { result } from '#test/support/json-rpc.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import type { Fire } from './chaos.ts'
+import type { ChaosScenario } from './chaos.ts'
 
 const MAIN = process.env['TEST_DROVER_MAIN'] ?? join(import.meta.dirname, '..', '..', 'src', 'cli', 'main.ts')
 
-interface Stage {
+interface Context {
   readonly network: Network
   readonly cluster: Cluster
-  readonly place: readonly string[]
+  readonly locationArgs: readonly string[]
   readonly stack: AsyncDisposableStack
-  readonly say: (line: string) => void
+  readonly log: (line: string) => void
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'recovery',
   summary:
     'killed snapshots and restores, a trimmed feed, and the loss of a machine with a master and its execution client',
   // `--feed kafka` uses a broker instead of the feed host.
   flags: ['feed'],
   missing: () => needs('geth', 's3').skip,
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     await using stack = new AsyncDisposableStack()
     const network = await Network.start({ clients: 1, blockTimeMs: 500, kind: 'ordinary' })
     stack.defer(() => network.stop())
@@ -50,23 +50,23 @@ export const fire: Fire = {
     stack.defer(cluster.stop)
     const s3 = await startS3(cluster.dir)
     stack.defer(s3.stop)
-    const stage = {
+    const context = {
       network,
       cluster,
       stack,
-      say,
-      place: ['--snapshots', s3.place, '--s3-endpoint', s3.endpoint],
+      log,
+      locationArgs: ['--snapshots', s3.place, '--s3-endpoint', s3.endpoint],
     }
-    const kills = await snapshotAndTrim(stage)
+    const kills = await snapshotAndTrim(context)
     const counts = {
       kills,
-      ...(await replaceMaster(stage, quick ? 10 : 100)),
-      compared: await replaceReplicas(stage),
+      ...(await replaceMaster(context, quick ? 10 : 100)),
+      compared: await replaceReplicas(context),
     }
-    const everything = [...stage.place, '--feed', cluster.feedAddress]
-    say(await drover('snapshot', 'list', ...everything))
+    const everything = [...context.locationArgs, '--feed', cluster.feedAddress]
+    log(await drover('snapshot', 'list', ...everything))
     for (const command of ['status', 'plan'])
-      say(await drover(command, '--gateway', cluster.gateway.url, ...everything))
+      log(await drover(command, '--gateway', cluster.gateway.url, ...everything))
     return {
       verdict: 'a master, its execution client and two replicas were replaced on a trimmed feed',
       violations: [],
@@ -79,13 +79,13 @@ export const fire: Fire = {
  * Takes snapshots and trims the feed. The cluster's replica stays stopped throughout, so the feed drops
  * records that it needs. Returns the number of kills.
  */
-async function snapshotAndTrim({ network, cluster, place, say }: Stage): Promise<number> {
+async function snapshotAndTrim({ network, cluster, locationArgs, log }: Context): Promise<number> {
   const { dir, feedAddress } = cluster
   await network.block()
   await untilAtHead(cluster.gateway.url, network)
   await cluster.replicas[0]?.process.stop()
   for (let i = 0; i < 40; i++) await network.block()
-  const common = [...place, '--feed', feedAddress]
+  const common = [...locationArgs, '--feed', feedAddress]
   const create = [
     'snapshot',
     'create',
@@ -105,12 +105,12 @@ async function snapshotAndTrim({ network, cluster, place, say }: Stage): Promise
     WAIT_MS,
     () => !existsSync(join(dir, 'own', 'replica.lock')) || undefined,
   )
-  say(await drover(...create))
+  log(await drover(...create))
   await network.quiet()
-  const restore = ['snapshot', 'restore', ...place, '--datadir', join(dir, 'restored'), '--trie']
+  const restore = ['snapshot', 'restore', ...locationArgs, '--datadir', join(dir, 'restored'), '--trie']
   kills.push(await killedWhen(() => existsSync(join(dir, 'restored', 'store', 'data.mdb')), ...restore))
-  say(await drover(...restore))
-  say(await drover('check', '--datadir', join(dir, 'restored')))
+  log(await drover(...restore))
+  log(await drover('check', '--datadir', join(dir, 'restored')))
   const trimmed = await drover(
     'snapshot',
     'retain',
@@ -126,14 +126,14 @@ async function snapshotAndTrim({ network, cluster, place, say }: Stage): Promise
   return kills.filter(Boolean).length
 }
 
-async function replaceMaster({ network, cluster, place, stack, say }: Stage, blocks: number) {
+async function replaceMaster({ network, cluster, locationArgs, stack, log }: Context, blocks: number) {
   const [client, old, port] = [
-    network.clients[0] as FedClient,
+    network.clients[0] as DrivenClient,
     cluster.masters[1] as DroverProcess,
     `${cluster.operators[1]}`,
   ]
   const { node } = client
-  const folder = [...place, '--client-datadir', node.settings.dir]
+  const folder = [...locationArgs, '--client-datadir', node.settings.dir]
   const start = ['--client-start', await shellCommandFor(() => node.start(), stack)]
   const stop = [
     '--client',
@@ -143,7 +143,7 @@ async function replaceMaster({ network, cluster, place, stack, say }: Stage, blo
   ]
   assert.match((await DroverProcess.run('snapshot', 'client', ...folder)).output, /stop the client first/)
   client.hold()
-  say(
+  log(
     await drover(
       'maintain',
       '--master',
@@ -181,12 +181,12 @@ async function replaceMaster({ network, cluster, place, stack, say }: Stage, blo
 }
 
 /** Replaces the replicas, and returns the number of values that were compared with geth's. */
-async function replaceReplicas({ network, cluster, place, stack }: Stage): Promise<number> {
+async function replaceReplicas({ network, cluster, locationArgs, stack }: Context): Promise<number> {
   const { process: old, url } = cluster.replicas[0] as Cluster['replicas'][number]
   const restored = old.args.with(old.args.indexOf('--datadir') + 1, join(cluster.dir, 'restored'))
   const [withTrie, tooOld] = [
     new DroverProcess(...restored, '--trie'),
-    new DroverProcess(...old.args, ...place),
+    new DroverProcess(...old.args, ...locationArgs),
   ]
   const head = network.chain.length
   let compared = 0

@@ -6,26 +6,26 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
-import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { drover, killedWhen, shellCommandFor, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import type { Fire } from './chaos.ts'
+import type { ChaosScenario } from './chaos.ts'
 
 const CLIENTS = 64
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'refresh',
   summary:
     'a new generation takes over under 64 callers: the head never moves backwards, and no request fails',
   flags: [],
   missing: () => needs('geth').skip,
-  async run({ quick, say }) {
+  async run({ quick, log }) {
     await using stack = new AsyncDisposableStack()
-    const rig = await startLivingRig({
+    const rig = await startAttachedRig({
       accounts: 200,
       slots: 600,
       seed: 'refresh',
@@ -35,7 +35,7 @@ export const fire: Fire = {
     })
     stack.defer(rig.stop)
     const control = stack.use(await startControlRig('drover', { count: 1 }))
-    const [first, second] = [await generationOf(1, rig, control), await generationOf(2, rig, control)]
+    const [first, second] = [await startGeneration(1, rig, control), await startGeneration(2, rig, control)]
     for (const { stop } of [first, second]) stack.defer(stop)
     await drover('control', 'generation', 'add', first.feed, ...control.flags)
     await first.start('one')
@@ -48,7 +48,7 @@ export const fire: Fire = {
       ...['--stop', await shellCommandFor(([number]) => named(number).stop(), stack)],
     ]
     const refresh = [...words, '--ready', second.url]
-    const clients = hammer(urls, rig)
+    const clients = startCallers(urls, rig)
     stack.defer(clients.stop)
     const kills = [await killedWhen(second.isRunning, ...refresh)]
     const { output } = await DroverProcess.run(...words, '--ready', first.url)
@@ -58,7 +58,7 @@ export const fire: Fire = {
     if (!stricter.output.includes('has this feed with --master-quorum 1'))
       clients.violations.push(`a different --master-quorum was not rejected: ${stricter.output}`)
     kills.push(await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh))
-    say(await drover(...refresh))
+    log(await drover(...refresh))
     const headAfter = clients.counts.head
     await sleep(quick ? 5_000 : 15_000)
     await clients.stop()
@@ -74,7 +74,7 @@ export const fire: Fire = {
 }
 
 /** Starts one generation: a feed host, a master, and a replica that syncs the state. */
-async function generationOf(number: number, { socket }: LivingRig, { dir, flags }: ControlRig) {
+async function startGeneration(number: number, { socket }: AttachedRig, { dir, flags }: ControlRig) {
   const [feed, master, replica] = ['feed', 'm', 'r'].map(
     (name) => `unix:${join(dir, `${name}${number}.link`)}`,
   ) as [string, string, string]
@@ -164,7 +164,7 @@ async function startGateways(
 /**
  * Starts the callers. Each head must be at least the highest one that any caller had seen before the request.
  */
-function hammer(urls: readonly string[], { world }: LivingRig) {
+function startCallers(urls: readonly string[], { world }: AttachedRig) {
   const [violations, counts] = [[] as string[], { answers: 0, head: 0, headsBack: 0, failed: 0 }]
   let isOn = true
   const round = async (turn: number): Promise<void> => {
@@ -180,8 +180,8 @@ function hammer(urls: readonly string[], { world }: LivingRig) {
   }
   const all = Array.from({ length: CLIENTS }, async (_, turn) => {
     while (isOn)
-      await round(turn++).catch((thrown: unknown) =>
-        violations.push(`${messageOf(thrown)} (${++counts.failed})`),
+      await round(turn++).catch((error: unknown) =>
+        violations.push(`${messageOf(error)} (${++counts.failed})`),
       )
   })
   const stop = async (): Promise<void> => {

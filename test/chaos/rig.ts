@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import { Anvil } from '#test/support/anvil.ts'
-import { grows } from '#test/e2e/cluster/judge.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
-import { answer } from '#test/support/json-rpc.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 
 const TRAFFIC_EVERY_MS = 50
 /**
@@ -61,7 +61,7 @@ export async function openRig(options: {
   miner.start()
   const traffic = setInterval(() => {
     const [from, to] = DEV_ACCOUNTS
-    void answer(anvil.http, 'eth_sendTransaction', [{ from, to, value: '0x7' }]).catch(() => {})
+    void rpcCall(anvil.http, 'eth_sendTransaction', [{ from, to, value: '0x7' }]).catch(() => {})
   }, TRAFFIC_EVERY_MS)
   const end = async (): Promise<void> => {
     clearInterval(traffic)
@@ -80,7 +80,7 @@ export async function openRig(options: {
       hostOptions: options.hostOptions ?? [],
       dir,
     })
-    await grows(cluster.gateway.url, 3)
+    await waitForNewBlocks(cluster.gateway.url, 3)
     return {
       dir,
       genesisFile,
@@ -96,9 +96,9 @@ export async function openRig(options: {
         await end()
       },
     }
-  } catch (thrown) {
+  } catch (error) {
     await end()
-    throw thrown
+    throw error
   }
 }
 

@@ -20,7 +20,7 @@ import { UNCACHED } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { anonymousBytes } from './rig.ts'
 import { ATTACKS, CALL, CONNECTIONS_PER_SECOND, FREE_KEY, postHead } from './siege/attacks.ts'
 
@@ -35,20 +35,20 @@ const REQUEST = postHead(PAID_KEY, CALL.length) + CALL
  * The paying caller reconnects after this many requests, so it must also be able to connect during an attack.
  */
 const REQUESTS_PER_CONNECTION = 200
-const ANSWER_MS_MAX = scaled(10_000)
+const RESPONSE_TIMEOUT_MS = scaled(10_000)
 const SETTLE_MS = 1_000
-const RATIO_BAR = 2
+const RATIO_MAX = 2
 /** The quiet periods before and after an attack together last as long as the attack. */
 const QUIET_SHARE = 0.5
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'dos',
   summary:
     'attacks on the public port of a gateway while a paying caller uses it (--rounds N, --seconds N each, --connections N in total, --only TEXT)',
   flags: ['rounds', 'seconds', 'connections', 'only'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { rounds, seconds, connections } = parseFlags({ quick, flags })
     using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-dos-'))
     const keys = join(dir.path, 'keys.json')
@@ -77,35 +77,35 @@ export const fire: Fire = {
     const counts: Record<string, number> = {}
     const attacks = Object.entries(ATTACKS).filter(([name]) => name.includes(flags['only'] ?? ''))
     const ratiosOf = new Map(attacks.map(([name]) => [name, [] as number[]]))
-    await pay(port, seconds, violations) // warms up the JIT compiler
-    let before = await pay(port, seconds * QUIET_SHARE, violations)
+    await runPayingCaller(port, seconds, violations) // warms up the JIT compiler
+    let before = await runPayingCaller(port, seconds * QUIET_SHARE, violations)
     for (let round = 0; round < rounds; round++)
-      for (const [name, { meets }] of attacks) {
+      for (const [name, { expectedStatus }] of attacks) {
         const lasts = name === 'connections' ? connections / rounds / CONNECTIONS_PER_SECOND : seconds
         await turnTo(name)
         const cpuBefore = cpuSeconds(pid)
-        const under = await pay(port, lasts, violations)
+        const under = await runPayingCaller(port, lasts, violations)
         const use = `${Math.round((100 * (cpuSeconds(pid) - cpuBefore)) / lasts)} % of a core, ${anonymousBytes(pid) >> 20} MiB`
         const met = await turnTo('none')
-        if (met[meets ?? 'connections'] === undefined)
+        if (met[expectedStatus ?? 'connections'] === undefined)
           violations.push(`${name} did not reach the gateway: ${JSON.stringify(met)}`)
         await sleep(SETTLE_MS)
-        const after = await pay(port, seconds * QUIET_SHARE, violations)
+        const after = await runPayingCaller(port, seconds * QUIET_SHARE, violations)
         const [attackedMs, quietMs] = [p99Of(under), p99Of([...before, ...after])]
         ratiosOf.get(name)?.push(attackedMs / quietMs)
-        say(
+        log(
           `${name}: p99 ${attackedMs.toFixed(2)} ms of ${under.length}, quiet ${quietMs.toFixed(2)} ms; ${use}; ${JSON.stringify(met)}`,
         )
         before = after
       }
     for (const [name, ratios] of ratiosOf) {
       counts[name] = Number(median(ratios).toFixed(2))
-      say(`${name}, round by round: ${ratios.map((ratio) => ratio.toFixed(1)).join(', ')}`)
-      if (!quick && median(ratios) > RATIO_BAR)
+      log(`${name}, round by round: ${ratios.map((ratio) => ratio.toFixed(1)).join(', ')}`)
+      if (!quick && median(ratios) > RATIO_MAX)
         violations.push(`${name} raised the p99 by a factor of ${counts[name]}`)
     }
     const ratios = Object.entries(counts).map(
-      ([name, ratio]) => `${name} ${ratio} ×${ratio > RATIO_BAR ? ` (OVER ${RATIO_BAR})` : ''}`,
+      ([name, ratio]) => `${name} ${ratio} ×${ratio > RATIO_MAX ? ` (OVER ${RATIO_MAX})` : ''}`,
     )
     return { verdict: `p99 of the paying caller: ${ratios.join(', ')}`, violations, counts }
   },
@@ -117,14 +117,14 @@ export const fire: Fire = {
  *
  * @returns the latencies in milliseconds
  */
-async function pay(port: number, seconds: number, violations: string[]): Promise<number[]> {
+async function runPayingCaller(port: number, seconds: number, violations: string[]): Promise<number[]> {
   const latenciesMs: number[] = []
   const conversations: Promise<unknown>[] = []
   for (const endMs = performance.now() + seconds * 1_000; performance.now() < endMs; ) {
     const socket = connect({ host: '127.0.0.1', port, noDelay: true }).setEncoding('latin1')
     const sentMs: number[] = []
     let [answered, rest] = [0, '']
-    socket.setTimeout(ANSWER_MS_MAX, () => socket.destroy())
+    socket.setTimeout(RESPONSE_TIMEOUT_MS, () => socket.destroy())
     socket.on('data', (text: string) => {
       const answers = (rest + text).split('"result"')
       rest = answers.pop() as string
@@ -149,7 +149,7 @@ function p99Of(latenciesMs: readonly number[]): number {
   return Float64Array.from(latenciesMs).sort()[Math.floor(latenciesMs.length * 0.99)] ?? Number.NaN
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     rounds: wholeFlag(flags, 'rounds', quick ? 1 : 5),
     seconds: wholeFlag(flags, 'seconds', quick ? 2 : 12),

@@ -10,56 +10,56 @@ import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clie
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
 
-const CROWDS = [1_000, 10_000]
+const LEVELS = [1_000, 10_000]
 const RESIDENT_BYTES_MAX = 400e6
 /**
  * The events of these blocks are checked and their delays printed, but they are excluded from the
  * percentiles.
  */
 const WARM_UP_BLOCKS = 3
-const JOINING_AT_ONCE = 100
+const CONNECT_CONCURRENCY = 100
 const LISTEN_MS = 500
 const WAIT_MS = 60_000
 
 interface Rig {
   readonly chain: TokenChain
   readonly sockets: RawSubscribers
-  readonly crowd: readonly Client[]
+  readonly subscribers: readonly Client[]
   /** One subscriber at geth for each token holder. */
   readonly atGeth: readonly Client[]
   readonly violations: string[]
 }
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'subscribers',
   summary: '1,000 and 10,000 WebSockets with newHeads and logs at one gateway (--blocks N for each level)',
   flags: ['blocks'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { blocks } = parseFlags({ quick, flags })
     await using chain = await startTokenChain({ replicas: 1 })
     const { gateway } = chain.cluster
     const sockets = new RawSubscribers()
-    const join = (url: string, place: number) => sockets.join(url, wishesOf(place))
-    const atGeth = await Promise.all(HOLDERS.map((_, place) => join(chain.geth.webSocket, place)))
-    const crowd: Client[] = []
+    const join = (url: string, index: number) => sockets.join(url, subscriptionsOf(index))
+    const atGeth = await Promise.all(HOLDERS.map((_, index) => join(chain.geth.webSocket, index)))
+    const subscribers: Client[] = []
     const violations: string[] = []
     const counts: Record<string, number> = { blocks }
-    const rig = { chain, sockets, crowd, atGeth, violations }
+    const rig = { chain, sockets, subscribers, atGeth, violations }
     const lines: string[] = []
-    for (const clients of CROWDS) {
-      while (crowd.length < clients)
-        crowd.push(
-          ...(await Promise.all(Array.from({ length: JOINING_AT_ONCE }, (_, i) => join(gateway.url, i)))),
+    for (const clients of LEVELS) {
+      while (subscribers.length < clients)
+        subscribers.push(
+          ...(await Promise.all(Array.from({ length: CONNECT_CONCURRENCY }, (_, i) => join(gateway.url, i)))),
         )
       const delays: number[][] = []
       for (let i = 0; i < WARM_UP_BLOCKS + blocks; i++) delays.push(await moveHead(0, rig))
       await moveHead(2, rig)
-      say(
+      log(
         `${clients} subscribers, first and last delivery of each block: ${delays.map((ms) => `${Math.round(Math.min(...ms))}–${Math.round(Math.max(...ms))}`)} ms`,
       )
       const sorted = Float64Array.from(delays.slice(WARM_UP_BLOCKS).flat()).sort()
@@ -76,7 +76,7 @@ export const fire: Fire = {
       })
       lines.push(`${clients} clients: ${Math.round(bytes / 1e6)} MB, p99 ${p99} ms`)
     }
-    for (const { socket } of [...crowd, ...atGeth]) socket.destroy()
+    for (const { socket } of [...subscribers, ...atGeth]) socket.destroy()
     return { verdict: lines.join('; '), violations, counts }
   },
 }
@@ -88,22 +88,22 @@ export const fire: Fire = {
  */
 async function moveHead(
   depth: number,
-  { chain, sockets, crowd, atGeth, violations }: Rig,
+  { chain, sockets, subscribers, atGeth, violations }: Rig,
 ): Promise<number[]> {
   await sockets.record(depth === 0 ? chain.grow() : chain.reorg(depth), LISTEN_MS)
   const expected = 2 + 2 * depth
   await waitFor(`${expected} events at each subscriber`, WAIT_MS, () =>
-    [...crowd, ...atGeth].every(({ inbox }) => inbox.length >= expected) ? true : undefined,
+    [...subscribers, ...atGeth].every(({ inbox }) => inbox.length >= expected) ? true : undefined,
   )
   const servedMs = await servedSinceMs(chain.cluster.gateway.url)
   const wanted = atGeth.map(({ inbox }) => eventsIn(inbox.splice(0)))
-  return crowd.flatMap(({ inbox }, place) => {
-    const heard = inbox.splice(0)
-    if (eventsIn(heard) !== wanted[place % wanted.length])
-      violations.push(`subscriber ${place} received ${eventsIn(heard)}`)
-    if (heard.some(({ atMs }) => atMs < servedMs))
-      violations.push(`subscriber ${place} was notified of a block before it was served`)
-    return heard.map(({ atMs }) => atMs - servedMs)
+  return subscribers.flatMap(({ inbox }, index) => {
+    const received = inbox.splice(0)
+    if (eventsIn(received) !== wanted[index % wanted.length])
+      violations.push(`subscriber ${index} received ${eventsIn(received)}`)
+    if (received.some(({ atMs }) => atMs < servedMs))
+      violations.push(`subscriber ${index} was notified of a block before it was served`)
+    return received.map(({ atMs }) => atMs - servedMs)
   })
 }
 
@@ -134,10 +134,10 @@ function eventsIn(inbox: Client['inbox']): string {
  * Returns the subscriptions of one subscriber: new heads, and the transfers to one holder (one log per
  * block).
  */
-function wishesOf(place: number): readonly unknown[] {
+function subscriptionsOf(index: number): readonly unknown[] {
   return [
     ['newHeads'],
-    ['logs', { address: TOKEN, topics: [null, null, pad(HOLDERS[place % HOLDERS.length] ?? '0x')] }],
+    ['logs', { address: TOKEN, topics: [null, null, pad(HOLDERS[index % HOLDERS.length] ?? '0x')] }],
   ]
 }
 
@@ -145,7 +145,7 @@ function peakResidentBytes(pid: number | undefined): number {
   return Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1_024
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     blocks: wholeFlag(flags, 'blocks', quick ? 10 : 60),
   } as const

@@ -26,9 +26,9 @@ export function frameReader(on: FrameHandler): (bytes: Buffer) => void {
   let control = Buffer.alloc(0)
   /** The payload bytes still to come, or undefined while the header is incomplete. */
   let left: number | undefined
-  let isOver = false
-  const refuse = (what: string): void => {
-    isOver = true
+  let isStopped = false
+  const reject = (what: string): void => {
+    isStopped = true
     on.malformed(what)
   }
 
@@ -41,23 +41,23 @@ export function frameReader(on: FrameHandler): (bytes: Buffer) => void {
   }
 
   return (bytes) => {
-    while (!isOver && bytes.length > 0) {
+    while (!isStopped && bytes.length > 0) {
       if (left === undefined) {
         const taken = Math.min(bytes.length, headerBytes(header) - header.length)
         header = Buffer.concat([header, bytes.subarray(0, taken)])
         bytes = bytes.subarray(taken)
         if (header.length < headerBytes(header)) continue
-        const wrong = fault(header)
-        if (wrong !== undefined) return refuse(wrong)
+        const problem = validateHeader(header)
+        if (problem !== undefined) return reject(problem)
         left = payloadBytes(header)
       } else {
         const piece = bytes.subarray(0, left)
         bytes = bytes.subarray(piece.length)
         left -= piece.length
         if (((header[0] as number) & 0x0f) >= OPCODE.close) control = Buffer.concat([control, piece])
-        else if (!on.piece(piece)) isOver = true
+        else if (!on.piece(piece)) isStopped = true
       }
-      if (left === 0 && !isOver) endFrame()
+      if (left === 0 && !isStopped) endFrame()
     }
   }
 }
@@ -73,7 +73,7 @@ function payloadBytes(header: Buffer): number {
   return header.length === 4 ? header.readUInt16BE(2) : Number(header.readBigUInt64BE(2))
 }
 
-function fault(header: Buffer): string | undefined {
+function validateHeader(header: Buffer): string | undefined {
   const [first = 0, second = 0] = header
   const opcode = first & 0x0f
   if ((first & RESERVED) !== 0) return 'a frame with an extension that was not negotiated'

@@ -1,23 +1,23 @@
 /** Chaos scenario: runs the state sync steps of test/e2e/geth/attached/independence.ts at full size. */
 import { messageOf } from '#lib/fault.ts'
-import { playIndependence } from '#test/e2e/geth/attached/independence.ts'
+import { runStateSyncSteps } from '#test/e2e/geth/attached/independence.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'
-import type { Fire, FireOptions } from './chaos.ts'
+import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
-export const fire: Fire = {
+export const scenario: ChaosScenario = {
   name: 'state-sync',
   summary: 'replicas sync the state of a running geth through kills and a feed gap, then serve without it',
   flags: ['accounts', 'kills', 'requests', 'finds-by'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const counts = parseFlags({ quick, flags })
-    const violations = await playIndependence(counts, async (name, scene) =>
-      say(`${name}: ${await scene()}`),
+    const violations = await runStateSyncSteps(counts, async (name, step) =>
+      log(`${name}: ${await step()}`),
     ).then(
       () => [],
-      (thrown: unknown) => [messageOf(thrown)],
+      (error: unknown) => [messageOf(error)],
     )
     return {
       verdict: `${counts.accounts} accounts, ${counts.requests} requests without the execution client`,
@@ -27,11 +27,11 @@ export const fire: Fire = {
   },
 }
 
-function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     accounts: wholeFlag(flags, 'accounts', quick ? 10_000 : 100_000),
     kills: wholeFlag(flags, 'kills', quick ? 1 : 8),
     requests: wholeFlag(flags, 'requests', quick ? 400 : 100_000),
-    findsBy: wordFlag(flags, 'finds-by', ['options', 'gossip']) ?? 'options',
+    discovery: wordFlag(flags, 'finds-by', ['options', 'gossip']) ?? 'options',
   } as const
 }

@@ -13,8 +13,8 @@ import { createZstd } from '#io/node/compress/zstd.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
-import { type Answerer, createAnswerer } from '#replica/rpc/batch/answerer.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { type RpcHandler, createRpcHandler } from '#replica/rpc/batch/answerer.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import '#test/support/core.ts'
@@ -25,7 +25,7 @@ export interface ExecutedChain {
   /** Executes a block. @param isFinal marks it safe and finalized immediately; otherwise no block is */
   add(block: RlpItem, isFinal: boolean): void
   /** Creates an RPC handler at the current head. */
-  answerer(): Answerer
+  rpcHandler(): RpcHandler
 }
 
 /** Creates a chain that has only its genesis block. @param genesisText a genesis file in geth's format */
@@ -63,21 +63,21 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
       const final = isFinal ? head : first
       store.commit((writer) => {
         writer.apply(frame)
-        writer.setMarks({ safe: final, finalized: final, verified: head })
+        writer.setFinality({ safe: final, finalized: final, verified: head })
       })
     },
-    answerer() {
-      const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-      board.setReady()
-      board.announce(head.number)
-      return createAnswerer(
+    rpcHandler() {
+      const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+      sharedStatus.setReady()
+      sharedStatus.announce(head.number)
+      return createRpcHandler(
         {
           ...{ clientVersion: 'drover/test', serve: 'eager', cacheBytes: 1_000_000 },
           ...{ callGasMax: 50_000_000, callTimeMaxMs: 60_000 },
         },
         {
-          ...{ store, board, config, clock: createClock(), log: silent, meter: createMeterRegistry() },
-          onceMoved: () => () => {},
+          ...{ store, sharedStatus, config, clock: createClock(), log: silent, meter: createMeterRegistry() },
+          onceChanged: () => () => {},
         },
       )
     },

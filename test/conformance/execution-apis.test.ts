@@ -10,7 +10,7 @@ import { needs, testData } from '#test/support/needs.ts'
 import { readResultSchemas } from '#test/conformance/runner/result-schemas.ts'
 import { runRecording } from '#test/conformance/runner/run.ts'
 import { readRecording, suiteFiles } from '#test/conformance/runner/suite.ts'
-import { SUITE, suiteAnswerer } from './suite-answerer.ts'
+import { SUITE, suiteRpcHandler } from './suite-answerer.ts'
 
 const FILES_MIN = 80
 
@@ -18,10 +18,10 @@ test(
   'a replica returns the recorded responses of execution-apis',
   needs('execution-apis', 'execution-apis-schema'),
   async (t) => {
-    const { answer } = suiteAnswerer()
+    const { handle } = suiteRpcHandler()
     const endpoint = {
-      async ask(request: string): Promise<string> {
-        const got = await answer(utf8(request), { signal: new AbortController().signal })
+      async send(request: string): Promise<string> {
+        const got = await handle(utf8(request), { signal: new AbortController().signal })
         assert.ok('items' in got)
         const [item] = got.items
         // There is no master to query for unknown transactions, so use the replica's own response.

@@ -12,12 +12,12 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import { wholeBody } from '#io/net/http.ts'
+import { bodyToBytes } from '#io/net/http.ts'
 import { silent } from '#io/logger.ts'
-import { createAnswerHttp } from '#replica/rpc/server/answer-http.ts'
+import { createReplicaHttpHandler } from '#replica/rpc/server/answer-http.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { suiteAnswerer } from './suite-answerer.ts'
+import { suiteRpcHandler } from './suite-answerer.ts'
 
 const file = join(import.meta.dirname, 'testdata', 'geth-1.17.8.io')
 /** Marks a large response, which is stored as a digest of its JSON with sorted keys. */
@@ -27,8 +27,8 @@ const RECORD = process.env['RECORD']
 
 test('unusual requests get the same responses as from geth 1.17.8', needs('execution-apis'), async (t) => {
   if (RECORD !== undefined) await record(RECORD)
-  const handle = createAnswerHttp({
-    answerer: suiteAnswerer(),
+  const handle = createReplicaHttpHandler({
+    rpcHandler: suiteRpcHandler(),
     log: silent,
     whyNotReady: () => undefined,
     metrics: () => '',
@@ -45,7 +45,7 @@ test('unusual requests get the same responses as from geth 1.17.8', needs('execu
         remote: '192.0.2.1',
         signal: new AbortController().signal,
       })
-      const body = fromUtf8(wholeBody(answered))
+      const body = fromUtf8(bodyToBytes(answered))
       const geths = lines[i + 1]?.slice(3) as string
       const ours = lines[i + 2]?.startsWith('<! ') ? lines[i + 2]?.slice(3) : undefined
       if (ours !== undefined) assert.notDeepEqual(comparable(body, geths), parsed(geths), 'it differs')

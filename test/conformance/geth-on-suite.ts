@@ -38,9 +38,9 @@ export async function startGethOnSuite(
     await node.start()
     const { method, params } = json(join(suite, 'headfcu.json')) as { method: string; params: unknown[] }
     await node.engine(method, ...params)
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
   return { node, stop }
 }

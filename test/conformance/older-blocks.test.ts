@@ -15,14 +15,14 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { linkStatus } from '#replica/rpc/server/link-status.ts'
 import { createServedHeads } from '#replica/rpc/view/answer-heads.ts'
-import { copyOlder, type OlderParts } from '#replica/sync/backfill/copy-older.ts'
-import type { Ask } from '#replica/sync/backfill/fetch-older.ts'
+import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/copy-older.ts'
+import type { CallClient } from '#replica/sync/backfill/fetch-older.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { giveOlder, olderTaker } from '#replica/state-sync/serve/older-blocks.ts'
-import { answeringState, askingState, type OlderBlock } from '#link/codec/state-sync.ts'
+import { serveBackfillBlock, createBackfillClient } from '#replica/state-sync/serve/older-blocks.ts'
+import { createStateResponder, createStateRequester, type OlderBlock } from '#link/codec/state-sync.ts'
 import { needs } from '#test/support/needs.ts'
 import { SUITE, suiteChain } from './suite-answerer.ts'
 
@@ -32,8 +32,8 @@ const compress = createZstd()
 const skip = needs('execution-apis')
 let executed: ReturnType<typeof suiteChain> | undefined
 
-type Lie = (json: string, method: string) => string
-const truth: Lie = (json) => json
+type Tamper = (json: string, method: string) => string
+const untampered: Tamper = (json) => json
 
 /**
  * Creates a store that starts at the chain's last block. The execution client takes BLOCK_MS to return each
@@ -43,21 +43,21 @@ function attached() {
   const chain = (executed ??= suiteChain())
   const whole = openStore(chain.kv, { compress })
   whole.commit((writer) => void writer.index(1e9))
-  const { answer } = chain.answerer()
+  const { handle } = chain.rpcHandler()
   const kv = memoryKeyValue()
   const store = openStore(kv, { compress })
   const known = whole.snapshot()
   const start = { header: known.header(BASE) ?? assert.fail(), hashesBelow: new Uint8Array() }
   store.initialise(known.identity(), start)
   known.release()
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setReady()
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
   const clock = createVirtualClock()
   const client =
-    (lie: Lie): Ask =>
+    (tamper: Tamper): CallClient =>
     async (method, params) => {
       if (method === 'eth_getBlockByHash') await clock.sleep(BLOCK_MS)
-      const got = await answer(
+      const got = await handle(
         utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })),
         new AbortController(),
       )
@@ -68,22 +68,22 @@ function attached() {
           : item?.kind === 'answered'
             ? item.json
             : assert.fail()
-      return JSON.parse(lie(json, method)).result
+      return JSON.parse(tamper(json, method)).result
     }
   return {
-    ...{ kv, store, board, clock, start, whole: chain.kv },
+    ...{ kv, store, sharedStatus, clock, start, whole: chain.kv },
     /** Runs the replica from start to stop, and returns the last values of its gauges. */
-    async live(
+    async run(
       ms: number,
       {
         blocks = Number.POSITIVE_INFINITY,
-        lies = [truth],
+        lies = [untampered],
         hasRoom = true,
-        members = undefined as OlderParts['members'],
+        members = undefined as BackfillDeps['members'],
       } = {},
     ) {
       const [meter, abort] = [createMeterRegistry(), new AbortController()]
-      const parts = {
+      const deps = {
         store,
         config: parseGenesis(readFileSync(join(SUITE, 'genesis.json'), 'utf8')).config,
         clock,
@@ -91,12 +91,12 @@ function attached() {
         log: silent,
         clients: lies.map(client),
         members,
-        board,
-        hasRoom: () => hasRoom,
+        sharedStatus,
+        hasFreeSpace: () => hasRoom,
       }
-      const running = copyOlder(
+      const running = runBackfill(
         { blocks, loadPercent: 10 },
-        { ...parts, commit: (change) => store.commit(change) > 0 },
+        { ...deps, commit: (change) => store.commit(change) > 0 },
         abort.signal,
       )
       await clock.advance(ms)
@@ -125,9 +125,9 @@ test(
   'backfill across restarts yields the same blocks and index as execution, even if the client reports wrong senders',
   skip,
   async () => {
-    const { kv, whole, live } = attached()
+    const { kv, whole, run } = attached()
     const lies = [(json: string) => json.replaceAll(/"from":"0x../g, '"from":"0x00')]
-    for (let life = 0; life < 20; life++) await live(305, { lies })
+    for (let life = 0; life < 20; life++) await run(305, { lies })
     assert.deepEqual(chainOf(kv), chainOf(whole))
   },
 )
@@ -136,12 +136,12 @@ test(
   'backfill respects its duty cycle, block limit and free disk space, and starts over with its store',
   skip,
   async () => {
-    const { store, board, clock, start, live } = attached()
-    assert.equal((await live(3_000, { hasRoom: false })).oldest, BASE + 1)
-    assert.deepEqual(await live(1_505), { oldest: 40, seconds: 4 })
+    const { store, sharedStatus, clock, start, run } = attached()
+    assert.equal((await run(3_000, { hasRoom: false })).oldest, BASE + 1)
+    assert.deepEqual(await run(1_505), { oldest: 40, seconds: 4 })
     const { chainFrom, olderFrom, fills } = linkStatus({
       store,
-      board,
+      sharedStatus,
       clock,
       served: createServedHeads('eager'),
       decided: [],
@@ -150,14 +150,14 @@ test(
       [chainFrom, olderFrom, fills],
       [55, 40, [{ what: 'history', permille: 272, secondsLeft: 4 }]],
     )
-    assert.deepEqual(await live(3_000, { blocks: 20 }), { oldest: 35, seconds: 0 })
+    assert.deepEqual(await run(3_000, { blocks: 20 }), { oldest: 35, seconds: 0 })
     store.commit((writer) => writer.restartAt(start))
     store.finishRestart()
-    assert.equal((await live(3_000, { blocks: 2 })).oldest, BASE - 1)
+    assert.equal((await run(3_000, { blocks: 2 })).oldest, BASE - 1)
   },
 )
 
-const LIES: Readonly<Record<string, Lie>> = {
+const TAMPERINGS: Readonly<Record<string, Tamper>> = {
   header: (json) => json.replace('"extraData":"0x', '$&00'),
   transaction: (json) => json.replace('"input":"0x', '$&00'),
   withdrawal: (json) => json.replace('"amount":"0x', '$&1'),
@@ -166,51 +166,55 @@ const LIES: Readonly<Record<string, Lie>> = {
   'price of blob gas': (json) => json.replaceAll('"blobGasPrice":"0x', '$&1'),
   'list of receipts': (json, method) => (method === 'eth_getBlockReceipts' ? '{"result":[]}' : json),
 }
-for (const [what, lie] of Object.entries(LIES))
+for (const [what, tamper] of Object.entries(TAMPERINGS))
   test(
     `backfill stops at a tampered ${what} until another master returns the correct one`,
     skip,
     async () => {
-      const { kv, whole, live } = attached()
-      assert.ok((await live(7_000, { lies: [lie] })).oldest > 0)
-      await live(8_000, { lies: [lie, truth] })
+      const { kv, whole, run } = attached()
+      assert.ok((await run(7_000, { lies: [tamper] })).oldest > 0)
+      await run(8_000, { lies: [tamper, untampered] })
       assert.deepEqual(chainOf(kv), chainOf(whole))
     },
   )
 
 /** Creates a replica that backfills from another replica. */
-function taking(give: (hash: Uint8Array) => OlderBlock) {
-  const taker = attached()
-  const call = async () => askingState(answeringState({ older: ({ hash }) => give(hash) }))
-  const members = olderTaker(() => ['r1'], { call, clock: taker.clock }, new AbortController().signal)
-  return { ...taker, live: (ms: number, lie: Lie) => taker.live(ms, { members, lies: [lie] }) }
+function backfillingFrom(serve: (hash: Uint8Array) => OlderBlock) {
+  const target = attached()
+  const call = async () => createStateRequester(createStateResponder({ older: ({ hash }) => serve(hash) }))
+  const members = createBackfillClient(
+    () => ['r1'],
+    { call, clock: target.clock },
+    new AbortController().signal,
+  )
+  return { ...target, run: (ms: number, tamper: Tamper) => target.run(ms, { members, lies: [tamper] }) }
 }
 
 test(
   'a replica waits for a backfilling peer, and queries an execution client only for blocks that the peer will not have',
   skip,
   async () => {
-    const giver = attached()
+    const source = attached()
     let isCopying = true
-    const { kv, whole, live } = taking((hash) => giveOlder(giver.store, hash, isCopying))
-    await giver.live(1_505)
-    assert.equal((await live(5_000, () => assert.fail('the client is asked'))).oldest, 40)
+    const { kv, whole, run } = backfillingFrom((hash) => serveBackfillBlock(source.store, hash, isCopying))
+    await source.run(1_505)
+    assert.equal((await run(5_000, () => assert.fail('the client is asked'))).oldest, 40)
     isCopying = false
-    await live(8_000, truth)
+    await run(8_000, untampered)
     assert.deepEqual(chainOf(kv), chainOf(whole))
   },
 )
 
 test('backfill also verifies blocks from another replica', skip, async () => {
-  const giver = attached()
-  await giver.live(8_000)
+  const source = attached()
+  await source.run(8_000)
   let first: OlderBlock | undefined
   for (const alter of [
     (given: OlderBlock) => (first ??= given),
     (given: OlderBlock) => ({ ...given, receipts: given.receipts.toReversed() }),
   ]) {
-    const { kv, whole, live } = taking((hash) => alter(giveOlder(giver.store, hash, false)))
-    await live(70_000, truth)
+    const { kv, whole, run } = backfillingFrom((hash) => alter(serveBackfillBlock(source.store, hash, false)))
+    await run(70_000, untampered)
     assert.deepEqual(chainOf(kv), chainOf(whole))
   }
 })

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import test, { before } from 'node:test'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
-import type { Answerer } from '#replica/rpc/batch/answerer.ts'
+import type { RpcHandler } from '#replica/rpc/batch/answerer.ts'
 import { needs } from '#test/support/needs.ts'
 import { expectedVmTrace, type StructLog, type VmTrace } from '#test/differential/beyond/vm-trace.ts'
-import { suiteAnswerer } from './suite-answerer.ts'
+import { suiteRpcHandler } from './suite-answerer.ts'
 
 type Json = Readonly<Record<string, unknown>>
 interface Change {
@@ -23,14 +23,14 @@ interface Replayed {
 
 const needed = needs('execution-apis')
 const HEAD = 54
-let answerer: Answerer
+let rpcHandler: RpcHandler
 before(() => {
-  if (needed.skip === undefined) answerer = suiteAnswerer()
+  if (needed.skip === undefined) rpcHandler = suiteRpcHandler()
 })
 
-async function ask(method: string, ...params: readonly unknown[]): Promise<unknown> {
+async function send(method: string, ...params: readonly unknown[]): Promise<unknown> {
   const request = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
-  const got = await answerer.answer(request, { signal: new AbortController().signal })
+  const got = await rpcHandler.handle(request, { signal: new AbortController().signal })
   assert.ok('items' in got)
   const [item] = got.items
   const text =
@@ -45,8 +45,8 @@ test('the state diffs of a block transform its parent’s balances into its own'
   let compared = 0
   for (let number = 40; number <= HEAD; number++) {
     const at = quantity(number)
-    const replayed = (await ask('trace_replayBlockTransactions', at, ['stateDiff'])) as readonly Replayed[]
-    const { withdrawals = [] } = (await ask('eth_getBlockByNumber', at, false)) as {
+    const replayed = (await send('trace_replayBlockTransactions', at, ['stateDiff'])) as readonly Replayed[]
+    const { withdrawals = [] } = (await send('eth_getBlockByNumber', at, false)) as {
       readonly withdrawals?: readonly { readonly address: string }[]
     }
     const others = new Set(withdrawals.map(({ address }) => address))
@@ -65,12 +65,12 @@ test('the state diffs of a block transform its parent’s balances into its own'
       }
     for (const [address, { first, last }] of balances) {
       assert.equal(
-        await ask('eth_getBalance', address, quantity(number - 1)),
+        await send('eth_getBalance', address, quantity(number - 1)),
         first,
         `${address} before ${at}`,
       )
       if (!others.has(address))
-        assert.equal(await ask('eth_getBalance', address, at), last, `${address} at ${at}`)
+        assert.equal(await send('eth_getBalance', address, at), last, `${address} at ${at}`)
       compared++
     }
   }
@@ -81,30 +81,30 @@ test(
   'the traces of a block equal those of its transactions, and trace_filter finds them',
   needed,
   async () => {
-    const traces = (await ask('trace_block', quantity(HEAD))) as readonly Json[]
+    const traces = (await send('trace_block', quantity(HEAD))) as readonly Json[]
     const hashes = [...new Set(traces.map(({ transactionHash }) => transactionHash))]
-    const single = await Promise.all(hashes.map((hash) => ask('trace_transaction', hash)))
+    const single = await Promise.all(hashes.map((hash) => send('trace_transaction', hash)))
     assert.deepEqual(single.flat(), traces)
     const [first] = traces as readonly { readonly action: Json }[]
     const from = first?.action['from']
-    const found = await ask('trace_filter', { fromBlock: quantity(HEAD), fromAddress: [from] })
+    const found = await send('trace_filter', { fromBlock: quantity(HEAD), fromAddress: [from] })
     assert.deepEqual(
       found,
       traces.filter(({ action }) => (action as Json)['from'] === from),
     )
-    assert.deepEqual(await ask('trace_get', hashes[0], []), traces[0])
+    assert.deepEqual(await send('trace_get', hashes[0], []), traces[0])
   },
 )
 
 test('calls that are traced together see the effects of the preceding calls', needed, async () => {
   const [from, to] = [`0x${'7'.repeat(40)}`, `0x${'8'.repeat(40)}`]
-  const traces = (await ask('trace_block', quantity(HEAD))) as readonly { readonly action: Json }[]
+  const traces = (await send('trace_block', quantity(HEAD))) as readonly { readonly action: Json }[]
   const sender = traces[0]?.action['from']
   const calls = [
     [{ from: sender, to: from, value: '0x5' }, ['trace', 'stateDiff']],
     [{ from, to, value: '0x3' }, ['stateDiff']],
   ]
-  const [first, second] = (await ask('trace_callMany', calls, 'latest')) as readonly Replayed[]
+  const [first, second] = (await send('trace_callMany', calls, 'latest')) as readonly Replayed[]
   assert.equal(first?.trace.length, 1)
   assert.deepEqual(second?.stateDiff[from]?.balance, { '*': { from: '0x5', to: '0x2' } })
   assert.deepEqual(second?.stateDiff[to]?.balance, { '+': '0x3' })
@@ -113,9 +113,9 @@ test('calls that are traced together see the effects of the preceding calls', ne
 test('the vmTrace of each transaction matches its struct logs on all forks', needed, async () => {
   let steps = 0
   for (let number = 3; number <= HEAD; number += 3) {
-    const replayed = await ask('trace_replayBlockTransactions', quantity(number), ['vmTrace', 'trace'])
+    const replayed = await send('trace_replayBlockTransactions', quantity(number), ['vmTrace', 'trace'])
     for (const { transactionHash, vmTrace } of replayed as readonly Replayed[]) {
-      const traced = await ask('debug_traceTransaction', transactionHash, { enableMemory: true })
+      const traced = await send('debug_traceTransaction', transactionHash, { enableMemory: true })
       const { structLogs } = traced as { readonly structLogs: StructLog[] }
       steps += structLogs.length
       assert.deepEqual(vmTrace, expectedVmTrace(structLogs, vmTrace), transactionHash)

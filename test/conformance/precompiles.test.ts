@@ -12,7 +12,7 @@ import {
   comparePrecompiles,
   readCases,
   vectorFiles,
-  WAYS,
+  IMPLEMENTATIONS,
   withNativeCode,
 } from '#test/conformance/runner/precompiles.ts'
 
@@ -62,8 +62,8 @@ test('the addon handles each precompile, and secp256k1 handles ecrecover', {
 }, () => {
   for (const file of vectorFiles(dir).filter((name) => !name.startsWith('fail-'))) {
     const one = readCases(dir, file).find(({ vector }) => vector?.Expected) as Case
-    assert.ok(isAnsweredBy(WAYS['addon'], one), file)
-    assert.equal(isAnsweredBy(WAYS['secp256k1'], one), one.address === 1, file)
+    assert.ok(isHandledBy(IMPLEMENTATIONS['addon'], one), file)
+    assert.equal(isHandledBy(IMPLEMENTATIONS['secp256k1'], one), one.address === 1, file)
   }
 })
 
@@ -78,9 +78,9 @@ test('no precompile starts a thread pool, which would take CPU from light calls'
 })
 
 /** Corrupts the implementation's output, and checks whether the call's output changes. */
-function isAnsweredBy(way: NativeCode | undefined, one: Case): boolean {
-  assert.ok(way !== undefined, 'the native code loads')
-  const spoiled: NativeCode = { precompile: (...given) => Math.min(way.precompile(...given), 4) }
+function isHandledBy(implementation: NativeCode | undefined, one: Case): boolean {
+  assert.ok(implementation !== undefined, 'the native code loads')
+  const spoiled: NativeCode = { precompile: (...given) => Math.min(implementation.precompile(...given), 4) }
   const outcome = withNativeCode(spoiled, () => callPrecompile(one))
   return outcome.kind === 'returned' && outcome.output.length === 0
 }

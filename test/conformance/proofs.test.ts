@@ -9,7 +9,7 @@ import { readLeaf } from '#chain/trie/testing/read-proof.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, fromUtf8, joinParts, toHex, trimZeros, utf8 } from '#lib/bytes.ts'
 import { needs } from '#test/support/needs.ts'
-import { suiteAnswerer } from './suite-answerer.ts'
+import { suiteRpcHandler } from './suite-answerer.ts'
 
 const BLOCKS = 54
 const ABSENT = `0x${'77'.repeat(20)}`
@@ -32,13 +32,13 @@ interface Proof {
 
 /** Sends requests to an RPC handler in this process. */
 function client() {
-  const { answer } = suiteAnswerer()
+  const { handle } = suiteRpcHandler()
   return async (
     method: string,
     params: readonly unknown[],
   ): Promise<{ result?: unknown; error?: { code: number; message: string } }> => {
     const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
-    const got = await answer(utf8(body), { signal: new AbortController().signal })
+    const got = await handle(utf8(body), { signal: new AbortController().signal })
     assert.ok('items' in got)
     const [item] = got.items
     if (item?.kind === 'answered') return JSON.parse(item.json)

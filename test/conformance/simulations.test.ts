@@ -28,11 +28,11 @@ test('recorded simulations return the same responses as geth 1.17.8', needs('get
     const blocks = steps.flatMap(({ import: block }) => (block ? [decodeRlp(fromHex(block))] : []))
     const chain = createExecutedChain(genesis)
     for (const block of blocks) chain.add(block, false)
-    const { answer } = chain.answerer()
+    const { handle } = chain.rpcHandler()
     for (const { send, got = [] } of steps) {
       if (send === undefined) continue
       await t.test(`${file}: ${JSON.stringify(send.params).slice(0, 200)}`, async () => {
-        const answered = await answer(utf8(JSON.stringify(send)), { signal: new AbortController().signal })
+        const answered = await handle(utf8(JSON.stringify(send)), { signal: new AbortController().signal })
         assert.ok('items' in answered)
         const [item] = answered.items
         assert.ok(item?.kind === 'answered', JSON.stringify(item))

@@ -2,14 +2,14 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeRlpAt } from '#chain/codec/rlp.ts'
-import type { Answerer } from '#replica/rpc/batch/answerer.ts'
+import type { RpcHandler } from '#replica/rpc/batch/answerer.ts'
 import { testData } from '#test/support/needs.ts'
 import { createExecutedChain, type ExecutedChain } from './executed-chain.ts'
 
 export const SUITE = testData('execution-apis')
 
-export function suiteAnswerer(): Answerer {
-  return suiteChain().answerer()
+export function suiteRpcHandler(): RpcHandler {
+  return suiteChain().rpcHandler()
 }
 
 export function suiteChain(): ExecutedChain {

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
-import type { Answerer } from '#replica/rpc/batch/answerer.ts'
+import type { RpcHandler } from '#replica/rpc/batch/answerer.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { needs, testData } from '#test/support/needs.ts'
 import { firstDifference } from '#test/conformance/runner/judge.ts'
@@ -43,14 +43,14 @@ for (const name of SCENARIOS)
     }
     const mine = new Set(createMethods('').keys())
     const chain = createExecutedChain(readFileSync(join(STREAMS, 'genesis.json'), 'utf8'))
-    let answerer = chain.answerer()
+    let rpcHandler = chain.rpcHandler()
     for (const { import: block, head, send, got } of steps) {
       if (block !== undefined) chain.add(decodeRlp(fromHex(block)), false)
-      if (head !== undefined) answerer = chain.answerer()
+      if (head !== undefined) rpcHandler = chain.rpcHandler()
       const expected = got?.[0]?.[1]
       if (send === undefined || expected === undefined || !mine.has(send.method)) continue
       await t.test(`${send.method} ${JSON.stringify(send.params)}`.slice(0, 200), async () => {
-        const answer = await answerTo(answerer, send)
+        const answer = await responseTo(rpcHandler, send)
         if (answer === undefined || isScript(answer)) return
         assert.equal(firstDifference(expected, answer, { words: 'count' }), undefined)
       })
@@ -64,8 +64,8 @@ function isScript(answer: unknown): boolean {
 }
 
 /** Returns the replica's response, or undefined if the request would be forwarded to an execution client. */
-async function answerTo({ answer }: Answerer, request: object): Promise<unknown> {
-  const got = await answer(utf8(JSON.stringify(request)), { signal: new AbortController().signal })
+async function responseTo({ handle }: RpcHandler, request: object): Promise<unknown> {
+  const got = await handle(utf8(JSON.stringify(request)), { signal: new AbortController().signal })
   assert.ok('items' in got)
   const [item] = got.items
   if (item?.kind === 'answered') return JSON.parse(item.json)

@@ -15,7 +15,7 @@ export interface Block {
  * One call and its result. Null means that the endpoint denied the block, with `null` or with an error that
  * clients do not retry.
  */
-export type Said =
+export type Observation =
   | { readonly of: 'number'; readonly number: number }
   | { readonly of: 'latest' | 'finalized'; readonly block: Block | null }
   | { readonly of: 'byNumber' | 'byHash'; readonly asked: Block; readonly block: Block | null }
@@ -30,7 +30,7 @@ export type Said =
  */
 export type Entry =
   | { readonly kind: 'sent' | 'failed' | 'subscribing'; readonly client: number }
-  | { readonly kind: 'answered'; readonly client: number; readonly said: readonly Said[] }
+  | { readonly kind: 'answered'; readonly client: number; readonly observations: readonly Observation[] }
   | { readonly kind: 'notified'; readonly client: number; readonly block: Block }
   /** A fact about a block, according to the reference node. */
   | { readonly kind: 'truth'; readonly hash: string; readonly fact: Fact; readonly value: string }
@@ -104,7 +104,7 @@ export class HistoryChecker {
       case 'failed':
         return void this.counts.failed++
       case 'answered':
-        return this.#answered(entry.said, this.#sent.get(entry.client) as Known)
+        return this.#onResponse(entry.observations, this.#sent.get(entry.client) as Known)
       case 'subscribing':
         return void this.#subscriptions.set(entry.client, { entry: this.#now.entry })
       case 'notified':
@@ -121,7 +121,7 @@ export class HistoryChecker {
   /** Runs the final checks and returns the result. Call it at the end of the history. */
   verdict(): Verdict {
     for (const hash of this.#denied.keys()) this.#blameDenials(hash, Infinity)
-    this.#judgeBalances()
+    this.#checkBalances()
     const violations = Array.from(
       this.#first,
       ([kind, text]) => `${this.counts[kind]} ${kind}, first: ${text}`,
@@ -129,12 +129,14 @@ export class HistoryChecker {
     return { counts: { ...this.counts, blocks: this.blocks.size }, violations }
   }
 
-  #answered(said: readonly Said[], before: Known): void {
+  #onResponse(observations: readonly Observation[], before: Known): void {
     this.counts.requests++
-    this.counts.answers += said.length
-    const heads = said.flatMap((one) => (one.of === 'latest' && one.block) || [])
-    const numbers = [...heads, ...said.filter((one) => one.of === 'number')].map(({ number }) => number)
-    const balances = said.flatMap((one) => (one.of === 'balance' && !one.asked && one.value) || [])
+    this.counts.answers += observations.length
+    const heads = observations.flatMap((one) => (one.of === 'latest' && one.block) || [])
+    const numbers = [...heads, ...observations.filter((one) => one.of === 'number')].map(
+      ({ number }) => number,
+    )
+    const balances = observations.flatMap((one) => (one.of === 'balance' && !one.asked && one.value) || [])
     const differ = (values: readonly unknown[]): boolean => values.some((value) => value !== values[0])
     if (differ(numbers) || differ(heads.map(({ hash }) => hash)) || differ(balances))
       this.#violate(
@@ -155,7 +157,7 @@ export class HistoryChecker {
     )
       this.#leftAt.set(before.head.hash, this.#now.entry)
     this.#now.number = Math.max(this.#now.number, ...numbers)
-    for (const one of said) this.#read(one, before)
+    for (const one of observations) this.#read(one, before)
   }
 
   /**
@@ -176,35 +178,41 @@ export class HistoryChecker {
     this.#show(block)
   }
 
-  #read(said: Said, before: Known): void {
-    if (said.of === 'number') return
-    if ('block' in said && said.of !== 'byHash' && said.block) this.#onChain(said.block, said.of, before)
-    if (said.of === 'finalized') {
-      const number = said.block?.number ?? -1
+  #read(observation: Observation, before: Known): void {
+    if (observation.of === 'number') return
+    if ('block' in observation && observation.of !== 'byHash' && observation.block)
+      this.#onChain(observation.block, observation.of, before)
+    if (observation.of === 'finalized') {
+      const number = observation.block?.number ?? -1
       if (number < before.finalized)
         this.#violate('stepsBack', `finalized ${number} after ${before.finalized}`)
       this.#now.finalized = Math.max(this.#now.finalized, number)
-      if (said.block) this.#note(said.block)
-    } else if (('block' in said ? said.block : said.value) === null) {
-      if (said.of === 'byHash' || said.of === 'logs')
-        this.#denied.set(said.asked.hash, [...(this.#denied.get(said.asked.hash) ?? []), this.#now.entry])
-      else this.#violate('shownButUnknown', JSON.stringify(said))
-    } else if (said.of === 'logs') this.#fact(said.asked.hash, 'logs', said.value as string)
-    else if (said.of === 'balance' && said.asked)
+      if (observation.block) this.#note(observation.block)
+    } else if (('block' in observation ? observation.block : observation.value) === null) {
+      if (observation.of === 'byHash' || observation.of === 'logs')
+        this.#denied.set(observation.asked.hash, [
+          ...(this.#denied.get(observation.asked.hash) ?? []),
+          this.#now.entry,
+        ])
+      else this.#violate('shownButUnknown', JSON.stringify(observation))
+    } else if (observation.of === 'logs')
+      this.#fact(observation.asked.hash, 'logs', observation.value as string)
+    else if (observation.of === 'balance' && observation.asked)
       this.#balances.set(
-        said.asked.number,
-        (this.#balances.get(said.asked.number) ?? new Set<string>()).add(said.value as string),
+        observation.asked.number,
+        (this.#balances.get(observation.asked.number) ?? new Set<string>()).add(observation.value as string),
       )
-    else if (said.of === 'latest') this.#show(said.block as Block)
-    else if (said.of === 'byHash' || said.of === 'byNumber') {
-      const key = said.of === 'byHash' ? 'hash' : 'number'
-      if (said.block?.[key] !== said.asked[key]) this.#violate('invented', JSON.stringify(said))
-      this.#note(said.block as Block)
+    else if (observation.of === 'latest') this.#show(observation.block as Block)
+    else if (observation.of === 'byHash' || observation.of === 'byNumber') {
+      const key = observation.of === 'byHash' ? 'hash' : 'number'
+      if (observation.block?.[key] !== observation.asked[key])
+        this.#violate('invented', JSON.stringify(observation))
+      this.#note(observation.block as Block)
     }
   }
 
   /** Checks a response that places this block on the canonical chain. */
-  #onChain({ number, hash }: Block, of: Said['of'], before: Known): void {
+  #onChain({ number, hash }: Block, of: Observation['of'], before: Known): void {
     this.#blameDenials(hash, before.entry)
     const other = this.#heights.get(number)
     const replacedAt = this.#replacedAt.get(hash) ?? Infinity
@@ -225,7 +233,7 @@ export class HistoryChecker {
    * Checks that each balance by number matches some block at that height. A block with an unknown balance
    * matches any value.
    */
-  #judgeBalances(): void {
+  #checkBalances(): void {
     const heights = Map.groupBy(this.blocks.values(), ({ number }) => number)
     for (const [number, values] of this.#balances)
       for (const value of values)

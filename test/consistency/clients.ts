@@ -3,9 +3,9 @@
  * auditor looks up each block that they see on a reference node.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { answer, type RpcAnswer } from '#test/support/json-rpc.ts'
-import { type Block, type Entry, HistoryChecker, type Said, type Verdict } from './checker.ts'
-import { overHttp, overWebSocket, type Way } from './ways.ts'
+import { rpcCall, type JsonRpcResponse } from '#test/support/json-rpc.ts'
+import { type Block, type Entry, HistoryChecker, type Observation, type Verdict } from './checker.ts'
+import { overHttp, overWebSocket, type ClientTransport } from './ways.ts'
 
 const WEB_SOCKET_EVERY = 4
 const RETRY_MS = 20
@@ -27,7 +27,7 @@ export interface ClientsOptions {
   readonly record?: ((entry: Entry) => void) | undefined
 }
 
-type Question = readonly [method: string, params: readonly unknown[], read: (result: unknown) => Said]
+type Query = readonly [method: string, params: readonly unknown[], read: (result: unknown) => Observation]
 
 export class Clients {
   readonly checker = new HistoryChecker()
@@ -61,7 +61,7 @@ export class Clients {
     for (const { number, hash } of this.checker.blocks.values()) {
       if (!this.#audited.has(hash))
         this.#take({ kind: 'truth', hash, fact: 'number', value: 'unknown to the reference' })
-      const canonical = blockIn(await this.#refer('eth_getBlockByNumber', hex(number), false))
+      const canonical = blockIn(await this.#queryReference('eth_getBlockByNumber', hex(number), false))
       if (canonical !== null && canonical.hash !== hash) this.#take({ kind: 'removed', hash })
     }
     return this.checker.verdict()
@@ -72,17 +72,17 @@ export class Clients {
     this.checker.take(entry)
   }
 
-  async #run(client: number, way: Way): Promise<void> {
+  async #run(client: number, way: ClientTransport): Promise<void> {
     const { pauseMs } = this.#options
     for (let turn = client; !this.#isOver; turn++) {
-      const questions = questionsAt(turn, this.#options, this.checker.head())
-      const calls = questions.map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
+      const queries = queriesAt(turn, this.#options, this.checker.head())
+      const calls = queries.map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
       this.#take({ kind: 'sent', client })
       const response = await way.send(JSON.stringify(calls.length === 1 ? calls[0] : calls))
-      const said = saidIn([response ?? []].flat() as RpcAnswer[], questions)
-      this.#take(said ? { kind: 'answered', client, said } : { kind: 'failed', client })
-      if (!said) this.failure = JSON.stringify(response)?.slice(0, 200) ?? 'the connection failed'
-      if (!said || pauseMs) await sleep(pauseMs ?? RETRY_MS)
+      const observations = observationsOf([response ?? []].flat() as JsonRpcResponse[], queries)
+      this.#take(observations ? { kind: 'answered', client, observations } : { kind: 'failed', client })
+      if (!observations) this.failure = JSON.stringify(response)?.slice(0, 200) ?? 'the connection failed'
+      if (!observations || pauseMs) await sleep(pauseMs ?? RETRY_MS)
     }
     way.close()
   }
@@ -97,9 +97,9 @@ export class Clients {
     for (const hash of hashes) {
       if (this.#audited.has(hash)) continue
       const [whole, balance, logs] = await Promise.all([
-        this.#refer('eth_getBlockByHash', hash, false),
-        this.#refer('eth_getBalance', this.#options.account, { blockHash: hash }),
-        this.#refer('eth_getLogs', { blockHash: hash }).then(countOf),
+        this.#queryReference('eth_getBlockByHash', hash, false),
+        this.#queryReference('eth_getBalance', this.#options.account, { blockHash: hash }),
+        this.#queryReference('eth_getLogs', { blockHash: hash }).then(countOf),
       ])
       const block = blockIn(whole)
       if (block === null) continue
@@ -117,24 +117,24 @@ export class Clients {
    * Queries the reference node. Returns null also if it is unreachable, and a block that it never confirms is
    * a violation.
    */
-  async #refer(method: string, ...params: unknown[]): Promise<unknown> {
-    return (await answer(this.#options.reference, method, params).catch(() => undefined))?.result ?? null
+  async #queryReference(method: string, ...params: unknown[]): Promise<unknown> {
+    return (await rpcCall(this.#options.reference, method, params).catch(() => undefined))?.result ?? null
   }
 }
 
-const NUMBER: Question = ['eth_blockNumber', [], (result) => ({ of: 'number', number: Number(result) })]
-const tagged = (of: 'latest' | 'finalized'): Question => [
+const NUMBER: Query = ['eth_blockNumber', [], (result) => ({ of: 'number', number: Number(result) })]
+const tagged = (of: 'latest' | 'finalized'): Query => [
   'eth_getBlockByNumber',
   [of, false],
   (result) => ({ of, block: blockIn(result) }),
 ]
 
 /** Chooses the calls of the next request. @param asked the latest head that any client has seen */
-function questionsAt(
+function queriesAt(
   turn: number,
   { account, balances = 4 }: ClientsOptions,
   asked: Block | undefined,
-): readonly Question[] {
+): readonly Query[] {
   if (asked === undefined) return [tagged('latest')]
   switch (turn % 7) {
     case 0:
@@ -174,14 +174,14 @@ function questionsAt(
         ],
       ]
     default: {
-      const balance: Question = [
+      const balance: Query = [
         'eth_getBalance',
         [account, 'latest'],
         (value) => ({ of: 'balance', value: value as string }),
       ]
       return [
         tagged('latest'),
-        ...Array<Question>(balances).fill(balance),
+        ...Array<Query>(balances).fill(balance),
         tagged('finalized'),
         NUMBER,
         tagged('latest'),
@@ -194,11 +194,13 @@ function questionsAt(
  * Converts responses to observations. Returns undefined if a call has no response, or an error that clients
  * retry.
  */
-function saidIn(answers: readonly RpcAnswer[], questions: readonly Question[]): Said[] | undefined {
-  const byId = new Map(answers.map((one) => [one.id, one]))
-  if (questions.some((_, id) => !byId.has(id) || RETRIED.includes(byId.get(id)?.error?.code)))
-    return undefined
-  return questions.map(([, , read], id) => read(byId.get(id)?.result ?? null))
+function observationsOf(
+  responses: readonly JsonRpcResponse[],
+  queries: readonly Query[],
+): Observation[] | undefined {
+  const byId = new Map(responses.map((one) => [one.id, one]))
+  if (queries.some((_, id) => !byId.has(id) || RETRIED.includes(byId.get(id)?.error?.code))) return undefined
+  return queries.map(([, , read], id) => read(byId.get(id)?.result ?? null))
 }
 
 function blockIn(result: unknown): Block | null {

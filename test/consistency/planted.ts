@@ -2,66 +2,77 @@
  * Tests the consistency checker itself: corrupts one response near the end of a clean history at a time, and
  * expects the checker to report it.
  */
-import { type Entry, HistoryChecker, type Said, type Violation } from './checker.ts'
+import { type Entry, HistoryChecker, type Observation, type Violation } from './checker.ts'
 
-type Spoil = (said: Said) => Said | false
+type Corrupt = (observation: Observation) => Observation | false
 
-const PLANTS: readonly (readonly [
+const INJECTIONS: readonly (readonly [
   name: string,
   violation: Violation,
   where: 'single' | 'batch',
-  spoil: Spoil,
+  corrupt: Corrupt,
 ])[] = [
   [
     'a wrong balance at a number',
     'invented',
     'single',
-    (said) => said.of === 'balance' && { ...said, value: '0xdead' },
+    (observation) => observation.of === 'balance' && { ...observation, value: '0xdead' },
   ],
-  ['an older block number', 'stepsBack', 'single', (said) => said.of === 'number' && { ...said, number: 0 }],
+  [
+    'an older block number',
+    'stepsBack',
+    'single',
+    (observation) => observation.of === 'number' && { ...observation, number: 0 },
+  ],
   [
     'null for a shown number',
     'shownButUnknown',
     'single',
-    (said) => said.of === 'byNumber' && { ...said, block: null },
+    (observation) => observation.of === 'byNumber' && { ...observation, block: null },
   ],
   [
     'no state at a shown block',
     'shownButUnknown',
     'single',
-    (said) => said.of === 'balance' && { ...said, value: null },
+    (observation) => observation.of === 'balance' && { ...observation, value: null },
   ],
   [
     'two blocks in a batch',
     'tornBatches',
     'batch',
-    (said) => said.of === 'number' && { ...said, number: said.number - 1 },
+    (observation) => observation.of === 'number' && { ...observation, number: observation.number - 1 },
   ],
   [
     'a wrong balance',
     'invented',
     'batch',
-    (said) => said.of === 'balance' && { ...said, value: `${said.value}1` },
+    (observation) => observation.of === 'balance' && { ...observation, value: `${observation.value}1` },
   ],
   [
     'an extra log',
     'invented',
     'single',
-    (said) => said.of === 'logs' && said.value !== null && { ...said, value: `${Number(said.value) + 1}` },
+    (observation) =>
+      observation.of === 'logs' &&
+      observation.value !== null && { ...observation, value: `${Number(observation.value) + 1}` },
   ],
 ]
 
-export function tryPlants(history: readonly Entry[]): { readonly name: string; readonly isFound: boolean }[] {
-  return PLANTS.map(([name, violation, where, spoil]) => {
+export function injectViolations(
+  history: readonly Entry[],
+): { readonly name: string; readonly isFound: boolean }[] {
+  return INJECTIONS.map(([name, violation, where, corrupt]) => {
     const victim = history.findLast(
       (entry) =>
-        entry.kind === 'answered' && entry.said.length > 1 === (where === 'batch') && entry.said.some(spoil),
+        entry.kind === 'answered' &&
+        entry.observations.length > 1 === (where === 'batch') &&
+        entry.observations.some(corrupt),
     )
     const checker = new HistoryChecker()
     for (const entry of history)
       checker.take(
         entry === victim && entry.kind === 'answered'
-          ? { ...entry, said: entry.said.map((one) => spoil(one) || one) }
+          ? { ...entry, observations: entry.observations.map((one) => corrupt(one) || one) }
           : entry,
       )
     return { name, isFound: checker.verdict().counts[violation] > 0 }

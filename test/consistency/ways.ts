@@ -5,9 +5,9 @@
 import { Agent, request } from 'node:http'
 import { scaled } from '#test/support/wait.ts'
 
-const ANSWER_MS_MAX = scaled(40_000)
+const RESPONSE_TIMEOUT_MS = scaled(40_000)
 
-export interface Way {
+export interface ClientTransport {
   /**
    * Sends one request at a time. Resolves to undefined if the connection fails or no JSON arrives in time.
    */
@@ -16,8 +16,8 @@ export interface Way {
 }
 
 /** Creates a transport that sends each request to the next URL. */
-export function overHttp(urls: readonly string[], first: number): Way {
-  const agent = new Agent({ keepAlive: true, timeout: ANSWER_MS_MAX })
+export function overHttp(urls: readonly string[], first: number): ClientTransport {
+  const agent = new Agent({ keepAlive: true, timeout: RESPONSE_TIMEOUT_MS })
   const targets = urls.map((url) => new URL(url))
   const options = { agent, method: 'POST', headers: { 'content-type': 'application/json' } }
   let turn = first
@@ -43,7 +43,7 @@ export function overWebSocket(
   urls: readonly string[],
   first: number,
   { subscribing, notified }: { subscribing(): void; notified(header: unknown): void },
-): Way {
+): ClientTransport {
   let turn = first
   let socket: WebSocket | undefined
   let settle = (_answer?: unknown): void => {}
@@ -72,7 +72,7 @@ export function overWebSocket(
   return {
     close,
     send(body) {
-      const timer = setTimeout(close, ANSWER_MS_MAX)
+      const timer = setTimeout(close, RESPONSE_TIMEOUT_MS)
       if (socket === undefined) socket = connect(body)
       else socket.send(body)
       return new Promise((resolve) => (settle = resolve)).finally(() => clearTimeout(timer))

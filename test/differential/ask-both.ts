@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { firstDifference, parseExactly, shown } from '#test/conformance/runner/judge.ts'
 import { httpEndpoint } from '#test/conformance/runner/http-endpoint.ts'
-import { type Answer, type Deviation, type Deviations, deviationOf, NO_ANSWER } from './deviations.ts'
+import { type RpcReply, type Deviation, type Deviations, deviationOf, NO_RESPONSE } from './deviations.ts'
 import { batchText, type Request, requestText } from './requests.ts'
 
 export type By = 'replica' | 'gateway'
@@ -18,17 +18,17 @@ export type Outcome =
 /** Attempts for a request that differs while heads are moving. */
 const TRIES = 5
 const TRY_AGAIN = -32_005
-const PATIENCE_MS = 250
-const PATIENCE_TRIES = 100
+const RETRY_DELAY_MS = 250
+const RETRIES_MAX = 100
 const HEAD: Request = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 
-export interface Pair {
-  ask(request: Request, by: By): Promise<Outcome>
+export interface NodePair {
+  compare(request: Request, by: By): Promise<Outcome>
   /** Sends the requests as one batch, and returns the first difference. */
-  askAll(requests: readonly Request[], by: By): Promise<Outcome>
+  compareBatch(requests: readonly Request[], by: By): Promise<Outcome>
 }
 
-export function askBoth(urls: Urls, sides: readonly string[], more?: Deviations): Pair {
+export function createNodePair(urls: Urls, sides: readonly string[], more?: Deviations): NodePair {
   const endpoints = {
     geth: httpEndpoint(urls.geth),
     replica: httpEndpoint(urls.replica),
@@ -37,15 +37,18 @@ export function askBoth(urls: Urls, sides: readonly string[], more?: Deviations)
   const judge = (request: Request, [theirs, own]: readonly [unknown, unknown], by: By): Outcome => {
     const what = firstDifference(theirs, own, { words: 'count' })
     if (what === undefined) return { kind: 'same' }
-    const deviation = deviationOf({ request, geth: theirs as Answer, ours: own as Answer, by, sides }, more)
+    const deviation = deviationOf(
+      { request, geth: theirs as RpcReply, ours: own as RpcReply, by, sides },
+      more,
+    )
     return deviation === undefined
       ? { kind: 'different', what, geth: shown(theirs), ours: shown(own) }
       : { kind: 'allowed', deviation }
   }
   const once = async (requests: readonly Request[], text: string, by: By): Promise<Outcome> => {
     const [theirs, own] = await Promise.all([
-      endpoints.geth.ask(text).then(parsed, orNoAnswer),
-      patient(by, text),
+      endpoints.geth.send(text).then(parsed, orNoResponse),
+      sendWithRetry(by, text),
     ])
     if (!Array.isArray(theirs) || !Array.isArray(own) || theirs.length !== own.length)
       return judge(requests[0] as Request, [theirs, own], by)
@@ -54,16 +57,16 @@ export function askBoth(urls: Urls, sides: readonly string[], more?: Deviations)
     return worst('different') ?? worst('allowed') ?? { kind: 'same' }
   }
   /** Retries while the node responds that it is overloaded. */
-  const patient = async (by: By, text: string): Promise<unknown> => {
+  const sendWithRetry = async (by: By, text: string): Promise<unknown> => {
     for (let tries = 0; ; tries++) {
-      const answer = parsed(await endpoints[by].ask(text))
-      const isBusy = ([answer].flat() as Answer[]).some(({ error }) => error?.code === TRY_AGAIN)
-      if (!isBusy || tries >= PATIENCE_TRIES) return answer
-      await sleep(PATIENCE_MS)
+      const answer = parsed(await endpoints[by].send(text))
+      const isBusy = ([answer].flat() as RpcReply[]).some(({ error }) => error?.code === TRY_AGAIN)
+      if (!isBusy || tries >= RETRIES_MAX) return answer
+      await sleep(RETRY_DELAY_MS)
     }
   }
   const heads = async (): Promise<string> => {
-    const texts = await Promise.all(Object.values(endpoints).map((each) => each.ask(requestText(HEAD))))
+    const texts = await Promise.all(Object.values(endpoints).map((each) => each.send(requestText(HEAD))))
     const hashes = new Set(
       texts.map((text) => (JSON.parse(text) as { result?: { hash: string } }).result?.hash),
     )
@@ -79,14 +82,14 @@ export function askBoth(urls: Urls, sides: readonly string[], more?: Deviations)
     return outcome
   }
   return {
-    ask: (request, by) => steady([request], requestText(request), by),
-    askAll: (requests, by) => steady(requests, batchText(requests), by),
+    compare: (request, by) => steady([request], requestText(request), by),
+    compareBatch: (requests, by) => steady(requests, batchText(requests), by),
   }
 }
 
-function orNoAnswer(thrown: unknown): Answer {
-  if (String(thrown).includes('TimeoutError')) return NO_ANSWER
-  throw thrown
+function orNoResponse(error: unknown): RpcReply {
+  if (String(error).includes('TimeoutError')) return NO_RESPONSE
+  throw error
 }
 
 function parsed(text: string): unknown {

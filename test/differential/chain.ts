@@ -63,14 +63,14 @@ export async function startJudgedCluster(options: {
       horizon: mixed.chain.length + HORIZON_OVER,
     })
     const urls = { geth: node.http, replica: cluster.replicas[0]?.url ?? '', gateway: cluster.gateway.url }
-    await inStep(urls, options)
+    await waitUntilInSync(urls, options)
     // The cluster sees these blocks being reorged out, and keeps them until their numbers are finalized. The
     // second reorg is deeper than the first.
     const sides: Hex[] = []
     for (const depth of LAST_REORGS) {
       sides.push(...mixed.chain.slice(-depth).map(({ hash }) => hash))
       await mixed.reorg(net, depth)
-      await inStep(urls, options)
+      await waitUntilInSync(urls, options)
     }
     await untilLinked(urls.gateway)
     const facts = await readFacts(node.http, mixed.chain.at(-1)?.number ?? 0, {
@@ -80,14 +80,14 @@ export async function startJudgedCluster(options: {
     const { master, replicas, gateway, feed } = cluster
     const processes = [master, gateway.process, feed, ...replicas.map(({ process }) => process)]
     return { urls, facts: { ...facts, isOpGeth: fork === 'op-stack' }, processes, stop }
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
 }
 
 /** Waits until replica and gateway have geth's head, safe and finalized blocks. */
-export async function inStep(urls: Urls, { isYoung = false }): Promise<void> {
+export async function waitUntilInSync(urls: Urls, { isYoung = false }): Promise<void> {
   for (const tag of isYoung ? ['latest'] : ['latest', 'safe', 'finalized']) {
     const hashAt = async (url: string): Promise<Hex> =>
       ((await result(url, 'eth_getBlockByNumber', [tag, false])) as { hash: Hex }).hash
@@ -100,10 +100,13 @@ export async function inStep(urls: Urls, { isYoung = false }): Promise<void> {
 }
 
 /** Returns the last log lines of the processes that have exited. */
-export function obituaries(processes: readonly DroverProcess[]): string {
+export function exitLogs(processes: readonly DroverProcess[]): string {
   return processes
     .filter(({ isRunning }) => !isRunning)
-    .map(({ args, ending, log }) => `drover ${args[0]} ended (${ending}):\n${log.slice(-LOG_CHARACTERS)}`)
+    .map(
+      ({ args, exitStatus, log }) =>
+        `drover ${args[0]} ended (${exitStatus}):\n${log.slice(-LOG_CHARACTERS)}`,
+    )
     .join('\n')
 }
 const LOG_CHARACTERS = 3_000
@@ -139,8 +142,8 @@ export async function startJudgedSuite(suite: string): Promise<JudgedCluster> {
     const head = Number(await result(node.http, 'eth_blockNumber'))
     const facts = await readFacts(node.http, head, { addresses: [], sides: [] })
     return { urls, facts, processes: cluster.processes, stop }
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
 }

@@ -5,22 +5,22 @@
 import type { Request } from './requests.ts'
 import { Fields, jsonText, Raw } from './json-text.ts'
 
-export interface Answers {
+export interface ResponsePair {
   readonly request: Request
-  readonly geth: Answer
-  readonly ours: Answer
+  readonly geth: RpcReply
+  readonly ours: RpcReply
   /** The Drover process that served the request. */
   readonly by: 'replica' | 'gateway'
   /** Hashes of blocks that were reorged out. */
   readonly sides: readonly string[]
 }
-export interface Answer {
+export interface RpcReply {
   readonly result?: unknown
   readonly error?: { readonly code?: unknown; readonly message?: string; readonly data?: unknown }
 }
 
 /** Replaces geth's response if there was none. */
-export const NO_ANSWER: Answer = { error: { message: 'no response within a minute' } }
+export const NO_RESPONSE: RpcReply = { error: { message: 'no response within a minute' } }
 const TOO_LONG = /^(execution aborted \(timeout|request timed out|no response within a minute)/
 
 export const DEVIATIONS = {
@@ -124,22 +124,22 @@ export const DEVIATIONS = {
     /cannot unmarshal number \d\S*e\S+ into/.test(ours.error?.message ?? ''),
   /** If a key is repeated, Drover only reads the last value. geth also checks the earlier ones. */
   'repeated-key': ({ request }) => hasRepeatedKey(request.params),
-} satisfies Record<string, (answers: Answers) => boolean>
+} satisfies Record<string, (responses: ResponsePair) => boolean>
 
 /** The name of an intended difference. */
 export type Deviation = string
-export type Deviations = Readonly<Record<Deviation, (answers: Answers) => boolean>>
+export type Deviations = Readonly<Record<Deviation, (responses: ResponsePair) => boolean>>
 
 /**
  * Returns the name of the intended difference that applies, if any. @param more additional deviations for a
  * client other than geth
  */
-export function deviationOf(answers: Answers, more: Deviations = {}): Deviation | undefined {
-  return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(answers))?.[0]
+export function deviationOf(responses: ResponsePair, more: Deviations = {}): Deviation | undefined {
+  return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(responses))?.[0]
 }
 
 /** Returns the error messages of the response and of the calls inside it. */
-function messages({ error, result }: Answer): readonly string[] {
+function messages({ error, result }: RpcReply): readonly string[] {
   if (error !== undefined) return [error.message ?? '']
   const found = JSON.stringify(result)?.matchAll(/"(?:message|error)":"([^"]*)"/g) ?? []
   return [...found].map(([, text]) => text ?? '')

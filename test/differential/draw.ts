@@ -8,11 +8,11 @@ import type { Facts } from './facts.ts'
 import { Fields, fields, Raw } from './json-text.ts'
 
 /** The sources that parameters are drawn from. */
-export interface Hand {
+export interface DrawContext {
   readonly prng: Prng
   readonly facts: Facts
 }
-export type Draw = (hand: Hand) => unknown
+export type Draw = (context: DrawContext) => unknown
 
 const TAGS = ['latest', 'safe', 'finalized', 'earliest', 'pending']
 /** Opcodes that end, compute or read the environment, and some invalid ones. */
@@ -24,16 +24,16 @@ export const quantity = (value: number | bigint): string => `0x${value.toString(
 const word = (value: number | bigint): string => `0x${value.toString(16).padStart(64, '0')}`
 const oneOf =
   (...draws: readonly Draw[]): Draw =>
-  (hand) =>
-    hand.prng.pick(draws)(hand)
+  (context) =>
+    context.prng.pick(draws)(context)
 const sometimes =
   (probability: number, draw: Draw): Draw =>
-  (hand) =>
-    hand.prng.chance(probability) ? draw(hand) : undefined
+  (context) =>
+    context.prng.chance(probability) ? draw(context) : undefined
 const listOf =
   (draw: Draw, max: number): Draw =>
-  (hand) =>
-    Array.from({ length: hand.prng.between(0, max) }, () => draw(hand))
+  (context) =>
+    Array.from({ length: context.prng.between(0, max) }, () => draw(context))
 
 export const address: Draw = ({ prng, facts }) => {
   const drawn = prng.unit()
@@ -53,8 +53,8 @@ export const hash: Draw = ({ prng, facts }) => {
 }
 export const transaction: Draw = ({ prng, facts }) =>
   prng.chance(0.85) ? prng.pick(facts.transactions) : toHex(prng.bytes(32))
-export const rawBlock: Draw = (hand) =>
-  hand.facts.rawBlocks === undefined ? bytes(hand) : hand.prng.pick(hand.facts.rawBlocks)
+export const rawBlock: Draw = (context) =>
+  context.facts.rawBlocks === undefined ? bytes(context) : context.prng.pick(context.facts.rawBlocks)
 export const blockNumber: Draw = ({ prng, facts }) => {
   const head = facts.blocks.length - 1
   const beyond = [head + 1, head + 1_000, 2 ** 40, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n]
@@ -62,13 +62,13 @@ export const blockNumber: Draw = ({ prng, facts }) => {
 }
 export const numberOrTag: Draw = ({ prng, facts }) =>
   prng.chance(0.5) ? prng.pick(TAGS) : blockNumber({ prng, facts })
-const eip1898: Draw = (hand) => {
-  const canonical = hand.prng.pick([undefined, undefined, true, false, null])
-  return hand.prng.chance(0.5)
-    ? fields({ blockHash: hash(hand), requireCanonical: canonical })
-    : fields({ blockNumber: numberOrTag(hand), requireCanonical: canonical })
+const eip1898: Draw = (context) => {
+  const canonical = context.prng.pick([undefined, undefined, true, false, null])
+  return context.prng.chance(0.5)
+    ? fields({ blockHash: hash(context), requireCanonical: canonical })
+    : fields({ blockNumber: numberOrTag(context), requireCanonical: canonical })
 }
-export const place: Draw = oneOf(numberOrTag, numberOrTag, numberOrTag, hash, eip1898)
+export const blockSelector: Draw = oneOf(numberOrTag, numberOrTag, numberOrTag, hash, eip1898)
 
 export const boolean: Draw = ({ prng }) => prng.chance(0.5)
 export const index: Draw = ({ prng }) =>
@@ -82,13 +82,13 @@ export const storageKey: Draw = ({ prng }) =>
     () => String(prng.between(0, 99)),
     () => '',
   ])()
-export const storageKeys: Draw = (hand) => listOf(storageKey, 3)(hand)
+export const storageKeys: Draw = (context) => listOf(storageKey, 3)(context)
 const slot: Draw = ({ prng }) => (prng.chance(0.8) ? word(prng.between(0, 9)) : toHex(prng.bytes(32)))
-export const slotsByAddress: Draw = (hand) =>
+export const slotsByAddress: Draw = (context) =>
   new Fields(
     Array.from(
-      { length: hand.prng.between(0, 3) },
-      () => [String(address(hand)), listOf(slot, 3)(hand)] as const,
+      { length: context.prng.between(0, 3) },
+      () => [String(address(context)), listOf(slot, 3)(context)] as const,
     ),
   )
 /** Bytes that no transaction pool accepts. A request that changes the node could not be repeated. */
@@ -134,35 +134,35 @@ const input: Draw = ({ prng, facts }) =>
 const target: Draw = ({ prng, facts }) =>
   prng.chance(0.7) ? prng.pick(facts.contracts) : address({ prng, facts })
 const accessList: Draw = listOf(
-  (hand) => fields({ address: address(hand), storageKeys: listOf(slot, 2)(hand) }),
+  (context) => fields({ address: address(context), storageKeys: listOf(slot, 2)(context) }),
   2,
 )
-const authorization: Draw = (hand) =>
+const authorization: Draw = (context) =>
   fields({
-    chainId: quantity(hand.prng.pick([0, 1, 1_337])),
-    address: address(hand),
-    nonce: quantity(hand.prng.between(0, 3)),
-    yParity: quantity(hand.prng.between(0, 1)),
-    r: wei(hand),
-    s: wei(hand),
+    chainId: quantity(context.prng.pick([0, 1, 1_337])),
+    address: address(context),
+    nonce: quantity(context.prng.between(0, 3)),
+    yParity: quantity(context.prng.between(0, 1)),
+    r: wei(context),
+    s: wei(context),
   })
 const blobHash: Draw = ({ prng }) => `0x${prng.chance(0.8) ? '01' : '02'}${toHex(prng.bytes(31)).slice(2)}`
 
-export const callObject: Draw = (hand) => {
-  const rare = (draw: Draw): unknown => sometimes(0.04, draw)(hand)
+export const callObject: Draw = (context) => {
+  const rare = (draw: Draw): unknown => sometimes(0.04, draw)(context)
   return fields({
-    from: sometimes(0.6, address)(hand),
-    to: sometimes(0.95, target)(hand),
-    input: sometimes(0.6, input)(hand),
-    data: sometimes(0.2, input)(hand),
-    value: sometimes(0.25, wei)(hand),
-    gas: sometimes(0.25, gas)(hand),
-    gasPrice: sometimes(0.08, wei)(hand),
-    maxFeePerGas: sometimes(0.08, wei)(hand),
-    maxPriorityFeePerGas: sometimes(0.08, wei)(hand),
+    from: sometimes(0.6, address)(context),
+    to: sometimes(0.95, target)(context),
+    input: sometimes(0.6, input)(context),
+    data: sometimes(0.2, input)(context),
+    value: sometimes(0.25, wei)(context),
+    gas: sometimes(0.25, gas)(context),
+    gasPrice: sometimes(0.08, wei)(context),
+    maxFeePerGas: sometimes(0.08, wei)(context),
+    maxPriorityFeePerGas: sometimes(0.08, wei)(context),
     nonce: rare(index),
     chainId: rare(({ prng }) => quantity(prng.pick([1, 1_337]))),
-    accessList: sometimes(0.08, accessList)(hand),
+    accessList: sometimes(0.08, accessList)(context),
     maxFeePerBlobGas: rare(wei),
     blobVersionedHashes: rare(listOf(blobHash, 3)),
     authorizationList: rare(listOf(authorization, 2)),
@@ -170,48 +170,50 @@ export const callObject: Draw = (hand) => {
   })
 }
 /** Generates a transaction to fill in. Most include the nonce, which a replica needs. */
-export const toFill: Draw = (hand) => {
-  const { entries } = callObject(hand) as Fields
+export const toFill: Draw = (context) => {
+  const { entries } = callObject(context) as Fields
   return new Fields(
-    hand.prng.chance(0.8) ? [...entries, ['nonce', quantity(hand.prng.between(0, 9))]] : entries,
+    context.prng.chance(0.8) ? [...entries, ['nonce', quantity(context.prng.between(0, 9))]] : entries,
   )
 }
 const program: Draw = ({ prng }) =>
   `0x${PUSHES}${Array.from({ length: prng.between(0, 24) }, () => prng.pick(OPCODES).toString(16).padStart(2, '0')).join('')}`
 /** PUSH4 gas, GAS LT 11 JUMPI STOP, JUMPDEST 0 0 REVERT: reverts if less gas is left. */
-const demanding: Draw = ({ prng }) =>
+const gasGuardCode: Draw = ({ prng }) =>
   `0x63${prng.between(1e6, 6e7).toString(16).padStart(8, '0')}5a10600b57005b5f5ffd`
 /** 100 11 0 CODECOPY, 100 0 REVERT: reverts with an Error(string) of 32 bytes that are rarely valid UTF-8. */
-const complaining: Draw = ({ prng }) =>
+const revertingCode: Draw = ({ prng }) =>
   `0x6064600b5f3960645ffd0008c379a0${word(32).slice(2)}${word(32).slice(2)}${toHex(prng.bytes(32)).slice(2)}`
-const slots: Draw = (hand) =>
-  new Fields(Array.from({ length: hand.prng.between(0, 2) }, () => [String(slot(hand)), slot(hand)] as const))
-const accountOverride: Draw = (hand) =>
+const slots: Draw = (context) =>
+  new Fields(
+    Array.from({ length: context.prng.between(0, 2) }, () => [String(slot(context)), slot(context)] as const),
+  )
+const accountOverride: Draw = (context) =>
   fields({
-    balance: sometimes(0.4, wei)(hand),
-    nonce: sometimes(0.3, index)(hand),
-    code: sometimes(0.5, oneOf(program, bytes))(hand),
-    state: sometimes(0.15, slots)(hand),
-    stateDiff: sometimes(0.25, slots)(hand),
-    movePrecompileToAddress: sometimes(0.05, address)(hand),
+    balance: sometimes(0.4, wei)(context),
+    nonce: sometimes(0.3, index)(context),
+    code: sometimes(0.5, oneOf(program, bytes))(context),
+    state: sometimes(0.15, slots)(context),
+    stateDiff: sometimes(0.25, slots)(context),
+    movePrecompileToAddress: sometimes(0.05, address)(context),
   })
 const precompile: Draw = ({ prng }) => `0x${prng.between(1, 0x12).toString(16).padStart(40, '0')}`
-const overridden: Draw = (hand) => (hand.prng.chance(0.1) ? precompile(hand) : target(hand))
-export const stateOverrides: Draw = (hand) =>
+const overridden: Draw = (context) => (context.prng.chance(0.1) ? precompile(context) : target(context))
+export const stateOverrides: Draw = (context) =>
   new Fields(
     Array.from(
-      { length: hand.prng.between(0, 2) },
-      () => [String(overridden(hand)), accountOverride(hand)] as const,
+      { length: context.prng.between(0, 2) },
+      () => [String(overridden(context)), accountOverride(context)] as const,
     ),
   )
 /** Generates the parameters of a call to unusual bytecode. */
-export const strangeCall = (hand: Hand): readonly unknown[] => {
-  const to = String(target(hand))
-  const code = oneOf(demanding, complaining)(hand)
-  return [fields({ to, gas: sometimes(0.3, gas)(hand) }), 'latest', new Fields([[to, fields({ code })]])]
+export const unusualCall = (context: DrawContext): readonly unknown[] => {
+  const to = String(target(context))
+  const code = oneOf(gasGuardCode, revertingCode)(context)
+  return [fields({ to, gas: sometimes(0.3, gas)(context) }), 'latest', new Fields([[to, fields({ code })]])]
 }
-export const blockOverrides: Draw = (hand) => {
-  const rare = (draw: Draw): unknown => sometimes(0.25, draw)(hand)
+export const blockOverrides: Draw = (context) => {
+  const rare = (draw: Draw): unknown => sometimes(0.25, draw)(context)
   const small: Draw = ({ prng }) => quantity(prng.between(0, 2 ** 40))
   return fields({
     number: rare(small),
@@ -222,8 +224,8 @@ export const blockOverrides: Draw = (hand) => {
     baseFeePerGas: rare(wei),
     blobBaseFee: rare(wei),
     difficulty: rare(small),
-    withdrawals: hand.prng.chance(0.02) ? [] : undefined,
-    beaconRoot: hand.prng.chance(0.02) ? slot(hand) : undefined,
+    withdrawals: context.prng.chance(0.02) ? [] : undefined,
+    beaconRoot: context.prng.chance(0.02) ? slot(context) : undefined,
   })
 }
 
@@ -233,10 +235,12 @@ const TRACER_OPTIONS = [
 ] // biome-ignore format: one table
 const tracerOptions: Draw = ({ prng }) =>
   fields(Object.fromEntries(TRACER_OPTIONS.map((name) => [name, prng.chance(0.2) ? true : undefined])))
-const muxOptions: Draw = (hand) =>
-  new Fields(TRACERS.filter(() => hand.prng.chance(0.4)).map((name) => [name, tracerOptions(hand)] as const))
-const traceFields = (hand: Hand): Readonly<Record<string, unknown>> => {
-  const { prng } = hand
+const muxOptions: Draw = (context) =>
+  new Fields(
+    TRACERS.filter(() => context.prng.chance(0.4)).map((name) => [name, tracerOptions(context)] as const),
+  )
+const traceFields = (context: DrawContext): Readonly<Record<string, unknown>> => {
+  const { prng } = context
   const step = {
     disableStack: boolean,
     enableMemory: boolean,
@@ -244,36 +248,36 @@ const traceFields = (hand: Hand): Readonly<Record<string, unknown>> => {
     disableStorage: boolean,
   }
   const steps = Object.fromEntries(
-    Object.entries(step).map(([name, draw]) => [name, sometimes(0.3, draw)(hand)]),
+    Object.entries(step).map(([name, draw]) => [name, sometimes(0.3, draw)(context)]),
   )
   if (prng.chance(0.4)) return { ...steps, limit: prng.chance(0.2) ? prng.between(-1, 5_000) : undefined }
-  if (prng.chance(0.15)) return { tracer: 'muxTracer', tracerConfig: muxOptions(hand) }
-  return { tracer: prng.pick(TRACERS), tracerConfig: sometimes(0.7, tracerOptions)(hand) }
+  if (prng.chance(0.15)) return { tracer: 'muxTracer', tracerConfig: muxOptions(context) }
+  return { tracer: prng.pick(TRACERS), tracerConfig: sometimes(0.7, tracerOptions)(context) }
 }
-export const traceConfig: Draw = (hand) => fields(traceFields(hand))
-export const traceCallConfig: Draw = (hand) =>
+export const traceConfig: Draw = (context) => fields(traceFields(context))
+export const traceCallConfig: Draw = (context) =>
   fields({
-    ...traceFields(hand),
-    stateOverrides: sometimes(0.3, stateOverrides)(hand),
-    blockOverrides: sometimes(0.2, blockOverrides)(hand),
-    txIndex: sometimes(0.1, index)(hand),
+    ...traceFields(context),
+    stateOverrides: sometimes(0.3, stateOverrides)(context),
+    blockOverrides: sometimes(0.2, blockOverrides)(context),
+    txIndex: sometimes(0.1, index)(context),
   })
 
 const topic: Draw = ({ prng, facts }) =>
   prng.chance(0.8) && facts.topics.length > 0 ? prng.pick(facts.topics) : toHex(prng.bytes(32))
-export const logFilter: Draw = (hand) =>
-  hand.prng.chance(0.3)
+export const logFilter: Draw = (context) =>
+  context.prng.chance(0.3)
     ? fields({
-        blockHash: hash(hand),
-        address: filterAddress(hand),
-        topics: filterTopics(hand),
-        ...(hand.prng.chance(0.1) && { fromBlock: numberOrTag(hand) }),
+        blockHash: hash(context),
+        address: filterAddress(context),
+        topics: filterTopics(context),
+        ...(context.prng.chance(0.1) && { fromBlock: numberOrTag(context) }),
       })
     : fields({
-        fromBlock: sometimes(0.8, numberOrTag)(hand),
-        toBlock: sometimes(0.8, numberOrTag)(hand),
-        address: filterAddress(hand),
-        topics: filterTopics(hand),
+        fromBlock: sometimes(0.8, numberOrTag)(context),
+        toBlock: sometimes(0.8, numberOrTag)(context),
+        address: filterAddress(context),
+        topics: filterTopics(context),
       })
 const filterAddress: Draw = sometimes(0.5, oneOf(target, listOf(target, 3)))
 const filterTopics: Draw = sometimes(
@@ -303,23 +307,23 @@ export const percentiles: Draw = ({ prng }) => {
   return prng.chance(0.8) ? [...new Set(drawn)].sort((a, b) => a - b) : drawn
 }
 
-const withdrawal: Draw = (hand) =>
+const withdrawal: Draw = (context) =>
   fields({
-    index: sometimes(0.9, index)(hand),
-    validatorIndex: sometimes(0.9, index)(hand),
-    address: sometimes(0.9, address)(hand),
-    amount: sometimes(0.9, ({ prng }) => quantity(prng.pick([0, 1, 1e9])))(hand),
+    index: sometimes(0.9, index)(context),
+    validatorIndex: sometimes(0.9, index)(context),
+    address: sometimes(0.9, address)(context),
+    amount: sometimes(0.9, ({ prng }) => quantity(prng.pick([0, 1, 1e9])))(context),
   })
 /** Generates a block for eth_simulateV1. Numbers and timestamps mostly ascend from those of the head. */
-const simulatedBlock: Draw = (hand) => {
-  const { prng, facts } = hand
-  const rare = (draw: Draw): unknown => sometimes(0.15, draw)(hand)
+const simulatedBlock: Draw = (context) => {
+  const { prng, facts } = context
+  const rare = (draw: Draw): unknown => sometimes(0.15, draw)(context)
   const next: Draw = () => quantity(facts.blocks.length - 1 + prng.between(0, 6))
   return fields({
     blockOverrides: fields({
-      number: sometimes(0.08, next)(hand),
-      time: sometimes(0.08, () => quantity(prng.between(2 ** 30, 2 ** 34)))(hand),
-      gasLimit: sometimes(0.05, gas)(hand),
+      number: sometimes(0.08, next)(context),
+      time: sometimes(0.08, () => quantity(prng.between(2 ** 30, 2 ** 34)))(context),
+      gasLimit: sometimes(0.05, gas)(context),
       feeRecipient: rare(address),
       prevRandao: rare(slot),
       baseFeePerGas: rare(({ prng }) => quantity(prng.pick([0, 1, 7, 1e9]))),
@@ -328,14 +332,14 @@ const simulatedBlock: Draw = (hand) => {
       beaconRoot: rare(slot),
       withdrawals: rare(listOf(withdrawal, 3)),
     }),
-    stateOverrides: sometimes(0.5, stateOverrides)(hand),
-    calls: sometimes(0.95, listOf(callObject, 4))(hand),
+    stateOverrides: sometimes(0.5, stateOverrides)(context),
+    calls: sometimes(0.95, listOf(callObject, 4))(context),
   })
 }
-export const simulation: Draw = (hand) =>
+export const simulation: Draw = (context) =>
   fields({
-    blockStateCalls: listOf(simulatedBlock, 3)(hand),
-    traceTransfers: sometimes(0.5, boolean)(hand),
-    validation: sometimes(0.3, boolean)(hand),
-    returnFullTransactions: sometimes(0.5, boolean)(hand),
+    blockStateCalls: listOf(simulatedBlock, 3)(context),
+    traceTransfers: sometimes(0.5, boolean)(context),
+    validation: sometimes(0.3, boolean)(context),
+    returnFullTransactions: sometimes(0.5, boolean)(context),
   })

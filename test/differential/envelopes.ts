@@ -55,7 +55,7 @@ function bytesOf(line: string): Buffer {
 }
 
 /** Compares the responses to all envelopes. @returns the number of unintended differences */
-export async function compareEnvelopes(urls: Urls, say: (line: string) => void): Promise<number> {
+export async function compareEnvelopes(urls: Urls, log: (line: string) => void): Promise<number> {
   let different = 0
   for (const envelope of readEnvelopes()) {
     const geth = await send(urls.geth, envelope)
@@ -65,7 +65,7 @@ export async function compareEnvelopes(urls: Urls, say: (line: string) => void):
       if (what === undefined || envelope.deviation !== undefined) continue
       different++
       const sent = { ...envelope, body: envelope.body.toString('latin1') }
-      say(
+      log(
         `an envelope differs, by the ${by}: ${what}\n  sent  ${shown(sent)}\n  geth  ${shown(geth)}\n  ours  ${shown(ours)}`,
       )
     }

@@ -1,8 +1,8 @@
 /** Generates random requests. Most have valid parameters; the rest are corrupted in one or two positions. */
-import type { Hand, Draw } from './draw.ts'
+import type { DrawContext, Draw } from './draw.ts'
 import * as draw from './draw.ts'
 import { Fields, jsonText } from './json-text.ts'
-import { spoilt } from './spoil.ts'
+import { corruptParams } from './spoil.ts'
 
 export interface Request {
   readonly method: string
@@ -10,8 +10,8 @@ export interface Request {
   readonly params: unknown
 }
 
-const { address, place, numberOrTag, hash, transaction, index, boolean } = draw
-const CALL: readonly Draw[] = [draw.callObject, place, draw.stateOverrides, draw.blockOverrides]
+const { address, blockSelector, numberOrTag, hash, transaction, index, boolean } = draw
+const CALL: readonly Draw[] = [draw.callObject, blockSelector, draw.stateOverrides, draw.blockOverrides]
 
 /** Parameters of each method. Those after the first `required` ones are optional. */
 const METHODS: Readonly<
@@ -33,16 +33,20 @@ const METHODS: Readonly<
   eth_accounts: { takes: [] },
   eth_capabilities: { takes: [] },
   eth_config: { takes: [] },
-  eth_getBalance: { takes: [address, place], required: 1, weight: 6 },
-  eth_getTransactionCount: { takes: [address, place], required: 1, weight: 6 },
-  eth_getCode: { takes: [address, place], required: 1, weight: 6 },
-  eth_getStorageAt: { takes: [address, draw.storageKey, place], required: 2, weight: 8 },
-  eth_getStorageValues: { takes: [draw.slotsByAddress, place], required: 1, weight: 4 },
+  eth_getBalance: { takes: [address, blockSelector], required: 1, weight: 6 },
+  eth_getTransactionCount: { takes: [address, blockSelector], required: 1, weight: 6 },
+  eth_getCode: { takes: [address, blockSelector], required: 1, weight: 6 },
+  eth_getStorageAt: { takes: [address, draw.storageKey, blockSelector], required: 2, weight: 8 },
+  eth_getStorageValues: { takes: [draw.slotsByAddress, blockSelector], required: 1, weight: 4 },
   eth_call: { takes: CALL, required: 1, weight: 16 },
   eth_estimateGas: { takes: CALL, required: 1, weight: 8 },
-  eth_createAccessList: { takes: [draw.callObject, place, draw.stateOverrides], required: 1, weight: 8 },
+  eth_createAccessList: {
+    takes: [draw.callObject, blockSelector, draw.stateOverrides],
+    required: 1,
+    weight: 8,
+  },
   eth_fillTransaction: { takes: [draw.toFill], weight: 4 },
-  eth_simulateV1: { takes: [draw.simulation, place], required: 1, weight: 12 },
+  eth_simulateV1: { takes: [draw.simulation, blockSelector], required: 1, weight: 12 },
   eth_baseFee: { takes: [] },
   eth_gasPrice: { takes: [] },
   eth_maxPriorityFeePerGas: { takes: [] },
@@ -65,13 +69,13 @@ const METHODS: Readonly<
   eth_getRawTransactionByBlockHashAndIndex: { takes: [hash, index], weight: 2 },
   eth_getRawTransactionByBlockNumberAndIndex: { takes: [numberOrTag, index], weight: 2 },
   eth_getTransactionReceipt: { takes: [transaction], weight: 3 },
-  eth_getBlockReceipts: { takes: [place], weight: 4 },
-  eth_getProof: { takes: [address, draw.storageKeys, place], required: 2, weight: 6 },
-  debug_getRawBlock: { takes: [place] },
-  debug_getRawHeader: { takes: [place] },
-  debug_getRawReceipts: { takes: [place] },
+  eth_getBlockReceipts: { takes: [blockSelector], weight: 4 },
+  eth_getProof: { takes: [address, draw.storageKeys, blockSelector], required: 2, weight: 6 },
+  debug_getRawBlock: { takes: [blockSelector] },
+  debug_getRawHeader: { takes: [blockSelector] },
+  debug_getRawReceipts: { takes: [blockSelector] },
   debug_getRawTransaction: { takes: [transaction] },
-  debug_traceCall: { takes: [draw.callObject, place, draw.traceCallConfig], required: 1, weight: 8 },
+  debug_traceCall: { takes: [draw.callObject, blockSelector, draw.traceCallConfig], required: 1, weight: 8 },
   debug_traceTransaction: { takes: [transaction, draw.traceConfig], required: 1, weight: 6 },
   debug_traceBlockByNumber: { takes: [numberOrTag, draw.traceConfig], required: 1, weight: 3 },
   debug_traceBlockByHash: { takes: [hash, draw.traceConfig], required: 1, weight: 3 },
@@ -95,10 +99,10 @@ const NAMES = Object.entries(METHODS).flatMap(([name, { weight = 1 }]) => Array<
  * Generates one request. @param only selects the methods whose name contains this text, or all methods if
  * none does
  */
-export function randomRequest(hand: Hand, only = ''): Request {
-  const { prng } = hand
+export function randomRequest(context: DrawContext, only = ''): Request {
+  const { prng } = context
   const names = NAMES.filter(
-    (name) => name.includes(only) && !(hand.facts.isOpGeth && NOT_OF_OP_GETH.includes(name)),
+    (name) => name.includes(only) && !(context.facts.isOpGeth && NOT_OF_OP_GETH.includes(name)),
   )
   const method = prng.pick(names.length === 0 ? NAMES : names)
   const { takes, required = takes.length } = METHODS[method] as { takes: readonly Draw[]; required?: number }
@@ -107,9 +111,9 @@ export function randomRequest(hand: Hand, only = ''): Request {
   const count = takes === CALL && prng.chance(0.6) ? Math.min(given, prng.between(1, 2)) : given
   const params =
     takes === CALL && prng.chance(0.15)
-      ? draw.strangeCall(hand)
-      : takes.slice(0, count).map((each) => each(hand))
-  return { method, params: prng.chance(0.35) ? spoilt(params, prng) : params }
+      ? draw.unusualCall(context)
+      : takes.slice(0, count).map((each) => each(context))
+  return { method, params: prng.chance(0.35) ? corruptParams(params, prng) : params }
 }
 
 export function requestText({ method, params }: Request): string {

@@ -10,7 +10,7 @@ import type { Facts } from './facts.ts'
 import { Fields, jsonText, Raw } from './json-text.ts'
 import { randomRequest, requestText } from './requests.ts'
 import { runDifferential } from './run.ts'
-import { shrunk } from './shrink.ts'
+import { shrinkRequest } from './shrink.ts'
 import { OP_GETH_DEVIATIONS } from './older/op-geth.ts'
 
 const facts: Facts = {
@@ -58,12 +58,12 @@ test('runDifferential finds a single difference, minimises it and prints a comma
   const wrong = (request: string, answer: object): object =>
     balance.test(request) ? { ...answer, result: '0x2' } : answer
   const urls = { geth: await node(), replica: await node(wrong), gateway: await node(wrong) }
-  const said: string[] = []
+  const output: string[] = []
   const report = await runDifferential({ requests: REQUESTS, seed: 5, urls, facts }, (line) =>
-    said.push(line),
+    output.push(line),
   )
   assert.ok(report.different > 0)
-  const shown = said.find((line) => line.includes('curl -s $u')) ?? ''
+  const shown = output.find((line) => line.includes('curl -s $u')) ?? ''
   assert.match(shown, /by the (replica|gateway): result: expected \{"hash":"0x1"\}, got "0x2"/)
   assert.match(shown, balance)
 })
@@ -92,7 +92,7 @@ test('a failing request is reduced to the part that causes the difference', asyn
       new Raw('1e1'),
     ],
   }
-  const small = await shrunk(request, async ({ params }) => jsonText(params).includes('"x"'))
+  const small = await shrinkRequest(request, async ({ params }) => jsonText(params).includes('"x"'))
   assert.equal(jsonText(small.params), '[{"a":["x"]}]')
 })
 

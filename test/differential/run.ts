@@ -3,11 +3,11 @@
  * difference, and reports it with a command that reproduces it.
  */
 import { createPrng } from '#lib/prng.ts'
-import { askBoth, type By, type Outcome, type Pair, type Urls } from './ask-both.ts'
+import { createNodePair, type By, type Outcome, type NodePair, type Urls } from './ask-both.ts'
 import type { Deviation } from './deviations.ts'
 import type { Facts } from './facts.ts'
 import { batchText, randomRequest, type Request, requestText } from './requests.ts'
-import { shrunk } from './shrink.ts'
+import { shrinkRequest } from './shrink.ts'
 import { OP_GETH_DEVIATIONS } from './older/op-geth.ts'
 
 export interface DifferentialOptions {
@@ -28,7 +28,7 @@ export interface DifferentialReport {
   readonly allowed: ReadonlyMap<Deviation, number>
 }
 
-const AT_ONCE = 8
+const CONCURRENCY = 8
 const SHOWN_MAX = 40
 const GATEWAY_SHARE = 0.25
 const BATCH_SHARE = 0.03
@@ -36,9 +36,9 @@ const BATCH_MAX = 6
 
 export async function runDifferential(
   { requests, seed, from = 0, only, urls, facts }: DifferentialOptions,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<DifferentialReport> {
-  const pair = askBoth(urls, facts.sides, facts.isOpGeth ? OP_GETH_DEVIATIONS : {})
+  const pair = createNodePair(urls, facts.sides, facts.isOpGeth ? OP_GETH_DEVIATIONS : {})
   const allowed = new Map<Deviation, number>()
   const shown = new Map<string, number>()
   let different = 0
@@ -51,32 +51,33 @@ export async function runDifferential(
       const batched = prng.chance(BATCH_SHARE) ? prng.between(1, BATCH_MAX) : undefined
       const drawn = Array.from({ length: batched ?? 1 }, () => randomRequest({ prng, facts }, only))
       const request = drawn[0] as Request
-      const outcome = batched === undefined ? await pair.ask(request, by) : await pair.askAll(drawn, by)
+      const outcome =
+        batched === undefined ? await pair.compare(request, by) : await pair.compareBatch(drawn, by)
       if (outcome.kind === 'allowed')
         allowed.set(outcome.deviation, (allowed.get(outcome.deviation) ?? 0) + 1)
       if (outcome.kind !== 'different') continue
       different++
-      const kind = `${batched === undefined ? request.method : 'batch'} ${likeness(outcome)}`
+      const kind = `${batched === undefined ? request.method : 'batch'} ${similarityKey(outcome)}`
       const alike = shown.get(kind)
-      if (alike !== undefined) say(`request ${number} of the seed differs as ${alike} does`)
+      if (alike !== undefined) log(`request ${number} of the seed differs as ${alike} does`)
       if (alike !== undefined || shown.size >= SHOWN_MAX) continue
       shown.set(kind, number)
       const found = { number, by, outcome }
-      say(
+      log(
         batched === undefined
-          ? await toldSmall(pair, request, found, urls)
-          : told(batchText(drawn), found, urls),
+          ? await describeMinimised(pair, request, found, urls)
+          : describeDifference(batchText(drawn), found, urls),
       )
     }
   }
-  await Promise.all(Array.from({ length: AT_ONCE }, worker))
+  await Promise.all(Array.from({ length: CONCURRENCY }, worker))
   return { asked: requests, different, allowed }
 }
 
 type Different = Extract<Outcome, { kind: 'different' }>
 
 /** Differences with the same cause usually look alike. Only the first of each kind is shown in full. */
-function likeness({ what }: Different): string {
+function similarityKey({ what }: Different): string {
   return what.replace(/\d+|0x[0-9a-f]+/gi, '#').slice(0, 60)
 }
 
@@ -86,17 +87,26 @@ interface Found {
   readonly outcome: Different
 }
 
-async function toldSmall(pair: Pair, request: Request, found: Found, urls: Urls): Promise<string> {
+async function describeMinimised(
+  pair: NodePair,
+  request: Request,
+  found: Found,
+  urls: Urls,
+): Promise<string> {
   let { outcome } = found
-  const small = await shrunk(request, async (smaller) => {
-    const got = await pair.ask(smaller, found.by)
+  const small = await shrinkRequest(request, async (smaller) => {
+    const got = await pair.compare(smaller, found.by)
     if (got.kind === 'different') outcome = got
     return got.kind === 'different'
   })
-  return told(requestText(small), { ...found, outcome }, urls)
+  return describeDifference(requestText(small), { ...found, outcome }, urls)
 }
 
-function told(text: string, { number, by, outcome: { what, geth, ours } }: Found, urls: Urls): string {
+function describeDifference(
+  text: string,
+  { number, by, outcome: { what, geth, ours } }: Found,
+  urls: Urls,
+): string {
   const body = text.replaceAll("'", String.raw`'\''`)
   return [
     `request ${number} of the seed, by the ${by}: ${what}`,

@@ -2,9 +2,9 @@
 import { Fields } from './json-text.ts'
 import type { Request } from './requests.ts'
 
-const ASKED_MAX = 150
+const ATTEMPTS_MAX = 150
 
-export async function shrunk(
+export async function shrinkRequest(
   request: Request,
   differs: (smaller: Request) => Promise<boolean>,
 ): Promise<Request> {
@@ -13,7 +13,7 @@ export async function shrunk(
   for (let again = true; again; ) {
     again = false
     for (const params of smaller(smallest.params)) {
-      if (asked++ >= ASKED_MAX) return smallest
+      if (asked++ >= ATTEMPTS_MAX) return smallest
       const candidate = { ...smallest, params }
       if (!(await differs(candidate))) continue
       smallest = candidate

@@ -2,7 +2,7 @@
  * Runs single instructions on an empty, a short and a full stack, on geth and on a replica. Random programs
  * seldom reach these edge cases, and revm and geth check them in different orders.
  */
-import { askBoth, type Urls } from './ask-both.ts'
+import { createNodePair, type Urls } from './ask-both.ts'
 import type { Judged } from './beyond/derived.ts'
 import type { Request } from './requests.ts'
 
@@ -21,13 +21,13 @@ export async function compareStackEdges(
   urls: Urls,
   instructions: readonly string[] = [...new Set([...OPCODES, ...WITH_IMMEDIATES])],
 ): Promise<Judged> {
-  const pair = askBoth(urls, [])
+  const pair = createNodePair(urls, [])
   const differences: string[] = []
   let asked = 0
   for (const instruction of instructions)
     for (const depth of DEPTHS) {
       const requests = requestsOf(`0x${PUSH_ZERO.repeat(depth)}${instruction}`)
-      const outcome = await pair.askAll(requests, 'replica')
+      const outcome = await pair.compareBatch(requests, 'replica')
       asked += requests.length
       if (outcome.kind === 'different')
         differences.push(`0x${instruction} on a stack of ${depth} differs: ${outcome.what}`)

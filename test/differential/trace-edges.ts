@@ -3,7 +3,7 @@
  * effects that precede code execution.
  */
 import { privateKeyToAccount } from 'viem/accounts'
-import { askBoth, type Urls } from './ask-both.ts'
+import { createNodePair, type Urls } from './ask-both.ts'
 import type { Judged } from './beyond/derived.ts'
 import type { Request } from './requests.ts'
 
@@ -24,12 +24,12 @@ const PROGRAMS = {
 }
 
 export async function compareTraceEdges(urls: Urls): Promise<Judged> {
-  const pair = askBoth(urls, [])
+  const pair = createNodePair(urls, [])
   const cases = Object.entries(PROGRAMS).map(([name, program]) => ({ name, requests: tracesOf(program) }))
   cases.push({ name: 'the refund of an authorization', requests: [await authorizing()] })
   const differences: string[] = []
   for (const { name, requests } of cases) {
-    const outcome = await pair.askAll(requests, 'replica')
+    const outcome = await pair.compareBatch(requests, 'replica')
     if (outcome.kind === 'different') differences.push(`${name} differs: ${outcome.what}`)
   }
   return { asked: cases.flatMap(({ requests }) => requests).length, differences }

@@ -40,8 +40,8 @@ test('drover dev mines a transaction and serves its result through the gateway',
 
     assert.partialDeepStrictEqual(receipt, { status: '0x1', to: RECIPIENT })
     assert.equal(await waitFor('the new balance', WAIT_MS, balance), '0x2a')
-  } catch (thrown) {
-    throw new Error(`${(thrown as Error).message}\n${dev.log}`, { cause: thrown })
+  } catch (error) {
+    throw new Error(`${(error as Error).message}\n${dev.log}`, { cause: error })
   } finally {
     await dev.kill('SIGTERM')
   }

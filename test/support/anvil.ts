@@ -75,8 +75,8 @@ export class Anvil {
     return Number(await this.rpc('eth_blockNumber'))
   }
 
-  async block(place: number | 'latest'): Promise<{ number: number; hash: string }> {
-    const tag = typeof place === 'number' ? `0x${place.toString(16)}` : place
+  async block(selector: number | 'latest'): Promise<{ number: number; hash: string }> {
+    const tag = typeof selector === 'number' ? `0x${selector.toString(16)}` : selector
     const { number, hash } = await this.rpc<{ number: string; hash: string }>(
       'eth_getBlockByNumber',
       tag,

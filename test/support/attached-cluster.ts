@@ -9,13 +9,13 @@ import { freePort } from './free-port.ts'
 import { childrenOf, DroverProcess } from './drover-process.ts'
 import { waitFor } from './wait.ts'
 
-const RETURN_MS = 60_000
+const RESTART_MS = 60_000
 
 export interface AttachedCluster {
   readonly url: string
   readonly process: DroverProcess
   /** Time from the start of the command until `isRight` first returned true. */
-  readonly firstAnswerMs: number
+  readonly firstResponseMs: number
   /** Kills the process of a role (`m1`, `r2`) with SIGKILL, and waits until it has been restarted. */
   kill(id: string): Promise<void>
   stop(): Promise<void>
@@ -31,16 +31,16 @@ export async function startAttached(options: {
   readonly client: string
   readonly more?: readonly string[]
   readonly isRight: (url: string) => Promise<boolean>
-  readonly firstAnswerMsMax: number
+  readonly firstResponseMsMax: number
 }): Promise<AttachedCluster> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-attached-'))
   const port = await freePort()
   const url = `http://127.0.0.1:${port}`
-  const place = ['--client', options.client, '--datadir', dir, '--port', String(port)]
+  const baseArgs = ['--client', options.client, '--datadir', dir, '--port', String(port)]
   const dev = new DroverProcess(
     'dev',
     `--dashboard-port=${await freePort()}`,
-    ...place,
+    ...baseArgs,
     ...(options.more ?? []),
   )
   const stop = async (): Promise<void> => {
@@ -49,25 +49,25 @@ export async function startAttached(options: {
   }
   const startedMs = performance.now()
   try {
-    const ended = dev.start(options.firstAnswerMsMax).then(() => new Promise<never>(() => {}))
+    const ended = dev.start(options.firstResponseMsMax).then(() => new Promise<never>(() => {}))
     await Promise.race([
       ended,
-      waitFor('the first correct response', options.firstAnswerMsMax, async () =>
+      waitFor('the first correct response', options.firstResponseMsMax, async () =>
         (await options.isRight(url)) ? true : undefined,
       ),
     ])
-  } catch (thrown) {
+  } catch (error) {
     const { log } = dev
     await stop()
-    throw new Error(`no correct response: ${log.slice(-LOG_CHARACTERS)}`, { cause: thrown })
+    throw new Error(`no correct response: ${log.slice(-LOG_CHARACTERS)}`, { cause: error })
   }
   return {
-    ...{ url, stop, process: dev, firstAnswerMs: performance.now() - startedMs },
+    ...{ url, stop, process: dev, firstResponseMs: performance.now() - startedMs },
     async kill(id) {
       const killed = processOf(dev.pid, id)
       if (killed === undefined) throw new Error(`${id} is not running`)
       process.kill(killed, 'SIGKILL')
-      await waitFor(`${id} to restart`, RETURN_MS, () => {
+      await waitFor(`${id} to restart`, RESTART_MS, () => {
         const now = processOf(dev.pid, id)
         return now !== undefined && now !== killed ? true : undefined
       })
@@ -78,7 +78,6 @@ const LOG_CHARACTERS = 4_000
 
 /** Returns the PID of the child of `parent` that was started with this `--id`. */
 function processOf(parent: number | undefined, id: string): number | undefined {
-  return childrenOf(parent).find(
-    ({ words }) => words.includes('--id') && words[words.indexOf('--id') + 1] === id,
-  )?.pid
+  return childrenOf(parent).find(({ argv }) => argv.includes('--id') && argv[argv.indexOf('--id') + 1] === id)
+    ?.pid
 }

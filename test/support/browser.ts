@@ -33,7 +33,7 @@ export interface Page {
   /** Evaluates an expression in the page and returns its JSON value. A promise is awaited. */
   evaluate(expression: string): Promise<unknown>
   /** Captures the whole page as PNG. */
-  picture(): Promise<Uint8Array>
+  screenshot(): Promise<Uint8Array>
   close(): Promise<void>
 }
 
@@ -71,17 +71,17 @@ export async function startBrowser(): Promise<Browser> {
       const lines = readFileSync(join(profile, 'DevToolsActivePort'), 'utf8').split('\n')
       return lines.length > 1 ? lines : undefined
     })
-    const wire = await connect(`ws://127.0.0.1:${port}${target}`)
-    return { open: (url, view) => openPage(wire, url, view), close }
-  } catch (thrown) {
+    const cdp = await connect(`ws://127.0.0.1:${port}${target}`)
+    return { open: (url, view) => openPage(cdp, url, view), close }
+  } catch (error) {
     await close()
-    throw thrown
+    throw error
   }
 }
 
 type Params = Readonly<Record<string, unknown>>
 
-interface Wire {
+interface CdpConnection {
   ask(method: string, params?: Params, sessionId?: string): Promise<Params>
   onEvent(sessionId: string, handler: (method: string, params: Params) => void): void
 }
@@ -95,7 +95,7 @@ interface Message {
   readonly error?: { readonly message: string }
 }
 
-async function connect(url: string): Promise<Wire> {
+async function connect(url: string): Promise<CdpConnection> {
   const socket = new WebSocket(url, { perMessageDeflate: false })
   const waiting = new Map<number, (message: Message) => void>()
   const handlers = new Map<string, (method: string, params: Params) => void>()
@@ -121,13 +121,13 @@ async function connect(url: string): Promise<Wire> {
   }
 }
 
-async function openPage(wire: Wire, url: string, { width, scheme, motion }: View): Promise<Page> {
-  const { targetId } = await wire.ask('Target.createTarget', { url: 'about:blank' })
-  const { sessionId } = await wire.ask('Target.attachToTarget', { targetId, flatten: true })
+async function openPage(cdp: CdpConnection, url: string, { width, scheme, motion }: View): Promise<Page> {
+  const { targetId } = await cdp.ask('Target.createTarget', { url: 'about:blank' })
+  const { sessionId } = await cdp.ask('Target.attachToTarget', { targetId, flatten: true })
   const ask = (method: string, params?: Params): Promise<Params> =>
-    wire.ask(method, params, sessionId as string)
+    cdp.ask(method, params, sessionId as string)
   const errors: string[] = []
-  wire.onEvent(sessionId as string, (method, params) => {
+  cdp.onEvent(sessionId as string, (method, params) => {
     if (method === 'Runtime.exceptionThrown' || method === 'Log.entryAdded')
       errors.push(JSON.stringify(params))
   })
@@ -150,10 +150,10 @@ async function openPage(wire: Wire, url: string, { width, scheme, motion }: View
       if (exceptionDetails !== undefined) throw new Error(JSON.stringify(exceptionDetails))
       return (result as { readonly value?: unknown }).value
     },
-    async picture() {
+    async screenshot() {
       const { data } = await ask('Page.captureScreenshot', { format: 'png', captureBeyondViewport: true })
       return Buffer.from(data as string, 'base64')
     },
-    close: async () => void (await wire.ask('Target.closeTarget', { targetId })),
+    close: async () => void (await cdp.ask('Target.closeTarget', { targetId })),
   }
 }

@@ -29,7 +29,7 @@ export const NO_SECURITY: FeedSettings = {
 export const UNCACHED = { gatewayOptions: ['--cache-size', '0'] }
 
 /** Maximum number of replicas that start concurrently. With twenty at once, none would be ready in time. */
-const STARTING_AT_ONCE = 4
+const START_CONCURRENCY = 4
 
 export interface Cluster {
   readonly dir: string
@@ -102,12 +102,12 @@ export async function startCluster(options: {
     const link = `unix:${join(dir, `m${i}.sock`)}`
     operators.push(`http://127.0.0.1:${port}`)
     masterLinks.push(link)
-    const place = ['--id', `m${i}`, '--datadir', join(dir, `m${i}`), '--port', port, '--link', link]
+    const masterArgs = ['--id', `m${i}`, '--datadir', join(dir, `m${i}`), '--port', port, '--link', link]
     const client = typeof options.client === 'string' ? options.client : options.client[i - 1]
     if (client === undefined) throw new Error(`m${i} has no execution client`)
     const chain = ['--client', client, ...fromGenesis, '--feed', feedAddress]
     const more = options.masterOptions?.(`m${i}`) ?? []
-    masters.push(new DroverProcess('master', ...place, ...chain, ...more, ...common))
+    masters.push(new DroverProcess('master', ...masterArgs, ...chain, ...more, ...common))
   }
   const replicas: { process: DroverProcess; url: string; link: string }[] = []
   for (let i = 1; i <= (options.replicas ?? 2); i++) {
@@ -157,10 +157,10 @@ export async function startCluster(options: {
       startInGroups(replicas.map(({ process }) => process)),
       gateway.start(),
     ])
-  } catch (thrown) {
+  } catch (error) {
     const logs = all.map((process) => `--- ${process.args[0]}\n${process.log.slice(-3_000)}`).join('\n')
     await stop()
-    throw new Error(`the cluster did not start\n${logs}`, { cause: thrown })
+    throw new Error(`the cluster did not start\n${logs}`, { cause: error })
   }
   return {
     dir,
@@ -178,6 +178,6 @@ export async function startCluster(options: {
 }
 
 async function startInGroups(processes: readonly DroverProcess[]): Promise<void> {
-  for (let from = 0; from < processes.length; from += STARTING_AT_ONCE)
-    await Promise.all(processes.slice(from, from + STARTING_AT_ONCE).map((process) => process.start()))
+  for (let from = 0; from < processes.length; from += START_CONCURRENCY)
+    await Promise.all(processes.slice(from, from + START_CONCURRENCY).map((process) => process.start()))
 }

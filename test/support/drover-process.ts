@@ -13,11 +13,11 @@ const STOP_MS = scaled(10_000)
  * Time for a process to exit, by itself or after a signal, before the test fails. Some commands are
  * configured to wait for a minute.
  */
-const END_MS = scaled(120_000)
+const EXIT_MS = scaled(120_000)
 const LOGGED_MS = 60_000
 const LOG_BYTES_MAX = 200_000
 
-export interface Ended {
+export interface ExitResult {
   readonly code: number | null
   readonly output: string
 }
@@ -34,7 +34,7 @@ export class DroverProcess {
   }
 
   /** Starts the process in a cgroup. `procs` is the path of its `cgroup.procs` file. */
-  inGroup(procs: string): this {
+  inCgroup(procs: string): this {
     this.#procs = procs
     return this
   }
@@ -52,7 +52,7 @@ export class DroverProcess {
     return this.#child?.pid
   }
   /** The signal or exit code of the process. */
-  get ending(): string {
+  get exitStatus(): string {
     return String(this.#child?.signalCode ?? this.#child?.exitCode)
   }
   get isRunning(): boolean {
@@ -62,7 +62,7 @@ export class DroverProcess {
   /** Starts the process, and resolves with its "ready" message. Rejects with its log if it exits first. */
   async start(readyMs = READY_MS): Promise<Record<string, unknown>> {
     const { promise, resolve, reject } = Promise.withResolvers<Record<string, unknown>>()
-    const words = [process.execPath, ...wordsOf(this.#project, this.args)]
+    const words = [process.execPath, ...commandLine(this.#project, this.args)]
     // The process must join the cgroup before it starts Node: memory allocated earlier would not count, and
     // Node reads the limit at startup.
     const enter = ['/bin/sh', '-c', 'echo $$ > "$0"; exec "$@"', this.#procs ?? '']
@@ -92,7 +92,7 @@ export class DroverProcess {
   }
 
   /** Waits for a log line. A line may arrive after its effect, and even after the process has exited. */
-  async logged(line: RegExp): Promise<void> {
+  async waitForLog(line: RegExp): Promise<void> {
     await waitFor(`${line} in the log`, LOGGED_MS, () => {
       assert.match(this.#log, line)
       return true
@@ -107,7 +107,7 @@ export class DroverProcess {
   async kill(signal: NodeJS.Signals): Promise<number | null> {
     const child = this.#child
     if (child === undefined || !this.isRunning) return child?.exitCode ?? null
-    const ended = endOf(child, this.args)
+    const ended = exitCodeOf(child, this.args)
     child.kill(signal)
     return ended
   }
@@ -127,10 +127,10 @@ export class DroverProcess {
    *
    * @throws if that takes more than two minutes; it is then killed
    */
-  async ended(): Promise<number | null> {
+  async waitForExit(): Promise<number | null> {
     const child = this.#child
     if (child === undefined || !this.isRunning) return child?.exitCode ?? null
-    return endOf(child, this.args)
+    return exitCodeOf(child, this.args)
   }
 
   /** Stops the process gracefully. Sends SIGKILL if that takes too long. */
@@ -145,36 +145,36 @@ export class DroverProcess {
    *
    * @throws if that takes more than two minutes; it is then killed
    */
-  static run(...args: readonly string[]): Promise<Ended> {
+  static run(...args: readonly string[]): Promise<ExitResult> {
     return DroverProcess.runFrom(PROJECT, ...args)
   }
 
   /** Like `run`, with the source in another directory. */
-  static async runFrom(project: string, ...args: readonly string[]): Promise<Ended> {
-    const child = spawn(process.execPath, wordsOf(project, args), { stdio: ['ignore', 'pipe', 'pipe'] })
+  static async runFrom(project: string, ...args: readonly string[]): Promise<ExitResult> {
+    const child = spawn(process.execPath, commandLine(project, args), { stdio: ['ignore', 'pipe', 'pipe'] })
     let output = ''
     child.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
     child.stderr.on('data', (bytes: Buffer) => (output += bytes.toString()))
     const closed = new Promise((resolve) => child.once('close', resolve))
-    const code = await endOf(child, args)
+    const code = await exitCodeOf(child, args)
     await closed
     return { code, output }
   }
 }
 
-function wordsOf(project: string, args: readonly string[]): string[] {
+function commandLine(project: string, args: readonly string[]): string[] {
   const [bundle, source] = [join(project, 'dist', 'main.js'), join(project, 'src', 'cli', 'main.ts')]
   // A clone of another release runs from its sources, because its bundle may be stale.
   const isBundled = process.env['TEST_DROVER_MAIN'] === bundle || !existsSync(source)
   return ['--disable-warning=ExperimentalWarning', isBundled ? bundle : source, ...args]
 }
 
-function endOf(child: ChildProcess, args: readonly string[]): Promise<number | null> {
+function exitCodeOf(child: ChildProcess, args: readonly string[]): Promise<number | null> {
   return new Promise((resolve, reject) => {
     const timer = setTimeout(() => {
       child.kill('SIGKILL')
-      reject(new Error(`drover ${args.join(' ')} did not exit within ${END_MS / 1_000} s`))
-    }, END_MS)
+      reject(new Error(`drover ${args.join(' ')} did not exit within ${EXIT_MS / 1_000} s`))
+    }, EXIT_MS)
     child.once('exit', (code) => {
       clearTimeout(timer)
       resolve(code)
@@ -183,14 +183,14 @@ function endOf(child: ChildProcess, args: readonly string[]): Promise<number | n
 }
 
 /** Returns the child processes of `parent`, with their command lines. Linux only. */
-export function childrenOf(parent: number | undefined): { readonly pid: number; readonly words: string[] }[] {
+export function childrenOf(parent: number | undefined): { readonly pid: number; readonly argv: string[] }[] {
   const numbers = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
   return numbers.flatMap((pid) => {
     try {
       const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
       const [, owner] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
       if (Number(owner) !== parent) return []
-      return [{ pid: Number(pid), words: readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0') }]
+      return [{ pid: Number(pid), argv: readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0') }]
     } catch {
       return [] // the process has exited in the meantime
     }

@@ -23,8 +23,8 @@ export async function freePort(): Promise<number> {
 function listen(address: ListenOptions): Promise<Server | undefined> {
   return new Promise((resolve, reject) => {
     const server = createServer()
-    server.on('error', (thrown: NodeJS.ErrnoException) =>
-      thrown.code === 'EADDRINUSE' ? resolve(undefined) : reject(thrown),
+    server.on('error', (error: NodeJS.ErrnoException) =>
+      error.code === 'EADDRINUSE' ? resolve(undefined) : reject(error),
     )
     server.listen(address, () => resolve(server.unref()))
   })

@@ -1,7 +1,7 @@
 /** A minimal JSON-RPC client for tests. */
 import { postText } from './post-text.ts'
 
-export interface RpcAnswer {
+export interface JsonRpcResponse {
   readonly jsonrpc: '2.0'
   readonly id: unknown
   readonly result?: unknown
@@ -23,14 +23,14 @@ export async function post(
 }
 
 /** Sends one call and returns its response, which may be an error. */
-export async function answer(
+export async function rpcCall(
   url: string,
   method: string,
   params: readonly unknown[],
   signal?: AbortSignal,
-): Promise<RpcAnswer> {
+): Promise<JsonRpcResponse> {
   const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
-  return JSON.parse(await postText(url, body, { signal })) as RpcAnswer
+  return JSON.parse(await postText(url, body, { signal })) as JsonRpcResponse
 }
 
 /**
@@ -39,7 +39,7 @@ export async function answer(
  * @throws if the response is an error
  */
 export async function result(url: string, method: string, params: readonly unknown[] = []): Promise<unknown> {
-  const { result: value, error } = await answer(url, method, params)
+  const { result: value, error } = await rpcCall(url, method, params)
   if (error !== undefined) throw new Error(`${method}: ${error.code} ${error.message}`)
   return value
 }
@@ -55,7 +55,7 @@ export async function resultsOf(
     const batch = calls
       .slice(at, at + size)
       .map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
-    const answers = JSON.parse(await postText(url, JSON.stringify(batch))) as RpcAnswer[]
+    const answers = JSON.parse(await postText(url, JSON.stringify(batch))) as JsonRpcResponse[]
     if (!Array.isArray(answers)) throw new Error(`a batch was rejected: ${JSON.stringify(answers)}`)
     const byId = new Map(answers.map((one) => [one.id, one]))
     for (const { id, method } of batch) {

@@ -26,7 +26,7 @@ export interface BrokerOptions {
   readonly format?: readonly string[]
 }
 
-interface Place {
+interface BrokerAddress {
   readonly id: number
   readonly port: number
   readonly controllerPort: number
@@ -37,12 +37,12 @@ export class KafkaBroker {
   readonly #dir: string
   #child: ChildProcess | undefined
 
-  constructor(dir: string, place: Place, all: readonly Place[], options: BrokerOptions) {
+  constructor(dir: string, endpoint: BrokerAddress, all: readonly BrokerAddress[], options: BrokerOptions) {
     this.#dir = dir
     process.once('exit', () => this.#child?.kill('SIGKILL')) // a test that dies or fails leaves no broker behind
-    this.address = `127.0.0.1:${place.port}`
+    this.address = `127.0.0.1:${endpoint.port}`
     mkdirSync(dir, { recursive: true })
-    const settings = { ...settingsOf(dir, place, all, options.listeners ?? []), ...options.settings }
+    const settings = { ...settingsOf(dir, endpoint, all, options.listeners ?? []), ...options.settings }
     const lines = Object.entries(settings).map(([name, value]) => `${name}=${value}`)
     writeFileSync(this.#properties, `${lines.join('\n')}\n`)
     const format = ['kafka.tools.StorageTool', 'format', '-t', CLUSTER_ID, '-c', this.#properties]
@@ -72,11 +72,11 @@ export class KafkaBroker {
     )
     const child = this.#child
     child.unref()
-    const said = (): string => readFileSync(this.#log, 'utf8')
+    const readLog = (): string => readFileSync(this.#log, 'utf8')
     const ended = await waitFor('Kafka to start', READY_MS, () =>
-      child.exitCode !== null || said().includes(READY_LINE) ? child.exitCode !== null : undefined,
+      child.exitCode !== null || readLog().includes(READY_LINE) ? child.exitCode !== null : undefined,
     )
-    if (ended) throw new Error(`Kafka exited: ${said().slice(-LOG_SHOWN)}`)
+    if (ended) throw new Error(`Kafka exited: ${readLog().slice(-LOG_SHOWN)}`)
   }
 
   async stop(signal: 'SIGTERM' | 'SIGKILL' = 'SIGTERM'): Promise<void> {
@@ -145,10 +145,12 @@ export async function makeBrokers(
   options: BrokerOptions = {},
 ): Promise<{ readonly brokers: readonly KafkaBroker[]; end(): Promise<void> }> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-kafka-'))
-  const places: Place[] = []
+  const endpoints: BrokerAddress[] = []
   for (let id = 1; id <= count; id++)
-    places.push({ id, port: await freePort(), controllerPort: await freePort() })
-  const brokers = places.map((place) => new KafkaBroker(join(dir, String(place.id)), place, places, options))
+    endpoints.push({ id, port: await freePort(), controllerPort: await freePort() })
+  const brokers = endpoints.map(
+    (endpoint) => new KafkaBroker(join(dir, String(endpoint.id)), endpoint, endpoints, options),
+  )
   return {
     brokers,
     async end() {
@@ -168,17 +170,17 @@ function javaOptions(): string[] {
 
 function settingsOf(
   dir: string,
-  place: Place,
-  all: readonly Place[],
+  endpoint: BrokerAddress,
+  all: readonly BrokerAddress[],
   more: readonly string[],
 ): Record<string, string> {
-  const open = [`PLAINTEXT://127.0.0.1:${place.port}`, ...more]
+  const open = [`PLAINTEXT://127.0.0.1:${endpoint.port}`, ...more]
   const copies = String(Math.min(3, all.length))
   return {
     'process.roles': 'broker,controller',
-    'node.id': String(place.id),
+    'node.id': String(endpoint.id),
     'controller.quorum.voters': all.map((one) => `${one.id}@127.0.0.1:${one.controllerPort}`).join(','),
-    listeners: [...open, `CONTROLLER://127.0.0.1:${place.controllerPort}`].join(','),
+    listeners: [...open, `CONTROLLER://127.0.0.1:${endpoint.controllerPort}`].join(','),
     'advertised.listeners': open.join(','),
     'controller.listener.names': 'CONTROLLER',
     'inter.broker.listener.name': 'PLAINTEXT',

@@ -5,12 +5,12 @@ import { buffer } from 'node:stream/consumers'
 import { gunzipSync } from 'node:zlib'
 
 /** Idle connections are closed before Node's own servers would close them, which is after 5 s. */
-const KEPT = { keepAlive: true, timeout: 4_000 }
-const PLAIN = { request: http.request, agent: new http.Agent(KEPT) }
-const SECURE = { request: https.request, agent: new https.Agent(KEPT) }
+const KEEP_ALIVE = { keepAlive: true, timeout: 4_000 }
+const PLAIN = { request: http.request, agent: new http.Agent(KEEP_ALIVE) }
+const SECURE = { request: https.request, agent: new https.Agent(KEEP_ALIVE) }
 
 /** The connection could not be established, or it broke. */
-export class NoConnection extends Error {
+export class ConnectionError extends Error {
   /** The system error code, for example ECONNRESET. */
   readonly code: string | undefined
 
@@ -42,9 +42,9 @@ export async function postText(
         .on('error', reject)
         .end(body)
     })
-  } catch (thrown) {
+  } catch (error) {
     more.signal?.throwIfAborted()
-    throw new NoConnection(url, thrown as NodeJS.ErrnoException)
+    throw new ConnectionError(url, error as NodeJS.ErrnoException)
   }
 }
 

@@ -23,8 +23,8 @@ export function mountSmallDisk(dir: string, megabytes: number): SmallDisk {
       const step = new Uint8Array(STEP_BYTES)
       try {
         while (writeSync(file, step) > 0);
-      } catch (thrown) {
-        if ((thrown as NodeJS.ErrnoException).code !== 'ENOSPC') throw thrown
+      } catch (error) {
+        if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error
       } finally {
         closeSync(file)
       }
@@ -40,8 +40,8 @@ export function smallDisksMissing(): string | undefined {
   try {
     mountSmallDisk(dir, 1).unmount()
     return undefined
-  } catch (thrown) {
-    return `cannot mount a small file system (${(thrown as Error).message.trim()})`
+  } catch (error) {
+    return `cannot mount a small file system (${(error as Error).message.trim()})`
   } finally {
     rmSync(dir, { recursive: true, force: true })
   }

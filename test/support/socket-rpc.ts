@@ -5,7 +5,7 @@
 import { connect } from 'node:net'
 
 /** Sends one request or batch on a new connection, and returns the response text. */
-export function askSocket(path: string, text: string): Promise<string> {
+export function socketRequest(path: string, text: string): Promise<string> {
   const { promise, resolve, reject } = Promise.withResolvers<string>()
   const socket = connect(path, () => socket.write(text))
   const parts: string[] = []
@@ -31,7 +31,7 @@ export async function socketResult(
   method: string,
   params: readonly unknown[] = [],
 ): Promise<unknown> {
-  const text = await askSocket(path, JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+  const text = await socketRequest(path, JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
   const { result, error } = JSON.parse(text) as { result?: unknown; error?: { message: string } }
   if (error !== undefined) throw new Error(`${method}: ${error.message}`)
   return result

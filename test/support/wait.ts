@@ -24,8 +24,8 @@ export async function waitFor<T>(
     try {
       const value = await probe()
       if (value !== undefined) return value
-    } catch (thrown) {
-      last = thrown
+    } catch (error) {
+      last = error
     }
   }
   throw new Error(`timeout after ${limitMs} ms, waiting for: ${what}`, { cause: last })

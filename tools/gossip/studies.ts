@@ -27,7 +27,7 @@ const graph: Study = ({ nodes, seed, seeds }) => {
     const seconds = (performance.now() - startedMs) / 1_000
     const world = new World(grown, prng)
     const links = world.graph()
-    const payloads = (): number => world.broadcast(0).rest().sent.gossip ?? 0
+    const payloads = (): number => world.broadcast(0).runUntilIdle().sent.gossip ?? 0
     return {
       ...{ seed: seed + i, clustering: clustering(links), path: meanPath(links) },
       full_degree: links.filter(({ length }) => length === PEER_OPTIONS.activeMax).length / nodes,

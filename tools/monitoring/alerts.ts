@@ -4,13 +4,13 @@
  */
 import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
 import {
-  fadingState,
-  type Figures,
-  refusedWithoutClient,
+  describeMissingState,
+  type ProblemValues,
+  describeRejectedRequests,
   sentence,
-  type Trouble,
-  TROUBLES,
-  type Words,
+  type Problem,
+  PROBLEMS,
+  type ProblemText,
 } from '#dashboard/troubles.ts'
 import { type Role, rolesWith } from './metrics.ts'
 
@@ -29,7 +29,7 @@ export interface Alert {
   readonly expression: string
   /** How long the expression must hold before the alert fires. */
   readonly for: string
-  readonly level: Words['level']
+  readonly level: ProblemText['level']
   readonly title: string
   readonly text: string
 }
@@ -111,7 +111,7 @@ const RULES = {
     expression: `${up('master')} == 0 and on (cluster) ${byCluster('max', up('master'))} == 1`,
     for: '30s',
   },
-} as const satisfies Readonly<Record<Exclude<Trouble, 'impaired' | 'allImpaired'>, Rule>>
+} as const satisfies Readonly<Record<Exclude<Problem, 'impaired' | 'allImpaired'>, Rule>>
 
 /** Other alerts already cover these conditions. */
 const COVERED: readonly ConditionCode[] = [
@@ -126,19 +126,19 @@ const CONDITION_FOR = { error: '15s', warn: '5m', info: '15m' } as const
 const NUMBER = '{{ . | first | value | printf "%.0f" }}'
 
 /** In an alert, figures are templates that Prometheus fills in. */
-const TEMPLATES: Figures = {
+const TEMPLATES: ProblemValues = {
   who: '{{ $labels.instance }}',
   isOne: true,
   isDev: false,
   left: null,
-  unharmed: '',
+  failures: '',
   // Prometheus does not know whether the cluster is attached to a running node.
-  refused: `${refusedWithoutClient(false)} If attached to a running node: ${refusedWithoutClient(true)}`,
-  fading: `If attached to a running node: ${fadingState(true, 0)}`,
-  condition: { says: '', more: '', remedy: '' },
+  rejected: `${describeRejectedRequests(false)} If attached to a running node: ${describeRejectedRequests(true)}`,
+  missingState: `If attached to a running node: ${describeMissingState(true, 0)}`,
+  condition: { message: '', detail: '', remedy: '' },
   head: `{{ with ${queryOf('max(drover_gateway_head_block{cluster=%q})')} }}block ${NUMBER}{{ else }}the latest block of the replicas{{ end }}`,
   ahead: '{{ $value }} blocks',
-  answering: `Routable replicas: {{ with ${queryOf('max(drover_gateway_routable_replicas{cluster=%q})')} }}${NUMBER}{{ else }}none{{ end }}.`,
+  serving: `Routable replicas: {{ with ${queryOf('max(drover_gateway_routable_replicas{cluster=%q})')} }}${NUMBER}{{ else }}none{{ end }}.`,
 }
 
 function queryOf(expression: string): string {
@@ -146,11 +146,11 @@ function queryOf(expression: string): string {
 }
 
 /** Lists all alerts. @param figures example values that replace Prometheus templates, for documentation */
-export function alerts(figures: Partial<Figures> = {}): readonly Alert[] {
+export function alerts(figures: Partial<ProblemValues> = {}): readonly Alert[] {
   const all = { ...TEMPLATES, ...figures }
   const troubles = Object.entries(RULES).map(([trouble, rule]): Alert => {
     const isOne = trouble !== 'noMaster' && trouble !== 'mastersStalled'
-    const { level, title, effect, advice } = TROUBLES[trouble as Trouble]({ ...all, isOne })
+    const { level, title, effect, advice } = PROBLEMS[trouble as Problem]({ ...all, isOne })
     return { ...rule, level, title, text: [effect, advice ?? ''].join(' ').trim() }
   })
   return [...troubles, ...conditionAlerts(all.who), ...otherAlerts(all)]
@@ -159,7 +159,7 @@ export function alerts(figures: Partial<Figures> = {}): readonly Alert[] {
 function conditionAlerts(who: string): readonly Alert[] {
   const codes = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !COVERED.includes(code))
   return codes.map((code) => {
-    const { says, remedy, level } = CONDITIONS[code]
+    const { message, remedy, level } = CONDITIONS[code]
     const expressions = rolesWith(code).map((role) => `${condition(role, code)} == 1`)
     return {
       name: alertName(code),
@@ -167,13 +167,13 @@ function conditionAlerts(who: string): readonly Alert[] {
       expression: code === 'memory/low' ? 'drover_memory_pressure == 1' : expressions.join(' or '),
       for: CONDITION_FOR[level],
       level: level === 'error' ? 'bad' : 'watch',
-      title: `${who}: ${says}`,
+      title: `${who}: ${message}`,
       text: sentence(remedy),
     }
   })
 }
 
-function otherAlerts({ who, ahead }: Figures): readonly Alert[] {
+function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
   return [
     {
       name: 'DroverServedHeadBehind',

@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { bucketsOf, createReadings, quantileMs, readingOf } from '#dashboard/model/readings.ts'
+import { bucketsOf, createMetricsWindow, quantileMs, parseMetrics } from '#dashboard/model/readings.ts'
 import { loadOf } from '#dashboard/model/traffic.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { declareAnswerMetrics } from '#replica/rpc/call/answer-metrics.ts'
+import { declareCallMetrics } from '#replica/rpc/call/answer-metrics.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { createMeterRegistry, type MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -36,7 +36,7 @@ function observer(histogram: { observe(seconds: number): void }): Observe {
 }
 
 function observeCalls(meter: MeterRegistry): Observe {
-  const metrics = declareAnswerMetrics(meter)
+  const metrics = declareCallMetrics(meter)
   return (seconds) => metrics.count('eth_call', seconds, undefined)
 }
 
@@ -60,9 +60,9 @@ function assertClose(estimateMs: number | null | undefined, samples: readonly nu
 
 /** Feeds the dashboard an empty scrape, followed by this one. */
 function readingsOf(text: string) {
-  const readings = createReadings(60_000)
-  readings.add(readingOf(''), 0)
-  readings.add(readingOf(text), 1_000)
+  const readings = createMetricsWindow(60_000)
+  readings.add(parseMetrics(''), 0)
+  readings.add(parseMetrics(text), 1_000)
   return readings
 }
 
@@ -77,7 +77,7 @@ for (const [name, declare] of Object.entries(HISTOGRAMS))
       fc.property(latencies, (samples) => {
         const meter = createMeterRegistry()
         samples.forEach(declare(meter))
-        const buckets = bucketsOf(readingsOf(meter.render()).growth(`${name}_bucket`))
+        const buckets = bucketsOf(readingsOf(meter.render()).increaseByLabels(`${name}_bucket`))
         for (const q of [0.5, 0.99]) assertClose(quantileMs(buckets, q), samples, q)
       }),
     )
@@ -106,9 +106,9 @@ test('loadOf shows gateway and per-method latency within 25 %, from the real exp
 
 test('a replica has a bounded number of series, whichever methods are called', () => {
   const meter = createMeterRegistry()
-  const metrics = declareAnswerMetrics(meter)
+  const metrics = declareCallMetrics(meter)
   const invented = Array.from({ length: 2_000 }, (_, i) => `invented_${i}`)
   for (const method of [...Object.keys(METHODS), ...invented]) metrics.count(method, 0.001, undefined)
-  const series = readingOf(meter.render()).size
+  const series = parseMetrics(meter.render()).size
   assert.ok(series <= REPLICA_SERIES_MAX, `${series} series`)
 })

@@ -13,7 +13,7 @@ function rowsFor(n) {
   const graph = world.graph()
   const shape = [graph.flat().length / 2, Math.max(...graph.map(({ length }) => length))]
   const broadcast = () => {
-    const { sent, lastHop, reached } = world.broadcast(0).rest()
+    const { sent, lastHop, reached } = world.broadcast(0).runUntilIdle()
     return [sent.gossip ?? 0, lastHop, reached.size]
   }
   const hops = new Map([[0, 0]])

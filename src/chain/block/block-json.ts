@@ -13,7 +13,7 @@ import {
 import type { Header } from '#chain/header/header.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import { transactionFromEither } from '#chain/transaction/transaction-json.ts'
+import { transactionFromJsonOrRaw } from '#chain/transaction/transaction-json.ts'
 import { Fault } from '#lib/fault.ts'
 import type { BlockHash } from './block-ref.ts'
 import type { Block, Withdrawal } from './frame.ts'
@@ -48,8 +48,8 @@ export function blockFromJson(value: unknown, hash: BlockHash, rawBlock?: unknow
   const transactions = jsonList(json['transactions'], 'transactions')
   const withdrawals = json['withdrawals'] ?? undefined
   return {
-    header: headerOf(json, hash),
-    transactions: transactions.map((one, i) => transactionFromEither(one, raw?.transactions[i]?.raw)),
+    header: checkedHeaderFromJson(json, hash),
+    transactions: transactions.map((one, i) => transactionFromJsonOrRaw(one, raw?.transactions[i]?.raw)),
     senders: transactions.map((one) => jsonFixed(jsonObject(one, 'transaction')['from'], 20, 'from')),
     ommers: [],
     ...(withdrawals && { withdrawals: jsonList(withdrawals, 'withdrawals').map(withdrawalFromJson) }),
@@ -61,7 +61,7 @@ export function blockFromJson(value: unknown, hash: BlockHash, rawBlock?: unknow
  *
  * @throws Fault chain/*, including chain/malformed if the hash differs
  */
-export function headerOf(json: unknown, hash: BlockHash): Header {
+export function checkedHeaderFromJson(json: unknown, hash: BlockHash): Header {
   const header = headerFromJson(json)
   if (header.hash === hash) return header
   throw new Fault('chain/malformed', `unexpected block hash: header hashes to ${header.hash}`, {

@@ -12,10 +12,10 @@ export interface Difference {
  *
  * @returns undefined if they are equal. As in every `Difference`, `expected` is the value in the header.
  */
-export function differs(
+export function compareField(
   field: string,
   computed: string | number | bigint,
-  said: string | number | bigint | undefined,
+  inHeader: string | number | bigint | undefined,
 ): Difference | undefined {
-  return computed === said ? undefined : { field, expected: String(said), computed: String(computed) }
+  return computed === inHeader ? undefined : { field, expected: String(inHeader), computed: String(computed) }
 }

@@ -26,7 +26,7 @@ test('blobBaseFee is at least 1 wei and rejects an unreachable excess', () => {
   assert.equal(blobBaseFee(0n, osaka), 1n)
   assert.throws(
     () => blobBaseFee(2n ** 63n, osaka),
-    (thrown) => faultCode(thrown) === 'chain/malformed',
+    (error) => faultCode(error) === 'chain/malformed',
   )
 })
 

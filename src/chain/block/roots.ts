@@ -4,7 +4,7 @@
  */
 import { keccak256, sha256 } from '#wasm/keccak.ts'
 import { concatBytes, shortLived, toHex, trimZeros } from '#lib/bytes.ts'
-import { addLogs, BLOOM_BYTES, rememberingHash } from '#chain/transaction/bloom.ts'
+import { addLogs, BLOOM_BYTES, cachingKeccak } from '#chain/transaction/bloom.ts'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import type { Withdrawal } from './frame.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -25,9 +25,9 @@ export function transactionsRoot(transactions: readonly Transaction[]): Uint8Arr
  * Computes the header's `receiptsRoot` and `logsBloom` in one pass, so that addresses and topics are not
  * hashed twice.
  */
-export function commitToReceipts(receipts: readonly Receipt[]): { root: Uint8Array; bloom: Uint8Array } {
+export function receiptsRootAndBloom(receipts: readonly Receipt[]): { root: Uint8Array; bloom: Uint8Array } {
   const bloom = new Uint8Array(BLOOM_BYTES)
-  const hash = rememberingHash()
+  const hash = cachingKeccak()
   const own = shortLived(BLOOM_BYTES)
   const encoded = receipts.map((receipt) => {
     addLogs(own.fill(0), receipt.logs, hash, bloom)

@@ -11,7 +11,7 @@ import type { Header } from '#chain/header/header.ts'
 import { headerFromFields, type HeaderFields } from '#chain/header/header-rlp.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { commitToReceipts, ommersHash, requestsHash, transactionsRoot, withdrawalsRoot } from './roots.ts'
+import { receiptsRootAndBloom, ommersHash, requestsHash, transactionsRoot, withdrawalsRoot } from './roots.ts'
 import { decodeTransaction, encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { blockDifference, executionDifference } from './verify-block.ts'
 
@@ -40,7 +40,7 @@ const transactions = [legacy, blob]
 
 const FIELDS: HeaderFields = {
   parentHash: `0x${'01'.repeat(32)}` as BlockHash, ommersHash: ommersHash(ommers), beneficiary: address, stateRoot: new Uint8Array(32),
-  transactionsRoot: transactionsRoot(transactions), receiptsRoot: commitToReceipts(receipts).root, logsBloom: commitToReceipts(receipts).bloom,
+  transactionsRoot: transactionsRoot(transactions), receiptsRoot: receiptsRootAndBloom(receipts).root, logsBloom: receiptsRootAndBloom(receipts).bloom,
   difficulty: 0n, number: 9, gasLimit: 100_000n, gasUsed: 50_000n, timestamp: 9, extraData: new Uint8Array(0), mixHash: new Uint8Array(32),
   nonce: new Uint8Array(8), baseFeePerGas: 1n, withdrawalsRoot: withdrawalsRoot(withdrawals), blobGasUsed: 262_144n, excessBlobGas: 0n,
   parentBeaconBlockRoot: new Uint8Array(32), requestsHash: requestsHash(requests),
@@ -124,7 +124,7 @@ test('blockFromRlp rejects non-canonical forms of each block element', () => {
   for (const [what, item] of Object.entries(wrong)) {
     assert.throws(
       () => blockFromRlp(item),
-      (thrown) => faultCode(thrown) === 'chain/malformed',
+      (error) => faultCode(error) === 'chain/malformed',
       what,
     )
   }

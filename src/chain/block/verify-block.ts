@@ -6,7 +6,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import type { Block } from './frame.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
-import { commitToReceipts, ommersHash, requestsHash, transactionsRoot, withdrawalsRoot } from './roots.ts'
+import { receiptsRootAndBloom, ommersHash, requestsHash, transactionsRoot, withdrawalsRoot } from './roots.ts'
 import type { Difference } from './difference.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
@@ -45,7 +45,7 @@ export function blockDifference(block: Block): Difference | undefined {
  */
 export function receiptsDifference({ header }: Block, receipts: readonly Receipt[]): Difference | undefined {
   const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
-  const { root, bloom } = commitToReceipts(receipts)
+  const { root, bloom } = receiptsRootAndBloom(receipts)
   return (
     // From Amsterdam on, a block's gas is the larger of two sums, and the receipts do not contain them
     // (EIP-8037).
@@ -58,7 +58,7 @@ export function receiptsDifference({ header }: Block, receipts: readonly Receipt
 }
 
 /** The results of executing a block. */
-export interface Executed {
+export interface ExecutionResults {
   readonly receipts: readonly Receipt[]
   /** From Prague on (EIP-7685). */
   readonly requests: readonly Uint8Array[] | undefined
@@ -76,7 +76,7 @@ export interface Executed {
  */
 export function executionDifference(
   block: Block,
-  { receipts, requests, gasUsed, accessList }: Executed,
+  { receipts, requests, gasUsed, accessList }: ExecutionResults,
 ): Difference | undefined {
   return (
     numbersDiffer('gasUsed', block.header.gasUsed, gasUsed) ??

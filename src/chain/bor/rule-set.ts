@@ -3,15 +3,15 @@
  * recorded blocks, but has not been run with a live bor node.
  */
 import type { Address } from '#chain/block/block-ref.ts'
-import { differs } from '#chain/block/difference.ts'
+import { compareField } from '#chain/block/difference.ts'
 import { nextBaseFee } from '#chain/block/fees.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { gasLimitDifference } from '#chain/ethereum/rule-set.ts'
-import type { RuleSet, Step } from '#chain/fork/rule-set.ts'
+import type { RuleSet, ProtocolStep } from '#chain/fork/rule-set.ts'
 import type { Header } from '#chain/header/header.ts'
-import { type CoreRules, type PrecompileRule, RULE_SET } from '#wasm/evm-values.ts'
+import { type EvmChainRules, type PrecompileRule, RULE_SET } from '#wasm/evm-values.ts'
 import { bigintTo } from '#lib/bytes.ts'
-import { sealerOf } from './seal.ts'
+import { recoverSealer } from './seal.ts'
 import { commitStateCalls, STATE_SYNC } from './state-sync.ts'
 
 /** Forks that Ethereum activates by timestamp and Polygon by block number. */
@@ -31,12 +31,12 @@ export interface BorParameters {
   readonly coinbase: Address | undefined
   readonly stateReceiver: Address
   /** Contract code replacements, by block number. */
-  readonly blockAlloc: ReadonlyMap<number, readonly Step[]>
+  readonly blockAlloc: ReadonlyMap<number, readonly ProtocolStep[]>
 }
 
 export function borRuleSet(parameters: BorParameters): RuleSet {
   const { has, coinbase, stateReceiver: to } = parameters
-  const sealer = (header: Header): Address | undefined => sealerOf(header, has('jaipur') ? 16 : 15)
+  const sealer = (header: Header): Address | undefined => recoverSealer(header, has('jaipur') ? 16 : 15)
   const configured = has('rio') && coinbase?.some((byte) => byte !== 0) ? coinbase : undefined
   return {
     absentFields: [
@@ -48,7 +48,7 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
     ],
     headerDifference: (header, parent) =>
       sealer(header) === undefined
-        ? differs('extraData', 'a seal', 'none')
+        ? compareField('extraData', 'a seal', 'none')
         : gasLimitDifference(header, parent),
     nextBaseFee(parent) {
       // From Dandeli on, the gas target is no longer half the limit, and in later forks the producer chooses
@@ -60,9 +60,9 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
     sealing: 'authority',
     feeRecipient: (header) => configured ?? sealer(header) ?? header.beneficiary,
     randomness: ({ difficulty }) => bigintTo(difficulty, 32),
-    core: coreRules(parameters),
+    evmRules: evmRulesOf(parameters),
     transactionTypes: [0, 1, 2, 4, ...(has('madhugiri') ? [STATE_SYNC.type] : [])],
-    terms:
+    transactionOptions:
       ({ timestamp }) =>
       ({ type, raw }) =>
         type === STATE_SYNC.type
@@ -87,11 +87,11 @@ function lastSteps({ header, systemCalls }: Block, { has, sprintBlocks, blockAll
       reason:
         'before bor.madhugiriBlock, the first block of a sprint makes system calls that it does not record: attach at a later block',
     }
-  const calls: Step[] = systemCalls?.length ? [{ kind: 'calls', calls: systemCalls }] : []
+  const calls: ProtocolStep[] = systemCalls?.length ? [{ kind: 'calls', calls: systemCalls }] : []
   return [...calls, ...(blockAlloc.get(header.number) ?? [])]
 }
 
-function coreRules({ has, burntContract }: BorParameters): CoreRules {
+function evmRulesOf({ has, burntContract }: BorParameters): EvmChainRules {
   const precompiles: PrecompileRule[] = []
   if (has('madhugiri')) precompiles.push({ number: 5, version: 'osaka' })
   // Madhugiri adopted Osaka's list as it was then: with the KZG point evaluation, and without P256VERIFY.

@@ -10,8 +10,8 @@ import {
   type JsonObject,
   jsonObject,
 } from '#chain/codec/json-fields.ts'
-import { ethereumFamily, whenOf } from '#chain/ethereum/schedule.ts'
-import type { Step } from '#chain/fork/rule-set.ts'
+import { ethereumFamily, activationOf } from '#chain/ethereum/schedule.ts'
+import type { ProtocolStep } from '#chain/fork/rule-set.ts'
 import type { ChainConfig, ChainFamily, Rules } from '#chain/fork/rules.ts'
 import { BOR_FORKS, type BorFork, borRuleSet, SHARED_FORKS } from './rule-set.ts'
 
@@ -30,8 +30,8 @@ function read(json: JsonObject): ChainConfig {
   const older = ethereumFamily.read(json)
   const bor = jsonObject(json['bor'], 'config.bor')
   const forks = new Map<BorFork, number | undefined>([
-    ...SHARED_FORKS.map((fork) => [fork, whenOf(json, `${fork}Block`)] as const),
-    ...BOR_FORKS.map((fork) => [fork, whenOf(bor, `${fork}Block`)] as const),
+    ...SHARED_FORKS.map((fork) => [fork, activationOf(json, `${fork}Block`)] as const),
+    ...BOR_FORKS.map((fork) => [fork, activationOf(bor, `${fork}Block`)] as const),
   ])
   const sprint = byNumber(bor, 'sprint', jsonNumber)
   const [burnt, coinbase] = [byNumber(bor, 'burntContract', address), byNumber(bor, 'coinbase', address)]
@@ -56,7 +56,7 @@ function read(json: JsonObject): ChainConfig {
       burntContract: valueAt(burnt, from),
       coinbase: valueAt(coinbase, from),
     }
-    const unmerged = older.pretendedRules({ number: from, timestamp: 0, merged: false }).fork
+    const unmerged = older.simulatedRules({ number: from, timestamp: 0, merged: false }).fork
     // Lisovo added CLZ, the last part of Osaka's EVM.
     const fork = has('lisovo') ? 'osaka' : (SHARED_FORKS.findLast((one) => has(one)) ?? unmerged)
     return [from, { chainId: older.chainId, fork, set: borRuleSet({ has, ...values, ...fixed }) }]
@@ -67,7 +67,7 @@ function read(json: JsonObject): ChainConfig {
     ...older,
     schedule: { blocks, times: [] },
     rulesAt,
-    pretendedRules: ({ number }) => rulesAt(number),
+    simulatedRules: ({ number }) => rulesAt(number),
   }
 }
 
@@ -94,7 +94,7 @@ function address(value: unknown, what: string): Uint8Array {
   return jsonFixed(String(value).replace(/^(0x)?/, '0x'), 20, what)
 }
 
-function replacedCodes(value: unknown, what: string): Step[] {
+function replacedCodes(value: unknown, what: string): ProtocolStep[] {
   return Object.entries(jsonObject(value, what)).map(([key, account]) => {
     const { code = '0x', balance = 0 } = jsonObject(account, what)
     return {

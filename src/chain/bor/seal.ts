@@ -20,7 +20,7 @@ const EXTRA_FIELD = 12
  * @param signedFields how many leading header fields the seal covers
  * @returns undefined if the header has no valid seal, as in block 0
  */
-export function sealerOf({ rlp, extraData }: Header, signedFields: number): Address | undefined {
+export function recoverSealer({ rlp, extraData }: Header, signedFields: number): Address | undefined {
   if (extraData.length < VANITY_BYTES + SEAL_BYTES) return undefined
   const seal = extraData.subarray(-SEAL_BYTES)
   const fields = rlpList(decodeRlp(rlp), 'a header').slice(0, signedFields)

@@ -4,7 +4,7 @@ import { toHex, utf8 } from '#lib/bytes.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 
 /** Formats an address as 0x-prefixed hex with the EIP-55 checksum. */
-export function checksumText(address: Address): string {
+export function checksumAddress(address: Address): string {
   const digits = toHex(address).slice(2)
   const hash = toHex(keccak256(utf8(digits))).slice(2)
   return `0x${digits

@@ -104,7 +104,7 @@ export function rlpPairs(item: RlpItem | undefined, what: string): { key: Uint8A
  */
 export function rlpBlockRef(item: RlpItem | undefined, what: string): BlockRef {
   const [number, hash] = rlpList(item, what)
-  return { number: rlpNumber(number, what), hash: hashText(rlpFixed(hash, 32, what)) }
+  return { number: rlpNumber(number, what), hash: toBlockHash(rlpFixed(hash, 32, what)) }
 }
 
 /** Converts a block reference to the RLP item `[number, hash]`. */
@@ -113,7 +113,7 @@ export function rlpOfBlockRef({ number, hash }: BlockRef): RlpItem {
 }
 
 /** Converts 32 bytes to a hex `BlockHash`. */
-export function hashText(bytes: Uint8Array): BlockHash {
+export function toBlockHash(bytes: Uint8Array): BlockHash {
   return toHex(bytes) as BlockHash
 }
 

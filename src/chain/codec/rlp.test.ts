@@ -32,7 +32,7 @@ const { item: anyItem } = fc.letrec<{ item: RlpItem }>((tie) => ({
   ),
 }))
 
-const isRefused = (thrown: unknown): boolean => faultCode(thrown) === 'chain/rlp'
+const isRefused = (error: unknown): boolean => faultCode(error) === 'chain/rlp'
 
 test('RLP encoding matches the examples in the specification', () => {
   const cases: [RlpItem, string][] = [
@@ -77,8 +77,8 @@ test('decodeRlp accepts only bytes that re-encode identically', () => {
       let item: RlpItem
       try {
         item = decodeRlp(input)
-      } catch (thrown) {
-        assert.ok(isRefused(thrown), String(thrown))
+      } catch (error) {
+        assert.ok(isRefused(error), String(error))
         return
       }
       assert.equal(`0x${slowEncode(item)}`, toHex(input))

@@ -126,14 +126,14 @@ function writePrefix(base: number, length: number, out: Uint8Array, at: number):
   return at + 1 + n
 }
 
-interface Reading {
+interface DecodeState {
   readonly bytes: Uint8Array
   /** The end of the last item. */
   end: number
   itemsLeft: number
 }
 
-function read(reading: Reading, at: number, limit: number, depth: number): RlpItem {
+function read(reading: DecodeState, at: number, limit: number, depth: number): RlpItem {
   const { bytes } = reading
   const prefix = bytes[at]
   if (prefix === undefined || at >= limit) throw malformed('unexpected end of input', at)

@@ -39,7 +39,7 @@ const ACCOUNT_ROW_BYTES = 20 + 1 + 8 + 32 + 32
 const SLOT_ROW_BYTES = 20 + 32 + 32
 
 /** Returns a bump allocator over one array. A view costs less than an array with its own buffer. */
-function partsOf({ buffer, byteOffset }: Uint8Array): Allocate {
+function bumpAllocator({ buffer, byteOffset }: Uint8Array): Allocate {
   let end = byteOffset
   return (length) => (length === 0 ? NO_BYTES : new Uint8Array(buffer, (end += length) - length, length))
 }
@@ -55,7 +55,7 @@ export function makeDelta(parts: DeltaParts, allocate = zeros): Delta {
     compareBytes(a.address, b.address)
   const codes = sortedBy(parts.codes, (a, b) => compareBytes(a.hash, b.hash))
   const bytes = ACCOUNT_ROW_BYTES * parts.accounts.length + SLOT_ROW_BYTES * parts.slots.length
-  const part = partsOf(allocate(bytes))
+  const part = bumpAllocator(allocate(bytes))
   const delta: Delta = {
     accounts: accountColumns(sortedBy(parts.accounts, byAddress), part),
     slots: slotColumns(

@@ -255,7 +255,7 @@ test('checkDelta rejects non-canonical deltas', () => {
     const spoiled = changed === undefined || changed instanceof Uint8Array ? delta : changed
     assert.throws(
       () => checkDelta(spoiled),
-      (thrown) => faultCode(thrown) === 'chain/delta',
+      (error) => faultCode(error) === 'chain/delta',
       what,
     )
   }

@@ -1,5 +1,5 @@
 /** Ethereum's rule set. Other chains reuse it and override what differs. */
-import { type Difference, differs } from '#chain/block/difference.ts'
+import { type Difference, compareField } from '#chain/block/difference.ts'
 import { nextBaseFee } from '#chain/block/fees.ts'
 import type { RuleSet } from '#chain/fork/rule-set.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -25,7 +25,7 @@ export const ETHEREUM: RuleSet = {
 
 function extraDifference({ extraData: { length } }: Header): Difference | undefined {
   if (length <= EXTRA_BYTES_MAX) return undefined
-  return differs('extraData', `at most ${EXTRA_BYTES_MAX} bytes`, `${length} bytes`)
+  return compareField('extraData', `at most ${EXTRA_BYTES_MAX} bytes`, `${length} bytes`)
 }
 
 export function gasLimitDifference(
@@ -37,5 +37,9 @@ export function gasLimitDifference(
   const step = before / GAS_LIMIT_DIVISOR
   const apart = gasLimit > before ? gasLimit - before : before - gasLimit
   if (gasLimit >= GAS_LIMIT_MIN && apart < step) return undefined
-  return differs('gasLimit', `at least ${GAS_LIMIT_MIN} and less than ${step} away from ${before}`, gasLimit)
+  return compareField(
+    'gasLimit',
+    `at least ${GAS_LIMIT_MIN} and less than ${step} away from ${before}`,
+    gasLimit,
+  )
 }

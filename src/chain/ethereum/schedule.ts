@@ -61,7 +61,7 @@ export const ethereumFamily: ChainFamily = { forkKeys: KNOWN, read }
  *
  * @throws Fault chain/malformed
  */
-export function spelledConfig(value: unknown): JsonObject {
+export function normalizeConfig(value: unknown): JsonObject {
   return withKeysOf(ALL_KEYS, value, "the genesis' config")
 }
 
@@ -97,7 +97,7 @@ function read(config: JsonObject): ChainConfig {
     schedule: scheduleOf(config, blobs),
     rulesAt: (number, timestamp) =>
       rules(number, timestamp, mergeBlock !== undefined && number >= mergeBlock),
-    pretendedRules({ number, timestamp, merged }) {
+    simulatedRules({ number, timestamp, merged }) {
       const isLondon = blockForks.some(({ fork, at }) => fork === 'london' && number >= at)
       return rules(number, timestamp, merged && isLondon)
     },
@@ -111,10 +111,10 @@ function read(config: JsonObject): ChainConfig {
  */
 export function checkEip170(config: JsonObject): void {
   for (const key of ['eip170Block', 'eip170Time']) {
-    const at = whenOf(config, key)
+    const at = activationOf(config, key)
     if (at === undefined) continue
     // A timestamp and a block number are comparable only at genesis.
-    if (at === whenOf(config, 'eip158Block') && (key === 'eip170Block' || at === 0)) continue
+    if (at === activationOf(config, 'eip158Block') && (key === 'eip170Block' || at === 0)) continue
     throw new Fault(
       'chain/unsupported-rules',
       `config.${key} is ${at}, but this release can activate EIP-170 only together with config.eip158Block`,
@@ -130,7 +130,7 @@ export function checkEip170(config: JsonObject): void {
  * @throws Fault chain/malformed
  */
 export function checkForkOrder(value: unknown): void {
-  const config = spelledConfig(value)
+  const config = normalizeConfig(value)
   // BPO3 to BPO5 follow Amsterdam since geth 1.17.10, and precede it in older releases. Both orders are valid.
   const times = ['shanghaiTime', ...BLOB_FORKS]
   for (const keys of [
@@ -140,7 +140,7 @@ export function checkForkOrder(value: unknown): void {
   ]) {
     let last: { key: string; at: number | undefined } | undefined
     for (const key of keys) {
-      const at = whenOf(config, key)
+      const at = activationOf(config, key)
       if (at === undefined && OPTIONAL.has(key)) continue
       if (last !== undefined && at !== undefined && (last.at === undefined || last.at > at)) {
         const when = last.at === undefined ? 'is not scheduled' : `is at ${last.at}`
@@ -159,10 +159,10 @@ function scheduleOf(
   blobs: readonly { readonly at: number; readonly key: string; readonly parameters: BlobParameters }[],
 ): Schedule {
   const blocks = ['mergeNetsplitBlock', ...BLOCK_FORKS.map(([key]) => key)].flatMap(
-    (key) => whenOf(config, key) ?? [],
+    (key) => activationOf(config, key) ?? [],
   )
   const times = [...new Set(['shanghaiTime', ...BLOB_FORKS])].flatMap((key): TimeFork[] => {
-    const at = whenOf(config, key)
+    const at = activationOf(config, key)
     const blob = blobs.find((entry) => entry.key === key)?.parameters
     return at === undefined ? [] : [{ at, ...(blob && { blob }) }]
   })
@@ -176,7 +176,8 @@ function scheduled(
   return table.flatMap(([key, fork]) => {
     // Petersburg removes a part of Constantinople. A config without it activates both at the same block.
     const at =
-      whenOf(config, key) ?? (key === 'petersburgBlock' ? whenOf(config, 'constantinopleBlock') : undefined)
+      activationOf(config, key) ??
+      (key === 'petersburgBlock' ? activationOf(config, 'constantinopleBlock') : undefined)
     if (fork === 'dao' && config['daoForkSupport'] !== true) return []
     return at === undefined ? [] : [{ at, fork }]
   })
@@ -188,10 +189,10 @@ function mergeNumber(config: JsonObject, chainId: bigint): number | undefined {
   // Number() may round a large total difficulty (mainnet's), but only the comparison with zero matters here.
   if (total !== undefined && Number(total) === 0) return 0
   const known = total === undefined ? undefined : MERGED_AT[String(chainId)]
-  const at = known ?? whenOf(config, 'mergeNetsplitBlock')
+  const at = known ?? activationOf(config, 'mergeNetsplitBlock')
   if (at !== undefined) return at
   if (config['terminalTotalDifficultyPassed'] === true) return 0
-  const [after] = TIME_FORKS.map(([key]) => key).filter((key) => whenOf(config, key) !== undefined)
+  const [after] = TIME_FORKS.map(([key]) => key).filter((key) => activationOf(config, key) !== undefined)
   if (after === undefined) return undefined
   throw new Fault(
     'chain/malformed',
@@ -202,7 +203,7 @@ function mergeNumber(config: JsonObject, chainId: bigint): number | undefined {
 /**
  * Returns the activation block number or timestamp under `key`, or undefined if the fork is not scheduled.
  */
-export function whenOf(config: JsonObject, key: string): number | undefined {
+export function activationOf(config: JsonObject, key: string): number | undefined {
   const at = config[key] ?? undefined
   return at === undefined ? undefined : jsonNumber(at, `config.${key}`)
 }

@@ -22,8 +22,8 @@ const TEN = { chainId: 10, terminalTotalDifficulty: 0 }
 const refusal = (config: unknown, run: (value: unknown) => unknown = parseChainConfig): string => {
   try {
     run(config)
-  } catch (thrown) {
-    return `${faultCode(thrown)}: ${messageOf(thrown)}`
+  } catch (error) {
+    return `${faultCode(error)}: ${messageOf(error)}`
   }
   return 'accepted'
 }
@@ -88,10 +88,10 @@ test('parseChainConfig rejects unsupported chains and names the config key', () 
 
 test('an unknown fork is rejected from its first block on and ignored if unscheduled', () => {
   assert.match(refusal({ ...TEN, regolithTime: 0 }), /^chain\/unsupported-rules: .*config\.regolithTime/)
-  const { rulesAt, pretendedRules } = parseChainConfig({ ...TEN, moonBlock: 7, sunTime: 900 })
+  const { rulesAt, simulatedRules } = parseChainConfig({ ...TEN, moonBlock: 7, sunTime: 900 })
   assert.equal(rulesAt(6, 899).fork, parseChainConfig(TEN).rulesAt(6, 899).fork)
   assert.throws(() => rulesAt(7, 0), { code: 'chain/unknown-fork', message: /moonBlock 7/ })
-  assert.throws(() => pretendedRules({ number: 1, timestamp: 900, merged: true }), /sunTime 900/)
+  assert.throws(() => simulatedRules({ number: 1, timestamp: 900, merged: true }), /sunTime 900/)
   assert.equal(refusal({ ...TEN, verkleTime: null }), 'accepted')
 })
 
@@ -103,9 +103,9 @@ test('Amsterdam activates by timestamp and changes blob parameters only if confi
 })
 
 test('simulatedRules applies post-Merge forks only to blocks marked as merged', () => {
-  const { pretendedRules } = parseChainConfig(MAINNET)
+  const { simulatedRules } = parseChainConfig(MAINNET)
   const forkAt = (number: number, timestamp: number, merged: boolean): string =>
-    pretendedRules({ number, timestamp, merged }).fork
+    simulatedRules({ number, timestamp, merged }).fork
   assert.equal(forkAt(20_000_000, 1_746_612_311, false), 'grayGlacier')
   assert.equal(forkAt(20_000_000, 1_746_612_311, true), 'prague')
   assert.equal(forkAt(15_050_000, 1_746_612_311, true), 'prague')

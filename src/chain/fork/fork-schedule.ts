@@ -5,7 +5,7 @@
  */
 import { borFamily } from '#chain/bor/schedule.ts'
 import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { checkEip170, ethereumFamily, spelledConfig } from '#chain/ethereum/schedule.ts'
+import { checkEip170, ethereumFamily, normalizeConfig } from '#chain/ethereum/schedule.ts'
 import { opStackFamily } from '#chain/op-stack/schedule.ts'
 import { Fault } from '#lib/fault.ts'
 import { type ChainConfig, type ChainFamily, FORK_KEY, hasReached, type ScheduledFork } from './rules.ts'
@@ -30,8 +30,8 @@ const OTHER_RULES: Record<string, string> = {
  * @throws Fault chain/unsupported-rules, chain/malformed
  */
 export function parseChainConfig(value: unknown): ChainConfig {
-  const json = spelledConfig(value)
-  refuseOtherRules(json)
+  const json = normalizeConfig(value)
+  rejectUnsupportedChain(json)
   checkEip170(json)
   const family = FAMILIES[familyKey(json) ?? ''] ?? ethereumFamily
   const unknownForks = forksIn(json).filter(({ key }) => !family.forkKeys.includes(key))
@@ -85,7 +85,7 @@ function familyKey(json: JsonObject): string | undefined {
   return Object.keys(FAMILIES).find((key) => json[key] !== undefined && json[key] !== null)
 }
 
-function refuseOtherRules(json: JsonObject): void {
+function rejectUnsupportedChain(json: JsonObject): void {
   for (const [key, name] of Object.entries(OTHER_RULES)) {
     if (json[key] === undefined || json[key] === null || json[key] === false) continue
     throw new Fault(
@@ -113,9 +113,9 @@ function knownUntil(unknownForks: readonly ScheduledFork[], known: ChainConfig):
       check({ number, timestamp })
       return known.rulesAt(number, timestamp)
     },
-    pretendedRules(block) {
+    simulatedRules(block) {
       check(block)
-      return known.pretendedRules(block)
+      return known.simulatedRules(block)
     },
   }
 }

@@ -95,7 +95,7 @@ test('parseGenesis keeps the precision of large JSON numbers', () => {
   )
   assert.throws(
     () => parseGenesis(text('1e30')),
-    (thrown) => faultCode(thrown) === 'chain/genesis',
+    (error) => faultCode(error) === 'chain/genesis',
   )
 })
 
@@ -118,12 +118,12 @@ test('parseGenesis rejects an invalid file and names the field', () => {
   for (const [parts, field] of wrong) {
     assert.throws(
       () => genesis(parts),
-      (thrown) => faultCode(thrown) === 'chain/genesis' && field.test((thrown as Error).message),
+      (error) => faultCode(error) === 'chain/genesis' && field.test((error as Error).message),
       String(field),
     )
   }
   assert.throws(
     () => parseGenesis('{"config":'),
-    (thrown) => faultCode(thrown) === 'chain/genesis',
+    (error) => faultCode(error) === 'chain/genesis',
   )
 })

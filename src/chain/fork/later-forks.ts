@@ -14,7 +14,7 @@ import { type ChainConfig, hasReached, type ScheduledFork } from './rules.ts'
  * Placeholder keys for forks learned from `eth_config`, which does not name them. A named fork with the same
  * activation time takes precedence.
  */
-export const NAMELESS = { blobs: 'bpoTime', unknown: 'unnamedTime' } as const
+export const UNNAMED_FORK_KEYS = { blobs: 'bpoTime', unknown: 'unnamedTime' } as const
 
 /**
  * Lists the forks that a config schedules after `block`. Ethereum's block-number forks are treated as past on
@@ -43,12 +43,12 @@ export function forksAfter(
 export function withForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
   if (forks.length === 0) return config
   const withKey = (key: string) => forks.filter((fork) => fork.key === key).sort((a, b) => a.at - b.at)
-  const nameless = [...withKey(NAMELESS.blobs), ...withKey(NAMELESS.unknown)]
-  const named = forks.filter((fork) => !nameless.includes(fork))
+  const unnamed = [...withKey(UNNAMED_FORK_KEYS.blobs), ...withKey(UNNAMED_FORK_KEYS.unknown)]
+  const named = forks.filter((fork) => !unnamed.includes(fork))
   try {
-    return parseChainConfig(nameless.reduce(addNameless, named.reduce(add, config.json)))
-  } catch (thrown) {
-    if (faultCode(thrown) !== 'chain/malformed') throw thrown
+    return parseChainConfig(unnamed.reduce(addUnnamed, named.reduce(add, config.json)))
+  } catch (error) {
+    if (faultCode(error) !== 'chain/malformed') throw error
     const unusable = forks
       .filter(({ key, at }) => config.json[key] !== at)
       .map(({ key, at }) => [`incomplete ${key}`, at])
@@ -83,11 +83,11 @@ function add(json: JsonObject, fork: ScheduledFork): JsonObject {
   return blob === undefined ? added : withValue(added, `blobSchedule.${key.replace(/Time$/, '')}`, blob)
 }
 
-function addNameless(json: JsonObject, fork: ScheduledFork): JsonObject {
+function addUnnamed(json: JsonObject, fork: ScheduledFork): JsonObject {
   const times = forksIn(json).filter(({ key }) => key.endsWith('Time'))
   if (times.some(({ key, at }) => at === fork.at || key === fork.key)) return json
   const last = Math.max(0, ...times.map(({ key }) => Number(/^bpo(\d+)/.exec(key)?.[1] ?? 0)))
-  return add(json, fork.key === NAMELESS.blobs ? { ...fork, key: `bpo${last + 1}Time` } : fork)
+  return add(json, fork.key === UNNAMED_FORK_KEYS.blobs ? { ...fork, key: `bpo${last + 1}Time` } : fork)
 }
 
 function pathOf({ key, at, value }: ScheduledFork): string {

@@ -7,17 +7,17 @@ import { Fault } from '#lib/fault.ts'
 import { PRECOMPILES, SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
 import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
 import { forksIn } from './fork-schedule.ts'
-import { NAMELESS, withForks } from './later-forks.ts'
+import { UNNAMED_FORK_KEYS, withForks } from './later-forks.ts'
 import { type ChainConfig, isActive, type Rules, type ScheduledFork } from './rules.ts'
 
 /** The precompile or system contract that identifies each fork, newest first. */
-const SIGNS = [
+const FORK_MARKERS = [
   ['amsterdam', 'BUILDER_DEPOSIT_CONTRACT_ADDRESS'],
   ['osaka', 'P256VERIFY'],
   ['prague', 'HISTORY_STORAGE_ADDRESS'],
   ['cancun', 'KZG_POINT_EVALUATION'],
 ] as const
-export type ReportedFork = (typeof SIGNS)[number][0]
+export type ReportedFork = (typeof FORK_MARKERS)[number][0]
 
 const FROM_GENESIS: JsonObject = {
   homesteadBlock: 0, eip150Block: 0, eip155Block: 0, eip158Block: 0, byzantiumBlock: 0, constantinopleBlock: 0, petersburgBlock: 0,
@@ -25,8 +25,8 @@ const FROM_GENESIS: JsonObject = {
 } // biome-ignore format: one table
 
 /** Builds the config of a chain on which `fork` and all earlier forks are active from genesis. */
-export function configOf(fork: ReportedFork, chainId: unknown): Record<string, unknown> {
-  const older = SIGNS.slice(SIGNS.findIndex(([name]) => name === fork))
+export function configAtFork(fork: ReportedFork, chainId: unknown): Record<string, unknown> {
+  const older = FORK_MARKERS.slice(FORK_MARKERS.findIndex(([name]) => name === fork))
   return { ...FROM_GENESIS, chainId, ...Object.fromEntries(older.map(([name]) => [`${name}Time`, 0])) }
 }
 
@@ -40,7 +40,7 @@ export function reportedConfig(report: unknown): JsonObject {
   const now = jsonObject(jsonObject(report, 'eth_config')['current'], 'current')
   const fork = forkOf(now)
   return {
-    ...configOf(fork, now['chainId']),
+    ...configAtFork(fork, now['chainId']),
     depositContractAddress: namesIn(now)[DEPOSITS],
     blobSchedule: { [fork]: now['blobSchedule'] },
     reportedSince: now['activationTime'],
@@ -65,11 +65,11 @@ export function reportedForks(
     const entry = jsonObject(value, 'a fork of eth_config')
     const at = jsonNumber(entry['activationTime'], 'activationTime')
     if (at <= Math.max(since, Number(config.json['reportedSince'] ?? 0))) continue
-    const { json, unknownForks, pretendedRules } = withForks(config, forks)
+    const { json, unknownForks, simulatedRules } = withForks(config, forks)
     if (unknownForks.some((fork) => fork.at <= at)) break
     if (forksIn(json).some((fork) => fork.at === at)) continue
     forks.push(
-      changeOf(entry, at, pretendedRules({ number: Number.MAX_SAFE_INTEGER, timestamp: at, merged: true })),
+      changeOf(entry, at, simulatedRules({ number: Number.MAX_SAFE_INTEGER, timestamp: at, merged: true })),
     )
   }
   return forks
@@ -88,14 +88,16 @@ const KNOWN_NAMES = [
  */
 function changeOf(entry: JsonObject, at: number, before: Rules): ScheduledFork {
   if (Object.keys(namesIn(entry)).some((name) => !KNOWN_NAMES.includes(name)))
-    return { key: NAMELESS.unknown, at }
+    return { key: UNNAMED_FORK_KEYS.unknown, at }
   const fork = forkOf(entry)
   const blob = entry['blobSchedule'] ? blobParameters(entry['blobSchedule'], fork) : undefined
   if (!isActive(before, fork)) return { key: `${fork}Time`, at, ...(blob && { blob }) }
   const isSame = (['target', 'max', 'baseFeeUpdateFraction'] as const).every(
     (key) => blob?.[key] === before.blob?.[key],
   )
-  return blob === undefined || isSame ? { key: NAMELESS.unknown, at } : { key: NAMELESS.blobs, at, blob }
+  return blob === undefined || isSame
+    ? { key: UNNAMED_FORK_KEYS.unknown, at }
+    : { key: UNNAMED_FORK_KEYS.blobs, at, blob }
 }
 
 function namesIn(entry: JsonObject): JsonObject {
@@ -107,7 +109,7 @@ function namesIn(entry: JsonObject): JsonObject {
 
 function forkOf(entry: JsonObject): ReportedFork {
   const names = namesIn(entry)
-  const found = SIGNS.find(([, sign]) => sign in names)
+  const found = FORK_MARKERS.find(([, sign]) => sign in names)
   if (found !== undefined) return found[0]
   throw new Fault(
     'chain/unsupported-rules',

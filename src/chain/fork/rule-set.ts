@@ -11,7 +11,7 @@ import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { RpcFields } from '#chain/transaction/system-type.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import type { CoreRules, Payment, SystemCall } from '#wasm/evm-values.ts'
+import type { EvmChainRules, Payment, SystemCall } from '#wasm/evm-values.ts'
 
 export interface RuleSet {
   /** Header fields that Ethereum has at the same fork but this chain omits. */
@@ -33,20 +33,20 @@ export interface RuleSet {
   /** Returns the value of opcode 0x44 (PREVRANDAO) in a post-Merge EVM. */
   randomness(header: Header): Hash32
   /** How the chain's EVM differs from Ethereum's within a transaction. */
-  readonly core?: CoreRules
+  readonly evmRules?: EvmChainRules
   /** The transaction types that a block may contain, provided that its fork supports them. */
   readonly transactionTypes: readonly number[]
   /**
    * Called once per block. The returned function is called before each transaction, in order, for its
    * options.
    */
-  terms?(header: Header, state: BlockState): (transaction: Transaction) => Terms
+  transactionOptions?(header: Header, state: BlockState): (transaction: Transaction) => TransactionOptions
   /** Returns the steps that run before a block's transactions. */
-  before?(header: Header): readonly Step[]
+  before?(header: Header): readonly ProtocolStep[]
   /**
    * Returns the steps that run after a block's transactions, or the reason why the block cannot be executed.
    */
-  after?(block: Block): readonly Step[] | { readonly reason: string }
+  after?(block: Block): readonly ProtocolStep[] | { readonly reason: string }
   /**
    * The execution client returns transactions that no block contains, so older blocks cannot be backfilled
    * from it.
@@ -76,7 +76,7 @@ export interface BlockState {
 }
 
 /** Chain-specific options for executing one transaction. */
-export interface Terms {
+export interface TransactionOptions {
   readonly payment?: Payment
   /** The sender's nonce, for a transaction type that carries none. */
   readonly nonce?: bigint
@@ -91,7 +91,7 @@ export interface Terms {
 }
 
 /** A state change that the protocol makes outside any transaction. */
-export type Step =
+export type ProtocolStep =
   | { readonly kind: 'calls'; readonly calls: readonly SystemCall[] }
   /** Replaces an account's code. `balance` is credited only if the account's balance is zero. */
   | { readonly kind: 'code'; readonly address: Address; readonly code: Uint8Array; readonly balance: bigint }

@@ -8,7 +8,7 @@ export const FORKS = [
   'muirGlacier', 'berlin', 'london', 'arrowGlacier', 'grayGlacier', 'merge', 'shanghai', 'cancun', 'prague', 'osaka', 'amsterdam',
 ] as const // biome-ignore format: one table
 export type Fork = (typeof FORKS)[number]
-const PLACES = Object.fromEntries(FORKS.map((fork, i) => [fork, i])) as Record<Fork, number>
+const FORK_INDEX = Object.fromEntries(FORKS.map((fork, i) => [fork, i])) as Record<Fork, number>
 
 /** EIP-4844, EIP-7840, EIP-7892. */
 export interface BlobParameters {
@@ -61,7 +61,7 @@ export interface ScheduledFork {
 }
 
 /** A fork as a master announces it in its heartbeat. */
-export interface ToldFork extends ScheduledFork {
+export interface AnnouncedFork extends ScheduledFork {
   /** The master's execution client has reached this fork, and the master does not support it. */
   readonly isRefused?: true
 }
@@ -91,7 +91,7 @@ export interface ChainConfig {
    * Returns the rules of a simulated block. The caller specifies whether the block is post-Merge, which later
    * forks require.
    */
-  pretendedRules(block: {
+  simulatedRules(block: {
     readonly number: number
     readonly timestamp: number
     readonly merged: boolean
@@ -100,7 +100,7 @@ export interface ChainConfig {
 
 /** Returns whether `fork` is active under `rules`. */
 export function isActive(rules: Rules, fork: Fork): boolean {
-  return PLACES[rules.fork] >= PLACES[fork]
+  return FORK_INDEX[rules.fork] >= FORK_INDEX[fork]
 }
 
 /** Returns whether a block is at or after a fork's activation block or timestamp. */

@@ -60,10 +60,10 @@ function requiredFields(json: JsonObject): HeaderFields {
 function laterFields(json: JsonObject): Partial<HeaderFields> {
   const quantity = ['baseFeePerGas', 'blobGasUsed', 'excessBlobGas', 'slotNumber'] as const
   const hash = ['withdrawalsRoot', 'parentBeaconBlockRoot', 'requestsHash', 'blockAccessListHash'] as const
-  const there = (name: string): boolean => json[name] !== undefined && json[name] !== null
+  const isPresent = (name: string): boolean => json[name] !== undefined && json[name] !== null
   return Object.fromEntries([
-    ...quantity.filter(there).map((name) => [name, jsonBigint(json[name], name)]),
-    ...hash.filter(there).map((name) => [name, jsonFixed(json[name], 32, name)]),
+    ...quantity.filter(isPresent).map((name) => [name, jsonBigint(json[name], name)]),
+    ...hash.filter(isPresent).map((name) => [name, jsonFixed(json[name], 32, name)]),
   ])
 }
 

@@ -8,7 +8,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Header } from './header.ts'
 import { decodeRlp, encodeRlp, type RlpItem, shortLivedRlp } from '#chain/codec/rlp.ts'
 import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'
-import { hashText, rlpBigint, rlpBytes, rlpFixed, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
+import { toBlockHash, rlpBigint, rlpBytes, rlpFixed, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 
 export type HeaderFields = Omit<Header, 'hash' | 'rlp'>
 
@@ -57,7 +57,7 @@ export function headerFromFields(fields: HeaderFields): Header {
  */
 export function withHash(fields: HeaderFields): Header {
   const rlp = shortLivedRlp(itemsOf(fields))
-  return { ...fields, hash: hashText(keccak256(rlp)), rlp }
+  return { ...fields, hash: toBlockHash(keccak256(rlp)), rlp }
 }
 
 function itemsOf(fields: HeaderFields): RlpItem {
@@ -99,9 +99,9 @@ function fixedFields(list: readonly RlpItem[], rlp: Uint8Array) {
   if (extraData.length > EXTRA_BYTES_MAX)
     throw new Fault('chain/malformed', `extraData is over ${EXTRA_BYTES_MAX} bytes`)
   return {
-    hash: hashText(keccak256(rlp)),
+    hash: toBlockHash(keccak256(rlp)),
     rlp,
-    parentHash: hashText(rlpFixed(list[0], 32, 'parentHash')),
+    parentHash: toBlockHash(rlpFixed(list[0], 32, 'parentHash')),
     ommersHash: rlpFixed(list[1], 32, 'ommersHash'),
     beneficiary: rlpFixed(list[2], 20, 'beneficiary'),
     stateRoot: rlpFixed(list[3], 32, 'stateRoot'),

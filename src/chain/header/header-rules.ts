@@ -8,7 +8,7 @@ import { nextExcessBlobGas } from '#chain/block/fees.ts'
 import type { Header } from './header.ts'
 import { ommersHash } from '#chain/block/roots.ts'
 import { type Fork, isActive, type Rules } from '#chain/fork/rules.ts'
-import { type Difference, differs } from '#chain/block/difference.ts'
+import { type Difference, compareField } from '#chain/block/difference.ts'
 
 /** Fields that exist only from a fork on. */
 const SINCE: readonly (readonly [field: keyof Header, fork: Fork])[] = [
@@ -30,32 +30,32 @@ const SINCE: readonly (readonly [field: keyof Header, fork: Fork])[] = [
 export function headerDifference(header: Header, parent: Header, rules: Rules): Difference | undefined {
   const baseFee = isActive(rules, 'london') ? rules.set.nextBaseFee(parent) : undefined
   return (
-    differs('parentHash', parent.hash, header.parentHash) ??
-    differs('number', parent.number + 1, header.number) ??
+    compareField('parentHash', parent.hash, header.parentHash) ??
+    compareField('number', parent.number + 1, header.number) ??
     (header.timestamp > parent.timestamp
       ? undefined
-      : differs('timestamp', `above ${parent.timestamp}`, header.timestamp)) ??
+      : compareField('timestamp', `above ${parent.timestamp}`, header.timestamp)) ??
     fieldDifference(header, rules) ??
     rules.set.headerDifference(header, parent) ??
-    (baseFee === undefined ? undefined : differs('baseFeePerGas', baseFee, header.baseFeePerGas)) ??
+    (baseFee === undefined ? undefined : compareField('baseFeePerGas', baseFee, header.baseFeePerGas)) ??
     (rules.blob &&
-      differs('excessBlobGas', nextExcessBlobGas(parent, rules, rules.blob), header.excessBlobGas)) ??
+      compareField('excessBlobGas', nextExcessBlobGas(parent, rules, rules.blob), header.excessBlobGas)) ??
     (isActive(rules, 'merge') && rules.set.sealing === 'work' ? mergedDifference(header) : undefined)
   )
 }
 
 function fieldDifference(header: Header, rules: Rules): Difference | undefined {
   for (const [field, fork] of SINCE) {
-    const isThere = header[field] !== undefined
+    const isPresent = header[field] !== undefined
     if (rules.set.absentFields.includes(field)) {
-      if (isThere) return differs(field, 'absent on this chain', 'present')
+      if (isPresent) return compareField(field, 'absent on this chain', 'present')
       continue
     }
-    if (isThere === isActive(rules, fork)) continue
-    return differs(
+    if (isPresent === isActive(rules, fork)) continue
+    return compareField(
       field,
-      isThere ? `absent before ${fork}` : `present from ${fork} on`,
-      isThere ? 'present' : 'absent',
+      isPresent ? `absent before ${fork}` : `present from ${fork} on`,
+      isPresent ? 'present' : 'absent',
     )
   }
   return undefined
@@ -64,8 +64,8 @@ function fieldDifference(header: Header, rules: Rules): Difference | undefined {
 /** EIP-3675. */
 function mergedDifference({ difficulty, nonce, ommersHash: ommers }: Header): Difference | undefined {
   return (
-    differs('difficulty', 0n, difficulty) ??
-    differs('nonce', toHex(new Uint8Array(8)), toHex(nonce)) ??
-    differs('ommersHash', toHex(ommersHash([])), toHex(ommers))
+    compareField('difficulty', 0n, difficulty) ??
+    compareField('nonce', toHex(new Uint8Array(8)), toHex(nonce)) ??
+    compareField('ommersHash', toHex(ommersHash([])), toHex(ommers))
   )
 }

@@ -55,7 +55,7 @@ function asJson(fields: HeaderFields, hash: string): Record<string, unknown> {
   return { ...Object.fromEntries(entries), hash, size: '0x21c', transactions: [], uncles: [] }
 }
 
-const refusedAs = (code: string) => (thrown: unknown) => faultCode(thrown) === code
+const refusedAs = (code: string) => (error: unknown) => faultCode(error) === code
 
 test('timestampIn finds the timestamp for any length of the preceding fields', () => {
   for (const timestamp of [0, 1, 127, 128, 255, 256, 1_700_000_000, 2 ** 40])
@@ -98,10 +98,10 @@ test('headerFromJson rejects a hash mismatch and lists the unknown fields', () =
   const json = { ...asJson(MAINNET, MAINNET_HASH), gasUsed: '0x1', l1BlockNumber: '0x2', sendRoot: '0x' }
   assert.throws(
     () => headerFromJson(json),
-    (thrown) =>
-      thrown instanceof Fault &&
-      thrown.code === 'chain/header-mismatch' &&
-      /\(l1BlockNumber, sendRoot\)/.test(thrown.message),
+    (error) =>
+      error instanceof Fault &&
+      error.code === 'chain/header-mismatch' &&
+      /\(l1BlockNumber, sendRoot\)/.test(error.message),
   )
   assert.throws(
     () => headerFromJson(asJson(MAINNET, MAINNET_HASH.replace('d4', 'd5'))),
@@ -117,8 +117,8 @@ test('headerFromJson rejects malformed JSON and names the field', () => {
   for (const [field, value] of Object.entries(wrong)) {
     assert.throws(
       () => headerFromJson({ ...asJson(MAINNET, MAINNET_HASH), [field]: value }),
-      (thrown) =>
-        thrown instanceof Fault && thrown.code === 'chain/malformed' && thrown.detail['field'] === field,
+      (error) =>
+        error instanceof Fault && error.code === 'chain/malformed' && error.detail['field'] === field,
       field,
     )
   }

@@ -11,7 +11,7 @@ const STAMPED_MS_MAX = 60_000
  *
  * @param stampedMs milliseconds per block
  */
-export function isBlockTime(stampedMs: number): boolean {
+export function isPlausibleBlockTime(stampedMs: number): boolean {
   return stampedMs >= STAMPED_MS_MIN && stampedMs <= STAMPED_MS_MAX
 }
 

@@ -2,10 +2,10 @@
  * The create2deployer contract, which the first Canyon block installs. Its address and code are constants of
  * the OP stack specification ("Preinstalls").
  */
-import type { Step } from '#chain/fork/rule-set.ts'
+import type { ProtocolStep } from '#chain/fork/rule-set.ts'
 import { fromHex } from '#lib/bytes.ts'
 
-export function create2Deployer(): Step {
+export function create2Deployer(): ProtocolStep {
   const address = fromHex('0x13b0d85ccb8bf860b6b79af3029fca081ae9bef2')
   return { kind: 'code', address, code: fromHex(`0x${CODE.join('')}`), balance: 0n }
 }

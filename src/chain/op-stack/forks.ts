@@ -10,6 +10,6 @@ export type OpFork = keyof typeof EVM_OF
 export const OP_FORKS = Object.keys(EVM_OF) as readonly OpFork[]
 
 /** Returns whether `fork` is `first` or a later fork. */
-export function isFrom(fork: OpFork, first: OpFork): boolean {
+export function isAtLeast(fork: OpFork, first: OpFork): boolean {
   return OP_FORKS.indexOf(fork) >= OP_FORKS.indexOf(first)
 }

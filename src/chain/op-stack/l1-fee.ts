@@ -7,7 +7,7 @@ import type { RpcFields } from '#chain/transaction/system-type.ts'
 import type { Payment } from '#wasm/evm-values.ts'
 import { bigintFrom } from '#lib/bytes.ts'
 import { estimatedSize } from './compressed-size.ts'
-import { isFrom, type OpFork } from './forks.ts'
+import { isAtLeast, type OpFork } from './forks.ts'
 
 /**
  * L1 prices in wei per gas, and scalars in millionths. The first Ecotone block still uses the Bedrock form.
@@ -32,9 +32,9 @@ const ATTRIBUTES_BYTES = { bedrock: 260, jovian: 178 }
  */
 export function surcharges(fork: OpFork, slot: (key: bigint) => bigint): (raw: Uint8Array) => Payment {
   const prices = storedPrices(fork, slot)
-  const operator = isFrom(fork, 'isthmus') ? slot(SLOT.operator) : 0n
+  const operator = isAtLeast(fork, 'isthmus') ? slot(SLOT.operator) : 0n
   const operatorPerMillionGas =
-    BigInt.asUintN(32, operator >> 64n) * (isFrom(fork, 'jovian') ? 100n * MILLION : 1n)
+    BigInt.asUintN(32, operator >> 64n) * (isAtLeast(fork, 'jovian') ? 100n * MILLION : 1n)
   const operatorConstant = BigInt.asUintN(64, operator)
   return (raw) => {
     const { l1Fee } = l1Cost(raw, prices, fork)
@@ -49,7 +49,7 @@ export function surcharges(fork: OpFork, slot: (key: bigint) => bigint): (raw: U
 
 function storedPrices(fork: OpFork, slot: (key: bigint) => bigint): Prices {
   const baseFee = slot(SLOT.baseFee)
-  if (isFrom(fork, 'ecotone')) {
+  if (isAtLeast(fork, 'ecotone')) {
     const [scalars, blobBaseFee] = [BigInt.asUintN(64, slot(SLOT.scalars) >> 64n), slot(SLOT.blobBaseFee)]
     if (scalars !== 0n || blobBaseFee !== 0n)
       return { baseFee, scalar: scalars >> 32n, blobBaseFee, blobScalar: BigInt.asUintN(32, scalars) }
@@ -60,11 +60,11 @@ function storedPrices(fork: OpFork, slot: (key: bigint) => bigint): Prices {
 function l1Cost(raw: Uint8Array, prices: Prices, fork: OpFork): { l1GasUsed: bigint; l1Fee: bigint } {
   if ('overhead' in prices) {
     // Before Regolith, 68 bytes were added for a signature that the bytes already contain.
-    const gas = calldataGas(raw) + prices.overhead + (isFrom(fork, 'regolith') ? 0n : 68n * BYTE_GAS)
+    const gas = calldataGas(raw) + prices.overhead + (isAtLeast(fork, 'regolith') ? 0n : 68n * BYTE_GAS)
     return { l1GasUsed: gas, l1Fee: (gas * prices.baseFee * prices.scalar) / MILLION }
   }
   const perMillionBytes = BYTE_GAS * prices.baseFee * prices.scalar + prices.blobBaseFee * prices.blobScalar
-  const size = isFrom(fork, 'fjord') ? estimatedSize(raw) : (calldataGas(raw) * MILLION) / BYTE_GAS
+  const size = isAtLeast(fork, 'fjord') ? estimatedSize(raw) : (calldataGas(raw) * MILLION) / BYTE_GAS
   return { l1GasUsed: (size * BYTE_GAS) / MILLION, l1Fee: (size * perMillionBytes) / MILLION ** 2n }
 }
 
@@ -96,7 +96,7 @@ export function feeFields(fork: OpFork, attributes: Uint8Array): (raw: Uint8Arra
   return (raw) => ({
     ...shared,
     ...l1Cost(raw, prices, fork),
-    ...(isFrom(fork, 'jovian') && {
+    ...(isAtLeast(fork, 'jovian') && {
       daFootprintGasScalar,
       blobGasUsed: footprint(raw, daFootprintGasScalar),
     }),

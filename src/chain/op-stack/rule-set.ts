@@ -1,15 +1,15 @@
 /** The OP stack's rule set for each fork from Bedrock to Jovian, following op-geth 1.101702.3. */
-import { type Difference, differs } from '#chain/block/difference.ts'
+import { type Difference, compareField } from '#chain/block/difference.ts'
 import { nextBaseFee } from '#chain/block/fees.ts'
 import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
-import type { BlockState, RuleSet, Terms } from '#chain/fork/rule-set.ts'
+import type { BlockState, RuleSet, TransactionOptions } from '#chain/fork/rule-set.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { type PrecompileRule, RULE_SET } from '#wasm/evm-values.ts'
 import { bigintFrom, fromHex, toHex } from '#lib/bytes.ts'
 import { create2Deployer } from './create2-deployer.ts'
 import { DEPOSIT, decodeDeposit } from './deposit.ts'
-import { isFrom, type OpFork } from './forks.ts'
+import { isAtLeast, type OpFork } from './forks.ts'
 import { feeFields, surcharges } from './l1-fee.ts'
 
 const L1_BLOCK = fromHex('0x4200000000000000000000000000000000000015')
@@ -29,11 +29,15 @@ export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
     // The gas limit is set on L1 and may change by any amount between blocks.
     headerDifference: (header) => extraDifference(header, fork),
     nextBaseFee: (parent) =>
-      baseFeeAfter(parent, (isFrom(fork, 'holocene') && marketOf(parent)) || parameters),
-    ...(isFrom(fork, 'isthmus') && { withdrawalsAccount: MESSAGE_PASSER }),
-    core: { ruleSet: RULE_SET.opStack, baseFeeRecipient: BASE_FEE_VAULT, precompiles: precompilesAt(fork) },
+      baseFeeAfter(parent, (isAtLeast(fork, 'holocene') && marketOf(parent)) || parameters),
+    ...(isAtLeast(fork, 'isthmus') && { withdrawalsAccount: MESSAGE_PASSER }),
+    evmRules: {
+      ruleSet: RULE_SET.opStack,
+      baseFeeRecipient: BASE_FEE_VAULT,
+      precompiles: precompilesAt(fork),
+    },
     transactionTypes: [0, 1, 2, 4, DEPOSIT.type],
-    terms: (_header, state) => termsOfBlock(fork, state),
+    transactionOptions: (_header, state) => transactionOptionsOf(fork, state),
     before: ({ timestamp }) => (timestamp === parameters.canyonTime ? [create2Deployer()] : []),
     requests: 'empty',
     receiptFields(first) {
@@ -48,7 +52,10 @@ export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
 /**
  * Returns the per-transaction options of a block. L1 prices are read once, after the deposits that set them.
  */
-function termsOfBlock(fork: OpFork, state: BlockState): (transaction: Transaction) => Terms {
+function transactionOptionsOf(
+  fork: OpFork,
+  state: BlockState,
+): (transaction: Transaction) => TransactionOptions {
   let surchargeOf: ReturnType<typeof surcharges> | undefined
   return ({ type, raw }) => {
     if (type !== DEPOSIT.type) {
@@ -58,8 +65,8 @@ function termsOfBlock(fork: OpFork, state: BlockState): (transaction: Transactio
     const { mint, isSystemTx, message } = decodeDeposit(raw)
     const payment = { kind: 'deposit', mint } as const
     const nonce = state.nonce(message.from)
-    if (!isFrom(fork, 'regolith')) return { payment, nonce, gasUsed: isSystemTx ? 0n : message.gasLimit }
-    return { payment, nonce, receiptExtra: isFrom(fork, 'canyon') ? [nonce, 1n] : [nonce] }
+    if (!isAtLeast(fork, 'regolith')) return { payment, nonce, gasUsed: isSystemTx ? 0n : message.gasLimit }
+    return { payment, nonce, receiptExtra: isAtLeast(fork, 'canyon') ? [nonce, 1n] : [nonce] }
   }
 }
 
@@ -87,10 +94,10 @@ function marketOf({ extraData }: Header): FeeMarket | undefined {
 
 function extraDifference(header: Header, fork: OpFork): Difference | undefined {
   const { extraData } = header
-  if (!isFrom(fork, 'holocene')) return differs('extraData', '0x', toHex(extraData))
-  const version = isFrom(fork, 'jovian') ? 1 : 0
+  if (!isAtLeast(fork, 'holocene')) return compareField('extraData', '0x', toHex(extraData))
+  const version = isAtLeast(fork, 'jovian') ? 1 : 0
   if (extraData[0] === version && marketOf(header) !== undefined) return undefined
-  return differs('extraData', `EIP-1559 parameters in version ${version}`, toHex(extraData))
+  return compareField('extraData', `EIP-1559 parameters in version ${version}`, toHex(extraData))
 }
 
 /**
@@ -113,8 +120,8 @@ const INPUT_BYTES_MAX: readonly (readonly [OpFork, Readonly<Record<number, numbe
 ]
 
 function precompilesAt(fork: OpFork): PrecompileRule[] {
-  if (!isFrom(fork, 'fjord')) return []
-  const limits = Object.entries(INPUT_BYTES_MAX.find(([first]) => isFrom(fork, first))?.[1] ?? {})
+  if (!isAtLeast(fork, 'fjord')) return []
+  const limits = Object.entries(INPUT_BYTES_MAX.find(([first]) => isAtLeast(fork, first))?.[1] ?? {})
   return [
     { number: 0x100, version: 'rip7212' },
     ...limits.map(([number, inputBytesMax]) => ({

@@ -1,20 +1,20 @@
 /** Parses the fork schedule of an OP stack chain from a genesis `config` in op-geth's format. */
 import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { ethereumFamily, whenOf } from '#chain/ethereum/schedule.ts'
+import { ethereumFamily, activationOf } from '#chain/ethereum/schedule.ts'
 import type { BlobParameters, ChainConfig, ChainFamily, Rules } from '#chain/fork/rules.ts'
 import { Fault } from '#lib/fault.ts'
-import { EVM_OF, isFrom, OP_FORKS, type OpFork } from './forks.ts'
+import { EVM_OF, isAtLeast, OP_FORKS, type OpFork } from './forks.ts'
 import { type OpParameters, opRuleSet } from './rule-set.ts'
 
 /** Each timestamp-based Ethereum fork activates together with an OP stack fork. */
-const TWINS = { shanghaiTime: 'canyonTime', cancunTime: 'ecotoneTime', pragueTime: 'isthmusTime' }
+const PAIRED_FORKS = { shanghaiTime: 'canyonTime', cancunTime: 'ecotoneTime', pragueTime: 'isthmusTime' }
 /** Headers have the blob fields, but blocks have no blobs and BLOBBASEFEE returns 1. */
 const NO_BLOBS: BlobParameters = { target: 0, max: 0, baseFeeUpdateFraction: 1n }
 
 export const opStackFamily: ChainFamily = {
   forkKeys: [
     ...ethereumFamily.forkKeys.filter((key) => key.endsWith('Block')),
-    ...Object.keys(TWINS),
+    ...Object.keys(PAIRED_FORKS),
     'bedrockBlock',
     'deltaTime', // changes only the batches on L1
     ...OP_FORKS.map((fork) => `${fork}Time`),
@@ -24,17 +24,20 @@ export const opStackFamily: ChainFamily = {
 
 function read(json: JsonObject): ChainConfig {
   const chainId = jsonBigint(json['chainId'], 'config.chainId')
-  const bedrock = whenOf(json, 'bedrockBlock') ?? 0
+  const bedrock = activationOf(json, 'bedrockBlock') ?? 0
   const forks = OP_FORKS.flatMap((fork) => {
-    const at = fork === 'bedrock' ? 0 : whenOf(json, `${fork}Time`)
+    const at = fork === 'bedrock' ? 0 : activationOf(json, `${fork}Time`)
     if (at === undefined) return []
     const set = opRuleSet(fork, parametersAt(fork, json))
     return [
-      { at, rules: { chainId, fork: EVM_OF[fork], set, ...(isFrom(fork, 'ecotone') && { blob: NO_BLOBS }) } },
+      {
+        at,
+        rules: { chainId, fork: EVM_OF[fork], set, ...(isAtLeast(fork, 'ecotone') && { blob: NO_BLOBS }) },
+      },
     ]
   })
-  for (const [theirs, ours] of Object.entries(TWINS))
-    if (whenOf(json, theirs) !== whenOf(json, ours))
+  for (const [theirs, ours] of Object.entries(PAIRED_FORKS))
+    if (activationOf(json, theirs) !== activationOf(json, ours))
       throw new Fault('chain/malformed', `config.${theirs} must equal config.${ours}`)
   const rulesAt = (number: number, timestamp: number): Rules => {
     const found = number < bedrock ? undefined : forks.findLast(({ at }) => timestamp >= at)
@@ -42,12 +45,12 @@ function read(json: JsonObject): ChainConfig {
     throw new Fault('chain/unknown-fork', `blocks before bedrockBlock ${bedrock} are not supported`)
   }
   const blocks = opStackFamily.forkKeys.flatMap((key) =>
-    key.endsWith('Block') ? (whenOf(json, key) ?? []) : [],
+    key.endsWith('Block') ? (activationOf(json, key) ?? []) : [],
   )
   return {
     ...{ json, chainId, unknownForks: [], rulesAt },
     schedule: { blocks: [...new Set(blocks)].sort((a, b) => a - b), times: forks.map(({ at }) => ({ at })) },
-    pretendedRules: ({ number, timestamp }) => rulesAt(number, timestamp),
+    simulatedRules: ({ number, timestamp }) => rulesAt(number, timestamp),
   }
 }
 
@@ -60,7 +63,7 @@ function parametersAt(fork: OpFork, json: JsonObject): OpParameters {
   }
   return {
     elasticity: positive('eip1559Elasticity'),
-    denominator: positive(isFrom(fork, 'canyon') ? 'eip1559DenominatorCanyon' : 'eip1559Denominator'),
-    canyonTime: whenOf(json, 'canyonTime'),
+    denominator: positive(isAtLeast(fork, 'canyon') ? 'eip1559DenominatorCanyon' : 'eip1559Denominator'),
+    canyonTime: activationOf(json, 'canyonTime'),
   }
 }

@@ -18,7 +18,7 @@ const LEAF = 2
  *
  * @throws Fault chain/rlp
  */
-export function formerNodes(rlp: Uint8Array): Uint8Array[] {
+export function nodesBeforeCollapse(rlp: Uint8Array): Uint8Array[] {
   const node = decodeRlp(rlp)
   if (node instanceof Uint8Array || node.length !== 2) return []
   const [prefix, rest] = node

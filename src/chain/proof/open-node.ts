@@ -2,7 +2,7 @@
 import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'
 import { nibblesOf, setNibble } from '#chain/trie/nibbles.ts'
 import { Fault } from '#lib/fault.ts'
-import { Branch, type Closed, closedAt, Extension, Leaf, type Node } from './trie-node.ts'
+import { Branch, type NodeRef, childRefAt, Extension, Leaf, type Node } from './trie-node.ts'
 
 const KEY_NIBBLES = 64
 const BRANCH_ITEMS = 17
@@ -17,7 +17,7 @@ const LEAF = 2
  * @param depth the number of nibbles above the node
  * @throws Fault chain/malformed
  */
-export function openNode(rlp: Uint8Array, reference: Closed, key: Uint8Array, depth: number): Node {
+export function decodeNode(rlp: Uint8Array, reference: NodeRef, key: Uint8Array, depth: number): Node {
   const pathAt = payloadFrom(rlp, 0)
   const valueAt = payloadTo(rlp, pathAt)
   if (payloadTo(rlp, valueAt) !== rlp.length) {
@@ -33,7 +33,7 @@ export function openNode(rlp: Uint8Array, reference: Closed, key: Uint8Array, de
     throw malformed('has an invalid path length')
   if (isLeaf)
     return new Leaf(keyOf(key, depth, path), depth, rlp.subarray(payloadFrom(rlp, valueAt)), reference)
-  const child = closedAt(rlp, valueAt)
+  const child = childRefAt(rlp, valueAt)
   if (child === undefined) throw malformed('is an extension without a child')
   return new Extension(path, child, reference)
 }

@@ -87,8 +87,8 @@ test('PartialTrie throws MissingNode for an unknown path instead of reporting ab
   const unknown = [...leaves.keys()].filter((n) => {
     try {
       return trie.get(hashedKeyOf(n)) === undefined
-    } catch (thrown) {
-      assert.ok(thrown instanceof MissingNode)
+    } catch (error) {
+      assert.ok(error instanceof MissingNode)
       return true
     }
   })

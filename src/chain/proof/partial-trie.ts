@@ -6,9 +6,9 @@
 import { nibbleAt, nibblesOf, setNibble, sharedNibbles } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { concatBytes, equalBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import { openNode } from './open-node.ts'
+import { decodeNode } from './open-node.ts'
 import type { Preimages } from './preimages.ts'
-import { Branch, type Child, type Closed, Extension, Leaf, type Node, rootOf } from './trie-node.ts'
+import { Branch, type Child, type NodeRef, Extension, Leaf, type Node, rootOf } from './trie-node.ts'
 
 const HASH_BYTES = 32
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
@@ -47,13 +47,13 @@ export class PartialTrie {
    */
   get(key: Uint8Array): Uint8Array | undefined {
     let depth = 0
-    let node = this.#openRoot(key)
+    let node = this.#resolveRoot(key)
     for (;;) {
       if (node === undefined) return undefined
       if (node instanceof Leaf) return equalBytes(node.key, key) ? node.value : undefined
-      if (node instanceof Branch) node = this.#openChild(node, key, depth++)
+      if (node instanceof Branch) node = this.#resolveChild(node, key, depth++)
       else if (followed(node.path, key, depth) < node.path.length) return undefined
-      else node = this.#openBelow(node, key, (depth += node.path.length))
+      else node = this.#resolveExtension(node, key, (depth += node.path.length))
     }
   }
 
@@ -65,9 +65,9 @@ export class PartialTrie {
    */
   change(changes: readonly LeafChange[]): void {
     for (const { key, value } of changes)
-      if (value !== undefined) this.#root = this.#put(this.#openRoot(key), key, 0, value)
+      if (value !== undefined) this.#root = this.#put(this.#resolveRoot(key), key, 0, value)
     for (const { key, value } of changes)
-      if (value === undefined) this.#root = this.#remove(this.#openRoot(key), key, 0)
+      if (value === undefined) this.#root = this.#remove(this.#resolveRoot(key), key, 0)
   }
 
   /** Computes the 32-byte root hash. */
@@ -86,7 +86,7 @@ export class PartialTrie {
   #put(node: Node | undefined, key: Uint8Array, depth: number, value: Uint8Array): Node {
     if (node === undefined) return new Leaf(key, depth, value)
     if (node instanceof Branch) {
-      const child = this.#openChild(node, key, depth)
+      const child = this.#resolveChild(node, key, depth)
       node.change(nibbleAt(key, depth), this.#put(child, key, depth + 1, value))
       return node
     }
@@ -102,7 +102,7 @@ export class PartialTrie {
     const shared = followed(path, key, depth)
     const at = depth + shared
     if (shared === path.length)
-      return new Extension(path, this.#put(this.#openBelow(node, key, at), key, at, value))
+      return new Extension(path, this.#put(this.#resolveExtension(node, key, at), key, at, value))
     const branch = new Branch()
     branch.change(path[shared] as number, extended(path.subarray(shared + 1), node.child))
     branch.change(nibbleAt(key, at), new Leaf(key, at + 1, value))
@@ -113,23 +113,23 @@ export class PartialTrie {
     if (node === undefined) return undefined
     if (node instanceof Leaf) return equalBytes(node.key, key) ? undefined : node
     if (node instanceof Branch) {
-      const was = this.#openChild(node, key, depth)
+      const was = this.#resolveChild(node, key, depth)
       const child = this.#remove(was, key, depth + 1)
       node.change(nibbleAt(key, depth), child)
       const only = child === undefined ? node.onlyNibble() : undefined
       if (only === undefined) return node
-      return this.#lifted(Uint8Array.of(only), node.child(only) as Child, key, depth)
+      return this.#collapse(Uint8Array.of(only), node.child(only) as Child, key, depth)
     }
     const { path } = node
     if (followed(path, key, depth) < path.length) return node
     const at = depth + path.length
-    const child = this.#remove(this.#openBelow(node, key, at), key, at)
-    return child && this.#lifted(path, child, key, depth)
+    const child = this.#remove(this.#resolveExtension(node, key, at), key, at)
+    return child && this.#collapse(path, child, key, depth)
   }
 
   /** Returns the node that replaces a branch or extension at `depth` with only `child` below it. */
-  #lifted(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Node {
-    const node = this.#openNeighbour(path, child, key, depth)
+  #collapse(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Node {
+    const node = this.#resolveSibling(path, child, key, depth)
     if (node instanceof Leaf) return new Leaf(node.key, depth, node.value)
     if (node instanceof Extension) return new Extension(concatBytes(path, node.path), node.child)
     return new Extension(path, node)
@@ -139,7 +139,7 @@ export class PartialTrie {
    * Resolves the remaining child of a collapsing branch. Some witnesses omit that child if it is itself a
    * branch, because its content is not needed. An unknown node is therefore assumed to be a branch.
    */
-  #openNeighbour(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Child {
+  #resolveSibling(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Child {
     if (!(child instanceof Uint8Array)) return child
     if (child.length === HASH_BYTES && this.#nodes.get(child) === undefined) {
       this.#assumed.set(key, toHex(child))
@@ -147,35 +147,35 @@ export class PartialTrie {
     }
     const whole = key.slice()
     path.forEach((nibble, i) => setNibble(whole, depth + i, nibble))
-    return this.#open(child, whole, depth + path.length)
+    return this.#resolve(child, whole, depth + path.length)
   }
 
-  #openRoot(key: Uint8Array): Node | undefined {
-    if (this.#root instanceof Uint8Array) this.#root = this.#open(this.#root, key, 0)
+  #resolveRoot(key: Uint8Array): Node | undefined {
+    if (this.#root instanceof Uint8Array) this.#root = this.#resolve(this.#root, key, 0)
     return this.#root
   }
 
-  #openChild(branch: Branch, key: Uint8Array, depth: number): Node | undefined {
+  #resolveChild(branch: Branch, key: Uint8Array, depth: number): Node | undefined {
     const nibble = nibbleAt(key, depth)
     const child = branch.child(nibble)
     if (!(child instanceof Uint8Array)) return child
-    const node = this.#open(child, key, depth + 1)
-    branch.opened(nibble, node)
+    const node = this.#resolve(child, key, depth + 1)
+    branch.setResolved(nibble, node)
     return node
   }
 
-  #openBelow(extension: Extension, key: Uint8Array, depth: number): Node {
+  #resolveExtension(extension: Extension, key: Uint8Array, depth: number): Node {
     const { child } = extension
     if (!(child instanceof Uint8Array)) return child
-    const node = this.#open(child, key, depth)
-    extension.opened(node)
+    const node = this.#resolve(child, key, depth)
+    extension.setResolved(node)
     return node
   }
 
-  #open(closed: Closed, key: Uint8Array, depth: number): Node {
-    const rlp = closed.length === HASH_BYTES ? this.#nodes.get(closed) : closed
-    if (rlp === undefined) throw new MissingNode(toHex(closed))
-    return openNode(rlp, closed, key, depth)
+  #resolve(ref: NodeRef, key: Uint8Array, depth: number): Node {
+    const rlp = ref.length === HASH_BYTES ? this.#nodes.get(ref) : ref
+    if (rlp === undefined) throw new MissingNode(toHex(ref))
+    return decodeNode(rlp, ref, key, depth)
   }
 }
 

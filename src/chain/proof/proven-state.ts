@@ -133,8 +133,8 @@ export class ProvenState implements StateView {
    * witness proves that the account exists.
    */
   storageRoot(address: Address): Uint8Array | undefined {
-    const isThere = this.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
-    return isThere ? this.#account(address).storage.root() : undefined
+    const isFound = this.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
+    return isFound ? this.#account(address).storage.root() : undefined
   }
 
   /**
@@ -147,8 +147,8 @@ export class ProvenState implements StateView {
       const hash = this.#trie.assumed.get(hashedAddress)
       if (hash !== undefined) all.push({ hash, address })
       for (const [slot, { hashedKey }] of storage.assumed.size === 0 ? [] : slots) {
-        const beside = storage.assumed.get(hashedKey)
-        if (beside !== undefined) all.push({ hash: beside, address, slot })
+        const siblingHash = storage.assumed.get(hashedKey)
+        if (siblingHash !== undefined) all.push({ hash: siblingHash, address, slot })
       }
     }
     return all
@@ -207,8 +207,8 @@ function leafChange(
 function orMissing(read: () => Lookup): Lookup {
   try {
     return read()
-  } catch (thrown) {
-    if (thrown instanceof MissingNode) return Lookup.missing
-    throw thrown
+  } catch (error) {
+    if (error instanceof MissingNode) return Lookup.missing
+    throw error
   }
 }

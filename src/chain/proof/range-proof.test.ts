@@ -17,19 +17,19 @@ const tries = Array.from({ length: 100 }, () => randomTrie(prng))
 function randomTrie(random: Prng): ServedTrie {
   const keys = [random.bytes(32)]
   for (let more = random.between(0, 40); more > 0; more--)
-    keys.push(random.chance(0.5) ? random.bytes(32) : flipped(random.pick(keys)))
+    keys.push(random.chance(0.5) ? random.bytes(32) : withBitFlip(random.pick(keys)))
   const leaves = keys.map((key) => ({ key, value: random.bytes(random.pick([1, 1, 2, 33, 55, 56, 110])) }))
   return serveTrie([...new Map(leaves.map((leaf) => [toHex(leaf.key), leaf])).values()])
 }
 
-function flipped(bytes: Uint8Array): Uint8Array {
+function withBitFlip(bytes: Uint8Array): Uint8Array {
   const at = prng.between(0, bytes.length - 1)
   return bytes.with(at, (bytes[at] as number) ^ (1 << prng.between(0, 7)))
 }
 
 function anyRange(trie: ServedTrie) {
   const { key } = prng.pick(trie.leaves)
-  return trie.range(prng.pick([ZERO, key, flipped(key), prng.bytes(32)]), prng.between(1, 12))
+  return trie.range(prng.pick([ZERO, key, withBitFlip(key), prng.bytes(32)]), prng.between(1, 12))
 }
 
 test('RootBuilder computes the trie root from sorted leaves and can be reused', () => {
@@ -58,12 +58,12 @@ test('proveRange accepts an empty proof only for the entire trie', () => {
 })
 
 const ALTERATIONS: Record<string, (leaves: TrieEntry[], at: number, leaf: TrieEntry) => TrieEntry[]> = {
-  'another value': (leaves, at, leaf) => leaves.with(at, { ...leaf, value: flipped(leaf.value) }),
-  'another key': (leaves, at, leaf) => leaves.with(at, { ...leaf, key: flipped(leaf.key) }),
+  'another value': (leaves, at, leaf) => leaves.with(at, { ...leaf, value: withBitFlip(leaf.value) }),
+  'another key': (leaves, at, leaf) => leaves.with(at, { ...leaf, key: withBitFlip(leaf.key) }),
   'a shorter key': (leaves, at, leaf) => leaves.with(at, { ...leaf, key: leaf.key.subarray(1) }),
   'an empty value': (leaves, at, leaf) => leaves.with(at, { ...leaf, value: new Uint8Array(0) }),
   'a leaf less': (leaves, at) => leaves.toSpliced(at, 1),
-  'a leaf more': (leaves, at, leaf) => leaves.toSpliced(at + 1, 0, { ...leaf, key: flipped(leaf.key) }),
+  'a leaf more': (leaves, at, leaf) => leaves.toSpliced(at + 1, 0, { ...leaf, key: withBitFlip(leaf.key) }),
   'a leaf twice': (leaves, at, leaf) => leaves.toSpliced(at, 0, leaf),
   'no beginning': (leaves, at) => leaves.slice(at + 1),
   'no leaves': () => [],
@@ -90,7 +90,7 @@ test('proveRange rejects a proof with an altered node', () => {
   for (const trie of tries) {
     const range = anyRange(trie)
     const node = toHex(prng.pick(range.proof))
-    const proof = range.proof.map((each) => (toHex(each) === node ? flipped(each) : each))
+    const proof = range.proof.map((each) => (toHex(each) === node ? withBitFlip(each) : each))
     assert.throws(() => proveRange(trie.root, { ...range, proof }), /lacks a node/)
   }
 })

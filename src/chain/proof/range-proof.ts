@@ -53,7 +53,7 @@ export function proveRange(
   const outside = (key: Uint8Array | undefined, side: -1 | 1): Outside[] =>
     key === undefined || nodes.size === 0
       ? []
-      : [...beside(key, root, nodes)]
+      : [...siblingsAlong(key, root, nodes)]
           .filter(({ path }) => side * compareBytes(path, key) > 0)
           .sort((a, b) => compareBytes(a.path, b.path))
   const [before, behind] = [outside(origin, -1), outside(leaves.at(-1)?.key, 1)]
@@ -76,7 +76,11 @@ function checkOrder(origin: Uint8Array, leaves: readonly TrieEntry[]): void {
 }
 
 /** Everything that branches off the path from the root to `key`, on both sides. */
-function* beside(key: Uint8Array, root: Uint8Array, nodes: ReadonlyMap<Hex, Uint8Array>): Generator<Outside> {
+function* siblingsAlong(
+  key: Uint8Array,
+  root: Uint8Array,
+  nodes: ReadonlyMap<Hex, Uint8Array>,
+): Generator<Outside> {
   let next: RlpItem | undefined = root
   for (let depth = 0; next !== undefined && next.length > 0; ) {
     const node: readonly RlpItem[] = resolve(next, nodes)

@@ -8,9 +8,9 @@ import { embed, extensionRlp, leafRlp } from '#chain/trie/reference.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 
 /** An unresolved node: its hash, or its RLP if that is shorter than 32 bytes. */
-export type Closed = Uint8Array
+export type NodeRef = Uint8Array
 export type Node = Branch | Extension | Leaf
-export type Child = Node | Closed
+export type Child = Node | NodeRef
 
 const HASH_BYTES = 32
 const HASH_PREFIX = 0xa0
@@ -26,17 +26,17 @@ export class Leaf {
   readonly key: Uint8Array
   readonly value: Uint8Array
   readonly #depth: number
-  #reference: Closed | undefined
+  #reference: NodeRef | undefined
 
   /** @param depth the number of nibbles above the leaf */
-  constructor(key: Uint8Array, depth: number, value: Uint8Array, reference?: Closed) {
+  constructor(key: Uint8Array, depth: number, value: Uint8Array, reference?: NodeRef) {
     this.key = key
     this.value = value
     this.#depth = depth
     this.#reference = reference
   }
 
-  reference(): Closed {
+  reference(): NodeRef {
     return (this.#reference ??= embed(leafRlp(this.key, this.#depth, this.value)))
   }
 }
@@ -44,10 +44,10 @@ export class Leaf {
 export class Extension {
   /** One nibble per byte. */
   readonly path: Uint8Array
-  readonly #reference: Closed | undefined
+  readonly #reference: NodeRef | undefined
   #child: Child
 
-  constructor(path: Uint8Array, child: Child, reference?: Closed) {
+  constructor(path: Uint8Array, child: Child, reference?: NodeRef) {
     this.path = path
     this.#child = child
     this.#reference = reference
@@ -58,11 +58,11 @@ export class Extension {
   }
 
   /** Replaces the child's reference with the decoded node. */
-  opened(child: Node): void {
+  setResolved(child: Node): void {
     this.#child = child
   }
 
-  reference(): Closed {
+  reference(): NodeRef {
     return this.#reference ?? embed(extensionRlp(this.path, referenceOf(this.#child)))
   }
 }
@@ -71,30 +71,30 @@ export class Branch {
   readonly #rlp: Uint8Array
   /** Children whose bit is not set in `#decodedMask` are read from `#rlp`. */
   readonly #children: (Child | undefined)[] = []
-  #taken = 0
-  #reference: Closed | undefined
+  #decodedMask = 0
+  #reference: NodeRef | undefined
 
-  constructor(rlp: Uint8Array = NO_CHILDREN, reference?: Closed) {
+  constructor(rlp: Uint8Array = NO_CHILDREN, reference?: NodeRef) {
     this.#rlp = rlp
     this.#reference = reference
   }
 
   child(nibble: number): Child | undefined {
-    if (this.#taken & (1 << nibble)) return this.#children[nibble]
+    if (this.#decodedMask & (1 << nibble)) return this.#children[nibble]
     let at = payloadFrom(this.#rlp, 0)
     for (let i = 0; i < nibble; i++) at = payloadTo(this.#rlp, at)
-    return closedAt(this.#rlp, at)
+    return childRefAt(this.#rlp, at)
   }
 
   /** Replaces a child's reference with the decoded node. */
-  opened(nibble: number, child: Node): void {
+  setResolved(nibble: number, child: Node): void {
     this.#children[nibble] = child
-    this.#taken |= 1 << nibble
+    this.#decodedMask |= 1 << nibble
   }
 
   change(nibble: number, child: Child | undefined): void {
     this.#children[nibble] = child
-    this.#taken |= 1 << nibble
+    this.#decodedMask |= 1 << nibble
     this.#reference = undefined
   }
 
@@ -109,14 +109,14 @@ export class Branch {
     return only
   }
 
-  reference(): Closed {
+  reference(): NodeRef {
     if (this.#reference !== undefined) return this.#reference
     const out = new Uint8Array(BRANCH_BYTES_MAX)
     let end = BRANCH_HEAD_BYTES_MAX
     let from = payloadFrom(this.#rlp, 0)
     for (let nibble = 0; nibble < 16; nibble++) {
       const to = payloadTo(this.#rlp, from)
-      if (this.#taken & (1 << nibble)) end = writeChild(out, end, this.#children[nibble])
+      if (this.#decodedMask & (1 << nibble)) end = writeChild(out, end, this.#children[nibble])
       else for (let i = from; i < to; i++) out[end++] = this.#rlp[i] as number
       from = to
     }
@@ -126,7 +126,7 @@ export class Branch {
   }
 }
 
-export function referenceOf(child: Child): Closed {
+export function referenceOf(child: Child): NodeRef {
   return child instanceof Uint8Array ? child : child.reference()
 }
 
@@ -137,7 +137,7 @@ export function rootOf(node: Child): Uint8Array {
 }
 
 /** The child at `at` in the RLP of its parent; undefined where there is none. */
-export function closedAt(rlp: Uint8Array, at: number): Closed | undefined {
+export function childRefAt(rlp: Uint8Array, at: number): NodeRef | undefined {
   const prefix = rlp[at]
   if (prefix === EMPTY_ITEM) return undefined
   return rlp.subarray(prefix === HASH_PREFIX ? at + 1 : at, payloadTo(rlp, at))

@@ -1,6 +1,6 @@
 /** Random transactions of every type for property tests. Each field has any size that its encoding allows. */
 import fc from 'fast-check'
-import type { Unencoded } from '#chain/transaction/transaction-rlp.ts'
+import type { TransactionFields } from '#chain/transaction/transaction-rlp.ts'
 
 const uint = (bits: number): fc.Arbitrary<bigint> => fc.bigInt({ min: 0n, max: 2n ** BigInt(bits) - 1n })
 const bytes = (length: number): fc.Arbitrary<Uint8Array> =>
@@ -39,12 +39,15 @@ const authorization = record({
   chainId: uint(256), address: bytes(20), nonce: uint(64), yParity: fc.nat(255), r: uint(256), s: uint(256),
 }) // biome-ignore format: one table
 
-const withTo = (fields: fc.Arbitrary<object>, recipient: fc.Arbitrary<object>): fc.Arbitrary<Unencoded> =>
-  fc.tuple(fields, recipient).map(([a, b]) => ({ ...a, ...b }) as Unencoded)
+const withTo = (
+  fields: fc.Arbitrary<object>,
+  recipient: fc.Arbitrary<object>,
+): fc.Arbitrary<TransactionFields> =>
+  fc.tuple(fields, recipient).map(([a, b]) => ({ ...a, ...b }) as TransactionFields)
 
-export const anyTransaction: fc.Arbitrary<Unencoded> = fc.oneof(
+export const anyTransaction: fc.Arbitrary<TransactionFields> = fc.oneof(
   withTo(record({ type: fc.constant(0), ...common, gasPrice: uint(256), v: legacyV }), optionalTo).map((t) =>
-    t.v >= 35n ? ({ ...t, chainId: (t.v - 35n) / 2n } as Unencoded) : t,
+    t.v >= 35n ? ({ ...t, chainId: (t.v - 35n) / 2n } as TransactionFields) : t,
   ),
   withTo(record({ type: fc.constant(1), ...common, gasPrice: uint(256), accessList, chainId: uint(256), v: parity }), optionalTo),
   withTo(record({ type: fc.constant(2), ...common, ...fees }), optionalTo),

@@ -40,22 +40,22 @@ export function bloomMayContain(bloom: Uint8Array, value: Uint8Array): boolean {
   return forBits(keccak256(value), (byte, bit) => ((bloom[byte] as number) & bit) !== 0)
 }
 
-const REMEMBERED = 1_024
+const CACHE_SLOTS = 1_024
 
 /**
  * Creates a keccak-256 function that caches recent inputs, because half of the addresses and topics in a
  * block's logs occur many times.
  */
-export function rememberingHash(): Hash {
+export function cachingKeccak(): Hash {
   const known = new Map<number, { readonly value: Uint8Array; readonly hash: Uint8Array }>()
   return (value) => {
     const n = value.length
     // The last two bytes vary most in addresses, padded addresses and hashes.
-    const place = (((value[n - 2] as number) << 8) | (value[n - 1] as number)) % REMEMBERED
-    const entry = known.get(place)
+    const slot = (((value[n - 2] as number) << 8) | (value[n - 1] as number)) % CACHE_SLOTS
+    const entry = known.get(slot)
     if (entry !== undefined && equalBytes(entry.value, value)) return entry.hash
     const hash = keccak256(value)
-    known.set(place, { value, hash })
+    known.set(slot, { value, hash })
     return hash
   }
 }

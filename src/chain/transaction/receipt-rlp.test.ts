@@ -5,11 +5,11 @@ import '#test/support/core.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { concatBytes, equalBytes, toHex, utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import { addLogs, bloomMayContain, logsBloom, rememberingHash } from './bloom.ts'
+import { addLogs, bloomMayContain, logsBloom, cachingKeccak } from './bloom.ts'
 import type { Receipt } from './receipt.ts'
 import { decodeReceipt, encodeReceipt } from './receipt-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { commitToReceipts } from '#chain/block/roots.ts'
+import { receiptsRootAndBloom } from '#chain/block/roots.ts'
 import { orderedTrieRoot } from '#chain/trie/trie-root.ts'
 
 const bytes = (length: number): fc.Arbitrary<Uint8Array> =>
@@ -39,7 +39,7 @@ test('receipts round-trip through their consensus encoding', () => {
 test('receiptsRootAndBloom matches encoding each receipt separately', () => {
   fc.assert(
     fc.property(fc.array(receipt, { maxLength: 6 }), (receipts) => {
-      const { root, bloom } = commitToReceipts(receipts)
+      const { root, bloom } = receiptsRootAndBloom(receipts)
       assert.ok(equalBytes(root, orderedTrieRoot(receipts.map(encodeReceipt))))
       assert.ok(equalBytes(bloom, logsBloom(receipts.flatMap(({ logs }) => logs))))
     }),
@@ -65,14 +65,14 @@ test('decodeReceipt rejects malformed receipts', () => {
   for (const [what, item] of Object.entries(wrong)) {
     assert.throws(
       () => decodeReceipt(encodeRlp(item)),
-      (thrown) => faultCode(thrown) === 'chain/malformed',
+      (error) => faultCode(error) === 'chain/malformed',
       what,
     )
   }
   const wrapped = concatBytes(Uint8Array.of(0), encodeRlp(list))
   assert.throws(
     () => decodeReceipt(wrapped),
-    (thrown) => faultCode(thrown) === 'chain/malformed',
+    (error) => faultCode(error) === 'chain/malformed',
     'type 0 in an envelope',
   )
 })
@@ -104,7 +104,7 @@ test('cachingKeccak matches keccak256 after any sequence of calls', () => {
   const near = fc.tuple(fc.nat(3), fc.nat(1)).map(([a, b]) => Uint8Array.of(a, b, 7, 7))
   fc.assert(
     fc.property(fc.array(fc.oneof(near, fc.uint8Array({ maxLength: 3 }))), (values) => {
-      const hash = rememberingHash()
+      const hash = cachingKeccak()
       for (const value of values) assert.ok(equalBytes(hash(value), keccak256(value)))
     }),
   )

@@ -16,7 +16,12 @@ import {
 } from '#chain/codec/json-fields.ts'
 import { systemTypeOf } from './system-types.ts'
 import { type AccessListItem, type Authorization, isSystem, type Transaction } from './transaction.ts'
-import { assertKnownType, decodeTransaction, encodeTransaction, type Unencoded } from './transaction-rlp.ts'
+import {
+  assertKnownType,
+  decodeTransaction,
+  encodeTransaction,
+  type TransactionFields,
+} from './transaction-rlp.ts'
 
 /**
  * Decodes a JSON-RPC transaction and verifies its hash.
@@ -24,11 +29,11 @@ import { assertKnownType, decodeTransaction, encodeTransaction, type Unencoded }
  * @throws Fault chain/malformed, chain/unknown-transaction-type, chain/transaction-mismatch
  */
 export function transactionFromJson(value: unknown): Transaction {
-  return transactionFromEither(value, undefined)
+  return transactionFromJsonOrRaw(value, undefined)
 }
 
 /** Works like {@link transactionFromJson}, but decodes the canonical bytes `raw` if they are given. */
-export function transactionFromEither(value: unknown, raw: Uint8Array | undefined): Transaction {
+export function transactionFromJsonOrRaw(value: unknown, raw: Uint8Array | undefined): Transaction {
   const json = jsonObject(value, 'a transaction')
   const type = json['type'] === undefined ? 0 : jsonNumber(json['type'], 'type')
   const transaction = decodeTransaction(raw ?? bytesOf(type, json))
@@ -50,15 +55,15 @@ function bytesOf(type: number, json: JsonObject): Uint8Array {
   const own = systemTypeOf(type)?.fromJson?.(json)
   if (own !== undefined) return own
   assertKnownType(type)
-  return encodeTransaction({ type, ...fieldsOf(type, json) } as Unencoded)
+  return encodeTransaction({ type, ...fieldsOf(type, json) } as TransactionFields)
 }
 
 function fieldsOf(type: number, json: JsonObject): object {
   const bigint = (name: string): bigint => jsonBigint(json[name], name)
   const to = json['to'] === null || json['to'] === undefined ? undefined : jsonFixed(json['to'], 20, 'to')
-  const said = type === 0 || json['v'] !== undefined ? bigint('v') : bigint('yParity')
+  const reportedV = type === 0 || json['v'] !== undefined ? bigint('v') : bigint('yParity')
   // hardhat returns 27 or 28 for an impersonated sender. The hash check verifies the conversion to a parity.
-  const v = type > 0 && said >= 27n ? said - 27n : said
+  const v = type > 0 && reportedV >= 27n ? reportedV - 27n : reportedV
   const chainId = type === 0 ? (v >= 35n ? (v - 35n) / 2n : undefined) : bigint('chainId')
   return {
     ...(chainId === undefined ? {} : { chainId }),

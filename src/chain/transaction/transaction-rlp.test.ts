@@ -12,7 +12,7 @@ import {
   decodeTransaction,
   encodeTransaction,
   signingHash,
-  type Unencoded,
+  type TransactionFields,
   yParityOf,
 } from './transaction-rlp.ts'
 
@@ -26,8 +26,8 @@ const ORDER = 0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141
 const code = (run: () => unknown): string | undefined => {
   try {
     run()
-  } catch (thrown) {
-    return faultCode(thrown) ?? String(thrown)
+  } catch (error) {
+    return faultCode(error) ?? String(error)
   }
   return 'nothing was thrown'
 }
@@ -88,10 +88,10 @@ test('decodeTransaction rejects unknown types and reports the type', () => {
   for (const type of [5, 0x6a, 0x7d]) {
     assert.throws(
       () => decodeTransaction(Uint8Array.of(type, 0xc0)),
-      (thrown) =>
-        thrown instanceof Fault &&
-        thrown.code === 'chain/unknown-transaction-type' &&
-        thrown.detail['type'] === type,
+      (error) =>
+        error instanceof Fault &&
+        error.code === 'chain/unknown-transaction-type' &&
+        error.detail['type'] === type,
     )
   }
   for (const raw of ['0x', '0x00c0', '0x80', '0xb8'])
@@ -103,7 +103,7 @@ test('decodeTransaction rejects unknown types and reports the type', () => {
 })
 
 test('decodeTransaction rejects a blob transaction with its sidecar', () => {
-  const blob: Unencoded = {
+  const blob: TransactionFields = {
     type: 3, chainId: 1n, nonce: 0n, maxPriorityFeePerGas: 1n, maxFeePerGas: 1n, gasLimit: 21_000n, to: new Uint8Array(20), value: 0n,
     data: new Uint8Array(0), accessList: [], maxFeePerBlobGas: 1n, blobVersionedHashes: [], v: 0n, r: 1n, s: 1n,
   } // biome-ignore format: one table

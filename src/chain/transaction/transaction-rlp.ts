@@ -61,21 +61,21 @@ export function assertKnownType(type: number): asserts type is SignedTransaction
  * @param allocate returns the output array of the requested length
  */
 export function encodeTransaction(
-  transaction: Unencoded,
+  transaction: TransactionFields,
   allocate = (length: number): Uint8Array => new Uint8Array(length),
 ): Uint8Array {
   const fields = signedFields(transaction)
   fields.push(rlpOf(transaction.v), rlpOf(transaction.r), rlpOf(transaction.s))
   return typedRlp(transaction.type, fields, allocate)
 }
-export type Unencoded = SignedTransaction extends infer T
+export type TransactionFields = SignedTransaction extends infer T
   ? T extends Transaction
     ? Omit<T, 'raw' | 'hash'>
     : never
   : never
 
 /** The hash that the sender signs (EIP-155 for replay-protected legacy transactions). */
-export function signingHash(transaction: Unencoded): Uint8Array {
+export function signingHash(transaction: TransactionFields): Uint8Array {
   const fields = signedFields(transaction)
   if (transaction.type === 0 && transaction.chainId !== undefined) {
     fields.push(rlpOf(transaction.chainId), new Uint8Array(0), new Uint8Array(0))
@@ -84,7 +84,7 @@ export function signingHash(transaction: Unencoded): Uint8Array {
 }
 
 /** Returns the signature's y parity, 0 or 1, converting a legacy or EIP-155 `v` if necessary. */
-export function yParityOf(transaction: Unencoded): number {
+export function yParityOf(transaction: TransactionFields): number {
   if (transaction.type !== 0) return Number(transaction.v)
   if (transaction.v === 27n || transaction.v === 28n) return Number(transaction.v - 27n)
   return Number((transaction.v - 35n) % 2n)
@@ -139,7 +139,7 @@ function checkedV(type: SignedTransaction['type'], v: bigint): bigint {
   return v
 }
 
-function signedFields(t: Unencoded): RlpItem[] {
+function signedFields(t: TransactionFields): RlpItem[] {
   const fields: RlpItem[] = t.type === 0 ? [rlpOf(t.nonce)] : [rlpOf(t.chainId), rlpOf(t.nonce)]
   if (t.type === 0 || t.type === 1) fields.push(rlpOf(t.gasPrice))
   else fields.push(rlpOf(t.maxPriorityFeePerGas), rlpOf(t.maxFeePerGas))

@@ -92,10 +92,10 @@ export class BranchRow {
     const hasPrefix = embedding === 0 || embedding === HASH_BYTES
     this.#resize(RESTS + nibble, reference === undefined ? 0 : 1 + (reference[1] as number))
     if (this.#resize(ITEMS + nibble, embedding + (hasPrefix ? 1 : 0))) this.#writeLengths()
-    const place = nibble < 8 ? 3 : 2
+    const bitmapOffset = nibble < 8 ? 3 : 2
     const bit = 1 << (nibble & 7)
-    bytes[place] =
-      ((bytes[place] as number) & ~bit) | (reference !== undefined && isLeaf(reference) ? bit : 0)
+    bytes[bitmapOffset] =
+      ((bytes[bitmapOffset] as number) & ~bit) | (reference !== undefined && isLeaf(reference) ? bit : 0)
     let at = this.#start(ITEMS + nibble)
     if (hasPrefix) bytes[at++] = EMPTY + embedding
     if (reference === undefined) return

@@ -60,7 +60,7 @@ const closeKeyOf = (n: number): Uint8Array => {
   return key
 }
 
-class Twin {
+class ReferenceTrie {
   readonly map = mapRows()
   readonly branches = new BranchRows()
   readonly values = new Map<number, Uint8Array>()
@@ -107,9 +107,9 @@ const asMap = (batch: Record<string, number>): Map<number, number> =>
 test('updateTrie in batches yields the same root and rows as building from scratch', () => {
   fc.assert(
     fc.property(batches, (all) => {
-      const twin = new Twin((n) => keccak256(plainOf(n)))
+      const twin = new ReferenceTrie((n) => keccak256(plainOf(n)))
       for (const batch of all) twin.apply(asMap(batch))
-      const fresh = new Twin((n) => keccak256(plainOf(n)))
+      const fresh = new ReferenceTrie((n) => keccak256(plainOf(n)))
       fresh.apply(new Map([...twin.values].map(([n, value]) => [n, value[0] as number])))
       const sorted = (rows: Map<string, Uint8Array>) =>
         [...rows].map(([key, row]) => `${key} ${toHex(row)}`).sort()
@@ -121,7 +121,7 @@ test('updateTrie in batches yields the same root and rows as building from scrat
 test('restoring the reported previous references undoes an update', () => {
   fc.assert(
     fc.property(batches, fc.boolean(), (all, removesLast) => {
-      const twin = new Twin((n) => keccak256(plainOf(n)))
+      const twin = new ReferenceTrie((n) => keccak256(plainOf(n)))
       let before = new Map(twin.map.rows)
       for (const batch of all) {
         before = new Map(twin.map.rows)
@@ -162,7 +162,7 @@ function refsOf(
 test('prove returns a valid proof of a key or of its absence', () => {
   fc.assert(
     fc.property(batches, fc.integer({ min: 1, max: 70 }), (all, n) => {
-      const twin = new Twin((m) => keccak256(plainOf(m)))
+      const twin = new ReferenceTrie((m) => keccak256(plainOf(m)))
       for (const batch of all) twin.apply(asMap(batch))
       const { trieRows } = twin.map
       const proof = prove(
@@ -183,7 +183,7 @@ test('prove returns a valid proof of a key or of its absence', () => {
 test('nodes shorter than 32 bytes are embedded in their parents', () => {
   // These keys are not the hashes of their plain keys, so all leaves are written at once and none moves.
   const numbers = [3, 6, 7, 8, 0x107, 0x108, 0x1107]
-  const twin = new Twin(closeKeyOf)
+  const twin = new ReferenceTrie(closeKeyOf)
   twin.apply(new Map(numbers.map((n, i) => [n, i + 1])))
   const { rows, trieRows } = twin.map
   assert.ok(

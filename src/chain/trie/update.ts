@@ -99,7 +99,7 @@ function removeBelow(
     removeBelow(rows, owner, path, at + 1, child)
   })
   const key = branchKey(owner, path, at)
-  notice(rows, key, branch, undefined)
+  reportChanges(rows, key, branch, undefined)
   rows.remove(key)
 }
 
@@ -111,7 +111,12 @@ export function readBranch(rows: TrieReader, owner: Owner, path: Uint8Array, dep
 }
 
 /** Reports the changed references of a branch. */
-function notice(rows: TrieRows, key: Uint8Array, was: Branch | undefined, is: Branch | undefined): void {
+function reportChanges(
+  rows: TrieRows,
+  key: Uint8Array,
+  was: Branch | undefined,
+  is: Branch | undefined,
+): void {
   if (rows.changed === undefined) return
   const before: (Reference | undefined)[] = []
   let nibbles = 0
@@ -165,8 +170,8 @@ class Update {
    */
   #change(depth: number, reference: Reference | undefined, from: number, to: number): Reference | undefined {
     if (from === to) return reference
-    if (reference === undefined) return this.#build(depth, this.#there(from, to))
-    if (isLeaf(reference)) return this.#besideLeaf(depth, reference, from, to)
+    if (reference === undefined) return this.#build(depth, this.#writtenLeaves(from, to))
+    if (isLeaf(reference)) return this.#changeAtLeaf(depth, reference, from, to)
     const extension = extensionOf(reference)
     const followed = this.#followed(depth, extension, from, to)
     if (followed === extension.length) return this.#changeBranch(depth, depth + followed, reference, from, to)
@@ -177,7 +182,7 @@ class Update {
     this.#eachNibble(at, from, to, (nibble, begin, end) => {
       branch[nibble] = this.#change(at + 1, branch[nibble], begin, end)
     })
-    return this.#settleNew(depth, at, path, branch)
+    return this.#writeNewBranch(depth, at, path, branch)
   }
 
   /** Changes, in its row, the branch at depth `at` to which `reference` leads from `depth`. */
@@ -212,11 +217,11 @@ class Update {
       this.#rows.put(key, branch.bytes())
       return branchReference(transientEmbedding(branch.rlp()), extensionOf(reference))
     }
-    return this.#dissolve(depth, at, path, { branch: branch.toBranch(), nibbles, before })
+    return this.#collapse(depth, at, path, { branch: branch.toBranch(), nibbles, before })
   }
 
   /** Removes a branch that has fewer than two children left. A remaining child takes its place. */
-  #dissolve(
+  #collapse(
     depth: number,
     at: number,
     path: Uint8Array,
@@ -226,10 +231,10 @@ class Update {
     const was = branch.slice()
     let next = 0
     for (let nibble = 0; nibble < 16; nibble++) if (nibbles & (1 << nibble)) was[nibble] = before[next++]
-    notice(this.#rows, key, was, undefined)
+    reportChanges(this.#rows, key, was, undefined)
     this.#rows.remove(key)
     const only = branch.findIndex((child) => child !== undefined)
-    return only < 0 ? undefined : this.#lifted(depth, at, path, only, branch[only] as Reference)
+    return only < 0 ? undefined : this.#promoteChild(depth, at, path, only, branch[only] as Reference)
   }
 
   #eachNibble(
@@ -274,7 +279,7 @@ class Update {
     return i
   }
 
-  #there(from: number, to: number): Leaf[] {
+  #writtenLeaves(from: number, to: number): Leaf[] {
     const leaves: Leaf[] = []
     for (let i = from; i < to; i++) {
       const change = this.#changes[i] as LeafChange
@@ -283,18 +288,18 @@ class Update {
     return leaves
   }
 
-  #besideLeaf(depth: number, reference: Reference, from: number, to: number): Reference | undefined {
+  #changeAtLeaf(depth: number, reference: Reference, from: number, to: number): Reference | undefined {
     const plain = leafKeyOf(reference)
     const only = this.#changes[from] as LeafChange
     if (to - from === 1 && equalBytes(only.plain, plain))
       return only.value && leafReference(plain, leafRlp(only.key, depth, only.value))
-    const leaves = this.#there(from, to)
+    const leaves = this.#writtenLeaves(from, to)
     const isChanged = this.#changes.slice(from, to).some((change) => equalBytes(change.plain, plain))
     if (isChanged) return this.#build(depth, leaves)
     if (leaves.length === 0) return reference
     const key = keccak256(plain)
-    const place = leaves.findIndex((leaf) => isBefore(key, leaf.key))
-    leaves.splice(place < 0 ? leaves.length : place, 0, { key, plain, value: this.#valueOf(plain) })
+    const index = leaves.findIndex((leaf) => isBefore(key, leaf.key))
+    leaves.splice(index < 0 ? leaves.length : index, 0, { key, plain, value: this.#valueOf(plain) })
     return this.#build(depth, leaves)
   }
 
@@ -313,28 +318,28 @@ class Update {
       branch[nibble] = this.#build(at + 1, leaves, begin, end)
       begin = end
     }
-    return this.#settleNew(depth, at, first.key, branch)
+    return this.#writeNewBranch(depth, at, first.key, branch)
   }
 
   /**
    * Writes a new branch and returns the reference to it from `depth`. With fewer than two children no branch
    * is written.
    */
-  #settleNew(depth: number, at: number, path: Uint8Array, branch: Branch): Reference | undefined {
+  #writeNewBranch(depth: number, at: number, path: Uint8Array, branch: Branch): Reference | undefined {
     const only = onlyChild(branch)
     if (only === undefined) {
       const key = branchKey(this.#owner, path, at)
-      notice(this.#rows, key, undefined, branch)
+      reportChanges(this.#rows, key, undefined, branch)
       const row = encodeBranch(branch)
       this.#rows.put(key, row)
       return branchReference(transientEmbedding(rlpInRow(row)), nibblesOf(path, depth, at))
     }
     if (only.nibble < 0) return undefined
-    return this.#lifted(depth, at, path, only.nibble, branch[only.nibble] as Reference)
+    return this.#promoteChild(depth, at, path, only.nibble, branch[only.nibble] as Reference)
   }
 
   /** Returns the reference from `depth` to the only remaining child of the collapsed branch at depth `at`. */
-  #lifted(depth: number, at: number, path: Uint8Array, nibble: number, child: Reference): Reference {
+  #promoteChild(depth: number, at: number, path: Uint8Array, nibble: number, child: Reference): Reference {
     if (isLeaf(child)) {
       const plain = leafKeyOf(child)
       return leafReference(plain, leafRlp(keccak256(plain), depth, this.#valueOf(plain)))

@@ -1,11 +1,11 @@
 /** A gateway with `--control` shares its head with the other gateways of that store. */
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { checkOverlayAddress } from '#cli/gossip/join.ts'
-import { refuseOpen } from '#net/listen.ts'
+import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { isLocal } from '#io/net/transport.ts'
 import type { OptionValues } from '#lib/options.ts'
 import type { frontOptions } from '#gateway/group/options.ts'
-import type { Sharing } from '#gateway/gateway.ts'
+import type { GroupConfig } from '#gateway/gateway.ts'
 import { hostOf } from '#gossip/membership/services.ts'
 import type { OverlayOptions } from '#gossip/options.ts'
 import type { ControlSettings } from './open.ts'
@@ -14,8 +14,8 @@ import { frontIn, wrong } from './options.ts'
 /** Undefined for a gateway that is alone. @throws Fault options/*, handshake/secret-required */
 export async function sharingFor(
   values: OptionValues<typeof frontOptions> & OverlayOptions & Partial<ControlSettings>,
-  { log, scope, secret }: Home,
-): Promise<Sharing | undefined> {
+  { log, scope, secret }: Runtime,
+): Promise<GroupConfig | undefined> {
   if (values.control === undefined) {
     if (values.groupListen !== undefined)
       throw wrong('--group-listen needs --control: gateways find each other there')
@@ -31,7 +31,7 @@ export async function sharingFor(
     throw wrong(
       'gateways on other machines could not reach this one: add --group-listen HOST:PORT with an address of this machine, or 127.0.0.1:0 if all gateways run here',
     )
-  refuseOpen(groupListen, secret)
+  requireSecretUnlessLocal(groupListen, secret)
   const settings = { ...values, group: frontIn(values.group), groupListen }
   const { openControl } = await import('./open.ts')
   const control = openControl(values as ControlSettings, log)

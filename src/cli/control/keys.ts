@@ -2,7 +2,7 @@
 import { parseDuration } from '#cli/shared/options/units.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Control, Put, Read } from '#control/control.ts'
+import type { Control, Put, ReadConsistency } from '#control/control.ts'
 import { clientCommand, say } from './client-command.ts'
 import { wrong } from './options.ts'
 
@@ -99,7 +99,7 @@ async function write(control: Control, put: Put, revision: number | undefined): 
   throw new Fault('control/conflict', `nothing was written: ${why}`)
 }
 
-function readIn(word: string): Read {
+function readIn(word: string): ReadConsistency {
   const staleMs = parseDuration(word)
   const read = staleMs === undefined ? READS.find((kind) => kind === word) : { staleMs }
   if (read === undefined) throw wrong(`--read is one of ${READS.join(', ')}, or a time such as 500ms`)

@@ -1,12 +1,12 @@
 /** Starts a member of the control store in a home. */
 import { flushCompileCache } from 'node:module'
-import { createHome, type Home } from '#cli/shared/runtime.ts'
+import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { secretFrom } from '#cli/shared/secret.ts'
 import { controlLimits } from '#control/client/limits.ts'
 import { urlOf } from '#lib/shown-url.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
-import { lockFolder } from '#io/node/disk/folder-lock.ts'
+import { lockDirectory } from '#io/node/disk/folder-lock.ts'
 import {
   createBufferSweeper,
   createHeapMemory,
@@ -21,11 +21,11 @@ import { controlMemberLimits } from '#control/server/limits.ts'
 import { controlMetrics } from '#control/server/metrics.ts'
 import type { memberOptions } from '#control/server/options.ts'
 import { createControlHttp } from '#control/server/api/http.ts'
-import { usualSizes } from '#control/server/settings.ts'
+import { defaultSizes } from '#control/server/settings.ts'
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
 import { DEFAULT_ADDRESS, memberIn, wrong } from './options.ts'
 
-type Values = Parameters<typeof createHome>[1] &
+type Values = Parameters<typeof createRuntime>[1] &
   OptionValues<typeof memberOptions> & { readonly memoryMaxBytes?: number | undefined }
 
 /**
@@ -33,16 +33,16 @@ type Values = Parameters<typeof createHome>[1] &
  * @throws Fault options/control, options/secret
  */
 export function prepareMember(values: Values): {
-  home: Home
+  runtime: Runtime
   start(): Promise<{ address: string; url: string | undefined }>
 } {
   flushCompileCache() // this code was loaded after the command's
-  const home = createHome('control', {
+  const runtime = createRuntime('control', {
     ...values,
     httpConnectionsMax: controlMemberLimits.controlConnectionsMax.value,
   })
   const { controlId: id, controlDataPath: dataPath, controlHost: host, controlPort: port } = values
-  const { scope, secret, log, meter } = home
+  const { scope, secret, log, meter } = runtime
   if (id === undefined || dataPath === undefined)
     throw wrong('a member of the control store needs --control-id and --control-datadir')
   const founders = foundersIn(values.controlInitialCluster ?? [])
@@ -51,25 +51,25 @@ export function prepareMember(values: Values): {
   const token = tokenIn(values, secret)
   const start = async () => {
     const disk = createDisk(dataPath)
-    scope.defer(lockFolder(dataPath, { code: 'control/locked', what: 'control store' }))
+    scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
-    const { isShort: isShortOfMemory } = startMemoryGuard({ ...home, memory }, scope)
+    const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
     const running = await startControlMember(
-      { ...usualSizes, ...values, id, founders, listen, secret },
-      { ...home, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
+      { ...defaultSizes, ...values, id, initialMembers: founders, listen, secret },
+      { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
     )
     scope.defer(() => running.close())
     scope.spawn('keep the control store', () => running.failed)
     const { driver, address } = running
     const { gate, handle } = createControlHttp(driver, {
       token,
-      arrived: createBufferSweeper(),
+      onRequestBytes: createBufferSweeper(),
       metrics: controlMetrics(driver.member, meter),
     })
     const http =
       port === undefined
         ? undefined
-        : await home.listen(
+        : await runtime.listen(
             { host, port, gate, bodyBytesMax: controlLimits.controlRequestBytesMax.value },
             handle,
           )
@@ -79,7 +79,7 @@ export function prepareMember(values: Values): {
       log.info('this member is no founder, and waits for `drover control add`', { id })
     return { address, url }
   }
-  return { home, start }
+  return { runtime, start }
 }
 
 function foundersIn(words: readonly string[]): MemberAddress[] {

@@ -36,10 +36,10 @@ export function openControl(settings: ControlSettings, log: Logger): Control | C
     timeoutMs: settings.controlTimeoutMs,
     attemptMs: ATTEMPT_MS,
   }
-  const parts = { clock: createClock(), random: createRandom() }
+  const deps = { clock: createClock(), random: createRandom() }
   const tls = etcdTlsIn(settings, scheme)
   if (scheme !== undefined)
-    return openEtcdControl({ ...options, namespace }, { ...parts, gateway: createEtcdGateway(tls) })
+    return openEtcdControl({ ...options, namespace }, { ...deps, gateway: createEtcdGateway(tls) })
   installCommittedCore() // hashes of the handshake
   const call = { role: 'operator', name: `${hostname()}/${process.pid}`, secret: secretIn(settings) } as const
   const kept = cacheOf<KnownMembers>(
@@ -50,7 +50,7 @@ export function openControl(settings: ControlSettings, log: Logger): Control | C
     settings,
     log,
   )
-  return openControlClient({ ...options, call }, { ...parts, transport: transportFor(settings), kept })
+  return openControlClient({ ...options, call }, { ...deps, transport: transportFor(settings), cache: kept })
 }
 
 function etcdTlsIn({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, scheme: string | undefined) {
@@ -90,8 +90,8 @@ export function cacheOf<T>(
       try {
         const content: unknown = JSON.parse(readFileSync(path, 'utf8'))
         return v.is(shape, content) ? (content as T) : undefined
-      } catch (thrown) {
-        log.debug('nothing of the control store is cached', { path, error: messageOf(thrown) })
+      } catch (error) {
+        log.debug('nothing of the control store is cached', { path, error: messageOf(error) })
         return undefined
       }
     },
@@ -100,9 +100,9 @@ export function cacheOf<T>(
         mkdirSync(folder, { recursive: true })
         writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
         renameSync(`${path}.${process.pid}`, path)
-      } catch (thrown) {
+      } catch (error) {
         log.warn('the cache of the control store cannot be written: set --control-cache-dir', {
-          error: messageOf(thrown),
+          error: messageOf(error),
         })
       }
     },

@@ -7,14 +7,14 @@ import { secretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions } from '#cli/shared/tls.ts'
 import { controlLimits } from '#control/client/limits.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
-import { createProcessMemory, isAmple, keepHeapSmall } from '#io/node/memory/memory.ts'
+import { createProcessMemory, hasAmpleMemory, keepHeapSmall } from '#io/node/memory/memory.ts'
 import { memoryLimits, memoryOptions } from '#io/memory-guard.ts'
 import { controlMemberLimits } from '#control/server/limits.ts'
 import { memberOptions } from '#control/server/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 
-export const homeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
+export const runtimeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
 
 export const controlServeCommand = defineCommand({
   name: 'control serve',
@@ -34,7 +34,7 @@ export const controlServeCommand = defineCommand({
     'join',
     'secret-file',
   ],
-  options: { ...memberOptions, ...overlayOptions, ...memoryOptions, ...homeOptions },
+  options: { ...memberOptions, ...overlayOptions, ...memoryOptions, ...runtimeOptions },
   limits: {
     ...controlLimits,
     ...controlMemberLimits,
@@ -45,12 +45,12 @@ export const controlServeCommand = defineCommand({
   },
   async run({ values }) {
     // A small heap costs a sixth of the CPU time under load.
-    if (!isAmple(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
+    if (!hasAmpleMemory(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
     // Processes without a control store do not load its code.
     const { prepareMember } = await import('./member.ts')
-    const { home, start } = prepareMember(values)
-    const join = joinerFor(values, home)
-    await runService(home, async () => {
+    const { runtime, start } = prepareMember(values)
+    const join = joinerFor(values, runtime)
+    await runService(runtime, async () => {
       const started = await start()
       await join?.({ name: `control-${values.controlId}`, role: 'control', link: started.address })
       return started

@@ -1,7 +1,7 @@
 /** `drover control members | add | remove | move-leader`. */
 import { columns } from '#cli/shared/options/shown.ts'
 import type { ControlClient } from '#control/client/client.ts'
-import type { SeatWish, Topology } from '#control/client/requests.ts'
+import type { MemberSpec, Topology } from '#control/client/requests.ts'
 import type { Control } from '#control/control.ts'
 import { clientCommand, say } from './client-command.ts'
 import { memberIn, numberIn, wrong } from './options.ts'
@@ -13,7 +13,7 @@ export const membersCommand = clientCommand({
   forms: [''],
   options: { json: { flag: 'json', type: 'switch', help: 'Print JSON' } },
   async run(control, _operands, { json }) {
-    const topology = await own(control).steer({ kind: 'members' })
+    const topology = await own(control).admin({ kind: 'members' })
     say(json ? [JSON.stringify(topology)] : linesOf(topology))
   },
 })
@@ -38,9 +38,9 @@ export const addCommand = clientCommand({
     },
   },
   async run(control, [word = ''], { isLearner, replaced }) {
-    const seats: SeatWish[] = [{ ...memberIn(word), as: isLearner ? 'learner' : 'voter' }]
+    const seats: MemberSpec[] = [{ ...memberIn(word), as: isLearner ? 'learner' : 'voter' }]
     if (replaced !== undefined) seats.push({ id: replaced, as: 'removed' })
-    say(linesOf(await own(control).steer({ kind: 'changeMembers', seats })))
+    say(linesOf(await own(control).admin({ kind: 'changeMembers', seats })))
   },
 })
 
@@ -52,7 +52,7 @@ export const removeCommand = clientCommand({
   run: async (control, [id]) =>
     say(
       linesOf(
-        await own(control).steer({ kind: 'changeMembers', seats: [{ id: numberIn(id), as: 'removed' }] }),
+        await own(control).admin({ kind: 'changeMembers', seats: [{ id: numberIn(id), as: 'removed' }] }),
       ),
     ),
 })
@@ -63,20 +63,20 @@ export const moveLeaderCommand = clientCommand({
   examples: ['drover control move-leader 3'],
   forms: ['ID'],
   run: async (control, [id]) =>
-    say([`the member ${(await own(control).steer({ kind: 'transfer', to: numberIn(id) })).leader} leads`]),
+    say([`the member ${(await own(control).admin({ kind: 'transfer', to: numberIn(id) })).leader} leads`]),
 })
 
 function own(control: Control | ControlClient): ControlClient {
-  if ('steer' in control) return control
+  if ('admin' in control) return control
   throw wrong('Drover does not manage the members of an etcd cluster: use etcdctl')
 }
 
 function linesOf({ term, commit, leader, members }: Topology): string[] {
-  const rows = members.map(({ id, address, as, match, answers }) => [
+  const rows = members.map(({ id, address, as, match, isResponsive }) => [
     String(id),
     address,
     id === leader ? 'leader' : as,
-    answers === false ? 'silent' : match === undefined ? '' : `at ${match}`,
+    isResponsive === false ? 'silent' : match === undefined ? '' : `at ${match}`,
   ])
   return [`term ${term}, commit ${commit}${leader === 0 ? ', no leader' : ''}`, ...columns(rows)]
 }

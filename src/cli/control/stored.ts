@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as v from 'valibot'
-import { below, CONFIG, generationsIn, SETTINGS } from '#control/client/tables.ts'
+import { valuesUnder, CONFIG, parseGenerations, SETTINGS } from '#control/client/tables.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Item } from '#control/control.ts'
 import type { Logger } from '#io/logger.ts'
@@ -54,14 +54,14 @@ export async function readConfig(
         check(items) // a bad row must not replace a good copy
         copy.write(items)
         return items
-      } catch (thrown) {
+      } catch (error) {
         const kept = copy.read()
-        if (faultCode(thrown) !== 'control/unavailable' || (kept === undefined && withoutCopy === 'fail'))
-          throw thrown
+        if (faultCode(error) !== 'control/unavailable' || (kept === undefined && withoutCopy === 'fail'))
+          throw error
         const says = kept
           ? 'the control store is down: starting with its last known settings'
           : 'waiting for the control store'
-        if (attempt === 0) log.warn(says, { error: messageOf(thrown) })
+        if (attempt === 0) log.warn(says, { error: messageOf(error) })
         if (kept !== undefined) return kept
         await sleep(RETRY_MS)
       }
@@ -80,7 +80,7 @@ export function storedOptions(
   config: readonly Item[],
   own: { readonly feed?: unknown; readonly generation?: number | undefined },
 ): Record<string, string> {
-  const { current, plans } = generationsIn(config)
+  const { current, plans } = parseGenerations(config)
   const ofFeed = [...plans].find(([, { feed }]) => feed === own.feed)?.[0]
   const number = own.generation ?? (own.feed === undefined ? current : ofFeed)
   const plan = plans.get(number ?? 0)
@@ -90,7 +90,9 @@ export function storedOptions(
     throw wrong(`--feed is not the feed of the generation ${number}: leave one of the two out`)
   // A flag that this release does not know may be meant for the next one.
   const flags = sharedOptions(role).map(({ flag }) => flag)
-  const settings = below(`${SETTINGS}${roleName(role)}/`, config).filter(([flag]) => flags.includes(flag))
+  const settings = valuesUnder(`${SETTINGS}${roleName(role)}/`, config).filter(([flag]) =>
+    flags.includes(flag),
+  )
   return {
     ...Object.fromEntries(settings),
     ...(plan && { feed: plan.feed, generation: String(number) }),

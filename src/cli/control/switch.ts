@@ -41,7 +41,10 @@ export const switchCommand = defineCommand({
     const control = openControl(values, loggerFor('switch', { logLevel: 'warn', logFormat: 'auto' }))
     try {
       const waits = (why: string): void => say([`waiting: ${why}`])
-      const { feed } = await switchFeed({ ...values, group }, { control, clock: createClock(), waits })
+      const { feed } = await switchFeed(
+        { ...values, group },
+        { control, clock: createClock(), onWaiting: waits },
+      )
       say([`the gateways serve ${feed}`])
     } finally {
       control.close()

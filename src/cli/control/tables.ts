@@ -5,9 +5,9 @@ import { resolveOptions } from '#cli/shared/options/parse.ts'
 import { columns } from '#cli/shared/options/shown.ts'
 import {
   addGeneration,
-  below,
+  valuesUnder,
   CONFIG,
-  generationsIn,
+  parseGenerations,
   SETTINGS,
   useGeneration,
 } from '#control/client/tables.ts'
@@ -30,7 +30,7 @@ export function settingCommand(loadRoles: () => Promise<readonly Role[]>): Comma
         await control.write([{ key: `${SETTINGS}${name}/${flag}`, value: value ?? null }])
       say(
         columns(
-          below(SETTINGS, (await control.list(SETTINGS)).items).map(([key, text]) => [
+          valuesUnder(SETTINGS, (await control.list(SETTINGS)).items).map(([key, text]) => [
             ...key.split('/'),
             text,
           ]),
@@ -77,7 +77,7 @@ export const generationCommand = clientCommand({
       await addGeneration(control, { feed: word, agree })
     }
     if (verb === 'use') await useGeneration(control, numberIn(word))
-    const { current, plans } = generationsIn((await control.list(CONFIG)).items)
+    const { current, plans } = parseGenerations((await control.list(CONFIG)).items)
     say(
       columns(
         [...plans].map(([number, plan]) => [

@@ -7,7 +7,7 @@ import type { Item } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { memberOptions } from '#control/server/options.ts'
 import { controlOptions, wrong } from './options.ts'
-import type { homeOptions } from './serve.ts'
+import type { runtimeOptions } from './serve.ts'
 import { readConfig, storedOptions } from './stored.ts'
 
 const added = {
@@ -22,7 +22,7 @@ const added = {
   },
 } as const satisfies OptionTable
 
-type Values = OptionValues<typeof added & typeof memberOptions & typeof homeOptions> & {
+type Values = OptionValues<typeof added & typeof memberOptions & typeof runtimeOptions> & {
   readonly feed?: string
 }
 
@@ -68,24 +68,24 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
 /** The member has a home of its own, so that its failure does not stop the role: the feed flows without it. */
 async function carryMember(values: Values): Promise<() => Promise<void>> {
   const { prepareMember } = await import('./member.ts')
-  const { home, start } = prepareMember(values)
-  const tell = (thrown: unknown): void =>
-    home.log.error('the member of the control store has ended', {
-      code: faultCode(thrown),
-      error: messageOf(thrown),
+  const { runtime, start } = prepareMember(values)
+  const tell = (error: unknown): void =>
+    runtime.log.error('the member of the control store has ended', {
+      code: faultCode(error),
+      error: messageOf(error),
     })
-  const stop = (): Promise<void> => home.scope.close().catch(() => {}) // `failed` tells it
+  const stop = (): Promise<void> => runtime.scope.close().catch(() => {}) // `failed` tells it
   // Told first, because closing waits for a disk that may hang.
-  void home.scope.failed.catch((thrown: unknown) => {
-    tell(thrown)
+  void runtime.scope.failed.catch((error: unknown) => {
+    tell(error)
     return stop()
   })
   try {
     await start()
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    if (!['control/damaged', 'disk/failed', 'disk/full'].includes(faultCode(thrown) ?? '')) throw thrown
-    tell(thrown)
+    if (!['control/damaged', 'disk/failed', 'disk/full'].includes(faultCode(error) ?? '')) throw error
+    tell(error)
   }
   return stop
 }

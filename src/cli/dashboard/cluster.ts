@@ -2,15 +2,15 @@
 import { feedChainId } from '#cli/feed/address.ts'
 import { socketsByAddress } from '#cli/shared/client-address.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { Fault } from '#lib/fault.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
-import { listenerAt } from '#io/node/process/listener.ts'
-import { useOf } from '#io/node/process/use.ts'
+import { findListenerPid } from '#io/node/process/listener.ts'
+import { processUsage } from '#io/node/process/use.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import type { ClusterParts, ClusterSettings } from '#dashboard/follow.ts'
+import type { ClusterDeps, ClusterSettings } from '#dashboard/follow.ts'
 import type { ClusterOptions } from '#dashboard/options.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 
@@ -26,8 +26,8 @@ export const clusterAccess = {
 /** `parts` opens what closes with the home's scope. @throws Fault options/* */
 export function clusterIn(
   values: ClusterOptions & OptionValues<typeof clusterAccess>,
-  home: Home,
-): { readonly settings: ClusterSettings; readonly parts: () => ClusterParts } {
+  runtime: Runtime,
+): { readonly settings: ClusterSettings; readonly deps: () => ClusterDeps } {
   const { feed, chainId, clientUrl } = values
   const openLog =
     feed === undefined
@@ -36,15 +36,15 @@ export function clusterIn(
   return {
     settings: {
       gatewayUrl: values.gatewayUrl.replace(/\/$/, ''),
-      secret: home.secret,
+      secret: runtime.secret,
       metrics: addressesIn(values.metrics),
     },
-    parts() {
+    deps() {
       const http = createHttpClient()
-      home.scope.defer(() => http.close())
+      runtime.scope.defer(() => http.close())
       return {
-        ...{ ...home, http, openLog, webSocket: socketsByAddress() },
-        client: clientUrl === undefined ? undefined : connectTo(clientUrl, http, home),
+        ...{ ...runtime, http, openLog, webSocket: socketsByAddress() },
+        client: clientUrl === undefined ? undefined : connectTo(clientUrl, http, runtime),
         readClient: clientUrl === undefined ? () => undefined : readerOf(clientUrl),
       }
     },
@@ -62,17 +62,17 @@ function addressesIn(pairs: readonly string[]): ReadonlyMap<string, string> {
   )
 }
 
-function connectTo(url: string, http: HttpClient, { clock, random, log }: Home) {
-  const parts = { clock, random, http, webSocket: socketsByAddress(), log }
-  return createExecutionClient({ url, timeoutMs: CLIENT_TIMEOUT_MS }, parts)
+function connectTo(url: string, http: HttpClient, { clock, random, log }: Runtime) {
+  const deps = { clock, random, http, webSocket: socketsByAddress(), log }
+  return createExecutionClient({ url, timeoutMs: CLIENT_TIMEOUT_MS }, deps)
 }
 
 /** A client on this machine is measured from outside. The figures use the names of our own metrics. */
 function readerOf(url: string): () => ReadonlyMap<string, number> | undefined {
   let pid: number | undefined
   return () => {
-    pid ??= listenerAt(url)
-    const use = pid === undefined ? undefined : useOf(pid)
+    pid ??= findListenerPid(url)
+    const use = pid === undefined ? undefined : processUsage(pid)
     if (use === undefined) {
       pid = undefined
       return undefined

@@ -1,7 +1,7 @@
 /** `drover dashboard`: the page of a cluster. */
 import { defineCommand } from '#cli/shared/command.ts'
 import { takeOffers } from '#cli/dev/orders.ts'
-import { createHome } from '#cli/shared/runtime.ts'
+import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { joinerFor } from '#cli/gossip/join.ts'
 import { urlOf } from '#lib/shown-url.ts'
@@ -42,16 +42,16 @@ export const dashboardCommand = defineCommand({
   limits: { ...httpLimits, ...dashboardLimits, ...gossipLimits },
   async run({ values }) {
     const { token, certificate } = accessIn(values)
-    const home = createHome('dashboard', values)
-    const cluster = clusterIn(values, home)
-    const join = joinerFor(values, home)
+    const runtime = createRuntime('dashboard', values)
+    const cluster = clusterIn(values, runtime)
+    const join = joinerFor(values, runtime)
     const dev =
       process.send === undefined ? () => undefined : takeOffers(ofSupervisor(process.send.bind(process)))
-    await runService(home, async () => {
+    await runService(runtime, async () => {
       await join?.({ name: 'dashboard', role: 'dashboard' })
-      const parts = { ...cluster.parts(), files: readWebFiles(), dev, token }
-      const handler = startDashboard(cluster.settings, parts, home.scope)
-      const { host, port } = await home.listen(
+      const deps = { ...cluster.deps(), files: readWebFiles(), dev, token }
+      const handler = startDashboard(cluster.settings, deps, runtime.scope)
+      const { host, port } = await runtime.listen(
         {
           ...{ host: values.host, port: values.port, certificate },
           bodyBytesMax: REQUEST_BYTES_MAX,
@@ -59,7 +59,7 @@ export const dashboardCommand = defineCommand({
         handler,
       )
       const url = urlOf({ host, port }, certificate === undefined ? 'http' : 'https')
-      home.log.info('the page is served', { url })
+      runtime.log.info('the page is served', { url })
       return { url }
     })
   },

@@ -4,13 +4,13 @@ import type { ClusterStatus, Member } from '#dashboard/contract.ts'
 import { pictureText } from './picture-text.ts'
 
 const member = (id: string, role: Member['role'], more: Partial<Member> = {}): Member => ({
-  ...{ id, role, state: 'at head', since: 0, behind: 0, levelInMs: null, active: true, head: 5_166 },
-  ...{ address: null, version: null, away: [], cost: null, conditions: [], ...more },
+  ...{ id, role, state: 'at head', since: 0, behind: 0, catchUpMs: null, active: true, head: 5_166 },
+  ...{ address: null, version: null, outages: [], cost: null, conditions: [], ...more },
 })
 
 const STATUS: ClusterStatus = {
   at: 150_000,
-  chain: { id: 1, blockTimeMs: 1_000, hasHoles: false },
+  chain: { id: 1, blockTimeMs: 1_000, hasPartialState: false },
   verdict: {
     level: 'watch',
     title: 'Replica r2 is down',
@@ -18,7 +18,7 @@ const STATUS: ClusterStatus = {
     since: 146_500,
     advice: 'Wait.',
   },
-  served: { number: 5_166, safe: null, finalized: 5_150, stepsDown: 0 },
+  served: { number: 5_166, safe: null, finalized: 5_150, rollbacks: 0 },
   members: [
     member('client', 'client', { cost: { cores: 0.05, memoryBytes: 120_000_000, diskBytes: null } }),
     member('m1', 'master'),

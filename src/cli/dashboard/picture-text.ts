@@ -1,7 +1,7 @@
 /** The document of the dashboard as lines of text: the verdict, the page's four figures, and a line for each member. */
 import { columns } from '#cli/shared/options/shown.ts'
 import { bar } from '#cli/shared/progress.ts'
-import type { ClusterStatus, Cost, Independence, Level, Member } from '#dashboard/contract.ts'
+import type { ClusterStatus, ResourceUsage, Independence, Level, Member } from '#dashboard/contract.ts'
 
 /** The shape shows the level as well as the colour does, as on the page. */
 export const MARKS = { good: '●', watch: '▲', bad: '■' } as const satisfies Record<Level, string>
@@ -43,7 +43,9 @@ export function independenceText(independence: Independence | null): readonly st
 
 function figures({ served, blocks, traffic }: ClusterStatus): readonly (readonly string[])[] {
   const ways = blocks
-    .flatMap(({ servedAt, bornAt, replaced }) => (servedAt === null || replaced ? [] : servedAt - bornAt))
+    .flatMap(({ servedAt, firstSeenAt, replaced }) =>
+      servedAt === null || replaced ? [] : servedAt - firstSeenAt,
+    )
     .sort((a, b) => a - b)
   const { perSecond, failed, p50Ms, p99Ms } = traffic
   return [
@@ -82,7 +84,7 @@ function stateText({ state, role, behind, active }: Member, isLeaderKnown: boole
   return role === 'replica' && !active ? 'not asked' : 'at head'
 }
 
-function costText(cost: Cost | null): readonly string[] {
+function costText(cost: ResourceUsage | null): readonly string[] {
   if (cost === null) return [UNKNOWN, UNKNOWN, UNKNOWN]
   const { cores, memoryBytes, diskBytes } = cost
   return [

@@ -5,7 +5,7 @@ import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
 import { installCommittedCore } from '#cli/shared/core.ts'
 import { secretIn } from '#cli/shared/secret.ts'
 import { snapshotLines } from '#cli/snapshot/standing.ts'
-import { documentOf } from '#dashboard/model/picture.ts'
+import { statusFromGateway } from '#dashboard/model/picture.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
@@ -68,7 +68,7 @@ async function printStatus(values: OptionValues<typeof options>): Promise<void> 
   const nextForks = await fetchNextForks(values.gatewayUrl)
   process.stdout.write(
     values.json
-      ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
+      ? `${JSON.stringify({ ...statusFromGateway(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
       : `${renderStatus(status, nextForks)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
   )
   if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'node:test'
-import type { GatewayStatus, ReplicaLine } from '#gateway/status/status.ts'
+import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
 import { fetchMasterPlaces, type MasterPlace } from '#cli/feed/master-place.ts'
 import { renderMasters, renderStatus } from './status.ts'
@@ -33,10 +33,10 @@ test('a master that nobody named is listed as such', () => {
   assert.match(rows[3] ?? '', /^m2 +is silent +– +– +not named: add it to --master$/)
 })
 
-const line = (more: Partial<ReplicaLine>): ReplicaLine => ({
+const line = (more: Partial<ReplicaSummary>): ReplicaSummary => ({
   ...{ address: '127.0.0.1:24151', id: 'r1', phase: 'ready', position: 9, head: 7, lag: 0, inFlight: 0 },
   ...{ streams: 1, routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0 },
-  ...{ conditions: [], recordVersion: 1, phaseSeconds: 60, hasHoles: false, ...more },
+  ...{ conditions: [], recordVersion: 1, phaseSeconds: 60, hasPartialState: false, ...more },
 })
 
 test('the status of replicas tells what is wrong with them in the words of /ready', () => {
@@ -105,9 +105,10 @@ async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
 }
 
 test('beside a running node the status says how far each copy is, and what still needs the client', () => {
-  const copying = (id: string, permille: number, secondsLeft: number): ReplicaLine =>
-    line({ id, hasHoles: true, chainFrom: 7, fills: [{ what: 'state', permille, secondsLeft }] })
-  const shown = (...replicas: ReplicaLine[]): string => renderStatus(gatewayStatus({ replicas, masters: [] }))
+  const copying = (id: string, permille: number, secondsLeft: number): ReplicaSummary =>
+    line({ id, hasPartialState: true, chainFrom: 7, fills: [{ what: 'state', permille, secondsLeft }] })
+  const shown = (...replicas: ReplicaSummary[]): string =>
+    renderStatus(gatewayStatus({ replicas, masters: [] }))
   const text = shown(copying('r1', 1_000, 0), copying('r2', 999, 300))
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
   assert.match(

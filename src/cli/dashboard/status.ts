@@ -1,10 +1,10 @@
 /** Fetches a gateway's status and formats it for `drover status`. */
 import { columns } from '#cli/shared/options/shown.ts'
-import { conditionText, whyAway } from '#telemetry/condition-table.ts'
+import { conditionText, notReadyReason } from '#telemetry/condition-table.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { documentOf } from '#dashboard/model/picture.ts'
+import { statusFromGateway } from '#dashboard/model/picture.ts'
 import { independenceOf } from '#dashboard/model/independence.ts'
-import type { GatewayStatus, MasterLine, ReplicaLine } from '#gateway/status/status.ts'
+import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
 import { independenceText } from './picture-text.ts'
 import { type MasterPlace, unheardMasters } from '#cli/feed/master-place.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
@@ -102,7 +102,7 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
 
 /** The same verdict as at the top of the page of `drover dashboard`. */
 function verdictOf(status: GatewayStatus): string {
-  const { title, effect } = documentOf(status, Date.now()).verdict
+  const { title, effect } = statusFromGateway(status, Date.now()).verdict
   return `${title}. ${effect}`
 }
 
@@ -112,11 +112,11 @@ const CLIENT_TEXTS = {
   silent: 'does not answer',
   away: 'is away',
   unlinked: 'unknown: the master is away',
-} as const satisfies Record<MasterLine['client'], string>
+} as const satisfies Record<MasterSummary['client'], string>
 
 /** The same state as the replica's own `/ready` reports. */
-function stateOf({ phase, conditions }: ReplicaLine): string {
-  const isAway = phase === 'ready' && whyAway(conditions) !== undefined
+function stateOf({ phase, conditions }: ReplicaSummary): string {
+  const isAway = phase === 'ready' && notReadyReason(conditions) !== undefined
   return isAway ? 'not ready' : phase
 }
 
@@ -147,7 +147,7 @@ export function renderMasters(masters: readonly MasterPlace[]): string {
 }
 
 /** How long a replica may be stopped before the feed has dropped what it needs. */
-function coverText({ feedFirst, feedCoverSeconds }: ReplicaLine): string {
+function coverText({ feedFirst, feedCoverSeconds }: ReplicaSummary): string {
   if (feedFirst === 0) return 'all of it'
   if (feedCoverSeconds === null) return '–'
   const unit = UNITS.find(({ seconds }) => feedCoverSeconds >= seconds)

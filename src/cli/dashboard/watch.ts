@@ -1,7 +1,7 @@
 /** `drover status --watch`: the dashboard in a terminal. Without a terminal it prints one screen and exits. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fetchStatus } from './status.ts'
-import { createHome, type Home } from '#cli/shared/runtime.ts'
+import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
@@ -37,11 +37,11 @@ type WatchOptions = OptionValues<typeof watchOptions>
 
 /** Redraws the view until the user quits. @throws Fault status/no-gateway, dashboard/unreachable */
 export async function watchCluster(values: WatchOptions): Promise<void> {
-  const home = createHome('status', values)
-  const { scope, clock } = home
-  if (!process.stdout.isTTY) return printOnce(values, home)
-  await runService(home, async () => {
-    const document = await follow(values, home)
+  const runtime = createRuntime('status', values)
+  const { scope, clock } = runtime
+  if (!process.stdout.isTTY) return printOnce(values, runtime)
+  await runService(runtime, async () => {
+    const document = await follow(values, runtime)
     const screen = openScreen(process.stdout)
     scope.defer(() => screen.close())
     if (process.stdin.isTTY) scope.defer(onQuitKey(process.stdin, () => process.kill(process.pid, 'SIGINT')))
@@ -55,19 +55,19 @@ export async function watchCluster(values: WatchOptions): Promise<void> {
   })
 }
 
-async function printOnce(values: WatchOptions, home: Home): Promise<void> {
+async function printOnce(values: WatchOptions, runtime: Runtime): Promise<void> {
   try {
-    const document = await follow(values, home)
+    const document = await follow(values, runtime)
     await sleep(SETTLE_MS)
     process.stdout.write(`${pictureText(document()).join('\n')}\n`)
   } finally {
-    await home.scope.close()
+    await runtime.scope.close()
   }
 }
 
 /** Resolves when there is something to show. @throws Fault status/no-gateway, dashboard/unreachable */
-async function follow(values: WatchOptions, home: Home): Promise<() => ClusterStatus> {
-  const { clock, scope } = home
+async function follow(values: WatchOptions, runtime: Runtime): Promise<() => ClusterStatus> {
+  const { clock, scope } = runtime
   const { dashboardUrl } = values
   if (dashboardUrl !== undefined) {
     const token = tokenIn(values)
@@ -80,11 +80,11 @@ async function follow(values: WatchOptions, home: Home): Promise<() => ClusterSt
     scope.spawn('follow the dashboard', (signal) => followDocument(dashboardUrl, told, { signal, token }))
     return () => agedDocument(last, clock.nowMs() - heardMs)
   }
-  const cluster = clusterIn(values, home)
+  const cluster = clusterIn(values, runtime)
   await fetchStatus(values.gatewayUrl)
   const heard = Promise.withResolvers<void>()
-  const audience = { changed: heard.resolve, isWatched: () => true, offers: () => null }
-  const document = followCluster(cluster.settings, cluster.parts(), audience, scope)
+  const audience = { changed: heard.resolve, isWatched: () => true, capabilities: () => null }
+  const document = followCluster(cluster.settings, cluster.deps(), audience, scope)
   await Promise.race([heard.promise, scope.failed])
   return document
 }

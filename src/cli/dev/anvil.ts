@@ -91,8 +91,8 @@ export async function startAnvil(
           writeFileSync(`${stateFile}.new`, state)
           renameSync(`${stateFile}.new`, stateFile)
           rmSync(unsavedFile)
-        } catch (thrown) {
-          options.log.warn('the chain of anvil was not saved', { error: messageOf(thrown) })
+        } catch (error) {
+          options.log.warn('the chain of anvil was not saved', { error: messageOf(error) })
         }
       }
     },
@@ -124,7 +124,7 @@ function refuseLostChain(dir: string, unsavedFile: string): void {
 
 async function answers(http: string, child: Child, logFile: string): Promise<void> {
   let ended: unknown
-  child.ready.catch((thrown: unknown) => (ended = thrown))
+  child.ready.catch((error: unknown) => (ended = error))
   for (const end = performance.now() + START_MS; ; ) {
     try {
       await call(http, 'eth_chainId', [])

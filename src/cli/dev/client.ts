@@ -28,8 +28,8 @@ export async function requireClient(address: string): Promise<void> {
 function isSocket(path: string): boolean {
   try {
     return statSync(path).isSocket()
-  } catch (thrown) {
-    return (thrown as NodeJS.ErrnoException).code === 'EACCES'
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EACCES'
   }
 }
 

@@ -1,6 +1,6 @@
 /** Starts the page of a dev cluster, and carries out what it orders: a kill, or blocks of anvil replaced. */
 import { Fault } from '#lib/fault.ts'
-import type { Order } from '#dashboard/page/orders.ts'
+import type { DevCommand } from '#dashboard/page/orders.ts'
 import { freePortFrom } from './free-port.ts'
 import { offerOrders } from './orders.ts'
 import type { StartedRoles } from './roles.ts'
@@ -37,7 +37,7 @@ export async function startDevDashboard(
     ...['--metrics', members.map(({ id, url }) => `${id}=${url}`).join(',')],
   )
   await dashboard.ready
-  const carryOut = async (order: Order): Promise<void> => {
+  const carryOut = async (order: DevCommand): Promise<void> => {
     if (order.kind === 'replaceBlocks') return replaceBlocks?.(BLOCKS_REPLACED)
     const pid = members.find(({ id }) => id === order.id)?.child.pid()
     if (pid !== undefined) process.kill(pid, 'SIGKILL')

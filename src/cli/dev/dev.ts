@@ -22,13 +22,13 @@ import { readGenesis } from '#cli/shared/genesis-path.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { lockFolder } from '#io/node/disk/folder-lock.ts'
+import { lockDirectory } from '#io/node/disk/folder-lock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { copyOptions } from '#replica/state-sync/options.ts'
-import { isForDevelopment as isDevClient } from '#master/source/dev-client.ts'
-import { olderBlocksIn, olderOptions } from '#replica/sync/backfill/options.ts'
+import { isDevNodeVersion as isDevClient } from '#master/source/dev-client.ts'
+import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 
@@ -115,7 +115,7 @@ const options = {
     type: 'switch',
     help: 'Print only one line of JSON, with the URLs of the gateways, replicas and dashboard, once they all respond',
   },
-  ...olderOptions,
+  ...backfillOptions,
   syncDutyCyclePercent: copyOptions.syncDutyCyclePercent,
   freeDiskBytesMin: copyOptions.freeDiskBytesMin,
   ...logOptions,
@@ -202,7 +202,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       'options/invalid',
       '--genesis is that of the chain of a client: add --client, or leave it out',
     )
-  olderBlocksIn(values) // refuses a wrong value before a role does
+  parseBackfillBlocks(values) // refuses a wrong value before a role does
   if (values.genesisPath !== undefined) {
     // Also checked here, so that an invalid file gives one clear error instead of one from each role.
     installCommittedCore()
@@ -357,7 +357,7 @@ function dataFolder(path: string | undefined, scope: Scope): string {
   const dir = resolve(path)
   try {
     mkdirSync(dir, { recursive: true })
-    scope.defer(lockFolder(dir, { code: 'dev/locked', what: 'dev cluster' }))
+    scope.defer(lockDirectory(dir, { code: 'dev/locked', what: 'dev cluster' }))
   } catch (cause) {
     if (cause instanceof Fault) throw cause
     throw new Fault(

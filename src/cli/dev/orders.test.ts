@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { Order } from '#dashboard/page/orders.ts'
+import type { DevCommand } from '#dashboard/page/orders.ts'
 import { offerOrders, type Peer, takeOffers } from './orders.ts'
 
 /** The two ends of a channel. */
@@ -19,15 +19,15 @@ test('an order is carried out by the dev cluster, and a refusal comes back with 
   const [dev, dashboard] = channel()
   const control = takeOffers(dev)
   assert.equal(control(), undefined)
-  const orders: Order[] = []
+  const orders: DevCommand[] = []
   offerOrders(dashboard, OFFERS, async (order) => {
     if (order.kind === 'replaceBlocks') throw new Error('too few blocks')
     orders.push(order)
   })
-  assert.deepEqual(control()?.offers, OFFERS)
-  await control()?.carryOut({ kind: 'kill', id: 'r1' })
+  assert.deepEqual(control()?.capabilities, OFFERS)
+  await control()?.execute({ kind: 'kill', id: 'r1' })
   assert.deepEqual(orders, [{ kind: 'kill', id: 'r1' }])
-  await assert.rejects(async () => control()?.carryOut({ kind: 'replaceBlocks' }), /too few blocks/)
+  await assert.rejects(async () => control()?.execute({ kind: 'replaceBlocks' }), /too few blocks/)
 })
 
 test('a dashboard that was started again is made the same offers', () => {
@@ -35,5 +35,5 @@ test('a dashboard that was started again is made the same offers', () => {
   offerOrders(dashboard, OFFERS, async () => {})
   const control = takeOffers(dev)
   dev.send({ kind: 'ready' })
-  assert.deepEqual(control()?.offers, OFFERS)
+  assert.deepEqual(control()?.capabilities, OFFERS)
 })

@@ -2,13 +2,13 @@
  * The channel between `drover dev` and its dashboard. The dev cluster offers faults, and the page requests
  * them. Only a child process of `drover dev` has this channel.
  */
-import type { DevOffers } from '#dashboard/contract.ts'
-import type { DevControl, Order } from '#dashboard/page/orders.ts'
+import type { DevCapabilities } from '#dashboard/contract.ts'
+import type { DevControl, DevCommand } from '#dashboard/page/orders.ts'
 
 type ToDashboard =
-  | { readonly kind: 'offers'; readonly offers: DevOffers }
+  | { readonly kind: 'offers'; readonly offers: DevCapabilities }
   | { readonly kind: 'done'; readonly id: number; readonly refusal?: string }
-type FromDashboard = { readonly kind: 'order'; readonly id: number; readonly order: Order }
+type FromDashboard = { readonly kind: 'order'; readonly id: number; readonly order: DevCommand }
 
 /** A process with an IPC channel: the child as its parent sees it, or the parent as the child does. */
 export interface Peer {
@@ -21,7 +21,7 @@ export function takeOffers(dev: Peer): () => DevControl | undefined {
   const waiting = new Map<number, (refusal: string | undefined) => void>()
   let control: DevControl | undefined
   let lastId = 0
-  const carryOut: DevControl['carryOut'] = async (order) => {
+  const carryOut: DevControl['execute'] = async (order) => {
     const { promise, resolve } = Promise.withResolvers<string | undefined>()
     const id = ++lastId
     waiting.set(id, resolve)
@@ -31,7 +31,7 @@ export function takeOffers(dev: Peer): () => DevControl | undefined {
   }
   dev.onMessage((received) => {
     const message = received as ToDashboard
-    if (message.kind === 'offers') control = { offers: message.offers, carryOut }
+    if (message.kind === 'offers') control = { capabilities: message.offers, execute: carryOut }
     if (message.kind !== 'done') return
     waiting.get(message.id)?.(message.refusal)
     waiting.delete(message.id)
@@ -42,8 +42,8 @@ export function takeOffers(dev: Peer): () => DevControl | undefined {
 /** The `drover dev` side of the channel. A restarted dashboard gets the same offers. */
 export function offerOrders(
   dashboard: Peer,
-  offers: DevOffers,
-  carryOut: (order: Order) => Promise<void>,
+  offers: DevCapabilities,
+  carryOut: (order: DevCommand) => Promise<void>,
 ): void {
   const send = (message: ToDashboard): void => dashboard.send(message)
   send({ kind: 'offers', offers })
@@ -54,7 +54,7 @@ export function offerOrders(
     const { id, order } = message
     void carryOut(order).then(
       () => send({ kind: 'done', id }),
-      (thrown: unknown) => send({ kind: 'done', id, refusal: String(thrown) }),
+      (error: unknown) => send({ kind: 'done', id, refusal: String(error) }),
     )
   })
 }

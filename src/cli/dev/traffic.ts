@@ -97,7 +97,7 @@ async function repeat(
 ): Promise<void> {
   while (!signal.aborted) {
     const started = performance.now()
-    await act().catch((thrown: unknown) => failed(String(thrown)))
+    await act().catch((error: unknown) => failed(String(error)))
     await pause(Math.max(5, everyMs - (performance.now() - started)))
   }
 }

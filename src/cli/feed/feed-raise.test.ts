@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
-import type { GatewayStatus, MasterLine, ReplicaLine } from '#gateway/status/status.ts'
+import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
 import { whyNotRaise } from './feed-raise.ts'
 
-const replica = (id: string, recordVersion: number | null): ReplicaLine => ({
+const replica = (id: string, recordVersion: number | null): ReplicaSummary => ({
   ...{ address: id, id, phase: 'ready', position: 9, head: 9, lag: 0, inFlight: 0, streams: 1 },
   ...{ routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0, conditions: [] },
-  ...{ recordVersion, phaseSeconds: 60, hasHoles: false },
+  ...{ recordVersion, phaseSeconds: 60, hasPartialState: false },
 })
-const master = (id: string, recordVersion: number | null): MasterLine => ({
+const master = (id: string, recordVersion: number | null): MasterSummary => ({
   ...{ address: id, id, client: 'there', head: 9, behind: 0, inFlight: 0, recordVersion },
   ...{ clientSeconds: 60, conditions: [] },
 })
-const status = (replicas: readonly ReplicaLine[], masters: readonly MasterLine[]): GatewayStatus =>
+const status = (replicas: readonly ReplicaSummary[], masters: readonly MasterSummary[]): GatewayStatus =>
   gatewayStatus({ replicas, masters })
 
 test('the schema of a feed is raised when every replica and master of every gateway reads the new one', () => {

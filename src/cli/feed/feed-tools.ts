@@ -142,12 +142,12 @@ function createCheck() {
       for (const { position, bytes } of records) {
         try {
           step(position, decodeRecord(bytes))
-        } catch (thrown) {
+        } catch (error) {
           throw new Fault(
             'feed/damaged',
-            `record ${position} does not hold: ${messageOf(thrown)}`,
+            `record ${position} does not hold: ${messageOf(error)}`,
             { position },
-            { cause: thrown },
+            { cause: error },
           )
         }
       }

@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
-import type { GatewayStatus, ReplicaLine } from '#gateway/status/status.ts'
+import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { whyNotTrim, whyOtherFeed } from './feed-trim.ts'
 import { fetchMasterPlaces, type MasterPlace } from './master-place.ts'
 
-const replica = (id: string, position: number | null): ReplicaLine => ({
+const replica = (id: string, position: number | null): ReplicaSummary => ({
   ...{ address: id, id, phase: position === null ? 'away' : 'ready', position },
   ...{ head: position, lag: 0, inFlight: 0, streams: 1, routable: true },
   ...{ feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0, conditions: [], recordVersion: 1 },
-  ...{ phaseSeconds: 60, hasHoles: false },
+  ...{ phaseSeconds: 60, hasPartialState: false },
 })
-const status = (...replicas: readonly ReplicaLine[]): GatewayStatus =>
+const status = (...replicas: readonly ReplicaSummary[]): GatewayStatus =>
   gatewayStatus({ replicas, masters: [] })
 const master = (id: string, needsFrom: number, seen = [id]): MasterPlace => ({
   ...{

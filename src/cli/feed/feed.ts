@@ -2,7 +2,7 @@
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { installCommittedCore } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
-import { createHome } from '#cli/shared/runtime.ts'
+import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { joinerFor } from '#cli/gossip/join.ts'
@@ -12,17 +12,17 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { urlOf } from '#lib/shown-url.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
-import { lockFolder } from '#io/node/disk/folder-lock.ts'
+import { lockDirectory } from '#io/node/disk/folder-lock.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { collectLessOften, createBufferSweeper, createProcessMemory } from '#io/node/memory/memory.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
-import { leaseText, type RecordBody } from '#feed/records/records.ts'
+import { formatLeaseId, type RecordBody } from '#feed/records/records.ts'
 import { startFeedHost } from '#feed/server/host.ts'
 import { feedHostLimits } from '#feed/server/limits.ts'
 import { feedHostOptions } from '#feed/server/options.ts'
-import { createFeedHostPages } from '#feed/server/pages.ts'
-import { checkRetention, keepRetention } from '#feed/server/retention.ts'
+import { createFeedHostEndpoints } from '#feed/server/pages.ts'
+import { checkRetention, runRetention } from '#feed/server/retention.ts'
 import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
@@ -62,18 +62,18 @@ export const feedServeCommand = defineCommand({
   limits: { ...httpLimits, ...feedHostLimits, ...gossipLimits },
   async run({ values }) {
     checkRetention(values)
-    const home = createHome('feed host', values)
-    const { log, clock, random, transport, meter, secret, scope } = home
-    const join = joinerFor(values, home)
+    const runtime = createRuntime('feed host', values)
+    const { log, clock, random, transport, meter, secret, scope } = runtime
+    const join = joinerFor(values, runtime)
     const trimSecret = trimSecretIn(values)
     if (secret !== undefined && secret === trimSecret)
       throw new Fault(
         'options/secret',
         '--secret and --trim-secret are the same: every process of the cluster could trim the feed. Choose another',
       )
-    await runService(home, async () => {
+    await runService(runtime, async () => {
       const disk = createDisk(values.dataPath)
-      scope.defer(lockFolder(values.dataPath, { code: 'feed/locked', what: 'feed' }))
+      scope.defer(lockDirectory(values.dataPath, { code: 'feed/locked', what: 'feed' }))
       const segments = await openSegmentedLog(values, { disk, random, checksum, clock, log })
       scope.defer(() => segments.close())
       scope.spawn('write the log', (signal) => segments.untilBroken(signal))
@@ -86,15 +86,15 @@ export const feedServeCommand = defineCommand({
       collectLessOften(createProcessMemory({ maxBytes: undefined }))
       scope.defer(segments.onAppend(createBufferSweeper()))
       scope.spawn('retention', (signal) =>
-        keepRetention(values, { log: segments, clock, logger: log, meter }, signal),
+        runRetention(values, { log: segments, clock, logger: log, meter }, signal),
       )
       await join?.({ name: 'feed', role: 'feed host', link: host.address })
       const { first, next } = segments.bounds()
       log.info('hosting the feed', { address: host.address, first, next })
       if (values.metricsPort === undefined) return { address: host.address }
-      const pages = await home.listen(
+      const pages = await runtime.listen(
         { host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },
-        createFeedHostPages(segments, meter),
+        createFeedHostEndpoints(segments, meter),
       )
       const metrics = urlOf(pages)
       log.info('metrics are served', { metrics })
@@ -169,8 +169,8 @@ export function describeRecord({ position, bytes }: LogRecord): string {
   try {
     const { producer, epoch, schema, body } = decodeRecord(bytes)
     return `${String(position).padStart(8)}  ${producer}/${epoch}  ${describeBody(body, schema)}`
-  } catch (thrown) {
-    return `${String(position).padStart(8)}  ${messageOf(thrown)}`
+  } catch (error) {
+    return `${String(position).padStart(8)}  ${messageOf(error)}`
   }
 }
 
@@ -190,9 +190,9 @@ function describeBody(body: RecordBody, schema: number): string {
     case 'beat':
       return `beat ${body.phase}, client at ${body.head.number} (${body.client.version})`
     case 'maintenanceLease':
-      return `asks for maintenance ${leaseText(body.lease)} of client ${body.client}: ${body.reason}${body.override ? ' (override)' : ''}`
+      return `asks for maintenance ${formatLeaseId(body.lease)} of client ${body.client}: ${body.reason}${body.override ? ' (override)' : ''}`
     case 'maintenanceRelease':
-      return `ends maintenance ${leaseText(body.lease)}`
+      return `ends maintenance ${formatLeaseId(body.lease)}`
     case 'schemaRaise':
       return `raises the schema of the feed to ${schema}`
     case 'fence':

@@ -67,8 +67,8 @@ async function fetchMasterPlace(url: string, secret: string | undefined): Promis
     const needsFrom = Number(position) === KEPT_NOTHING ? 0 : Number(position) + 1
     const states = Object.fromEntries(masters.map((one) => [one.master, one.why ?? 'serves']))
     return { kind: 'kept', url, id: master, needsFrom, seen, states, source, conditions }
-  } catch (thrown) {
-    return { kind: 'silent', url, why: messageOf(thrown) } // away, behind a secret, or no master
+  } catch (error) {
+    return { kind: 'silent', url, why: messageOf(error) } // away, behind a secret, or no master
   }
 }
 const POSITION = /^drover_master_checkpoint_position (\d+)$/m

@@ -1,5 +1,5 @@
 /** `drover gateway`: one endpoint in front of all replicas. */
-import { createHome } from '#cli/shared/runtime.ts'
+import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { openDirectory } from '#cli/shared/members.ts'
@@ -76,9 +76,9 @@ export const gatewayCommand = defineCommand({
     ...{ ...gossipLimits, ...routingLimits, ...accessLimits },
   },
   async run({ values }) {
-    const home = createHome(values.id, values)
-    const { log, clock, meter, scope } = home
-    const join = joinerFor(values, home)
+    const runtime = createRuntime(values.id, values)
+    const { log, clock, meter, scope } = runtime
+    const join = joinerFor(values, runtime)
     const outside = outsideFor(values, scope)
     let started: Gateway | undefined
     let readAgain: (() => void) | undefined
@@ -97,22 +97,22 @@ export const gatewayCommand = defineCommand({
       )
       collectLessOften(memory)
       await lowerPriority(POOL, COMPRESSION_NICE)
-      const tracer = await tracerFor(values, 'drover-gateway', home)
-      const sharing = await sharingFor(values, home)
+      const tracer = await tracerFor(values, 'drover-gateway', runtime)
+      const sharing = await sharingFor(values, runtime)
       // The gateway closes after the listener, so that it can finish the requests in flight.
       const own = openScope('gateway')
       scope.spawn('stand between users and replicas', () => own.failed)
       scope.defer(() => own.close())
       const gateway = startGateway(
-        { ...values, secret: home.secret },
+        { ...values, secret: runtime.secret },
         {
           sharing,
-          transport: home.transport,
+          transport: runtime.transport,
           directory: opened.directory,
-          unlisted: member && (() => unlistedReplicas(member.knowledge)),
+          unlisted: member && (() => unlistedReplicas(member.membership)),
           clock,
           outside,
-          random: home.random,
+          random: runtime.random,
           log,
           meter,
           memory: startMemoryGuard({ memory, clock, log, meter }, scope),
@@ -121,11 +121,11 @@ export const gatewayCommand = defineCommand({
         own,
       )
       started = gateway
-      if (member !== undefined) tellTrends(member, gateway, home)
-      const urls = await openPorts(values, gateway, home)
+      if (member !== undefined) tellTrends(member, gateway, runtime)
+      const urls = await openPorts(values, gateway, runtime)
       log.info('answering', urls)
       return urls
     }
-    await runService(home, start, { onHangup })
+    await runService(runtime, start, { onHangup })
   },
 })

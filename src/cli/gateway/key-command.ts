@@ -8,12 +8,12 @@ import {
   ANONYMOUS,
   addApiKey,
   changeApiKey,
-  type KeyTerms,
+  type KeyPolicy,
   listApiKeys,
   removeApiKey,
 } from '#control/client/api-keys.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { digestOf } from '#gateway/auth/accounts.ts'
+import { hashApiKey } from '#gateway/auth/accounts.ts'
 import { checkMethods } from './key-sources.ts'
 
 const KEY_BYTES = 24
@@ -74,7 +74,7 @@ export const apiKeyCommand = clientCommand({
     if (verb === 'add' && name !== ANONYMOUS) {
       installCommittedCore()
       const key = randomBytes(KEY_BYTES).toString('hex')
-      await addApiKey(control, name, { digest: digestOf(key), ...terms })
+      await addApiKey(control, name, { digest: hashApiKey(key), ...terms })
       return say([key])
     }
     if (verb === 'add') await addApiKey(control, name, terms)
@@ -87,7 +87,7 @@ export const apiKeyCommand = clientCommand({
   },
 })
 
-function termsIn(values: OptionValues<typeof options>): KeyTerms {
+function termsIn(values: OptionValues<typeof options>): KeyPolicy {
   const terms = (Object.keys(options) as (keyof typeof options)[]).flatMap((name): [string, unknown][] => {
     const value = values[name]
     if (value === undefined) return []

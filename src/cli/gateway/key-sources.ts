@@ -2,40 +2,44 @@
 import { readFileSync } from 'node:fs'
 import * as v from 'valibot'
 import type { ControlSettings } from '#cli/control/open.ts'
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import {
   ANONYMOUS,
   type ApiKey,
   type ApiKeys,
-  followApiKeys,
-  KEY_TEXT,
-  whatIsWrong,
+  watchApiKeys,
+  API_KEY_PATTERN,
+  validateApiKey,
 } from '#control/client/api-keys.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { digestOf } from '#gateway/auth/accounts.ts'
-import { methodsLike } from '#gateway/auth/costs.ts'
+import { hashApiKey } from '#gateway/auth/accounts.ts'
+import { methodsMatching } from '#gateway/auth/costs.ts'
 import { followFiles } from './follow-files.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
 const entryShape = v.pipe(
   v.tuple([v.string(), v.unknown()]),
-  v.check(([name, key]) => whatIsWrong(name, key) === undefined),
+  v.check(([name, key]) => validateApiKey(name, key) === undefined),
 )
 
 /** Resolves when `take` has had its first table. @throws Fault options/keys, options/control */
 export async function followKeys(
   values: { readonly keys: string } & Partial<ControlSettings>,
   take: (keys: ApiKeys) => void,
-  home: Home,
+  runtime: Runtime,
 ): Promise<void> {
   const { keys: source } = values
-  if (source !== 'control') return followFiles([source], () => take(readKeys(source)), home)
+  if (source !== 'control') return followFiles([source], () => take(readKeys(source)), runtime)
   if (values.control === undefined) throw wrong('--keys control needs --control')
   const { cacheOf, openControl } = await import('#cli/control/open.ts')
   const settings = values as ControlSettings
-  const copy = cacheOf<[string, ApiKey][]>({ name: 'keys', shape: v.array(entryShape) }, settings, home.log)
-  const control = openControl(settings, home.log)
-  home.scope.defer(() => control.close())
+  const copy = cacheOf<[string, ApiKey][]>(
+    { name: 'keys', shape: v.array(entryShape) },
+    settings,
+    runtime.log,
+  )
+  const control = openControl(settings, runtime.log)
+  runtime.scope.defer(() => control.close())
   const first = Promise.withResolvers<void>()
   const fresh = (keys: ApiKeys): void => {
     take(keys)
@@ -45,8 +49,8 @@ export async function followKeys(
   const kept = copy.read()
   if (kept !== undefined) take(new Map(kept))
   // The copy may hold a key that has since been removed, so wait for the store first.
-  const timer = kept && home.clock.after(settings.controlTimeoutMs, first.resolve)
-  home.scope.spawn('follow the API keys', (signal) => followApiKeys(fresh, { ...home, control }, signal))
+  const timer = kept && runtime.clock.after(settings.controlTimeoutMs, first.resolve)
+  runtime.scope.spawn('follow the API keys', (signal) => watchApiKeys(fresh, { ...runtime, control }, signal))
   await first.promise
   timer?.cancel()
 }
@@ -55,10 +59,10 @@ function readKeys(path: string): ApiKeys {
   let rows: unknown
   try {
     rows = JSON.parse(readFileSync(path, 'utf8'))
-  } catch (thrown) {
+  } catch (error) {
     // The message of a syntax error quotes the file.
     throw wrong(
-      `${path} ${thrown instanceof SyntaxError ? 'is not JSON' : `cannot be read: ${messageOf(thrown)}`}`,
+      `${path} ${error instanceof SyntaxError ? 'is not JSON' : `cannot be read: ${messageOf(error)}`}`,
     )
   }
   if (!isObject(rows)) throw wrong(`${path} must hold keys by their names: ${EXAMPLE}`)
@@ -72,10 +76,10 @@ function keyOf(name: string, row: unknown): ApiKey {
   if (!isObject(row)) throw wrong(`each API key must be an object: ${EXAMPLE}`)
   const { key: text, ...terms } = row
   const isPlain = name !== ANONYMOUS && terms['digest'] === undefined
-  if (isPlain && !(typeof text === 'string' && KEY_TEXT.test(text)))
+  if (isPlain && !(typeof text === 'string' && API_KEY_PATTERN.test(text)))
     throw wrong(`the API key ${name} needs a "key" of 16 to 128 letters, digits, dashes or underscores`)
-  const key = isPlain ? { ...terms, digest: digestOf(text as string) } : row
-  const why = whatIsWrong(name, key)
+  const key = isPlain ? { ...terms, digest: hashApiKey(text as string) } : row
+  const why = validateApiKey(name, key)
   if (why !== undefined) throw wrong(why)
   checkMethods(key)
   return key
@@ -83,7 +87,7 @@ function keyOf(name: string, row: unknown): ApiKey {
 
 /** A misspelt method in `deny` would be allowed. @throws Fault options/keys */
 export function checkMethods({ allow = [], deny = [] }: ApiKey): void {
-  const unknown = [...allow, ...deny].find((pattern) => methodsLike(pattern).length === 0)
+  const unknown = [...allow, ...deny].find((pattern) => methodsMatching(pattern).length === 0)
   if (unknown !== undefined) throw wrong(`"${unknown}" matches no method: see docs/rpc.md`)
 }
 

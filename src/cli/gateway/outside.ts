@@ -3,11 +3,11 @@ import { Fault } from '#lib/fault.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import type { OptionValues } from '#lib/options.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { GatewayParts } from '#gateway/gateway.ts'
+import type { GatewayDeps } from '#gateway/gateway.ts'
 import type { routeOptions } from '#gateway/forward/options.ts'
 
 /** @throws Fault options/invalid */
-export function outsideFor(values: OptionValues<typeof routeOptions>, scope: Scope): GatewayParts['outside'] {
+export function outsideFor(values: OptionValues<typeof routeOptions>, scope: Scope): GatewayDeps['outside'] {
   const upstream = checked(values.upstreams, '--upstreams')
   const relay = checked(values.privateRelays, '--private-relays')
   const http = createHttpClient()

@@ -5,14 +5,14 @@ import { WebSocket } from 'ws'
 import { gatewayCommand } from './gateway.ts'
 import { parseOptions } from '#cli/shared/options/parse.ts'
 import { loadAddon } from '#cli/shared/core.ts'
-import { createHome } from '#cli/shared/runtime.ts'
+import { createRuntime } from '#cli/shared/runtime.ts'
 import type { ChainEvents, Consumer } from '#rpc/subscriptions/chain-events.ts'
 import type { Cursor } from '#rpc/subscriptions/resume/cursor.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { openStage, rpc } from '#gateway/testing/stage.ts'
+import { openHarness, rpc } from '#gateway/testing/stage.ts'
 import { openPorts } from './ports.ts'
 
-type Values = Parameters<typeof openPorts>[0] & Parameters<typeof createHome>[1]
+type Values = Parameters<typeof openPorts>[0] & Parameters<typeof createRuntime>[1]
 
 const addon = loadAddon()
 const skip = addon === undefined && 'this platform has no native addon'
@@ -21,22 +21,22 @@ test("a gateway's notifications leave through the native addon", { skip }, async
   const sendAll = t.mock.method(addon ?? assert.fail(), 'sendAll')
   const values = parseOptions(gatewayCommand.options, { args: ['--port', '0'], environment: {} })
     .values as unknown as Values
-  const home = createHome('test', values)
-  await using stage = await openStage({ replicas: [{ says: () => undefined }] })
+  const runtime = createRuntime('test', values)
+  await using stage = await openHarness({ replicas: [{ respond: () => undefined }] })
   const { gateway } = stage
   const consumers: Consumer[] = []
   const events: ChainEvents = {
     ...gateway.sockets.events,
     open: (_id, _interest, one) => consumers.push(one),
   }
-  await using _ = home.scope
-  const { http } = await openPorts(values, { ...gateway, sockets: { ...gateway.sockets, events } }, home)
+  await using _ = runtime.scope
+  const { http } = await openPorts(values, { ...gateway, sockets: { ...gateway.sockets, events } }, runtime)
   const user = new WebSocket(String(http))
   await once(user, 'open')
   user.send(JSON.stringify(rpc('eth_subscribe', ['newHeads'])))
   await once(user, 'message')
 
-  consumers[0]?.tell(utf8('"a head"'), {} as Cursor)
+  consumers[0]?.notify(utf8('"a head"'), {} as Cursor)
 
   assert.match(String(await once(user, 'message')), /a head/)
   assert.equal(sendAll.mock.callCount(), 1)

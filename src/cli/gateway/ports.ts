@@ -1,5 +1,5 @@
 /** Opens the ports of a gateway: the public one behind its guard, and the one for operators. */
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { certificateFrom } from '#cli/shared/tls.ts'
 import { loadAddon } from '#cli/shared/core.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
@@ -7,11 +7,11 @@ import { messageOf } from '#lib/fault.ts'
 import { urlOf } from '#lib/shown-url.ts'
 import { openLineFile } from '#telemetry/node/line-file.ts'
 import { createWebSocketServer } from '#io/node/web-socket/server.ts'
-import { logTrouble } from '#io/logger.ts'
+import { createProblemLog } from '#io/logger.ts'
 import { type HttpListener, offersUpgrade, type ServerCertificate } from '#io/net/http.ts'
 import { Accounts } from '#gateway/auth/accounts.ts'
 import { type Audit, createAudit } from '#gateway/auth/audit.ts'
-import { type Costs, costsIn } from '#gateway/auth/costs.ts'
+import { type Costs, parseCosts } from '#gateway/auth/costs.ts'
 import { Guard } from '#gateway/auth/guard.ts'
 import { accessLimits } from '#gateway/auth/limits.ts'
 import type { Gateway } from '#gateway/gateway.ts'
@@ -27,10 +27,10 @@ type Values = EdgeOptions & GatewayOptions
 export async function openPorts(
   values: Values,
   gateway: Gateway,
-  home: Home,
+  runtime: Runtime,
 ): Promise<Record<string, string>> {
   const { bodyBytesMax, adminHost, adminPort } = values
-  const { guard, accounts } = await guardFor(values, gateway, home)
+  const { guard, accounts } = await guardFor(values, gateway, runtime)
   const sockets = createWebSocketServer({ messageBytesMax: bodyBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
   const handle: typeof rpc = (request) =>
@@ -40,34 +40,36 @@ export async function openPorts(
   const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
 
   let open: HttpListener | undefined
-  const certificate = followCertificate(values, (renewed) => open?.renew?.(renewed), home)
+  const certificate = followCertificate(values, (renewed) => open?.renew?.(renewed), runtime)
   const place = { host: values.host, port: values.port, certificate }
-  open = await home.listen({ ...common, ...place, gate: guard.gate(gateway.gate) }, guard.handler(handle))
+  open = await runtime.listen({ ...common, ...place, gate: guard.gate(gateway.gate) }, guard.handler(handle))
   const http = urlOf(open, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { http }
-  const admin = await home.listen({ ...common, host: adminHost, port: adminPort }, (request) =>
+  const admin = await runtime.listen({ ...common, host: adminHost, port: adminPort }, (request) =>
     request.target === '/keys' ? json(200, JSON.stringify(accounts?.usage() ?? {})) : handle(request),
   )
   return { http, admin: urlOf(admin) }
 }
 
-async function guardFor(values: Values, gateway: Gateway, home: Home) {
+async function guardFor(values: Values, gateway: Gateway, runtime: Runtime) {
   const { keys, adminPort, trustedProxies } = values
-  const costs = costsIn(values.costs)
-  const audit = await auditFor({ ...values, costs }, gateway, home)
+  const costs = parseCosts(values.costs)
+  const audit = await auditFor({ ...values, costs }, gateway, runtime)
   const accounts = keys === undefined ? undefined : new Accounts()
   if (keys !== undefined)
     await followKeys(
       { ...values, keys },
       (table) => accounts?.set(table).forEach((change) => audit?.keyChanged(change)),
-      home,
+      runtime,
     )
   if (keys !== undefined && adminPort === undefined)
-    home.log.warn('with --keys, /metrics and /status are served only at an --admin-port, and there is none')
+    runtime.log.warn(
+      'with --keys, /metrics and /status are served only at an --admin-port, and there is none',
+    )
   const pages = (keys ?? adminPort) === undefined ? 'all' : 'public'
   const guard = new Guard(
     { costs, trustedProxies, pages },
-    { ...home, accounts, audit, metrics: gateway.metrics },
+    { ...runtime, accounts, audit, metrics: gateway.metrics },
   )
   return { guard, accounts }
 }
@@ -75,19 +77,19 @@ async function guardFor(values: Values, gateway: Gateway, home: Home) {
 async function auditFor(
   { auditPath, audit: level, auditBytesMax, costs }: Omit<Values, 'costs'> & { readonly costs: Costs },
   { metrics }: Gateway,
-  { clock, log, scope }: Home,
+  { clock, log, scope }: Runtime,
 ): Promise<Audit | undefined> {
   if (auditPath === undefined) return undefined
-  const trouble = logTrouble(log, {
-    says: 'the audit log loses lines',
-    over: 'the audit log is written again',
+  const trouble = createProblemLog(log, {
+    message: 'the audit log loses lines',
+    resolved: 'the audit log is written again',
   })
   const file = await openLineFile(auditPath, {
     ...{ bytesMax: auditBytesMax, queuedBytesMax: accessLimits.auditQueueBytesMax.value },
-    written: trouble.over,
+    written: trouble.resolved,
     lost(lines, cause) {
       metrics.auditLinesDropped.add(lines)
-      trouble.met({ error: messageOf(cause) })
+      trouble.report({ error: messageOf(cause) })
     },
   })
   scope.defer(file.flushed)
@@ -98,11 +100,11 @@ async function auditFor(
 function followCertificate(
   { httpsCertPath, httpsKeyPath }: Values,
   renewed: (certificate: ServerCertificate) => void,
-  home: Home,
+  runtime: Runtime,
 ): ServerCertificate | undefined {
   const paths = [httpsCertPath, httpsKeyPath].filter((path) => path !== undefined)
   let certificate: ServerCertificate | undefined
   const load = (): void => renewed((certificate = certificateFrom('https', httpsCertPath, httpsKeyPath)))
-  if (paths.length > 0) followFiles(paths, load, home)
+  if (paths.length > 0) followFiles(paths, load, runtime)
   return certificate
 }

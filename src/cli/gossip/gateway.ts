@@ -1,9 +1,9 @@
 /** A gateway as a member. It finds replicas and masters, and tells what its users ask for. */
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { createDirectory, type Directory, type MemberRole, type Members } from '#link/directory.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { directoryIn } from '#gossip/membership/services.ts'
+import { directoryOf } from '#gossip/membership/services.ts'
 import { trendOf } from '#gossip/membership/trending.ts'
 import type { Member } from '#gossip/member.ts'
 
@@ -13,13 +13,13 @@ const UNLINKED_SECONDS_MAX = 60
 
 /** @param status undefined until the gateway has started */
 export function followDirectory(member: Member, status: () => GatewayStatus | undefined): Directory {
-  const { knowledge } = member
+  const { membership } = member
   let members: Members = { replica: [], master: [] }
   const directory = createDirectory(members)
   member.watch(() => {
-    const found = directoryIn(knowledge)
-    const known = new Set(knowledge.members().map(({ card }) => card.link))
-    const remembered = new Set([...knowledge.table.rows.values()].map(({ card }) => card.link))
+    const found = directoryOf(membership)
+    const known = new Set(membership.members().map(({ record }) => record.link))
+    const remembered = new Set([...membership.table.rows.values()].map(({ record }) => record.link))
     // A member with a successor stays only while its link is up: it may be a twin with the same name.
     const stays = (link: string): boolean =>
       !known.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
@@ -39,9 +39,9 @@ function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: n
   ].some(({ address }) => address === link)
 }
 
-export function tellTrends(member: Member, gateway: Gateway, { clock, scope }: Home): void {
+export function tellTrends(member: Member, gateway: Gateway, { clock, scope }: Runtime): void {
   scope.spawn('tell what users ask for', async (signal) => {
     for (; ; await clock.sleep(TREND_EVERY_MS, signal))
-      member.knowledge.tell('trend', trendOf(gateway.takeTopics()))
+      member.membership.setFact('trend', trendOf(gateway.takeUsageSamples()))
   })
 }

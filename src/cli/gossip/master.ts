@@ -1,9 +1,9 @@
 /** A master as a member. It names cluster, feed and genesis, and finds the replicas that have the whole state. */
 import { readFileSync } from 'node:fs'
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import type { Follower } from '#master/follower.ts'
 import type { MasterOptions } from '#master/options.ts'
-import { linksOf, stateGivers } from '#gossip/membership/services.ts'
+import { linksOf, stateServers } from '#gossip/membership/services.ts'
 import type { Member } from '#gossip/member.ts'
 import { advertised, type Join } from './join.ts'
 
@@ -11,15 +11,15 @@ import { advertised, type Join } from './join.ts'
 const PATIENCE_MS = 10_000
 const LOOK_EVERY_MS = 50
 
-export function masterMember(options: MasterOptions, join: Join, { clock, scope }: Home) {
+export function masterMember(options: MasterOptions, join: Join, { clock, scope }: Runtime) {
   // When a whole cluster starts again, a master may meet a gap before any replica is up. It must then wait, because
   // every replica would lose its copy if the feed skipped the gap. So only another whole copy replaces these.
   let givers = join.notes.before.givers ?? []
   let joinedMs = clock.nowMs()
-  const follow = ({ knowledge }: Member): void => {
+  const follow = ({ membership }: Member): void => {
     const found = linksOf(
-      stateGivers(knowledge).filter(({ card }) => card.state === 'whole'),
-      knowledge,
+      stateServers(membership).filter(({ record }) => record.state === 'whole'),
+      membership,
     )
     if (found.length === 0) return
     givers = found
@@ -27,23 +27,23 @@ export function masterMember(options: MasterOptions, join: Join, { clock, scope 
   }
   return {
     /** Link addresses. */
-    async findGivers(): Promise<readonly string[]> {
+    async findStateServers(): Promise<readonly string[]> {
       while (givers.length === 0 && clock.nowMs() - joinedMs < PATIENCE_MS)
         await clock.sleep(LOOK_EVERY_MS, scope.signal)
       return givers
     },
     /** Joins only when the feed has told the cluster, so that a foreign overlay refuses this master. */
-    async run(standing: Follower['standing'], signal: AbortSignal): Promise<void> {
+    async run(standing: Follower['statusSource'], signal: AbortSignal): Promise<void> {
       while (standing.now() === undefined) await clock.sleep(LOOK_EVERY_MS, signal)
       const { cluster, chainId, generation } = await standing.joined
       const { id: name, link, feed, genesisPath } = options
-      const card = { name, role: 'master', cluster, link, isDevNode: standing.now()?.isForDevelopment }
+      const card = { name, role: 'master', cluster, link, isDevNode: standing.now()?.isDevNode }
       joinedMs = clock.nowMs()
       const member = await join(card, () => ({ head: standing.now()?.clientNumber, generation }))
       // First the genesis: a feed without one means that it began beside a living client.
       if (genesisPath !== undefined) member.offerGenesis(readFileSync(genesisPath, 'utf8'))
       member.announce({
-        feed: { address: advertised(feed, member.knowledge.self), chainId: Number(chainId) },
+        feed: { address: advertised(feed, member.membership.self), chainId: Number(chainId) },
       })
       member.watch(() => follow(member))
     },

@@ -6,7 +6,7 @@ import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { visit } from '#gossip/visit.ts'
+import { inspectGossip } from '#gossip/visit.ts'
 import { QUERY_TIME_MAX_MS } from '#gossip/codec/frames.ts'
 import { reportText } from './report-text.ts'
 
@@ -59,7 +59,7 @@ export async function printMembers(
   if (values.join.length === 0)
     throw new Fault('options/missing', '--members requires --join with the gossip address of any member')
   for (const address of values.join) checkOverlayAddress(address, '--join')
-  const report = await visit(
+  const report = await inspectGossip(
     {
       ...values,
       secret: secretIn(values),

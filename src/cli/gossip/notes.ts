@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as v from 'valibot'
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
@@ -37,16 +37,16 @@ export interface Notes {
   keep(change: Noted): void
 }
 
-export function openNotes(folder: string | undefined, { log, scope }: Home): Notes {
+export function openNotes(folder: string | undefined, { log, scope }: Runtime): Notes {
   if (folder === undefined) return { before: {}, keep() {} }
   const path = join(folder, FILE)
-  const warn = (thrown: unknown): void =>
-    log.warn('the notes of the overlay cannot be used', { path, error: messageOf(thrown) })
+  const warn = (error: unknown): void =>
+    log.warn('the notes of the overlay cannot be used', { path, error: messageOf(error) })
   let noted: Noted = {}
   try {
     if (existsSync(path)) noted = parseGossip(shape, JSON.parse(readFileSync(path, 'utf8')))
-  } catch (thrown) {
-    warn(thrown)
+  } catch (error) {
+    warn(error)
   }
   let written = Promise.resolve()
   let [isQueued, hasFailed] = [false, false]
@@ -55,8 +55,8 @@ export function openNotes(folder: string | undefined, { log, scope }: Home): Not
     try {
       await createDisk(folder).replace(FILE, utf8(JSON.stringify(noted)))
       hasFailed = false
-    } catch (thrown) {
-      if (!hasFailed) warn(thrown)
+    } catch (error) {
+      if (!hasFailed) warn(error)
       hasFailed = true
     }
   }

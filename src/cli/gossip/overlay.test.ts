@@ -4,13 +4,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { installCommittedCore } from '#cli/shared/core.ts'
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { openDirectory } from '#cli/shared/members.ts'
 import { silent } from '#io/logger.ts'
 import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import { openScope } from '#lib/scope.ts'
-import { createHerd } from '#gossip/testing/herd.ts'
-import { BOARD_BYTES } from '#store/progress/shared-status.ts'
+import { createTestCluster } from '#gossip/testing/herd.ts'
+import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { followDirectory } from './gateway.ts'
 import { type Join, joinerFor } from './join.ts'
 import { masterMember } from './master.ts'
@@ -20,24 +20,24 @@ installCommittedCore()
 
 /** A master beside its feed host on one machine, a replica with the state on a second, and this process on a third. */
 async function cluster(folder: { dataPath?: string } = {}) {
-  const { clock, network, random, start } = createHerd()
+  const { clock, network, random, start } = createTestCluster()
   const at = (listen: string) => ({ listen, contacts: ['a:1'], secret: 'a secret of this test' })
   const feed = { address: '127.0.0.1:8650', chainId: 7 }
   const { member: host } = await start(0, {
     ...at('a:1'),
-    card: { name: 'feed', role: 'feed host', link: 'a:8650' },
+    record: { name: 'feed', role: 'feed host', link: 'a:8650' },
   })
   const master = await start(1, {
     ...at('a:2'),
-    card: { name: 'm1', role: 'master', link: 'a:8641', cluster: 'ours', feed },
+    record: { name: 'm1', role: 'master', link: 'a:8641', cluster: 'ours', feed },
   })
   const { member } = await start(2, {
     ...at('b:1'),
-    card: { name: 'r1', role: 'replica', link: 'b:8556', state: 'whole' },
+    record: { name: 'r1', role: 'replica', link: 'b:8556', state: 'whole' },
   })
   await clock.advance(2_000)
   const scope = openScope('test')
-  const home = {
+  const runtime = {
     clock,
     random,
     scope,
@@ -45,13 +45,13 @@ async function cluster(folder: { dataPath?: string } = {}) {
     log: silent,
     meter: createProcessMeter({ clock, log: silent, scope }),
     secret: at('').secret,
-  } as unknown as Home
-  const joiner = joinerFor({ join: ['a:1'], gossipListen: 'c:1', ...folder }, home) as Join
+  } as unknown as Runtime
+  const joiner = joinerFor({ join: ['a:1'], gossipListen: 'c:1', ...folder }, runtime) as Join
   return {
     clock,
     network,
     start,
-    home,
+    runtime,
     joiner,
     host,
     master,
@@ -82,9 +82,9 @@ async function replicaIn(stage: Stage, options: object, withinMs: number) {
     },
     ...options,
   }
-  const board = new SharedArrayBuffer(BOARD_BYTES)
+  const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const [joined] = await Promise.all([
-    joinAsReplica(given as never, { join: stage.joiner, board }, stage.home),
+    joinAsReplica(given as never, { join: stage.joiner, sharedStatus }, stage.runtime),
     stage.clock.advance(withinMs),
   ])
   return joined
@@ -93,8 +93,8 @@ async function replicaIn(stage: Stage, options: object, withinMs: number) {
 async function replicaWith(options: object) {
   await using stage = await cluster()
   const joined = await replicaIn(stage, options, 1_000)
-  assert.equal(stage.member.knowledge.table.rows.get('c:1')?.card.link, 'c:8556')
-  return [joined.options.feed, joined.found().masters, joined.found().state?.givers]
+  assert.equal(stage.member.membership.table.rows.get('c:1')?.record.link, 'c:8556')
+  return [joined.options.feed, joined.found().masters, joined.found().state?.servers]
 }
 
 test('a replica finds a feed that its machine reaches, masters and state, and each of its own options wins', async () => {
@@ -136,11 +136,11 @@ test('a replica with --block-history waits for a master, however long that takes
 
 test('a gateway finds the role that its options do not name', async () => {
   await using stage = await cluster()
-  const parts = { ...stage.home, found: followDirectory(stage.member, () => undefined) }
+  const deps = { ...stage.runtime, found: followDirectory(stage.member, () => undefined) }
   const { directory } = openDirectory(
     { replicas: ['x:1'], masters: [], membersPath: undefined },
-    parts,
-    parts.scope,
+    deps,
+    deps.scope,
   )
   const seen: string[] = []
   for (const role of ['replica', 'master'] as const) directory.watch(role, (links) => seen.push(...links))
@@ -154,7 +154,7 @@ test('a gateway keeps a member that the overlay has forgotten, while its own lin
   const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 900 }] }) as never
   followDirectory(stage.member, status).watch('master', (links) => (listed = links))
   cutAll(stage)
-  stage.member.knowledge.table.forget('a:2')
+  stage.member.membership.table.forget('a:2')
   await stage.clock.advance(2_000)
   assert.deepEqual(listed, ['a:8641'])
   client = 'unlinked'
@@ -168,16 +168,16 @@ test('a gateway drops a killed member that is back at another address, once its 
   let listed: readonly string[] = []
   const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 1 }] }) as never
   followDirectory(stage.member, status).watch('master', (links) => (listed = links))
-  const card = { name: 'm1', role: 'master', link: 'd:8641' }
+  const record = { name: 'm1', role: 'master', link: 'd:8641' }
   stage.master.member.links.close()
   const { member } = await stage.start(3, {
     listen: 'd:1',
     contacts: ['a:1'],
-    secret: stage.home.secret,
-    card,
+    secret: stage.runtime.secret,
+    record,
   })
   await stage.clock.advance(1_000)
-  for (const voter of [member, stage.member, stage.host]) voter.witness.vote('a:2')
+  for (const voter of [member, stage.member, stage.host]) voter.failureDetector.vote('a:2')
   await stage.clock.advance(1_000)
   assert.deepEqual(listed, ['d:8641', 'a:8641'])
   client = 'unlinked'
@@ -188,12 +188,12 @@ test('a gateway drops a killed member that is back at another address, once its 
 test('members that start alone know cluster, peers, feed and givers of state from their last life', async (t) => {
   const dataPath = mkdtempSync(join(tmpdir(), 'drover-notes-'))
   t.after(() => rmSync(dataPath, { recursive: true }))
-  const masterIn = ({ joiner, home }: Stage) =>
-    masterMember({ id: 'm2', feed: 'a:8650' } as never, joiner, home)
+  const masterIn = ({ joiner, runtime }: Stage) =>
+    masterMember({ id: 'm2', feed: 'a:8650' } as never, joiner, runtime)
   {
     await using stage = await cluster({ dataPath })
     const standing = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
-    await masterIn(stage).run(standing as never, stage.home.scope.signal)
+    await masterIn(stage).run(standing as never, stage.runtime.scope.signal)
     await stage.clock.advance(2_000)
   }
   {
@@ -202,12 +202,12 @@ test('members that start alone know cluster, peers, feed and givers of state fro
   }
   await using stage = await cluster({ dataPath })
   cutAll(stage)
-  assert.deepEqual(await masterIn(stage).findGivers(), ['b:8556'])
+  assert.deepEqual(await masterIn(stage).findStateServers(), ['b:8556'])
   const { feed, masters } = (await replicaIn(stage, {}, 11_000)).options
   assert.deepEqual([feed, masters, stage.joiner.notes.before.cluster], ['a:8650', ['a:8641'], 'ours'])
   stage.network.heal('b:1')
   await stage.clock.advance(30_000)
-  assert.ok(stage.member.knowledge.table.rows.has('c:1'))
+  assert.ok(stage.member.membership.table.rows.has('c:1'))
 })
 
 test('addresses that other members cannot dial are refused', () => {
@@ -217,5 +217,5 @@ test('addresses that other members cannot dial are refused', () => {
     [{ join: [], gossipListen: '0.0.0.0:8600' }, /--gossip-listen: members cannot dial/],
     [{ join: [], gossipListen: '10.0.0.1:8600' }, /secret/],
   ] as const
-  for (const [options, message] of wrong) assert.throws(() => joinerFor(options, {} as Home), message)
+  for (const [options, message] of wrong) assert.throws(() => joinerFor(options, {} as Runtime), message)
 })

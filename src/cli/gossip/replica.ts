@@ -4,23 +4,23 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { openOwnChunks } from '#cli/snapshot/support/places.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
-import { logTrouble } from '#io/logger.ts'
+import { createProblemLog } from '#io/logger.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
-import { olderBlocksIn, type OlderOptions } from '#replica/sync/backfill/options.ts'
+import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { CopyOptions } from '#replica/state-sync/options.ts'
-import type { Found } from '#replica/state-sync/sources.ts'
-import { chainIn, linksOf, snapshotGivers, stateGivers } from '#gossip/membership/services.ts'
+import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
+import { discoverChain, linksOf, snapshotServers, stateServers } from '#gossip/membership/services.ts'
 import type { Member } from '#gossip/member.ts'
 import type { OverlayOptions } from '#gossip/options.ts'
 import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
 import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
 import { type BaseOptions, OVERLAY } from '#snapshot/options.ts'
-import { createBoard } from '#store/progress/shared-status.ts'
-import type { Pulse } from '#gossip/codec/facts.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
+import type { HealthReport } from '#gossip/codec/facts.ts'
 import { tellFound } from './found.ts'
 import type { Join } from './join.ts'
 import type { Noted, Notes } from './notes.ts'
@@ -38,30 +38,30 @@ const LEVEL_MS = 3_000
 const JOIN_POINT_GIVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
-type Given = ReplicaOptions & CopyOptions & OlderOptions & BaseOptions & OverlayOptions
+type Given = ReplicaOptions & CopyOptions & BackfillOptions & BaseOptions & OverlayOptions
 type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 
 export interface Joined {
   readonly overlay: string
   /** The given options, or else the found ones. */
   readonly options: Filled
-  readonly found: () => Found
+  readonly found: () => DiscoveredPeers
 }
 
 /** @throws Fault handshake/* if all contacts refuse this replica, and those of Join */
 export async function joinAsReplica(
   given: Given,
-  { join, board: boardMemory }: { readonly join: Join; readonly board: SharedArrayBuffer },
-  home: Home,
+  { join, sharedStatus: boardMemory }: { readonly join: Join; readonly sharedStatus: SharedArrayBuffer },
+  runtime: Runtime,
 ): Promise<Joined> {
   const member = await join(
     { name: given.id, role: 'replica', link: given.link, isStarting: true },
-    pulseOf(home),
+    pulseOf(runtime),
   )
-  const { knowledge } = member
-  const untilMs = home.clock.nowMs() + (given.join.length > 0 ? LEVEL_MS : 0)
-  const options = await fillOptions(given, { member, notes: join.notes }, home)
-  const findsSnapshots = await takesSnapshots({ ...given, ...options }, { member, untilMs }, home)
+  const { membership } = member
+  const untilMs = runtime.clock.nowMs() + (given.join.length > 0 ? LEVEL_MS : 0)
+  const options = await fillOptions(given, { member, notes: join.notes }, runtime)
+  const findsSnapshots = await takesSnapshots({ ...given, ...options }, { member, untilMs }, runtime)
   if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
   const findsState =
     servingOf(given).holds !== 'index' &&
@@ -69,23 +69,23 @@ export async function joinAsReplica(
     !given.skipStateSync &&
     options.genesisPath === undefined
   let slot: readonly string[] = []
-  const found = (): Found => {
+  const found = (): DiscoveredPeers => {
     const masters = given.masters.length > 0 ? [] : mastersOf(member)
     const state = findsState
-      ? { givers: linksOf(stateGivers(knowledge), knowledge).slice(0, JOIN_POINT_GIVERS_MAX), slot }
+      ? { servers: linksOf(stateServers(membership), membership).slice(0, JOIN_POINT_GIVERS_MAX), slot }
       : undefined
     return {
       masters: masters.length > 0 ? masters : options.masters,
       state,
-      snapshots: findsSnapshots ? snapshotGivers(knowledge) : undefined,
+      snapshots: findsSnapshots ? snapshotServers(membership) : undefined,
     }
   }
-  const tell = tellFound(home.scope)
-  const board = createBoard(boardMemory)
-  const copied = (): number => home.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
+  const tell = tellFound(runtime.scope)
+  const sharedStatus = createSharedStatus(boardMemory)
+  const copied = (): number => runtime.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
   const hasCopier = findsState || given.stateSync || given.stateFrom.length > 0
   let share = 0
-  member.watch(() => member.announce({ isStarting: board.isReady() ? undefined : true }))
+  member.watch(() => member.announce({ isStarting: sharedStatus.isReady() ? undefined : true }))
   if (hasCopier || findsSnapshots) member.watch(() => tell(found()))
   if (hasCopier)
     member.watch(() => {
@@ -93,49 +93,50 @@ export async function joinAsReplica(
       member.announce({ state: share === 1 ? 'whole' : given.stateSync ? 'copying' : undefined })
     })
   const taker = {
-    progress: () => (board.isReady() && share < 1 && !board.base() ? share : undefined),
-    takeFrom: (links: readonly string[]) => (slot = links),
+    progress: () => (sharedStatus.isReady() && share < 1 && !sharedStatus.baseProgress() ? share : undefined),
+    setServers: (links: readonly string[]) => (slot = links),
   }
   if (findsState && !given.stateSync)
-    home.scope.spawn('find a giver of state', (signal) => holdStateSlot(taker, member.work, signal))
-  const isWhole = (): boolean => board.isReady() && board.base()?.permille === 1_000
-  offerSnapshots({ repository: openOwnChunks(given), isWhole }, member, home)
-  return { overlay: knowledge.self, options, found }
+    runtime.scope.spawn('find a giver of state', (signal) => holdStateSlot(taker, member.taskDeps, signal))
+  const isWhole = (): boolean => sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000
+  offerSnapshots({ repository: openOwnChunks(given), isWhole }, member, runtime)
+  return { overlay: membership.self, options, found }
 }
 
 /** A replica looks for snapshots unless an option says where its state comes from, or it would not use all of one. */
 async function takesSnapshots(
   given: Given,
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
-  { clock, scope }: Home,
+  { clock, scope }: Runtime,
 ): Promise<boolean> {
   const { snapshots, stateFrom, stateSync, skipStateSync, horizon } = given
   const isAsked = snapshots.includes(OVERLAY)
   const isOpen = snapshots.length + stateFrom.length === 0 && !stateSync && !skipStateSync
   if (!isAsked && (!isOpen || horizon.kind === 'all' || servingOf(given).holds === 'index')) return false
-  while (!member.isLevel() && clock.nowMs() < untilMs) await clock.sleep(LOOK_EVERY_MS, scope.signal)
+  while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(LOOK_EVERY_MS, scope.signal)
   // With a genesis, a snapshot is used only at the start, and costs a thread.
-  return isAsked || given.genesisPath === undefined || snapshotGivers(member.knowledge).length > 0
+  return isAsked || given.genesisPath === undefined || snapshotServers(member.membership).length > 0
 }
 
 async function fillOptions(
   given: Given,
   { member, notes }: { readonly member: Member; readonly notes: Notes },
-  home: Home,
+  runtime: Runtime,
 ): Promise<Filled> {
   const { feed, chainId, genesisPath, masters } = given
   const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
-  const needsMaster = olderBlocksIn(given) > 0 || (given.stateSync && given.stateSyncEnode === undefined)
-  const untilMs = home.clock.nowMs() + PATIENCE_MS
+  const needsMaster =
+    parseBackfillBlocks(given) > 0 || (given.stateSync && given.stateSyncEnode === undefined)
+  const untilMs = runtime.clock.nowMs() + PATIENCE_MS
   const look = (): Noted['chain'] | 'unknown' => {
-    const refusal = member.refusal()
+    const refusal = member.rejection()
     if (refusal !== undefined) throw refusal
-    const named = chainIn(member.knowledge, notes.before.chain?.feed)
+    const named = discoverChain(member.membership, notes.before.chain?.feed)
     if (named !== undefined && (feed ?? named.feed) !== undefined)
       return { ...named, masters: mastersOf(member) }
-    if (home.clock.nowMs() < untilMs || (feed ?? notes.before.chain?.feed) === undefined) return undefined
+    if (runtime.clock.nowMs() < untilMs || (feed ?? notes.before.chain?.feed) === undefined) return undefined
     if (needsMaster && notes.before.chain === undefined) return undefined
-    home.log.warn(
+    runtime.log.warn(
       'no master is in the overlay: this replica goes by its options and by its last start, until its next',
     )
     return notes.before.chain ?? 'unknown'
@@ -144,7 +145,7 @@ async function fillOptions(
     ? 'unknown'
     : await waitFor(
         'a master that names a feed which this machine can reach; or give --feed and --masters',
-        home,
+        runtime,
         look,
       )
   if (chain === 'unknown') return { feed, chainId, genesisPath, masters }
@@ -153,10 +154,11 @@ async function fillOptions(
     feed: feed ?? chain.feed,
     chainId: chainId ?? chain.chainId,
     genesisPath:
-      genesisPath ?? (chain.genesis && (await keepGenesis({ ...given, hash: chain.genesis }, member, home))),
+      genesisPath ??
+      (chain.genesis && (await keepGenesis({ ...given, hash: chain.genesis }, member, runtime))),
     masters: masters.length > 0 || chain.genesis !== undefined ? masters : chain.masters,
   }
-  home.log.info('options are completed from the overlay', filled)
+  runtime.log.info('options are completed from the overlay', filled)
   return filled
 }
 
@@ -164,42 +166,45 @@ async function fillOptions(
 async function keepGenesis(
   { dataPath, hash }: { readonly dataPath: string; readonly hash: string },
   member: Member,
-  home: Home,
+  runtime: Runtime,
 ): Promise<string> {
   const path = joinPath(dataPath, GENESIS_FILE)
   if (existsSync(path) && genesisHashOf(readFileSync(path, 'utf8')) === hash) return path
-  const text = await waitFor('a member that gives the genesis; or give --genesis', home, () =>
-    fetchGenesis(chainIn(member.knowledge)?.genesis ?? hash, member.work),
+  const text = await waitFor('a member that gives the genesis; or give --genesis', runtime, () =>
+    fetchGenesis(discoverChain(member.membership)?.genesis ?? hash, member.taskDeps),
   )
   await createDisk(dataPath).replace(GENESIS_FILE, utf8(text))
   return path
 }
 
 /** A client for development changes its state without a block, so a replica must keep none of it. */
-function mastersOf({ knowledge }: Member): string[] {
-  const masters = knowledge.members().filter(({ card }) => card.role === 'master' && !card.isDevNode)
+function mastersOf({ membership }: Member): string[] {
+  const masters = membership.members().filter(({ record }) => record.role === 'master' && !record.isDevNode)
   const alive = masters.filter(({ health }) => health === 'alive')
-  return linksOf(alive.length > 0 ? alive : masters, knowledge)
+  return linksOf(alive.length > 0 ? alive : masters, membership)
 }
 
 async function waitFor<T>(
   what: string,
-  { clock, log, scope }: Home,
+  { clock, log, scope }: Runtime,
   look: () => T | undefined | Promise<T | undefined>,
 ): Promise<T> {
-  const trouble = logTrouble(log, { says: 'this replica waits for the overlay', over: 'the wait is over' })
+  const trouble = createProblemLog(log, {
+    message: 'this replica waits for the overlay',
+    resolved: 'the wait is over',
+  })
   for (const sinceMs = clock.nowMs(); ; await clock.sleep(LOOK_EVERY_MS, scope.signal)) {
     const value = await look()
     if (value !== undefined) {
-      trouble.over()
+      trouble.resolved()
       return value
     }
-    if (clock.nowMs() - sinceMs > PATIENCE_MS) trouble.met({ for: what })
+    if (clock.nowMs() - sinceMs > PATIENCE_MS) trouble.report({ for: what })
   }
 }
 
 /** Derives the health report from the worker threads' metrics, which are up to a second old. */
-function pulseOf({ clock, meter }: Home): () => Pulse {
+function pulseOf({ clock, meter }: Runtime): () => HealthReport {
   let last = { atMs: clock.nowMs(), calls: 0, load: 0 }
   return () => {
     const [atMs, calls] = [clock.nowMs(), meter.threadTotal('drover_replica_calls_total') ?? 0]

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Report } from '#gossip/visit.ts'
+import type { GossipReport } from '#gossip/visit.ts'
 import { reportText } from './report-text.ts'
 
 test('an avoided name that no replica or master has is pointed out', () => {
@@ -13,7 +13,7 @@ test('an avoided name that no replica or master has is pointed out', () => {
       ],
       ...{ replicas: {}, holders: [], snapshots: [], settings: { avoid } },
       trending: { methods: [], contracts: [], distinctContracts: { value: 0, error: 0 } },
-    } as unknown as Report)
+    } as unknown as GossipReport)
   assert.match(textWith('r1, r11,g1'), /avoided, but no replica or master +r11, g1$/)
   assert.doesNotMatch(textWith(' r1 '), /avoided/)
   assert.doesNotMatch(textWith(''), /avoided/)

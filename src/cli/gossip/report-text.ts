@@ -1,9 +1,9 @@
 /** The output of `drover status --members` for people. */
 import { columns } from '#cli/shared/options/shown.ts'
 import type { Bounded } from '#gossip/membership/answers.ts'
-import { namesIn } from '#gossip/membership/settings.ts'
+import { parseNames } from '#gossip/membership/settings.ts'
 import type { Ranked } from '#gossip/membership/trending.ts'
-import type { Report } from '#gossip/visit.ts'
+import type { GossipReport } from '#gossip/visit.ts'
 
 const RANKS_SHOWN = 5
 
@@ -14,7 +14,7 @@ export function reportText({
   snapshots,
   trending,
   settings,
-}: Report): string {
+}: GossipReport): string {
   const rows = members.map((one) => {
     const health = one.health === 'alive' && !one.hasAnswered ? 'no answer' : one.health
     return [
@@ -28,7 +28,7 @@ export function reportText({
       one.link ?? '-',
     ]
   })
-  const strangers = namesIn(settings['avoid'] ?? '').filter(
+  const strangers = parseNames(settings['avoid'] ?? '').filter(
     (name) => !members.some((one) => one.name === name && one.link !== undefined),
   )
   const summary = [
@@ -53,7 +53,7 @@ export function reportText({
     .join('\n')
 }
 
-function offerText({ name, block, generation }: Report['snapshots'][number]): string {
+function offerText({ name, block, generation }: GossipReport['snapshots'][number]): string {
   return `${name} (block ${block}, generation ${generation})`
 }
 

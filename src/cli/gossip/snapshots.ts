@@ -1,8 +1,8 @@
 /** A member names the snapshots that it can give on its card, and keeps that list true. */
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import type { Member } from '#gossip/member.ts'
-import { noting, type Repository } from '#snapshot/repository/repository.ts'
-import { type Offer, OFFERS_MAX } from '#gossip/codec/facts.ts'
+import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
+import { type SnapshotOffer, OFFERS_MAX } from '#gossip/codec/facts.ts'
 
 const LOOK_EVERY_MS = 1_000
 
@@ -10,16 +10,16 @@ const LOOK_EVERY_MS = 1_000
 export function offerSnapshots(
   { repository, isWhole }: { readonly repository: Repository; readonly isWhole: () => boolean },
   member: Pick<Member, 'announce'>,
-  { clock, scope }: Pick<Home, 'clock' | 'scope'>,
+  { clock, scope }: Pick<Runtime, 'clock' | 'scope'>,
 ): void {
   scope.spawn('offer snapshots', async (signal) => {
     // A manifest has megabytes, so it is read only when the names change.
     for (let offered: string | undefined = ''; ; await clock.sleep(LOOK_EVERY_MS, signal)) {
-      const listed = isWhole() ? await noting([], repository.first.list('manifests')) : undefined
+      const listed = isWhole() ? await collectFault([], repository.first.list('manifests')) : undefined
       const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
       if (names === offered) continue
       const { found = [], faults = [] } = listed === undefined ? {} : await repository.list('manifests')
-      const newest = new Map<number, Offer>()
+      const newest = new Map<number, SnapshotOffer>()
       for (const { generation, block } of found)
         if (!newest.has(generation)) newest.set(generation, { generation, block: block.number })
       signal.throwIfAborted()

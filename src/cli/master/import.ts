@@ -18,16 +18,16 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { openFeedSink, openNoSink } from '#master/import/feed-sink.ts'
+import { openFeedSink, openNullSink } from '#master/import/feed-sink.ts'
 import { importChain, type ImportProgress } from '#master/import/importer.ts'
 import { masterLimits } from '#master/limits.ts'
-import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
+import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { masterOptions } from '#master/options.ts'
 import { aborted } from '#lib/abort.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 
-const BEAT_MS = 1_000
+const HEARTBEAT_MS = 1_000
 
 const importOptions = {
   id: {
@@ -112,20 +112,20 @@ export const importCommand = defineCommand({
         },
         transfer: [channel.port2],
       })
-      const executor = openExecutorDoor(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1))
+      const executor = createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1))
       scope.defer(() => channel.port1.close())
       scope.defer(() => executor.close())
       const pool = await startSenderPool(values.senderThreads, scope)
       const { feed } = values
       const { sink, start } =
         feed === undefined
-          ? await openNoSink(executor, genesis)
+          ? await openNullSink(executor, genesis)
           : await openFeedSink(
               {
                 id: values.id,
                 cluster: clusterIn({ feed, cluster: values.cluster }),
                 generation: generationIn({ ...values, feed }),
-                heartbeatMs: BEAT_MS,
+                heartbeatMs: HEARTBEAT_MS,
               },
               {
                 openLog: feedOpener(feed, values, { chainId: genesis.config.chainId, mayCreate: true }),
@@ -180,6 +180,6 @@ function rates({ blocks, gasUsed }: ImportProgress, elapsedMs: number) {
 
 function line(progress: ImportProgress, elapsedMs: number): string {
   const { blocksPerSecond, mgasPerSecond } = rates(progress, elapsedMs)
-  const left = timeLeft(progress.bytes, progress.ofBytes, elapsedMs)
-  return `${bar(progress.bytes, progress.ofBytes)}  block ${progress.block.number}  ${blocksPerSecond} blocks/s  ${mgasPerSecond} Mgas/s  ${left} left`
+  const left = timeLeft(progress.bytes, progress.totalBytes, elapsedMs)
+  return `${bar(progress.bytes, progress.totalBytes)}  block ${progress.block.number}  ${blocksPerSecond} blocks/s  ${mgasPerSecond} Mgas/s  ${left} left`
 }

@@ -115,9 +115,9 @@ export const maintainCommand = defineCommand({
 async function begin(master: Master, wish: object, waitMs: number): Promise<string> {
   const untilMs = performance.now() + waitMs
   for (let told = ''; ; ) {
-    const answer = await master.post(wish).catch((thrown: unknown) => {
-      if (faultCode(thrown) !== 'maintain/no-master') throw thrown
-      return thrown as Fault // it may be restarting; it revokes a lease whose holder never reports
+    const answer = await master.post(wish).catch((error: unknown) => {
+      if (faultCode(error) !== 'maintain/no-master') throw error
+      return error as Fault // it may be restarting; it revokes a lease whose holder never reports
     })
     const lease = !(answer instanceof Fault) && answer.ok ? answer.value['lease'] : undefined
     if (lease !== undefined) return lease
@@ -141,8 +141,8 @@ async function carryOut(
 ): Promise<number> {
   const child = spawn(command as string, args, { stdio: 'inherit' })
   const { promise, resolve } = Promise.withResolvers<number>()
-  child.once('error', (thrown) => {
-    process.stderr.write(`${command} was not started: ${thrown.message}\n`)
+  child.once('error', (error) => {
+    process.stderr.write(`${command} was not started: ${error.message}\n`)
     resolve(SHELL_SIGNAL_CODE - 1)
   })
   child.once('exit', (code, signal) => resolve(code ?? SHELL_SIGNAL_CODE + (signal === null ? 0 : 1)))
@@ -185,8 +185,8 @@ async function untilThere<T>(ask: () => Promise<T>): Promise<T> {
   for (const untilMs = performance.now() + MASTER_BACK_MS; ; ) {
     try {
       return await ask()
-    } catch (thrown) {
-      if (performance.now() > untilMs) throw thrown
+    } catch (error) {
+      if (performance.now() > untilMs) throw error
       await sleep(AGAIN_MS)
     }
   }
@@ -225,7 +225,7 @@ function openMaster(url: string, secret: string | undefined): Master {
   }
 }
 
-function renderStatus({ open, masters, aids }: MaintenanceStatus): string {
+function renderStatus({ open, masters, clientCare }: MaintenanceStatus): string {
   const leases = open.map(
     ({ lease, holder, client, reason, alone }) =>
       `${lease}  ${holder} (client ${client}): ${reason}${alone ? '  ALONE: no other client serves' : ''}`,
@@ -239,6 +239,6 @@ function renderStatus({ open, masters, aids }: MaintenanceStatus): string {
       ...masters.map(({ master, client, why }) => [master, client, why ?? 'serves']),
     ]),
     '',
-    ...aids.map(({ what, state }) => `${what} of this master's client: ${state}`),
+    ...clientCare.map(({ task, state }) => `${task} of this master's client: ${state}`),
   ].join('\n')
 }

@@ -4,17 +4,17 @@ import { MessageChannel } from 'node:worker_threads'
 import { clientIdIn, hostOf, socketsByAddress } from '#cli/shared/client-address.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
 import { clusterIn, type FeedOpener, feedOpener, feedOptions, generationIn } from '#cli/shared/feed.ts'
-import { createHome } from '#cli/shared/runtime.ts'
+import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { checkLinkAddress } from '#cli/shared/members.ts'
 import { joinerFor } from '#cli/gossip/join.ts'
 import { masterMember } from '#cli/gossip/master.ts'
 import { startThread } from '#cli/shared/worker.ts'
-import { refuseOpen } from '#net/listen.ts'
+import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { tryFromHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { urlOf, withoutSecrets } from '#lib/shown-url.ts'
+import { urlOf, redactUrl } from '#lib/shown-url.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { jsonWebToken } from '#io/node/http/json-web-token.ts'
@@ -23,22 +23,22 @@ import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { silent } from '#io/logger.ts'
-import { createAskApart, createBriefCalls } from '#master/client/brief-calls.ts'
+import { createCancellableRequest, createBestEffortCalls } from '#master/client/brief-calls.ts'
 import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { createFollower, type Follower } from '#master/follower.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { ACCESS_LIST_TIMEOUT_MS, ADMIN_BODY_BYTES_MAX, masterLimits } from '#master/limits.ts'
-import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
+import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { createOperatorPort } from '#master/operator-port.ts'
+import { createAdminHandler } from '#master/operator-port.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
 import { createPendingSource } from '#master/pending/source.ts'
 import { type MasterOptions, masterOptions } from '#master/options.ts'
 import { executeSource } from '#master/source/execute.ts'
-import { livingSource } from '#master/source/living.ts'
-import { askingReplicas } from '#master/source/proofs/replica-state.ts'
+import { statelessSource } from '#master/source/living.ts'
+import { createReplicaStateFetcher } from '#master/source/proofs/replica-state.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
@@ -83,8 +83,8 @@ export const masterCommand = defineCommand({
     ...gossipLimits,
   },
   async run({ values }) {
-    const home = createHome(values.id, values)
-    const { log, clock, random, transport, secret, scope } = home
+    const runtime = createRuntime(values.id, values)
+    const { log, clock, random, transport, secret, scope } = runtime
     const genesis = values.genesisPath === undefined ? undefined : readGenesis(values.genesisPath)
     if (genesis === undefined) refuseTrie(values)
     let openLog: FeedOpener | undefined
@@ -96,40 +96,40 @@ export const masterCommand = defineCommand({
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const place of values.snapshots) kindOfPlace(place)
     openerFor(0n) // refuses wrong options now; the chain's id may come from the client only
-    const join = joinerFor(values, home)
-    const member = join && masterMember(values, join, home)
-    await runService(home, async () => {
-      const metrics = createMasterMetrics(home.meter)
+    const join = joinerFor(values, runtime)
+    const member = join && masterMember(values, join, runtime)
+    await runService(runtime, async () => {
+      const metrics = createMasterMetrics(runtime.meter)
       const http = createHttpClient()
       scope.defer(() => http.close())
       const isHttp = values.clientUrl.startsWith('http')
-      const clientParts = { clock, random, http, webSocket: socketsByAddress(), log }
+      const clientDeps = { clock, random, http, webSocket: socketsByAddress(), log }
       const clientAt = { url: values.clientUrl, headsUrl: values.clientHeadsUrl }
       const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
-        createExecutionClient({ ...clientAt, timeoutMs }, { ...clientParts, log: to })
+        createExecutionClient({ ...clientAt, timeoutMs }, { ...clientDeps, log: to })
       const client = watchClient(connect(), clock)
       // Over HTTP no call waits for the bytes of another.
       const heavy = genesis === undefined && !isHttp ? connect() : undefined
       const connectBriefly = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
-      const brief = createBriefCalls(connectBriefly, { isDialled: !isHttp, clock })
+      const brief = createBestEffortCalls(connectBriefly, { isPersistent: !isHttp, clock })
       const askApart = isHttp
         ? undefined
-        : createAskApart(() => connect(undefined, silent), values.clientTimeoutMs, clock)
+        : createCancellableRequest(() => connect(undefined, silent), values.clientTimeoutMs, clock)
       const engine = engineIn(values, { http, clock })
-      const askReplicas = askingReplicas(
-        { ...values, secret, findGivers: member?.findGivers },
-        home,
+      const askReplicas = createReplicaStateFetcher(
+        { ...values, secret, findStateServers: member?.findStateServers },
+        runtime,
         scope.signal,
       )
       let started: Follower | undefined
-      refuseOpen(`${values.host}:${values.port}`, secret)
-      const operators = createOperatorPort(secret, {
+      requireSecretUnlessLocal(`${values.host}:${values.port}`, secret)
+      const operators = createAdminHandler(secret, {
         random,
-        renderMetrics: () => home.meter.render(),
+        renderMetrics: () => runtime.meter.render(),
         maintenance: () => started?.maintenance,
         fencing: () => started?.fencing(),
       })
-      const listener = await home.listen(
+      const listener = await runtime.listen(
         {
           host: values.host,
           port: values.port,
@@ -141,7 +141,7 @@ export const masterCommand = defineCommand({
       const channel = new MessageChannel()
       const entry = new URL('./workers/executor.ts', import.meta.url)
       const startExecutor = () => {
-        const meterPort = home.meter.connectThread()
+        const meterPort = runtime.meter.connectThread()
         return startThread(scope, {
           name: 'executor',
           entry,
@@ -152,7 +152,7 @@ export const masterCommand = defineCommand({
       // With snapshots it waits for the feed, which says whether the store must be restored first.
       let isRestored = values.snapshots.length === 0
       if (isRestored) await startExecutor()
-      await restoreMastersClient(values, home)
+      await restoreMastersClient(values, runtime)
       scope.defer(() => channel.port1.close())
       const follower = createFollower(
         {
@@ -171,15 +171,22 @@ export const masterCommand = defineCommand({
           client,
           // Only a master with a store can make all payloads for a client that lags.
           engine: genesis && engine,
-          executor: openExecutorDoor(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
+          executor: createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
           source:
             genesis === undefined
-              ? livingSource({ heavy: heavy ?? client, brief, engine, askReplicas, clock, log })
+              ? statelessSource({
+                  heavy: heavy ?? client,
+                  bestEffortCalls: brief,
+                  engine,
+                  fetchReplicaState: askReplicas,
+                  clock,
+                  log,
+                })
               : executeSource(genesis, { clock, log }),
           async openLog(chainId) {
             openLog ??= openerFor(chainId)
             if (!isRestored) {
-              await restoreMaster(values, openLog, home)
+              await restoreMaster(values, openLog, runtime)
               await startExecutor()
               isRestored = true
             }
@@ -194,20 +201,31 @@ export const masterCommand = defineCommand({
       )
       started = follower
       const pending = createPendingSource(
-        createPendingListener({ ...clientAt, timeoutMs: values.clientTimeoutMs }, { ...clientParts, client }),
+        createPendingListener({ ...clientAt, timeoutMs: values.clientTimeoutMs }, { ...clientDeps, client }),
         { clock, metrics },
         (task) => scope.spawn('hear pending transactions', task),
       )
       startMasterLink(
         { id: values.id, link: values.link, secret },
-        { standing: follower.standing, client, askApart, transport, clock, random, log, metrics, pending },
+        {
+          statusSource: follower.statusSource,
+          client,
+          cancellableRequest: askApart,
+          transport,
+          clock,
+          random,
+          log,
+          metrics,
+          pending,
+        },
         scope,
       )
-      if (member !== undefined) scope.spawn('be a member', (signal) => member.run(follower.standing, signal))
+      if (member !== undefined)
+        scope.spawn('be a member', (signal) => member.run(follower.statusSource, signal))
       if (heavy !== undefined) scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
       scope.spawn('follow the client', (signal) => follower.run(signal))
       const url = urlOf(listener)
-      log.info('standing beside its client', { client: withoutSecrets(values.clientUrl), http: url })
+      log.info('standing beside its client', { client: redactUrl(values.clientUrl), http: url })
       return { http: url }
     })
   },
@@ -225,7 +243,7 @@ function refuseTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
 /** @throws Fault master/engine-secret */
 function engineIn(
   values: Pick<MasterOptions, 'engineUrl' | 'engineJwtPath' | 'clientTimeoutMs'>,
-  parts: Parameters<typeof createEngineClient>[1],
+  deps: Parameters<typeof createEngineClient>[1],
 ): EngineClient | undefined {
   const { engineUrl: url, engineJwtPath: path, clientTimeoutMs: timeoutMs } = values
   if (url === undefined) return undefined
@@ -233,7 +251,7 @@ function engineIn(
   const secret = tryFromHex(text.startsWith('0x') ? text : `0x${text}`)
   if (secret?.length === JWT_SECRET_BYTES) {
     const token = (issuedAtSeconds: number): string => jsonWebToken(secret, issuedAtSeconds)
-    return createEngineClient({ url, token, timeoutMs }, parts)
+    return createEngineClient({ url, token, timeoutMs }, deps)
   }
   const what = path === undefined ? 'give --engine-jwt FILE' : `${path} has ${text.length} characters`
   throw new Fault('master/engine-secret', `--engine needs the client's JWT secret, 64 hex digits: ${what}`)

@@ -15,13 +15,13 @@ import { openScratch } from '#store/lmdb/scratch.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
 import { reading } from '#io/storage/key-value.ts'
-import { stepped } from '#snapshot/repository/verify.ts'
-import { readState, type StateParts } from '#snapshot/create/read-state.ts'
-import { checkCopy } from '#store/base-state/check-copy.ts'
+import { withProgress } from '#snapshot/repository/verify.ts'
+import { readState, type StateDeps } from '#snapshot/create/read-state.ts'
+import { checkSyncedState } from '#store/base-state/check-copy.ts'
 import { proveRows } from '#store/chunks/state-root.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { type CheckParts, checkState, type Verdict } from '#store/trie/check.ts'
+import { type CheckDeps, checkState, type CheckResult } from '#store/trie/check.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 
 const options = {
@@ -57,23 +57,19 @@ export const checkCommand = defineCommand({
       throw new Fault('check/empty', `the store in ${values.dataPath} has not been filled yet`)
     if (store.identity()?.holds === 'index')
       throw new Fault('store/part', 'a store of --serve index has no state to check')
-    if (!store.hasHoles()) store.settle()
+    if (!store.hasPartialState()) store.flushDiffLayers()
     const progress = startProgress(process.stderr)
     const startedMs = performance.now()
-    const parts: CheckParts = {
+    const deps: CheckDeps = {
       scratch: () => openScratch(join(values.dataPath, 'check-scratch'), scope),
       onProgress: (done, of) =>
         progress.show(() => `${bar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`),
     }
-    const verdict = inSnapshot(store, (view) => view.baseMark())
-      ? await checkOnChunks(
-          store,
-          { kv, base: openOwnChunks(values), scratch: parts.scratch() },
-          scope.signal,
-        )
-      : store.hasHoles()
-        ? inSnapshot(store, (snapshot) => checkCopy(snapshot, copy, parts))
-        : reading(kv, (tx) => checkState(tx, parts))
+    const verdict = inSnapshot(store, (view) => view.baseMarker())
+      ? await checkOnChunks(store, { kv, base: openOwnChunks(values), scratch: deps.scratch() }, scope.signal)
+      : store.hasPartialState()
+        ? inSnapshot(store, (snapshot) => checkSyncedState(snapshot, copy, deps))
+        : reading(kv, (tx) => checkState(tx, deps))
     report(verdict, (performance.now() - startedMs) / 1_000)
   },
 })
@@ -81,24 +77,24 @@ export const checkCommand = defineCommand({
 /** For a store that stands on a snapshot. @throws Fault snapshot/* */
 async function checkOnChunks(
   store: Store,
-  parts: Omit<StateParts, 'copy' | 'step'>,
+  deps: Omit<StateDeps, 'copy' | 'step'>,
   signal: AbortSignal,
-): Promise<Verdict> {
+): Promise<CheckResult> {
   const step = createSteps(signal)
   const { number, stateRoot } = inSnapshot(store, (view) => view.header(view.heads.head.number)) as Header
   const state = await readState(number, (read) => inSnapshot(store, read), {
-    ...parts,
+    ...deps,
     copy: undefined,
     step,
   })
-  const counts = await proveRows(stepped('checking', state(), step), {
+  const counts = await proveRows(withProgress('checking', state(), step), {
     stateRoot: toHex(stateRoot),
     hasPlainKeys: false,
   })
   return { kind: 'equal', block: number, root: stateRoot, ...counts }
 }
 
-function report(verdict: Verdict, seconds: number): void {
+function report(verdict: CheckResult, seconds: number): void {
   if (verdict.kind === 'differs') {
     const { what, expected, computed } = verdict
     throw new Fault(

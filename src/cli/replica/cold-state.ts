@@ -4,17 +4,17 @@
  */
 import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
-import type { Home } from '#cli/shared/runtime.ts'
-import { createChunks } from '#lib/chunks.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
+import { createBufferPool } from '#lib/chunks.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
-import type { ColdKeys } from '#replica/rpc/state-fetch/cold-keys.ts'
-import { createKeeper } from '#replica/rpc/state-fetch/keeper.ts'
-import { createMasterLine } from '#replica/rpc/state-fetch/master-line.ts'
-import type { Supply } from '#replica/rpc/state-fetch/need.ts'
-import { createSupplier } from '#replica/rpc/trace-state/supplier.ts'
+import type { MissingKeys } from '#replica/rpc/state-fetch/cold-keys.ts'
+import { createStateFetcher } from '#replica/rpc/state-fetch/keeper.ts'
+import { createMasterClient } from '#replica/rpc/state-fetch/master-line.ts'
+import type { StateSupplier } from '#replica/rpc/state-fetch/need.ts'
+import { createStateSupplierFactory } from '#replica/rpc/trace-state/supplier.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import { openBase, readBase, type BaseReads } from '#store/base-state/base.ts'
+import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
 
 /** Answers of masters are collected in these. */
 const CHUNK_BYTES = 65_536
@@ -24,20 +24,20 @@ export interface ColdState {
   /** A port on which one thread reports missing keys. The thread closes it. */
   connect(): MessagePort
   /** For one trace, which waits for what it misses. */
-  readonly supply: () => Supply
+  readonly supply: () => StateSupplier
 }
 
 /** Undefined without `--masters`: then a gateway asks a master each time. */
 export function startColdState(
   replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters'>,
-  { clock, log, meter, random, scope, secret, transport }: Home,
+  { clock, log, meter, random, scope, secret, transport }: Runtime,
   mastersNow = (): readonly string[] => replica.masters,
 ): ColdState | undefined {
   if (replica.masters.length === 0) return undefined
   // After a crash of the machine it begins empty: calls fill it again.
   const kv = openRefillable({ path: basePath(replica), mode: 'writer', durable: false })
   scope.defer(() => kv.close())
-  const ask = createMasterLine(
+  const ask = createMasterClient(
     {
       name: replica.id,
       secret,
@@ -45,18 +45,25 @@ export function startColdState(
         return mastersNow()
       },
     },
-    { transport, clock, random, log, chunks: createChunks(CHUNK_BYTES, CHUNKS_MAX), signal: scope.signal },
+    {
+      transport,
+      clock,
+      random,
+      log,
+      chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
+      signal: scope.signal,
+    },
   )
   const kept = meter.counter(
     'drover_replica_state_keys_fetched_total',
     'State keys fetched on demand: accounts and storage slots that predate the feed.',
   )
-  const keeper = createKeeper({ base: openBase(kv), ask, log, kept })
+  const fetcher = createStateFetcher({ base: openBaseStore(kv), request: ask, log, kept })
   return {
-    supply: createSupplier({ ask, keeper, clock }),
+    supply: createStateSupplierFactory({ request: ask, fetcher, clock }),
     connect() {
       const { port1, port2 } = new MessageChannel()
-      port1.on('message', (cold: ColdKeys) => keeper.want(cold))
+      port1.on('message', (cold: MissingKeys) => fetcher.enqueue(cold))
       port1.unref()
       return port2
     },
@@ -67,10 +74,10 @@ export function startColdState(
 export function openBaseReads(
   replica: Pick<ReplicaOptions, 'dataPath'>,
   defer: (close: () => Promise<void>) => void,
-): BaseReads {
+): ReadonlyBaseStore {
   const kv = openLmdb({ path: basePath(replica), mode: 'reader', durable: false })
   defer(() => kv.close())
-  return readBase(kv)
+  return openReadonlyBaseStore(kv)
 }
 
 function basePath({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): string {

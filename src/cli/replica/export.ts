@@ -9,7 +9,7 @@ import { createDisk } from '#io/node/disk/disk.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { DiskFile } from '#io/storage/disk.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { blocksIn, headerIn } from '#master/import/chain-file.ts'
+import { readFileBlocks, decodeFileHeader } from '#master/import/chain-file.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Store } from '#store/store.ts'
 import { defineCommand } from '#cli/shared/command.ts'
@@ -113,15 +113,15 @@ async function lastIn(
 ): Promise<{ readonly number: number | undefined; readonly end: number }> {
   let last: { number: number | undefined; end: number } = { number: undefined, end: 0 }
   try {
-    for await (const found of blocksIn(file)) {
-      const { number, hash } = headerIn(found)
+    for await (const found of readFileBlocks(file)) {
+      const { number, hash } = decodeFileHeader(found)
       if (hashAt(store, number) !== hash) break
       last = { number, end: found.end }
     }
-  } catch (thrown) {
+  } catch (error) {
     // An export was killed in the middle of a block, or this is not a chain file. A file without a known
     // block is left untouched.
-    if (!(thrown instanceof Fault) || thrown.code !== 'import/malformed') throw thrown
+    if (!(error instanceof Fault) || error.code !== 'import/malformed') throw error
   }
   if (last.number === undefined && (await file.size()) > 0)
     throw new Fault(

@@ -6,9 +6,14 @@ import { MessageChannel } from 'node:worker_threads'
 import type { ReaderThreadData } from '#cli/replica/workers/reader.ts'
 import { messageOf } from '#lib/fault.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
-import { inTurn, type ReaderNews, type ReaderOrder, readerAt } from '#replica/sync/read-ahead/reader.ts'
+import {
+  interleaveReaders,
+  type ReaderBatch,
+  type ReaderAck,
+  connectReader,
+} from '#replica/sync/read-ahead/reader.ts'
 import type { Reader, StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
-import { type RestartParts, restarted } from '#replica/sync/read-ahead/restarted.ts'
+import { type RestartDeps, withRestarts } from '#replica/sync/read-ahead/restarted.ts'
 import { openThread } from '#cli/shared/worker.ts'
 
 /**
@@ -31,27 +36,27 @@ const RUN_RECORDS = 128
 export function readerStarter(
   options: ReaderThreadData['options'],
   chainId: bigint,
-  parts: Omit<RestartParts, 'why'>,
+  deps: Omit<RestartDeps, 'why'>,
 ): StartReader {
   let reason: string | undefined
-  const ended = (thrown: unknown): void => void (reason = messageOf(thrown))
+  const ended = (error: unknown): void => void (reason = messageOf(error))
   const startAll: StartReader = async (stretch, signal) => {
     const readers = Math.min(READERS_MAX, Math.max(1, Math.floor(stretch.aheadBytesMax / READER_BYTES_MIN)))
     const start = (index: number): Reader => {
       const share = { index, of: readers, runRecords: RUN_RECORDS }
       return startOne({ options, chainId, stretch: { ...stretch, share } }, ended, signal)
     }
-    return inTurn(
+    return interleaveReaders(
       Array.from({ length: readers }, (_, index) => start(index)),
       RUN_RECORDS,
     )
   }
-  return restarted(startAll, { ...parts, why: () => reason })
+  return withRestarts(startAll, { ...deps, why: () => reason })
 }
 
 function startOne(
   data: Omit<ReaderThreadData, 'box'>,
-  ended: (thrown: unknown) => void,
+  ended: (error: unknown) => void,
   signal: AbortSignal,
 ): Reader {
   const youngMb = Math.floor(data.stretch.aheadBytesMax / AHEAD_BYTES_A_YOUNG_MB)
@@ -70,5 +75,5 @@ function startOne(
     await thread.gone
   }
   // News that the thread sent before its end has arrived by then, or the records are read again.
-  return readerAt(createMailbox<ReaderOrder, ReaderNews>(port1), { ended: thread.gone, end }, signal)
+  return connectReader(createMailbox<ReaderAck, ReaderBatch>(port1), { ended: thread.gone, end }, signal)
 }

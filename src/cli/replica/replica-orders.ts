@@ -7,7 +7,7 @@ import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'nod
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { holderOf, lockFile } from '#io/node/disk/folder-lock.ts'
+import { lockHolderPid, lockFile } from '#io/node/disk/folder-lock.ts'
 import type { Logger } from '#io/logger.ts'
 
 export const REPLICA_ORDERS = ['drain', 'renew'] as const
@@ -36,9 +36,9 @@ export function takeOrders(
     try {
       await carryOut(order)
       rmSync(file, { force: true })
-    } catch (thrown) {
-      log.error('an order failed', { order, error: messageOf(thrown) })
-      writeFileSync(file, FAILED + messageOf(thrown))
+    } catch (error) {
+      log.error('an order failed', { order, error: messageOf(error) })
+      writeFileSync(file, FAILED + messageOf(error))
     }
   }
   rmSync(file, { force: true }) // an order to an earlier process
@@ -53,7 +53,7 @@ export function takeOrders(
  * @throws Fault drain/no-replica, drain/failed, drain/timeout
  */
 export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<void> {
-  const pid = holderOf(lockPath(dataPath))
+  const pid = lockHolderPid(lockPath(dataPath))
   if (pid === undefined)
     throw new Fault(
       'drain/no-replica',
@@ -70,7 +70,7 @@ export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<
     throw new Fault('drain/failed', message, { pid }, { cause })
   }
   for (const end = performance.now() + DONE_WITHIN_MS; performance.now() < end; await sleep(LOOK_EVERY_MS)) {
-    const isGone = holderOf(lockPath(dataPath)) !== pid
+    const isGone = lockHolderPid(lockPath(dataPath)) !== pid
     const left = readOrder(file)
     if (left?.startsWith(FAILED)) {
       rmSync(file, { force: true })

@@ -15,11 +15,11 @@ import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Scope } from '#lib/scope.ts'
 import {
   CANCELLED_BYTES,
-  type ComputeAsk,
-  type ComputeNews,
-  type ComputeOrder,
+  type ComputeRequest,
+  type ComputeJobResult,
+  type ComputeJob,
   type ComputeReply,
-  createCancelled,
+  createCancelFlag,
 } from '#replica/rpc/compute/compute-messages.ts'
 import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
 import { streamAddress } from '#link/codec/link.ts'
@@ -29,7 +29,7 @@ import { emptyTraceSpools } from './trace-spools.ts'
 import { countRestarts, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { holdThread, openThread, type Thread, type ThreadPlan } from '#cli/shared/worker.ts'
 import type { TraceSettings } from '#cli/shared/traces.ts'
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { usesSnapshots } from '#cli/snapshot/support/places.ts'
 
 const ANSWER_THREADS_MAX = 8
@@ -44,7 +44,7 @@ export interface ReplicaThreadsOptions {
   readonly clientVersion: string
   readonly port: Pick<PortClaim, 'port' | 'canShare'>
   readonly memory: SharedArrayBuffer
-  readonly board: SharedArrayBuffer
+  readonly sharedStatus: SharedArrayBuffer
   readonly cold: ColdState | undefined
 }
 
@@ -58,12 +58,12 @@ export interface ReplicaThreads {
 /** Resolves when all threads have started. */
 export async function startReplicaThreads(
   options: ReplicaThreadsOptions,
-  { log, clock, meter, scope }: Pick<Home, 'log' | 'clock' | 'meter' | 'scope'>,
+  { log, clock, meter, scope }: Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'>,
 ): Promise<ReplicaThreads> {
-  const parts = { clock, log, restarts: countRestarts(clock) }
+  const deps = { clock, log, restarts: countRestarts(clock) }
   // Users' heavy calls run there: one that needs too much memory must not end the process, however often it comes.
   const patiently = { clock, log, restarts: countRestarts(clock, Number.POSITIVE_INFINITY) }
-  const { replica, board } = options
+  const { replica, sharedStatus } = options
   const streams = options.port.canShare ? rpcThreads(replica) : 1
   const queue = createComputeQueue(replica, { clock, log, meter, supply: options.cold?.supply })
   emptyTraceSpools(replica)
@@ -71,7 +71,7 @@ export async function startReplicaThreads(
 
   // All threads start in parallel, which takes a third of the time. But the writer must open the store first
   // (store/lmdb), so the others wait for its message.
-  const data = { options: replica, board, memory: options.memory }
+  const data = { options: replica, sharedStatus, memory: options.memory }
   const holdWriter = (plan: Omit<ThreadPlan, 'data'>, copierPort?: MessagePort): Thread => {
     const meterPort = meter.connectThread()
     return holdThread(scope, {
@@ -110,7 +110,7 @@ export async function startReplicaThreads(
       })
     })
   const answering = Array.from({ length: streams }, (_, slot) =>
-    openThreadSlot(`answerer ${slot}`, () => begin(slot, true), parts, scope),
+    openThreadSlot(`answerer ${slot}`, () => begin(slot, true), deps, scope),
   )
   const computing = Array.from({ length: replica.computeThreads }, (_, i) =>
     openThreadSlot(`computer ${i}`, beginComputer, patiently, scope),
@@ -200,14 +200,14 @@ function answererPlan({
   readonly applier: MessagePort
   readonly copier: MessagePort | undefined
 }): Planned {
-  const { replica, clientVersion, board, memory, port } = options
+  const { replica, clientVersion, sharedStatus, memory, port } = options
   const heavy = replica.computeThreads > 0 ? new MessageChannel() : undefined
   const cold = options.cold?.connect()
-  const remove = heavy && queue.addAnswerer(createMailbox<ComputeReply, ComputeAsk>(heavy.port1))
+  const remove = heavy && queue.addRpcThread(createMailbox<ComputeReply, ComputeRequest>(heavy.port1))
   const data = {
     options: { ...replica, port: port.port },
     clientVersion,
-    board,
+    sharedStatus,
     memory,
     meterPort,
     applier,
@@ -230,7 +230,7 @@ function answererPlan({
 }
 
 function computerPlan(
-  { replica, clientVersion, board, cold: state }: ReplicaThreadsOptions,
+  { replica, clientVersion, sharedStatus, cold: state }: ReplicaThreadsOptions,
   queue: ComputeQueue,
   meterPort: MessagePort,
 ): Planned {
@@ -244,7 +244,7 @@ function computerPlan(
     data: {
       options: replica,
       clientVersion,
-      board,
+      sharedStatus,
       meterPort,
       cancelled,
       queue: port2,
@@ -253,8 +253,8 @@ function computerPlan(
     transfer: [meterPort, port2, ...(cold ? [cold] : [])],
     resourceLimits: { maxOldGenerationSizeMb: COMPUTER_HEAP_MB, maxYoungGenerationSizeMb: COMPUTER_YOUNG_MB },
     started(thread) {
-      const box = createMailbox<ComputeOrder, ComputeNews>(port1)
-      remove = queue.addComputer({ box, cancelled: createCancelled(cancelled), kill: () => thread.kill() })
+      const box = createMailbox<ComputeJob, ComputeJobResult>(port1)
+      remove = queue.addWorker({ box, cancelled: createCancelFlag(cancelled), kill: () => thread.kill() })
     },
     gone() {
       remove?.()

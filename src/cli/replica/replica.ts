@@ -1,7 +1,7 @@
 /** `drover replica`: one process with an applier thread and answer threads. */
 import { configIn } from '#cli/shared/genesis-path.ts'
 import { chainIn, feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
-import { createHome } from '#cli/shared/runtime.ts'
+import { createRuntime } from '#cli/shared/runtime.ts'
 import { ownRelease } from '#cli/shared/release.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -13,7 +13,7 @@ import { startColdState } from './cold-state.ts'
 import { startReplicaThreads } from './replica-threads.ts'
 import { wantsCopier } from './state-copy.ts'
 import { traceOptions } from '#cli/shared/traces.ts'
-import { refuseOpen } from '#net/listen.ts'
+import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { Fault } from '#lib/fault.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
@@ -28,7 +28,7 @@ import { MEMORY_POLL_INTERVAL_MS, memoryLimits } from '#io/memory-guard.ts'
 import { traceLimits } from '#telemetry/tracing/tracer.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
-import { olderBlocksIn, type OlderOptions, olderOptions } from '#replica/sync/backfill/options.ts'
+import { parseBackfillBlocks, type BackfillOptions, backfillOptions } from '#replica/sync/backfill/options.ts'
 import { type ReplicaOptions, replicaOptions, servingOf } from '#replica/rpc/options.ts'
 import { type CopyOptions, copyOptions } from '#replica/state-sync/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
@@ -37,7 +37,7 @@ import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/snapshot/support/places.ts'
 import { baseOptions, OVERLAY } from '#snapshot/options.ts'
-import { BOARD_BYTES } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 
 /** Mostly for the sync of the store, without which a reboot loses it. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -73,7 +73,7 @@ export const replicaCommand = defineCommand({
     ...overlayOptions,
     ...copyOptions,
     ...baseOptions,
-    ...olderOptions,
+    ...backfillOptions,
     ...traceOptions,
     ...feedOptions,
     ...logOptions,
@@ -93,22 +93,22 @@ export const replicaCommand = defineCommand({
   },
   async run({ values }) {
     checkPart(values)
-    const board = new SharedArrayBuffer(BOARD_BYTES)
-    const home = createHome(values.id, values)
-    const { log, scope } = home
-    const join = joinerFor(values, home)
+    const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
+    const runtime = createRuntime(values.id, values)
+    const { log, scope } = runtime
+    const join = joinerFor(values, runtime)
     const whole = join === undefined ? checked(values) : undefined
     if (whole === undefined) configIn(values)
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const address of values.masters) checkLinkAddress(address, '--masters')
     for (const place of values.snapshots) if (place !== OVERLAY || join === undefined) kindOfPlace(place)
-    refuseOpen(values.link, home.secret)
+    requireSecretUnlessLocal(values.link, runtime.secret)
     const start = async () => {
       const claim = await claimPort(values.host, values.port)
       scope.defer(() => claim.release())
       if (!claim.canShare)
         log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
-      const joined = join && (await joinAsReplica(values, { join, board }, home))
+      const joined = join && (await joinAsReplica(values, { join, sharedStatus }, runtime))
       const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
       if (
         replica.snapshots.length > 0 ||
@@ -127,11 +127,11 @@ export const replicaCommand = defineCommand({
           ...{ replica, clientVersion: `drover/v${ownRelease()}`, port: claim },
           ...{
             memory,
-            board,
-            cold: startColdState(replica, home, joined && (() => joined.found().masters)),
+            sharedStatus,
+            cold: startColdState(replica, runtime, joined && (() => joined.found().masters)),
           },
         },
-        home,
+        runtime,
       )
       collectLessOften(processMemory) // not before the threads load: a flag invalidates the compile cache
       void lowerPriority(V8_HELPERS, HELPERS_NICE)
@@ -143,16 +143,16 @@ export const replicaCommand = defineCommand({
       takeOrders(values.dataPath, carryOut, log)
       return { link: values.link, overlay: joined?.overlay }
     }
-    await runService(home, start, { stopMs: STOP_MS })
+    await runService(runtime, start, { stopMs: STOP_MS })
   },
 })
 
 /** @throws Fault options/invalid where an option needs a part that the replica does not hold */
-function checkPart(values: ReplicaOptions & CopyOptions & OlderOptions): void {
+function checkPart(values: ReplicaOptions & CopyOptions & BackfillOptions): void {
   const { holds } = servingOf(values)
   const given = {
     all: {},
-    state: { 'block-history': olderBlocksIn(values) > 0 },
+    state: { 'block-history': parseBackfillBlocks(values) > 0 },
     index: { trie: values.trie, 'state-sync': values.stateSync, 'state-from': values.stateFrom.length > 0 },
   }[holds]
   const [flag] = Object.entries(given).find(([, isGiven]) => isGiven) ?? []
@@ -164,7 +164,7 @@ function checkPart(values: ReplicaOptions & CopyOptions & OlderOptions): void {
 }
 
 /** Checked here too, so that a wrong file or feed is one clear line and not a thread's failure. @throws Fault options/* */
-function checked<V extends ReplicaOptions & CopyOptions & OlderOptions & FeedSettings>(
+function checked<V extends ReplicaOptions & CopyOptions & BackfillOptions & FeedSettings>(
   values: V,
 ): V & { readonly feed: string } {
   const { feed } = values
@@ -176,7 +176,7 @@ function checked<V extends ReplicaOptions & CopyOptions & OlderOptions & FeedSet
   const chainId = configIn(values)?.chainId ?? chainIn({ ...values, feed })
   feedOpener(feed, values, { chainId, mayCreate: false, role: 'replica' })
   wantsCopier(values)
-  if (olderBlocksIn(values) > 0 && values.masters.length === 0)
+  if (parseBackfillBlocks(values) > 0 && values.masters.length === 0)
     throw new Fault(
       'options/invalid',
       '--block-history takes its blocks through masters: give their link addresses with --masters',

@@ -9,7 +9,7 @@ import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { CopyOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#replica/state-sync/snap/enode.ts'
-import { readMark } from '#store/base-state/copy-mark.ts'
+import { readSyncMarker } from '#store/base-state/copy-mark.ts'
 
 type Place = Pick<ReplicaOptions, 'dataPath'>
 
@@ -42,7 +42,7 @@ export function wantsCopier({
 export function openCopy(place: Place, mode: 'writer' | 'reader', scope: Pick<Scope, 'defer'>): KeyValue {
   const kv = openLmdb({ path: copyPath(place), mode, durable: true, cacheBytes: 0 })
   scope.defer(() => kv.close())
-  reading(kv, readMark)
+  reading(kv, readSyncMarker)
   return kv
 }
 

@@ -24,7 +24,7 @@ export interface ThreadSlot {
   leave(): void
 }
 
-export interface ThreadSlotParts {
+export interface ThreadSlotDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly restarts: Restarts
@@ -34,7 +34,7 @@ export interface ThreadSlotParts {
 export async function openThreadSlot(
   name: string,
   begin: () => Promise<Thread>,
-  { clock, log, restarts }: ThreadSlotParts,
+  { clock, log, restarts }: ThreadSlotDeps,
   scope: Scope,
 ): Promise<ThreadSlot> {
   let current = await begin()
@@ -49,8 +49,8 @@ export async function openThreadSlot(
       try {
         current = await begin()
         return
-      } catch (thrown) {
-        reason = thrown
+      } catch (error) {
+        reason = error
       }
     }
   }
@@ -59,10 +59,10 @@ export async function openThreadSlot(
       const thread = current
       try {
         await thread.ended
-      } catch (thrown) {
+      } catch (error) {
         await thread.gone
         // If `put` has already replaced this thread, it needs no successor.
-        if (!left && !signal.aborted && current === thread) await replaceFailed(thrown)
+        if (!left && !signal.aborted && current === thread) await replaceFailed(error)
       }
       if (current === thread) return // it was told to end and has no successor
     }

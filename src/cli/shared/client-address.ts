@@ -1,13 +1,13 @@
 /** The address of an execution client, as `--client` gives it. */
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
-import { createTextSocketClient } from '#io/node/net/text-socket.ts'
+import { createIpcClient } from '#io/node/net/text-socket.ts'
 import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
 
 /** `ipc:PATH` is a Unix socket, any other address a WebSocket. */
 export function socketsByAddress(): WebSocketClient {
-  const [webSocket, textSocket] = [createWebSocketClient(), createTextSocketClient()]
+  const [webSocket, textSocket] = [createWebSocketClient(), createIpcClient()]
   return {
     connect: (url, options) => (url.startsWith('ipc:') ? textSocket : webSocket).connect(url, options),
   }

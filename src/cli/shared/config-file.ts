@@ -10,12 +10,12 @@ export function readConfigFile(path: string): Record<string, unknown> {
   let parsed: unknown
   try {
     parsed = JSON.parse(readFileSync(path, 'utf8'))
-  } catch (thrown) {
+  } catch (error) {
     // The message of a syntax error may quote the file, and so a secret.
-    const isSyntax = thrown instanceof SyntaxError
+    const isSyntax = error instanceof SyntaxError
     const why = isSyntax
-      ? (/\(line \d+ column \d+\)$/.exec(thrown.message)?.[0] ?? '')
-      : `(${messageOf(thrown)})`
+      ? (/\(line \d+ column \d+\)$/.exec(error.message)?.[0] ?? '')
+      : `(${messageOf(error)})`
     throw new Fault('options/config-file', `the config file ${path} cannot be read as JSON ${why}`.trimEnd())
   }
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) {

@@ -5,7 +5,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { returnFreedMemory } from '#io/node/memory/allocator.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { reserveDescriptors } from '#io/node/process/descriptors.ts'
-import { openFilesMax, ownUse } from '#io/node/process/use.ts'
+import { openFilesMax, ownUsage } from '#io/node/process/use.ts'
 import { loadAddon } from './core.ts'
 
 const MIB = 1024 * 1024
@@ -24,12 +24,12 @@ test('freed buffers between living ones go back to the system', { skip }, async 
   collectGarbage()
   await nextTurn()
   collectGarbage()
-  const keptBytes = ownUse().memoryBytes
+  const keptBytes = ownUsage().memoryBytes
 
   due.resolve()
   await nextTurn()
 
-  const returnedMib = (keptBytes - ownUse().memoryBytes) / MIB
+  const returnedMib = (keptBytes - ownUsage().memoryBytes) / MIB
   assert.ok(returnedMib > 150, `${returnedMib} of 224 MiB went back`)
   assert.equal(buffers.length, 32)
 })

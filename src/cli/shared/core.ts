@@ -4,23 +4,23 @@
  */
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { installCore, installNativeCode, type NativeCode } from '#wasm/core.ts'
+import { installWasm, installNativeCode, type NativeCode } from '#wasm/core.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { ECRECOVER } from '#wasm/recover.ts'
 import { trimZeros } from '#lib/bytes.ts'
 import type { Allocator } from '#io/node/memory/allocator.ts'
-import type { ManySender } from '#io/node/net/direct/short-writes.ts'
+import type { BatchSender } from '#io/node/net/direct/short-writes.ts'
 import type { DescriptorTable } from '#io/node/process/descriptors.ts'
 
 const CRATE = '../../../crates'
 
 export function installCommittedCore(): void {
-  installCore(new WebAssembly.Module(readFileSync(new URL(`${CRATE}/drover_evm.wasm`, import.meta.url))))
+  installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATE}/drover_evm.wasm`, import.meta.url))))
   installNativeCode(loadAddon() ?? loadSecp256k1())
 }
 
 /** All precompiles, keccak-256, and some calls of the system. */
-export function loadAddon(): (NativeCode & Allocator & DescriptorTable & ManySender) | undefined {
+export function loadAddon(): (NativeCode & Allocator & DescriptorTable & BatchSender) | undefined {
   return optional(`${CRATE}/native/${process.platform}-${process.arch}.node`)
 }
 
@@ -42,7 +42,7 @@ export function loadSecp256k1(): NativeCode | undefined {
       if (key === undefined) return 0
       new DataView(out.buffer, out.byteOffset).setUint32(0, ECRECOVER.gas, true)
       out.set(keccak256(key.subarray(1)).fill(0, 0, 12), 4)
-      return ECRECOVER.answerBytes
+      return ECRECOVER.outputBytes
     },
   }
 }

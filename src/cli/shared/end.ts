@@ -19,8 +19,8 @@ export function endSoon(): void {
 
 /** From now on this process ends quietly when its output has no reader, as in `drover feed inspect | head`. */
 export function endWithReader(): void {
-  process.stdout.on('error', (thrown: NodeJS.ErrnoException) => {
-    if (thrown.code !== 'EPIPE') throw thrown
+  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+    if (error.code !== 'EPIPE') throw error
     process.on('SIGPIPE', () => {}) // Node ignores this signal until a handler for it is removed
     dieOf('SIGPIPE')
   })

@@ -87,11 +87,11 @@ export function feedOpener(
   },
 ): FeedOpener {
   if (!isKafkaAddress(address)) {
-    const door = trimSecret === undefined ? 'feed' : 'trim'
+    const service = trimSecret === undefined ? 'feed' : 'trim'
     const secret = trimSecret ?? secretIn(settings)
-    const call = { role, name: `${hostname()}/${process.pid}`, door, secret } as const
-    const parts = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
-    return () => openRemoteRecordLog(address, call, parts)
+    const call = { role, name: `${hostname()}/${process.pid}`, service, secret } as const
+    const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
+    return () => openRemoteRecordLog(address, call, deps)
   }
   const place = parseKafkaAddress(address)
   const topic = topicOf(place, chainId)
@@ -104,10 +104,10 @@ export function feedOpener(
       brokers: place.brokers,
       // Rotate the first broker: a stalled broker still accepts connections, and would otherwise be chosen
       // every time.
-      firstAsked: opened++ % place.brokers.length,
+      firstBroker: opened++ % place.brokers.length,
       topic,
       mayCreate,
-      mayForget: settings.kafkaAllowRetention,
+      allowRetention: settings.kafkaAllowRetention,
       warn,
       ...security,
     })
@@ -193,8 +193,8 @@ function saslOf({ kafkaSasl, kafkaUser, kafkaPassword }: FeedSettings): KafkaSas
 function readAuthorities(path: string): string {
   try {
     return readFileSync(path, 'utf8')
-  } catch (thrown) {
-    throw wrong(`--kafka-ca ${path} cannot be read: ${messageOf(thrown)}`)
+  } catch (error) {
+    throw wrong(`--kafka-ca ${path} cannot be read: ${messageOf(error)}`)
   }
 }
 

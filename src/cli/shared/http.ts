@@ -2,7 +2,7 @@
 import { createContentCoder } from '#io/node/compress/content-coder.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { openFilesMax } from '#io/node/process/use.ts'
-import { compressAnswers } from '#io/net/content-coding.ts'
+import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpServer } from '#io/net/http.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 
@@ -26,7 +26,7 @@ export function httpServerFor({
   const compressing = {
     coder: createContentCoder(),
     bytesMin: COMPRESSION_BYTES_MIN,
-    wholeMax: COMPRESSIONS_MAX,
+    concurrencyMax: COMPRESSIONS_MAX,
   }
-  return { listen: (options, handler) => server.listen(options, compressAnswers(handler, compressing)) }
+  return { listen: (options, handler) => server.listen(options, compressResponses(handler, compressing)) }
 }

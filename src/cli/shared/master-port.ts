@@ -1,5 +1,5 @@
 /** Requests of operators' commands to a master's HTTP port. A master with a secret asks for a proof of it, and the command gives the proof. */
-import { proveRequest } from '#net/admin-auth.ts'
+import { signRequest } from '#net/admin-auth.ts'
 import { utf8 } from '#lib/bytes.ts'
 
 export interface MasterRequest {
@@ -29,6 +29,6 @@ export async function askMasterPort(url: URL, { body, secret, timeoutMs }: Maste
   if (first.status !== 401 || secret === undefined) return first
   const target = `${url.pathname}${url.search}`
   const signed = { method, target, body: utf8(text ?? '') }
-  const authorization = proveRequest(first.headers.get('www-authenticate'), secret, signed)
+  const authorization = signRequest(first.headers.get('www-authenticate'), secret, signed)
   return authorization === undefined ? first : ask({ authorization })
 }

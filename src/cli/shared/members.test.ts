@@ -42,9 +42,9 @@ test('the members of a file are followed; a file with an error changes nothing',
 })
 
 test('a URL in place of a link address is refused with what to write', () => {
-  const parts = { clock: createVirtualClock(), log: silent }
+  const deps = { clock: createVirtualClock(), log: silent }
   const open = (values: Partial<Parameters<typeof openDirectory>[0]>) => () =>
-    openDirectory({ ...none, ...values }, parts, openScope('test'))
+    openDirectory({ ...none, ...values }, deps, openScope('test'))
   assert.throws(
     open({ replicas: ['a:1'], masters: ['http://127.0.0.1:8640'] }),
     /Write the link address .*--link/,

@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import * as v from 'valibot'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { endpoint } from '#io/node/net/transport.ts'
+import { parseSocketAddress } from '#io/node/net/transport.ts'
 import type { Clock } from '#io/clock.ts'
 import { createDirectory, type Directory, type Members } from '#link/directory.ts'
 import type { Logger } from '#io/logger.ts'
@@ -53,10 +53,10 @@ export function openDirectory(
       told = ''
       log.info('the members have changed', { replicas: members.replica, masters: members.master })
       directory.set(members)
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      if (thrown.message !== told) log.error('the members stay as they were', { error: thrown.message })
-      told = thrown.message
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      if (error.message !== told) log.error('the members stay as they were', { error: error.message })
+      told = error.message
     }
   }
   scope.spawn('follow the members file', async (signal) => {
@@ -109,7 +109,7 @@ export function checkLinkAddress(address: string, from: string): void {
       `${from}: ${address} is a URL. Write the link address of the replica or master, its --link: host:port or unix:PATH`,
     )
   try {
-    endpoint(address)
+    parseSocketAddress(address)
   } catch (cause) {
     throw new Fault('options/members', `${from}: ${messageOf(cause)}`, {}, { cause })
   }

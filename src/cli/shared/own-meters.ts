@@ -1,5 +1,5 @@
 /** Process metrics that the standard `process_*` series lack: version, anonymous memory and disk usage. */
-import { folderBytes, ownUse } from '#io/node/process/use.ts'
+import { directoryBytes, ownUsage } from '#io/node/process/use.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Meter } from '#io/meter.ts'
 import { ownRelease } from './release.ts'
@@ -27,10 +27,10 @@ export async function measureProcess(
     .set(1, { version: release })
   let folderMs = Number.NEGATIVE_INFINITY
   while (!signal.aborted) {
-    memory.set(ownUse().memoryBytes)
+    memory.set(ownUsage().memoryBytes)
     if (dataPath !== undefined && clock.nowMs() - folderMs >= FOLDER_EVERY_MS) {
       folderMs = clock.nowMs()
-      disk.set(await folderBytes(dataPath))
+      disk.set(await directoryBytes(dataPath))
     }
     await clock.sleep(READ_EVERY_MS, signal)
   }

@@ -27,7 +27,7 @@ import { measureProcess } from './own-meters.ts'
 /** For requests under way when the process stops. */
 const CLOSE_GRACE_MS = 2_000
 
-export interface Home {
+export interface Runtime {
   readonly log: Logger
   readonly clock: Clock
   readonly random: Random
@@ -45,10 +45,10 @@ export interface Home {
  * @param name of the process in its log
  * @throws Fault options/secret, options/tls
  */
-export function createHome(
+export function createRuntime(
   name: string,
   settings: LogSettings & HttpSettings & SecretSettings & TlsSettings & { readonly dataPath?: string },
-): Home {
+): Runtime {
   installCommittedCore()
   const scope = openScope(name)
   const server = httpServerFor(settings)

@@ -82,8 +82,8 @@ export function secretFrom(
 function readSecret(flag: string, path: string): string {
   try {
     return readFileSync(path, 'utf8').trim()
-  } catch (thrown) {
-    throw wrong(`--${flag}-file ${path} cannot be read: ${messageOf(thrown)}`)
+  } catch (error) {
+    throw wrong(`--${flag}-file ${path} cannot be read: ${messageOf(error)}`)
   }
 }
 

@@ -62,8 +62,8 @@ export async function runService(
     if (facts !== undefined) process.send?.({ kind: 'ready', ...facts }, undefined, undefined, () => {})
     const reason = await Promise.race([stop.promise, scope.failed.then(() => 'closed')])
     log.info('stopping', { reason })
-  } catch (thrown) {
-    failure = told(thrown, log, scope.failedTask())
+  } catch (error) {
+    failure = told(error, log, scope.failedTask())
   } finally {
     setTimeout(() => {
       log.error(
@@ -73,7 +73,7 @@ export async function runService(
       dieOf('SIGKILL')
     }, stopMs).unref()
     // Closing a failed scope rethrows its failure.
-    await scope.close().catch((thrown: unknown) => (failure ??= told(thrown, log)))
+    await scope.close().catch((error: unknown) => (failure ??= told(error, log)))
   }
   if (failure !== undefined) throw failure
 }

@@ -85,8 +85,8 @@ export function readPem<T>(
   try {
     const pem = readFileSync(path, 'utf8')
     return { pem, parsed: parse(pem) }
-  } catch (thrown) {
-    throw wrong(`--${flag} ${path} cannot be used: ${messageOf(thrown)}`)
+  } catch (error) {
+    throw wrong(`--${flag} ${path} cannot be used: ${messageOf(error)}`)
   }
 }
 

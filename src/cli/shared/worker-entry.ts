@@ -41,10 +41,10 @@ export async function runThread(name: string, start: (life: ThreadLife) => Promi
     tell({ kind: 'started' })
     await Promise.race([told.promise, scope.failed])
     await scope.close()
-  } catch (thrown) {
-    const code = faultCode(thrown)
+  } catch (error) {
+    const code = faultCode(error)
     const why =
-      code === undefined && thrown instanceof Error ? (thrown.stack ?? thrown.message) : messageOf(thrown)
+      code === undefined && error instanceof Error ? (error.stack ?? error.message) : messageOf(error)
     const task = scope.failedTask()
     const message = task === undefined ? why : `${task}: ${why}`
     tell({ kind: 'failed', message, ...(code === undefined ? {} : { code }) })

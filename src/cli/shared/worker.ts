@@ -71,9 +71,9 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
     said.set(kind, known)
     return known
   }
-  const fail = (thrown: unknown): void => {
-    started.reject(thrown)
-    ended.reject(thrown)
+  const fail = (error: unknown): void => {
+    started.reject(error)
+    ended.reject(error)
   }
   worker.on('message', (news: ThreadNews) => {
     if (news.kind === 'started') started.resolve()
@@ -81,13 +81,13 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
       fail(new Fault(news.code ?? 'thread/failed', news.message, { thread: name }))
     else saying(news.kind).resolve()
   })
-  worker.on('error', (thrown) =>
+  worker.on('error', (error) =>
     fail(
       new Fault(
         'thread/failed',
-        `the thread ${name} failed: ${String(thrown)}`,
+        `the thread ${name} failed: ${String(error)}`,
         { thread: name },
-        { cause: thrown },
+        { cause: error },
       ),
     ),
   )

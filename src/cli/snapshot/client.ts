@@ -11,7 +11,7 @@ import { openScope } from '#lib/scope.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
-import { type ClientCopy, inParallel } from '#snapshot/repository/repository.ts'
+import { type ClientBackup, inParallel } from '#snapshot/repository/repository.ts'
 import { bytesOf, chunkName } from '#store/chunks/manifest.ts'
 import { commonOptions, runRounds, shortId, type Task } from './task.ts'
 
@@ -55,7 +55,7 @@ export const clientCommand = defineCommand({
       await using lock = await lockRepository(repository.first, 'write', task)
       const head = values.clientUrl === undefined ? undefined : await headOf(values.clientUrl, name, task)
       const takenAtMs = Date.now()
-      let files: ClientCopy['files']
+      let files: ClientBackup['files']
       try {
         if (clientStop !== undefined) await runShell(clientStop)
         files = await copyClient(clientPath, task)
@@ -63,11 +63,11 @@ export const clientCommand = defineCommand({
         if (clientStart !== undefined) await runShell(clientStart)
       }
       const awayMs = Date.now() - takenAtMs
-      await verifyClient({ files }, task).catch(async (thrown: unknown) => {
+      await verifyClient({ files }, task).catch(async (error: unknown) => {
         // Or the next copy would rely on the same chunk.
-        if (thrown instanceof Fault && thrown.detail['hash'])
-          await repository.first.remove(chunkName(String(thrown.detail['hash'])))
-        throw thrown
+        if (error instanceof Fault && error.detail['hash'])
+          await repository.first.remove(chunkName(String(error.detail['hash'])))
+        throw error
       })
       lock.check()
       const copy = await repository.publish('clients', { name, takenAtMs, head, files })
@@ -79,7 +79,7 @@ export const clientCommand = defineCommand({
 })
 
 /** @throws Fault snapshot/client where the name belongs to another chain, master/client-* */
-async function headOf(url: string, name: string, task: Task): Promise<ClientCopy['head']> {
+async function headOf(url: string, name: string, task: Task): Promise<ClientBackup['head']> {
   await using scope = openScope('client')
   const http = createHttpClient()
   scope.defer(() => http.close())
@@ -105,7 +105,7 @@ async function headOf(url: string, name: string, task: Task): Promise<ClientCopy
 }
 
 /** @throws Fault snapshot/damaged, snapshot/storage */
-export function verifyClient(copy: Pick<ClientCopy, 'files'>, { repository, step }: Task): Promise<void> {
+export function verifyClient(copy: Pick<ClientBackup, 'files'>, { repository, step }: Task): Promise<void> {
   const blobs = blobsOfClient(copy)
   return inParallel(blobs.entries(), ([i, blob]) =>
     step("verifying the client's copy", i / blobs.length).then(() => repository.get(blob)),

@@ -20,9 +20,9 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { type Checkpoint, decodeCheckpoint } from '#master/publish/checkpoint.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
-import { noting } from '#snapshot/repository/repository.ts'
-import { notNow } from '#snapshot/create/still.ts'
-import { type TakeParts, takeSnapshot } from '#snapshot/create/take.ts'
+import { collectFault } from '#snapshot/repository/repository.ts'
+import { notReady } from '#snapshot/create/still.ts'
+import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
 import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
@@ -94,12 +94,12 @@ export const createCommand = defineCommand({
       if (values.sync) await syncReplica(values, operands, task)
       else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
       const faults: Fault[] = []
-      await noting(faults, create(values, task))
+      await collectFault(faults, create(values, task))
       // Also after a failure, whose chunks may have filled the disk.
       if (values.keep !== undefined && !task.scope.signal.aborted)
-        await pruneAndSay({ keep: values.keep }, task).catch((thrown: unknown) => {
-          if (faultCode(thrown) !== 'snapshot/busy' && faults.length === 0) throw thrown
-          say(`nothing is pruned this time: ${messageOf(thrown)}`)
+        await pruneAndSay({ keep: values.keep }, task).catch((error: unknown) => {
+          if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
+          say(`nothing is pruned this time: ${messageOf(error)}`)
         })
       if (faults[0] !== undefined) throw faults[0]
     }),
@@ -110,20 +110,20 @@ async function create(values: Values, task: Task): Promise<void> {
   const startedMs = clock.nowMs()
   const path = join(values.dataPath, 'store')
   if (!existsSync(path))
-    throw notNow(
+    throw notReady(
       `${values.dataPath} has no store. Give the --datadir of a replica; those of drover dev are r1, r2, … in its folder`,
     )
   const kv = openLmdb({ path, mode: 'reader', durable: false })
   scope.defer(() => kv.close())
   const copy = openCopyReads(values, scope)
   const store = openStore(kv, { compress: task.compress, copy })
-  if (store.identity() === undefined) throw notNow('the store is still empty')
+  if (store.identity() === undefined) throw notReady('the store is still empty')
   const { feed } = values
   await using lock = await lockRepository(repository.first, 'write', task)
   if (usesSnapshots(values)) await clock.sleep(FOLD_MS)
-  const wasThere = await repository.stock()
+  const wasThere = await repository.inventory()
   const snapshot = await takeSnapshot(values, {
-    ...{ ...task, lock, kv, copy, store, base: openOwnChunks(values).before(repository) },
+    ...{ ...task, lock, kv, copy, store, base: openOwnChunks(values).withFallback(repository) },
     step: (what, share) => task.step(what, share).then(lock.check),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
     holdHistory: holdReplica(values.dataPath, scope),
@@ -146,7 +146,7 @@ async function checkpoints(
   values: Values & { readonly feed: string },
   store: Store,
   { repository, scope, step }: Task,
-): Promise<TakeParts['checkpointAt']> {
+): Promise<TakeDeps['checkpointAt']> {
   const { identity, position } = inSnapshot(store, (view) => ({
     identity: view.identity(),
     position: view.position,
@@ -166,12 +166,12 @@ async function checkpoints(
       .map(
         ({ checkpoint }) =>
           async () =>
-            checkpoint && noting([], repository.get(checkpoint)),
+            checkpoint && collectFault([], repository.get(checkpoint)),
       ),
     async () => (path === undefined ? undefined : readFile(path).catch(() => undefined)),
   ]
   const beginAt =
-    (from: Checkpoint | undefined): TakeParts['checkpointAt'] =>
+    (from: Checkpoint | undefined): TakeDeps['checkpointAt'] =>
     async ({ joined }) =>
       readAsMaster({ from, end: joined.position }, { feed: await connect(), step })
   for (const read of sources) {
@@ -180,7 +180,7 @@ async function checkpoints(
   }
   if (first === 0) return beginAt(undefined)
   const why = path === undefined ? '' : `, and ${path} cannot be read, is too old or is of another feed`
-  throw notNow(
+  throw notReady(
     `the feed has dropped its beginning${why}: give --checkpoint with the file feed-checkpoint of a running master`,
   )
 }

@@ -7,7 +7,7 @@ import { openRepository } from '#cli/snapshot/support/places.ts'
 import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
-import { type PlanInputs, planOf } from '#snapshot/plan.ts'
+import { type PlanInputs, planCapacity } from '#snapshot/plan.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { lastTrial } from './standing.ts'
@@ -106,7 +106,7 @@ export const planCommand = defineCommand({
         values[name] !== undefined ? 'given' : name in measured ? 'measured' : 'assumed',
       ]),
     )
-    if (values.json) return say(JSON.stringify({ ...planOf(inputs), inputs, sources }, null, 2))
+    if (values.json) return say(JSON.stringify({ ...planCapacity(inputs), inputs, sources }, null, 2))
     const shown = { duration: timeText, bytes: sizeText, integer: String }
     const given = names.map((name) => [
       `--${inputOptions[name].flag}`,
@@ -114,7 +114,7 @@ export const planCommand = defineCommand({
       `${sources[name]}`,
     ])
     const plans = Array.from({ length: inputs.clusters + 1 }, (_, i) =>
-      planOf({ ...inputs, clusters: i + 1 }),
+      planCapacity({ ...inputs, clusters: i + 1 }),
     ).map((plan) => [
       `${plan.clusters}${plan.clusters === inputs.clusters ? ' *' : ''}`,
       `${Math.min(100 * plan.availability, 99.9999999).toFixed(7)} %`,

@@ -9,8 +9,8 @@ import { loggerFor } from '#cli/shared/logging.ts'
 import { untilWhole } from '#cli/snapshot/support/children.ts'
 import { runShell } from '#cli/snapshot/support/client-files.ts'
 import { createSteps, say } from '#cli/snapshot/support/steps.ts'
-import { readFront, switchFeed } from '#gateway/group/store.ts'
-import { addGeneration, CONFIG, generationsIn } from '#control/client/tables.ts'
+import { readGroup, switchFeed } from '#gateway/group/store.ts'
+import { addGeneration, CONFIG, parseGenerations } from '#control/client/tables.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import type { Control } from '#control/control.ts'
@@ -98,7 +98,7 @@ async function refresh(values: Values, control: Control): Promise<void> {
   const waits = (why: string): void => say(`waiting: ${why}`)
   const { feed } = await switchFeed(
     { ...values, cluster, generation },
-    { control, clock: createClock(), waits },
+    { control, clock: createClock(), onWaiting: waits },
   )
   say(`the gateways serve ${feed}`)
   if (values.stop !== undefined) await runShell(values.stop, variablesOf(old))
@@ -107,13 +107,13 @@ async function refresh(values: Values, control: Control): Promise<void> {
 /** Adds the generation, unless an earlier run has. @throws Fault switch/no-group, control/* */
 async function planned({ group, newFeed, agree }: Values, control: Control) {
   const [, cluster, number] =
-    /^(.*)\/(\d+)$/.exec((await readFront(control, group)).record?.floor.feed ?? '') ?? []
+    /^(.*)\/(\d+)$/.exec((await readGroup(control, group)).record?.floor.feed ?? '') ?? []
   if (cluster === undefined)
     throw new Fault(
       'switch/no-group',
       `no gateway has served the front "${group}": start the gateways with this --control`,
     )
-  const [served, { plans: feeds }] = [Number(number), generationsIn((await control.list(CONFIG)).items)]
+  const [served, { plans: feeds }] = [Number(number), parseGenerations((await control.list(CONFIG)).items)]
   const plan = feeds.get(served)
   if (plan === undefined)
     throw new Fault(

@@ -5,10 +5,10 @@ import { columns } from '#cli/shared/options/shown.ts'
 import { kindOfPlace } from '#cli/snapshot/support/places.ts'
 import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
 import { Fault } from '#lib/fault.ts'
-import { judgeByRecords } from '#snapshot/repository/joining.ts'
+import { joinCheckFromRecords } from '#snapshot/repository/joining.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { blobsOfClient, prune, type PruneOptions } from '#snapshot/repository/prune.ts'
-import { verify } from '#snapshot/repository/verify.ts'
+import { verifySnapshot } from '#snapshot/repository/verify.ts'
 import { blobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
 import { verifyClient } from './client.ts'
 import {
@@ -47,7 +47,7 @@ export const listCommand = defineCommand({
         )
       const whyNot =
         feed !== undefined && found[0]
-          ? await judgeByRecords(await openFeed({ ...values, feed }, found[0], scope), found)
+          ? await joinCheckFromRecords(await openFeed({ ...values, feed }, found[0], scope), found)
           : undefined
       const snapshots = found.map((one) => ({ ...summaryOf(one), whyNot: whyNot?.(one) }))
       const clients = copies.found.map(({ files, ...copy }) => ({
@@ -100,7 +100,7 @@ export const verifyCommand = defineCommand({
           say(`all ${copy.files.length} files of ${shortId(copy)} are whole`),
         )
       const snapshot = await chooseSnapshot(repository, id)
-      const { accounts, slots, codes } = await verify(snapshot, task)
+      const { accounts, slots, codes } = await verifySnapshot(snapshot, task)
       say(
         `snapshot ${shortId(snapshot)} is whole: ${accounts} accounts, ${slots} slots and ${codes} codes have the state root of block ${snapshot.block.number}, ${snapshot.stateRoot}`,
       )

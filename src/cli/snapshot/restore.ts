@@ -70,7 +70,7 @@ export async function restoreWhole(
     await task.step('restoring blocks', i / snapshot.blocks.length)
     const missing = await storeBlocks(
       { blocks: [chunk] },
-      { ...task, store, commit, base: task.base.before(task.repository) },
+      { ...task, store, commit, base: task.base.withFallback(task.repository) },
       task.scope.signal,
     )
     if (missing !== undefined) throw new Fault('snapshot/damaged', `${missing} cannot be read`)

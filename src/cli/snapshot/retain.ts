@@ -17,17 +17,17 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { RecordLog, TrimmableLog } from '#io/record-log/record-log.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { decodeCheckpoint } from '#master/publish/checkpoint.ts'
-import { judgeByRecords, positionAt, recordsBetween } from '#snapshot/repository/joining.ts'
+import { joinCheckFromRecords, positionAt, recordsBetween } from '#snapshot/repository/joining.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
-import type { ClientCopy } from '#snapshot/repository/repository.ts'
-import { verify } from '#snapshot/repository/verify.ts'
+import type { ClientBackup } from '#snapshot/repository/repository.ts'
+import { verifySnapshot } from '#snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { keepOption } from './repository.ts'
 import { restoreWhole } from './restore.ts'
@@ -114,7 +114,7 @@ async function usableSnapshots(
   all: readonly Manifest[],
   feed: RecordLog,
 ): Promise<[Manifest, ...Manifest[]]> {
-  const whyNot = await judgeByRecords(feed, all)
+  const whyNot = await joinCheckFromRecords(feed, all)
   const [newest, ...older] = all.filter((one) => one.checkpoint !== undefined && whyNot(one) === undefined)
   if (newest !== undefined) return [newest, ...older]
   const why = (all[0] && whyNot(all[0])) ?? 'it was created without --feed'
@@ -139,7 +139,7 @@ async function tryOut(
   ]
   const store = await restoreWhole(snapshot, { trie: false }, { ...task, kv, base })
   const restoreMs = Math.ceil(clock.nowMs() - startedMs)
-  await verify(snapshot, { ...task, repository: base.before(repository) }, snapshot.blocks)
+  await verifySnapshot(snapshot, { ...task, repository: base.withFallback(repository) }, snapshot.blocks)
   const feed = await task.connect()
   await applySome(store, feed, task)
   const from = decodeCheckpoint(await repository.get(snapshot.checkpoint as Blob))
@@ -153,19 +153,19 @@ async function tryOut(
 }
 
 async function applySome(store: Store, feed: RecordLog, task: Task): Promise<void> {
-  const standing = await startingPointOf(store, undefined, feed, task.scope.signal)
-  const [board, metrics] = [
-    createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+  const standing = await prepareStore(store, undefined, feed, task.scope.signal)
+  const [sharedStatus, metrics] = [
+    createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     createApplierMetrics(createMeterRegistry()),
   ]
   const applier = new Applier(
     { horizon: { kind: 'all' }, verify: 'digest', prove: 'none' },
-    { ...task, store, board, metrics, log: silent, moved() {} },
+    { ...task, store, sharedStatus, metrics, log: silent, moved() {} },
     standing,
   )
   for await (const record of recordsBetween(feed, standing.position, standing.position + TRIAL_RECORDS)) {
     await task.step('applying the feed', (record.position - standing.position) / TRIAL_RECORDS)
-    applier.take([record])
+    applier.apply([record])
   }
   const why = applier.halted()
   if (why !== undefined)
@@ -182,10 +182,10 @@ export async function reasonsToKeep(
   if (faults[0] !== undefined) throw faults[0]
   const reasons = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
   reasons.push(['--retention-time', await positionAt(feed, Date.now() - retainAgeMs)])
-  const isThere = await repository.stock()
+  const isThere = await repository.inventory()
   for (const [name, copies] of Map.groupBy(found, (copy) => copy.name)) {
     // A restore falls back to an older copy too.
-    const copy = copies.find((one) => blobsOfClient(one).every(isThere)) ?? (copies.at(-1) as ClientCopy)
+    const copy = copies.find((one) => blobsOfClient(one).every(isThere)) ?? (copies.at(-1) as ClientBackup)
     const atMs = Math.min(copy.takenAtMs, copy.head?.atMs ?? copy.takenAtMs)
     reasons.push([`the newest copy "${name}" of a client`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
   }

@@ -4,8 +4,8 @@ import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places
 import { timeText } from '#cli/snapshot/support/steps.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
-import { judgeByRecords, writtenAtMs } from '#snapshot/repository/joining.ts'
-import { noting, type Repository } from '#snapshot/repository/repository.ts'
+import { joinCheckFromRecords, writtenAtMs } from '#snapshot/repository/joining.ts'
+import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openFeed, shortId } from './task.ts'
 
@@ -19,7 +19,7 @@ export interface Trial {
 }
 
 export async function lastTrial({ first }: Repository): Promise<Trial | undefined> {
-  const text = new TextDecoder().decode(await noting([], first.get(TRIAL)))
+  const text = new TextDecoder().decode(await collectFault([], first.get(TRIAL)))
   return /^\{"id":"\w+","atMs":[1-9]\d*,"restoreMs":[1-9]\d*\}$/.test(text)
     ? (JSON.parse(text) as Trial)
     : undefined
@@ -35,7 +35,7 @@ export async function snapshotLines(
   const ago = (atMs: number): string => `${timeText(Date.now() - atMs)} ago`
   const joining =
     newest && feed !== undefined
-      ? await noting(
+      ? await collectFault(
           faults,
           openFeed({ ...values, feed }, newest, scope).then((log) => joiningText(found, log)),
         )
@@ -53,7 +53,7 @@ async function joiningText(all: readonly Manifest[], feed: RecordLog): Promise<s
   if (first === 0) return 'new replicas and masters can join without a time limit: the feed is whole'
   const own = all.filter((one) => one.feed === identity && one.position >= first)
   const best = own.find(({ checkpoint }) => checkpoint) ?? own[0] ?? (all[0] as Manifest)
-  const why = (await judgeByRecords(feed, [best]))(best)
+  const why = (await joinCheckFromRecords(feed, [best]))(best)
   if (why !== undefined) return `NO snapshot can be joined: ${why}. Create a new one`
   const marginMs = best.takenAtMs - ((await writtenAtMs(feed, first)) ?? best.takenAtMs)
   const who = best.checkpoint ? 'new replicas and masters' : 'new replicas, but NO masters,'

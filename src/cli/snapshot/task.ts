@@ -13,7 +13,7 @@ import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import type { OptionTable } from '#lib/options.ts'
@@ -22,7 +22,7 @@ import type { TrimmableLog } from '#io/record-log/record-log.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { type MetricsOptions, metricsOptions, repositoryOptions } from '#snapshot/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
-import type { Step } from '#snapshot/repository/verify.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 
 const RETRY_MS = 600_000
@@ -46,8 +46,8 @@ export interface Task {
   readonly repository: Repository
   /** Ends with one round. */
   readonly scope: Scope
-  readonly step: Step
-  readonly compress: Compress
+  readonly step: ProgressCallback
+  readonly compress: Compressor
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -61,7 +61,7 @@ type Settings = PlaceSettings &
 export function runRounds(values: Settings, round: (task: Task) => Promise<void>): Promise<void> {
   installCommittedCore()
   const { everyMs, loadPercent = 100 } = values
-  const parts = {
+  const deps = {
     compress: createZstd(),
     clock: createClock(),
     random: createRandom(),
@@ -69,22 +69,21 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
   }
   return runTask('snapshot', async (whole, stop) => {
     const repository = await openOnePlace(values, whole.signal)
-    const meter = createProcessMeter({ clock: parts.clock, log: parts.log, scope: whole })
+    const meter = createProcessMeter({ clock: deps.clock, log: deps.log, scope: whole })
     const metrics = values.metricsPort === undefined ? undefined : createRoundMetrics(meter)
     await metrics?.measureNewest(repository)
-    await serveMetrics(values, { meter, log: parts.log, scope: whole })
-    const step = createSteps(stop, { loadPercent, log: everyMs === undefined ? undefined : parts.log })
+    await serveMetrics(values, { meter, log: deps.log, scope: whole })
+    const step = createSteps(stop, { loadPercent, log: everyMs === undefined ? undefined : deps.log })
     while (!stop.aborted) {
       let nextMs = performance.now() + (everyMs ?? 0)
       let outcome: 'succeeded' | 'failed' = 'succeeded'
       try {
         await using scope = openScope('round')
-        await round({ ...parts, repository, scope, step })
-      } catch (thrown) {
-        if (everyMs === undefined || !(thrown instanceof Fault) || thrown.code.startsWith('options/'))
-          throw thrown
-        if (!stop.aborted)
-          parts.log.error('this round has failed', { code: thrown.code, error: thrown.message })
+        await round({ ...deps, repository, scope, step })
+      } catch (error) {
+        if (everyMs === undefined || !(error instanceof Fault) || error.code.startsWith('options/'))
+          throw error
+        if (!stop.aborted) deps.log.error('this round has failed', { code: error.code, error: error.message })
         nextMs = performance.now() + Math.min(everyMs, RETRY_MS)
         outcome = 'failed'
       }

@@ -6,7 +6,7 @@ import * as v from 'valibot'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Control, Item } from '#control/control.ts'
-import { type Logger, logTrouble } from '#io/logger.ts'
+import { type Logger, createProblemLog } from '#io/logger.ts'
 import { boundedArray, findProblem, integer, matching } from '#lib/schema.ts'
 import { controlLimits } from './limits.ts'
 
@@ -15,10 +15,10 @@ const RETRY_MS = 1_000
 
 /** Name of the policy that applies to each address that sends no API key. */
 export const ANONYMOUS = 'anonymous'
-export const KEY_TEXT = /^[\w-]{16,128}$/
+export const API_KEY_PATTERN = /^[\w-]{16,128}$/
 
 /** Limits and permissions of an API key. An absent field sets no limit. */
-export interface KeyTerms {
+export interface KeyPolicy {
   /** Cost units per second, at each gateway. */
   readonly rate?: number | undefined
   /** Burst size in cost units. Defaults to twice the rate. */
@@ -32,7 +32,7 @@ export interface KeyTerms {
   readonly lane?: 'public' | 'private' | undefined
 }
 
-export interface ApiKey extends KeyTerms {
+export interface ApiKey extends KeyPolicy {
   /** keccak-256 of the key's text, as hex. */
   readonly digest?: string | undefined
 }
@@ -43,7 +43,7 @@ const nameShape = matching('1 to 64 letters, digits, dots, dashes or underscores
 const methods = v.optional(
   boundedArray(matching('a method name, or a prefix followed by *', /^([\w.]+\*?|\*)$/), 256),
 )
-const terms = {
+const policyFields = {
   rate: v.optional(integer(1)),
   burst: v.optional(integer(1)),
   sockets: v.optional(integer()),
@@ -51,20 +51,20 @@ const terms = {
   deny: methods,
   lane: v.optional(v.picklist(['public', 'private'])),
 }
-const termsShape = v.strictObject(terms)
-const keyShape = v.strictObject({ ...terms, digest: matching('32 bytes as hex', /^0x[\da-f]{64}$/) })
+const policyShape = v.strictObject(policyFields)
+const keyShape = v.strictObject({ ...policyFields, digest: matching('32 bytes as hex', /^0x[\da-f]{64}$/) })
 
 /**
  * Validates the name and the fields of an API key. Unknown fields are errors, because they may be limits.
  *
  * @returns a description of the problem, or undefined if the key is valid.
  */
-export function whatIsWrong(name: string, key: unknown): string | undefined {
+export function validateApiKey(name: string, key: unknown): string | undefined {
   const ofName = findProblem(nameShape, name)
   if (ofName !== undefined) return `the name of an API key${ofName}`
   if (Array.isArray(key)) return `the API key ${name} must be an object` // valibot takes [] for an object
-  const wrong = findProblem(name === ANONYMOUS ? termsShape : keyShape, key)
-  return wrong && `the API key ${name}${wrong}`
+  const problem = findProblem(name === ANONYMOUS ? policyShape : keyShape, key)
+  return problem && `the API key ${name}${problem}`
 }
 
 /**
@@ -82,7 +82,7 @@ export async function addApiKey(control: Control, name: string, key: ApiKey): Pr
  *
  * @throws Fault control/conflict on a concurrent update, or another control/* Fault
  */
-export async function changeApiKey(control: Control, name: string, changed: KeyTerms): Promise<void> {
+export async function changeApiKey(control: Control, name: string, changed: KeyPolicy): Promise<void> {
   const old = await rowOf(control, name)
   if (!(await put(control, name, { key: { ...parsed(old.value), ...changed }, old })))
     throw new Fault(
@@ -106,45 +106,45 @@ export async function removeApiKey(control: Control, name: string): Promise<void
  * @param onInvalid called with the reason for each row that is skipped
  * @throws Fault control/*
  */
-export async function listApiKeys(control: Control, invalid: (why: string) => void): Promise<ApiKeys> {
-  return keysIn((await control.list(KEYS)).items, invalid)
+export async function listApiKeys(control: Control, onInvalid: (why: string) => void): Promise<ApiKeys> {
+  return parseKeys((await control.list(KEYS)).items, onInvalid)
 }
 
 /**
  * Calls `onKeys` with all API keys, once at the start and again after each change, until the signal is
  * aborted. Keeps retrying while the control store is down.
  */
-export async function followApiKeys(
-  take: (keys: ApiKeys) => void,
+export async function watchApiKeys(
+  onKeys: (keys: ApiKeys) => void,
   { control, clock, log }: { readonly control: Control; readonly clock: Clock; readonly log: Logger },
   signal: AbortSignal,
 ): Promise<void> {
-  const trouble = logTrouble(log, {
-    says: 'cannot read API keys from control store, using last known keys',
-    over: 'API keys are readable again',
+  const failureLog = createProblemLog(log, {
+    message: 'cannot read API keys from control store, using last known keys',
+    resolved: 'API keys are readable again',
   })
   const read = async (): Promise<number> => {
     const { items, revision } = await control.list(KEYS)
-    take(keysIn(items, (error) => log.error('skipping invalid API key', { error })))
-    trouble.over()
+    onKeys(parseKeys(items, (error) => log.error('skipping invalid API key', { error })))
+    failureLog.resolved()
     return revision
   }
   for (; !signal.aborted; await clock.sleep(RETRY_MS, signal))
     try {
       for await (const _changes of control.watch(KEYS, await read(), signal)) await read()
-    } catch (thrown) {
-      if (signal.aborted || faultCode(thrown) === undefined) throw thrown
-      trouble.met({ error: messageOf(thrown) })
+    } catch (error) {
+      if (signal.aborted || faultCode(error) === undefined) throw error
+      failureLog.report({ error: messageOf(error) })
     }
 }
 
-function keysIn(items: readonly Item[], invalid: (why: string) => void): ApiKeys {
+function parseKeys(items: readonly Item[], onInvalid: (why: string) => void): ApiKeys {
   const keys = new Map<string, ApiKey>()
   for (const { key, value } of items) {
     const [name, row] = [key.slice(KEYS.length), parsed(value)]
-    const wrong = whatIsWrong(name, row)
-    if (wrong === undefined) keys.set(name, row as ApiKey)
-    else invalid(wrong)
+    const problem = validateApiKey(name, row)
+    if (problem === undefined) keys.set(name, row as ApiKey)
+    else onInvalid(problem)
   }
   return keys
 }
@@ -164,10 +164,10 @@ async function rowOf(control: Control, name: string): Promise<Item> {
 }
 
 async function put(control: Control, name: string, row: { key: ApiKey; old?: Item }): Promise<boolean> {
-  const wrong = whatIsWrong(name, row.key)
-  if (wrong !== undefined) throw new Fault('control/invalid', wrong)
+  const problem = validateApiKey(name, row.key)
+  if (problem !== undefined) throw new Fault('control/invalid', problem)
   const [key, value] = [KEYS + name, JSON.stringify(row.key)]
-  if (value.length > (row.old?.value.length ?? 0)) await checkRoom(control, { key, value })
+  if (value.length > (row.old?.value.length ?? 0)) await checkCapacity(control, { key, value })
   const { kind } = await control.write([{ key, value }], [{ key, revision: row.old?.revision ?? 0 }])
   return kind === 'done'
 }
@@ -176,7 +176,7 @@ async function put(control: Control, name: string, row: { key: ApiKey; old?: Ite
  * Checks that the table can hold `row`. Gateways read it as one list, so beyond the list limits no update
  * would reach them.
  */
-async function checkRoom(control: Control, row: Pick<Item, 'key' | 'value'>): Promise<void> {
+async function checkCapacity(control: Control, row: Pick<Item, 'key' | 'value'>): Promise<void> {
   const { controlListMax, controlListBytesMax, controlApiKeysPercent } = controlLimits
   const rows = [...(await control.list(KEYS)).items.filter(({ key }) => key !== row.key), row]
   const size = rows.reduce((sum, { key, value }) => sum + key.length + value.length, 0)

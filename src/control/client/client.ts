@@ -3,13 +3,19 @@
  */
 import { assert } from '#lib/assert.ts'
 import { faultCode } from '#lib/fault.ts'
-import type { Control, Read } from '#control/control.ts'
-import { Finder, type FinderParts, type Whom } from './finder.ts'
+import type { Control, ReadConsistency } from '#control/control.ts'
+import { MemberDiscovery, type DiscoveryDeps, type Target } from './finder.ts'
 import { BATCH_WRITES_MAX, LONG_POLL_MS } from './limits.ts'
-import type { ControlCall } from './connections.ts'
-import { type Answers, checkRequest, type Command, type Outcome, type Request } from './requests.ts'
-import { type Patience, retry, whileWatching } from './retry.ts'
-import { createSession, type SessionEngine, unlessFull } from './session.ts'
+import type { ControlCredentials } from './connections.ts'
+import {
+  type ResponseMap,
+  checkRequest,
+  type Command,
+  type Outcome,
+  type ControlRequest,
+} from './requests.ts'
+import { type RetryTimeouts, retry, awaitPoll } from './retry.ts'
+import { createSession, type SessionEngine, throwIfFull } from './session.ts'
 
 export interface ControlClient extends Control {
   /**
@@ -17,9 +23,9 @@ export interface ControlClient extends Control {
    *
    * @throws Fault control/members, control/unavailable
    */
-  steer<R extends Request & { kind: 'members' | 'changeMembers' | 'transfer' | 'snapshot' }>(
+  admin<R extends ControlRequest & { kind: 'members' | 'changeMembers' | 'transfer' | 'snapshot' }>(
     request: R,
-  ): Promise<Answers[R['kind']]>
+  ): Promise<ResponseMap[R['kind']]>
 }
 
 /**
@@ -27,64 +33,70 @@ export interface ControlClient extends Control {
  * `options.addresses` on first use, and retries each call until `options.timeoutMs` has passed.
  */
 export function openControlClient(
-  options: Patience & { readonly addresses: readonly string[]; readonly call: ControlCall },
-  parts: FinderParts,
+  options: RetryTimeouts & { readonly addresses: readonly string[]; readonly call: ControlCredentials },
+  deps: DiscoveryDeps,
 ): ControlClient {
-  const finder = new Finder(options.addresses, options.call, parts)
-  const inSession = createSession(options, engineOf(finder), parts)
+  const discovery = new MemberDiscovery(options.addresses, options.call, deps)
+  const inSession = createSession(options, engineOf(discovery), deps)
   let atLeast = 0
-  const seen = <T extends object>(answer: T): T => {
-    if ('revision' in answer) atLeast = Math.max(atLeast, answer.revision as number)
-    return answer
+  const trackRevision = <T extends object>(response: T): T => {
+    if ('revision' in response) atLeast = Math.max(atLeast, response.revision as number)
+    return response
   }
-  const run = async (command: Command) => seen(unlessFull(await inSession(command)))
-  const ask = async <R extends Request>(whom: Whom, request: R, waitMs = 0): Promise<Answers[R['kind']]> => {
+  const run = async (command: Command) => trackRevision(throwIfFull(await inSession(command)))
+  const call = async <R extends ControlRequest>(
+    target: Target,
+    request: R,
+    waitMs = 0,
+  ): Promise<ResponseMap[R['kind']]> => {
     checkRequest(request)
-    return seen(await retry(options, parts, (timeoutMs) => finder.ask(whom, request, timeoutMs + waitMs)))
+    return trackRevision(
+      await retry(options, deps, (timeoutMs) => discovery.request(target, request, timeoutMs + waitMs)),
+    )
   }
-  const poll = (whom: Whom, prefix: string, after: number) =>
-    ask(whom, { kind: 'changes', prefix, after }, LONG_POLL_MS)
+  const poll = (target: Target, prefix: string, after: number) =>
+    call(target, { kind: 'changes', prefix, after }, LONG_POLL_MS)
   return {
     get: async (key, read = 'linearizable') =>
-      (await ask(readerOf(read), { kind: 'get', key, read, atLeast })).item ?? undefined,
-    list: (prefix, read = 'linearizable') => ask(readerOf(read), { kind: 'list', prefix, read, atLeast }),
+      (await call(targetOf(read), { kind: 'get', key, read, atLeast })).item ?? undefined,
+    list: (prefix, read = 'linearizable') => call(targetOf(read), { kind: 'list', prefix, read, atLeast }),
     write: (puts, guards = []) => run({ kind: 'write', puts, guards }),
     grant: async (ttlMs) => ({ id: String(idOf(await run({ kind: 'grant', ttlMs }))), ttlMs }),
     // A renewal is safe to run twice, so it bypasses the session, where it would queue behind writes that an
     // overloaded leader rejects.
     async renew(lease) {
-      const [outcome] = await ask('leader', { kind: 'run', commands: [{ kind: 'renew', lease }] })
-      return seen(outcome as Outcome).kind === 'done'
+      const [outcome] = await call('leader', { kind: 'run', commands: [{ kind: 'renew', lease }] })
+      return trackRevision(outcome as Outcome).kind === 'done'
     },
     revoke: async (lease) => void (await run({ kind: 'revoke', lease })),
     async *watch(prefix, from, signal) {
       for (let after = from; !signal.aborted; ) {
-        const polling = poll('follower', prefix, after).catch((thrown: unknown) => {
+        const polling = poll('follower', prefix, after).catch((error: unknown) => {
           // A follower that has just started or installed a snapshot has a shorter history than the others.
-          if (faultCode(thrown) !== 'control/too-old' || signal.aborted) throw thrown
+          if (faultCode(error) !== 'control/too-old' || signal.aborted) throw error
           return poll('leader', prefix, after)
         })
-        const page = await whileWatching(polling, signal)
+        const page = await awaitPoll(polling, signal)
         if (page === undefined) continue
         after = page.revision
         if (page.changes.length > 0) yield page.changes
       }
     },
-    steer: (request) => ask('leader', request),
-    close: () => finder.lines.close(),
+    admin: (request) => call('leader', request),
+    close: () => discovery.pool.close(),
   }
 }
 
-function engineOf(finder: Finder): SessionEngine {
+function engineOf(discovery: MemberDiscovery): SessionEngine {
   return {
     batchMax: BATCH_WRITES_MAX,
     open: async (timeoutMs) =>
-      idOf((await finder.ask('leader', { kind: 'run', commands: [{ kind: 'open' }] }, timeoutMs))[0]),
-    run: (run, timeoutMs) => finder.ask('leader', run, timeoutMs),
+      idOf((await discovery.request('leader', { kind: 'run', commands: [{ kind: 'open' }] }, timeoutMs))[0]),
+    run: (run, timeoutMs) => discovery.request('leader', run, timeoutMs),
   }
 }
 
-function readerOf(read: Read): Whom {
+function targetOf(read: ReadConsistency): Target {
   return read === 'linearizable' || read === 'lease' ? 'leader' : 'follower'
 }
 

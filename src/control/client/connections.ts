@@ -2,37 +2,42 @@
  * Connection pool for the control store: one connection per member, dialled on demand. Used by clients and by
  * the members themselves.
  */
-import { greetHost, type GreetParts } from '#net/handshake.ts'
-import type { Call, Host } from '#net/handshake-machine.ts'
+import { initiateHandshake, type HandshakeDeps } from '#net/handshake.ts'
+import type { ServiceRequest, ServerInfo } from '#net/handshake-machine.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
-import { type ControlFrame, decodeControlFrame, encodeControlFrame, TOLD } from '#control/codec/frame.ts'
+import {
+  type ControlFrame,
+  decodeControlFrame,
+  encodeControlFrame,
+  ONE_WAY_ID,
+} from '#control/codec/frame.ts'
 import { CONTROL_VERSIONS } from '#net/versions.ts'
 import { CALLS_IN_FLIGHT_MAX, QUEUED_BYTES_MAX } from './limits.ts'
-import type { Answers, Refusal, Request } from './requests.ts'
+import type { ResponseMap, ErrorReply, ControlRequest } from './requests.ts'
 
 const CONNECT_MS = 1_000
 /** Minimum delay before a lost connection is redialled, however many messages are addressed to it. */
 const REDIAL_MS = 25
 
-export type ControlCall = Omit<Call, 'door' | 'versions'>
+export type ControlCredentials = Omit<ServiceRequest, 'service' | 'versions'>
 
-export interface LineParts extends GreetParts {
+export interface ConnectionPoolDeps extends HandshakeDeps {
   readonly transport: Transport
   /** Called after the handshake, before any frame is sent on the new connection. */
-  readonly greeted?: (address: string, host: Host) => void
-  readonly lost?: (address: string, fault: Fault) => void
+  readonly onHandshake?: (address: string, host: ServerInfo) => void
+  readonly onLost?: (address: string, fault: Fault) => void
 }
 
-export class Lines {
-  readonly #lines = new Map<string, Line>()
-  readonly #call: () => ControlCall
-  readonly #parts: LineParts
+export class ConnectionPool {
+  readonly #connections = new Map<string, MemberConnection>()
+  readonly #call: () => ControlCredentials
+  readonly #deps: ConnectionPoolDeps
   #isClosed = false
 
-  constructor(call: () => ControlCall, parts: LineParts) {
+  constructor(call: () => ControlCredentials, deps: ConnectionPoolDeps) {
     this.#call = call
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /**
@@ -41,80 +46,85 @@ export class Lines {
    * @throws Fault from the network or the handshake, scope/closed, or the member's error with `leader` in its
    *   detail
    */
-  async ask<R extends Request>(address: string, request: R, timeoutMs: number): Promise<Answers[R['kind']]> {
+  async request<R extends ControlRequest>(
+    address: string,
+    request: R,
+    timeoutMs: number,
+  ): Promise<ResponseMap[R['kind']]> {
     if (this.#isClosed) throw new Fault('scope/closed', 'control store client is closed')
-    return (await this.#to(address).ask(request, timeoutMs)) as Answers[R['kind']]
+    return (await this.#connectionTo(address).request(request, timeoutMs)) as ResponseMap[R['kind']]
   }
 
   /** Sends a one-way frame, which may be lost. */
-  tell(address: string, frame: ControlFrame): void {
-    if (!this.#isClosed) this.#to(address).send(frame)
+  send(address: string, frame: ControlFrame): void {
+    if (!this.#isClosed) this.#connectionTo(address).send(frame)
   }
 
   flush(): void {
-    for (const line of this.#lines.values()) line.flush()
+    for (const connection of this.#connections.values()) connection.flush()
   }
 
   close(): void {
     this.#isClosed = true
-    for (const line of this.#lines.values()) line.end(new Fault('scope/closed', 'connection is closed'))
+    for (const connection of this.#connections.values())
+      connection.end(new Fault('scope/closed', 'connection is closed'))
   }
 
-  #to(address: string): Line {
-    const known = this.#lines.get(address)
-    if (known !== undefined && !known.isSpent()) return known
-    const line = new Line(address, this.#call(), this.#parts)
-    this.#lines.set(address, line)
-    return line
+  #connectionTo(address: string): MemberConnection {
+    const known = this.#connections.get(address)
+    if (known !== undefined && !known.canRedial()) return known
+    const connection = new MemberConnection(address, this.#call(), this.#deps)
+    this.#connections.set(address, connection)
+    return connection
   }
 }
 
-class Line {
+class MemberConnection {
   readonly #address: string
-  readonly #parts: LineParts
-  readonly #asked = new Map<number, (answer: unknown) => void>()
+  readonly #deps: ConnectionPoolDeps
+  readonly #pending = new Map<number, (response: unknown) => void>()
   #connection: Connection | undefined
   /** Frames queued until the handshake completes. */
-  #early: { frames: Uint8Array[]; bytes: number } | undefined = { frames: [], bytes: 0 }
+  #queued: { frames: Uint8Array[]; bytes: number } | undefined = { frames: [], bytes: 0 }
   #ended: { readonly fault: Fault; readonly atMs: number } | undefined
-  #lastId = TOLD
-  #heard = 0
+  #lastId = ONE_WAY_ID
+  #receivedCount = 0
 
-  constructor(address: string, call: ControlCall, parts: LineParts) {
+  constructor(address: string, call: ControlCredentials, deps: ConnectionPoolDeps) {
     this.#address = address
-    this.#parts = parts
-    void this.#connect(call).catch((thrown: unknown) => {
-      if (!(thrown instanceof Fault)) throw thrown
-      this.end(thrown)
+    this.#deps = deps
+    void this.#connect(call).catch((error: unknown) => {
+      if (!(error instanceof Fault)) throw error
+      this.end(error)
     })
   }
 
-  isSpent(): boolean {
-    return this.#ended !== undefined && this.#parts.clock.nowMs() >= this.#ended.atMs + REDIAL_MS
+  canRedial(): boolean {
+    return this.#ended !== undefined && this.#deps.clock.nowMs() >= this.#ended.atMs + REDIAL_MS
   }
 
-  ask(request: Request, timeoutMs: number): Promise<unknown> {
+  request(request: ControlRequest, timeoutMs: number): Promise<unknown> {
     if (this.#ended !== undefined) throw this.#ended.fault
-    if (this.#asked.size >= CALLS_IN_FLIGHT_MAX)
+    if (this.#pending.size >= CALLS_IN_FLIGHT_MAX)
       throw new Fault('control/busy', `too many pending requests to ${this.#address}`)
     this.#lastId = (this.#lastId % 0xffff_ffff) + 1
-    const [id, heard] = [this.#lastId, this.#heard]
+    const [id, receivedCount] = [this.#lastId, this.#receivedCount]
     return new Promise((resolve, reject) => {
-      const timer = this.#parts.clock.after(timeoutMs, () => {
+      const timer = this.#deps.clock.after(timeoutMs, () => {
         const fault = new Fault(
           'net/timeout',
           `${this.#address} did not respond within ${Math.round(timeoutMs)} ms`,
         )
-        this.#asked.get(id)?.(fault)
+        this.#pending.get(id)?.(fault)
         // Close a silent connection, because TCP may take minutes to detect a dead peer. The handshake has
         // its own deadline.
-        if (this.#heard === heard && this.#early === undefined) this.end(fault)
+        if (this.#receivedCount === receivedCount && this.#queued === undefined) this.end(fault)
       })
-      this.#asked.set(id, (answer) => {
+      this.#pending.set(id, (response) => {
         timer.cancel()
-        this.#asked.delete(id)
-        if (answer instanceof Fault) reject(answer)
-        else resolve(answer)
+        this.#pending.delete(id)
+        if (response instanceof Fault) reject(response)
+        else resolve(response)
       })
       this.send({ id, content: request })
     })
@@ -122,14 +132,14 @@ class Line {
 
   send(message: ControlFrame): void {
     if (this.#ended !== undefined) return
-    if ((this.#early?.bytes ?? this.#connection?.queuedBytes() ?? 0) > QUEUED_BYTES_MAX)
+    if ((this.#queued?.bytes ?? this.#connection?.queuedBytes() ?? 0) > QUEUED_BYTES_MAX)
       return this.end(
         new Fault('net/lost', `send queue to ${this.#address} is full: the peer is not reading`),
       )
     const frame = encodeControlFrame(message)
-    if (this.#early === undefined) return this.#connection?.send(frame)
-    this.#early.frames.push(frame)
-    this.#early.bytes += frame.length
+    if (this.#queued === undefined) return this.#connection?.send(frame)
+    this.#queued.frames.push(frame)
+    this.#queued.bytes += frame.length
   }
 
   flush(): void {
@@ -138,40 +148,40 @@ class Line {
 
   end(fault: Fault): void {
     if (this.#ended !== undefined) return
-    this.#ended = { fault, atMs: this.#parts.clock.nowMs() }
-    this.#early = undefined
+    this.#ended = { fault, atMs: this.#deps.clock.nowMs() }
+    this.#queued = undefined
     this.#connection?.close()
-    for (const settle of this.#asked.values()) settle(fault)
-    this.#parts.lost?.(this.#address, fault)
+    for (const settle of this.#pending.values()) settle(fault)
+    this.#deps.onLost?.(this.#address, fault)
   }
 
-  async #connect(call: ControlCall): Promise<void> {
-    const connection = await this.#parts.transport.connect(this.#address, { timeoutMs: CONNECT_MS })
+  async #connect(call: ControlCredentials): Promise<void> {
+    const connection = await this.#deps.transport.connect(this.#address, { timeoutMs: CONNECT_MS })
     if (this.#ended !== undefined) return connection.close()
     this.#connection = connection
-    const take = (host: Host): void => {
-      this.#parts.greeted?.(this.#address, host)
-      connection.onMessage((bytes) => this.#hear(bytes), 'lent')
+    const take = (host: ServerInfo): void => {
+      this.#deps.onHandshake?.(this.#address, host)
+      connection.onMessage((bytes) => this.#onMessage(bytes), 'lent')
       connection.onLost((cause) =>
         this.end(new Fault('net/lost', `lost connection to ${this.#address}`, {}, { cause })),
       )
-      for (const frame of this.#early?.frames ?? []) connection.send(frame)
-      this.#early = undefined
-      this.#heard++
+      for (const frame of this.#queued?.frames ?? []) connection.send(frame)
+      this.#queued = undefined
+      this.#receivedCount++
     }
-    await greetHost(
+    await initiateHandshake(
       connection,
-      { ...call, door: 'control', versions: CONTROL_VERSIONS },
-      { ...this.#parts, take },
+      { ...call, service: 'control', versions: CONTROL_VERSIONS },
+      { ...this.#deps, take },
     )
   }
 
-  #hear(bytes: Uint8Array): void {
+  #onMessage(bytes: Uint8Array): void {
     const { id, content } = decodeControlFrame(bytes)
-    const error = (content as Partial<Refusal> | null)?.error
+    const error = (content as Partial<ErrorReply> | null)?.error
     const fault = error && new Fault(error.code, error.message, { leader: error.leader })
-    this.#heard++
-    if (id === TOLD && fault !== undefined) this.end(fault)
-    else this.#asked.get(id)?.(fault ?? content)
+    this.#receivedCount++
+    if (id === ONE_WAY_ID && fault !== undefined) this.end(fault)
+    else this.#pending.get(id)?.(fault ?? content)
   }
 }

@@ -5,8 +5,8 @@
  * the most recent topology. Neither a dead member nor a nearby stale one can therefore decide the result.
  */
 import { Fault } from '#lib/fault.ts'
-import { type ControlCall, type LineParts, Lines } from './connections.ts'
-import type { Answers, Request, Topology } from './requests.ts'
+import { type ControlCredentials, type ConnectionPoolDeps, ConnectionPool } from './connections.ts'
+import type { ResponseMap, ControlRequest, Topology } from './requests.ts'
 
 const GRACE_MS = 5
 /** Without a failure to trigger a refresh, a client discovers new members after this time. */
@@ -17,72 +17,76 @@ export interface KnownMembers {
   readonly addresses: readonly string[]
 }
 
-export interface FinderParts extends LineParts {
+export interface DiscoveryDeps extends ConnectionPoolDeps {
   /**
    * Persistent member list, so that a client can start even after all its seed addresses have been replaced.
    */
-  readonly kept?: { read(): KnownMembers | undefined; write(known: KnownMembers): void }
+  readonly cache?: { read(): KnownMembers | undefined; write(known: KnownMembers): void }
 }
 
-type Heard = readonly [address: string, Topology]
+type TopologyReport = readonly [address: string, Topology]
 
-export type Whom = 'leader' | 'follower'
+export type Target = 'leader' | 'follower'
 
-export class Finder {
-  readonly lines: Lines
+export class MemberDiscovery {
+  readonly pool: ConnectionPool
   readonly #seeds: readonly string[]
-  readonly #parts: FinderParts
+  readonly #deps: DiscoveryDeps
   #known: KnownMembers
-  #chosen: Record<Whom, string> | undefined
+  #chosen: Record<Target, string> | undefined
   /** Identity of the store. Once discovered, it never changes for this client. */
   #store: string | undefined
   #refreshedMs = 0
-  #refreshing: Promise<Record<Whom, string>> | undefined
+  #refreshing: Promise<Record<Target, string>> | undefined
 
-  constructor(seeds: readonly string[], call: ControlCall, parts: FinderParts) {
+  constructor(seeds: readonly string[], call: ControlCredentials, deps: DiscoveryDeps) {
     this.#seeds = seeds
-    this.#parts = parts
-    this.#known = parts.kept?.read() ?? { store: undefined, addresses: [] }
-    this.lines = new Lines(() => ({ ...call, cluster: this.#store }), parts)
+    this.#deps = deps
+    this.#known = deps.cache?.read() ?? { store: undefined, addresses: [] }
+    this.pool = new ConnectionPool(() => ({ ...call, cluster: this.#store }), deps)
   }
 
   /**
    * Makes one attempt at a request. If it fails, the next attempt follows the redirect or refreshes first.
    */
-  async ask<R extends Request>(whom: Whom, request: R, timeoutMs: number): Promise<Answers[R['kind']]> {
-    if (this.#parts.clock.nowMs() - this.#refreshedMs > TOPOLOGY_AGE_MAX_MS) this.#chosen = undefined
+  async request<R extends ControlRequest>(
+    target: Target,
+    request: R,
+    timeoutMs: number,
+  ): Promise<ResponseMap[R['kind']]> {
+    if (this.#deps.clock.nowMs() - this.#refreshedMs > TOPOLOGY_AGE_MAX_MS) this.#chosen = undefined
     const chosen =
       this.#chosen ??
       (await (this.#refreshing ??= this.#refresh(timeoutMs).finally(() => (this.#refreshing = undefined))))
     try {
-      const answer = await this.lines.ask(chosen[whom], request, timeoutMs)
-      if (request.kind === 'changeMembers') this.#remember(answer as Topology, [])
-      return answer
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      const { leader } = thrown.detail
+      const response = await this.pool.request(chosen[target], request, timeoutMs)
+      if (request.kind === 'changeMembers') this.#remember(response as Topology, [])
+      return response
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      const { leader } = error.detail
       const isRedirect = typeof leader === 'string' && this.#known.addresses.includes(leader)
-      const isRightMember = thrown.code.startsWith('control/') && thrown.code !== 'control/no-leader'
+      const isRightMember = error.code.startsWith('control/') && error.code !== 'control/no-leader'
       if (this.#chosen === chosen && !isRightMember)
         this.#chosen = isRedirect ? { ...chosen, leader } : undefined
-      throw thrown
+      throw error
     }
   }
 
-  async #refresh(timeoutMs: number): Promise<Record<Whom, string>> {
-    const { clock, random } = this.#parts
-    const heard = await this.#askAll(timeoutMs)
-    const [address, freshest] = freshestOf(heard)
-    if (heard.some(([, { store }]) => store !== freshest.store))
+  async #refresh(timeoutMs: number): Promise<Record<Target, string>> {
+    const { clock, random } = this.#deps
+    const reports = await this.#queryAll(timeoutMs)
+    const [address, freshest] = freshestOf(reports)
+    if (reports.some(([, { store }]) => store !== freshest.store))
       throw new Fault(
         'control/store-mismatch',
         'the addresses belong to different control stores: check --control',
       )
     this.#store = freshest.store
     const { leader, members } = freshest
-    this.#remember(freshest, hasMajority(heard) ? [] : this.#known.addresses)
+    this.#remember(freshest, hasMajority(reports) ? [] : this.#known.addresses)
     const leading = members.find(({ id }) => id === leader)?.address
-    const followers = heard.filter(
+    const followers = reports.filter(
       ([at, its]) => at !== leading && its.leader === leader && this.#known.addresses.includes(at),
     )
     const [follower] = followers[Math.floor(random.unit() * followers.length)] ?? [address]
@@ -93,44 +97,44 @@ export class Finder {
 
   #remember({ store, members }: Topology, alsoKept: readonly string[]): void {
     const known = { store, addresses: [...new Set([...alsoKept, ...members.map(({ address }) => address)])] }
-    if (JSON.stringify(known) !== JSON.stringify(this.#known)) this.#parts.kept?.write(known)
+    if (JSON.stringify(known) !== JSON.stringify(this.#known)) this.#deps.cache?.write(known)
     this.#known = known
   }
 
-  async #askAll(timeoutMs: number): Promise<Heard[]> {
-    const heard: Heard[] = []
+  async #queryAll(timeoutMs: number): Promise<TopologyReport[]> {
+    const reports: TopologyReport[] = []
     const enough = Promise.withResolvers<void>()
-    const asking = [...new Set([...this.#seeds, ...this.#known.addresses])].map(async (address) => {
-      const topology = await this.lines.ask(address, { kind: 'members' }, timeoutMs)
+    const queries = [...new Set([...this.#seeds, ...this.#known.addresses])].map(async (address) => {
+      const topology = await this.pool.request(address, { kind: 'members' }, timeoutMs)
       // A cached address may belong to another store by now.
       const isOurs =
         (this.#store === undefined && this.#seeds.includes(address)) || topology.store === this.#known.store
       if (!isOurs || topology.members.length === 0)
         throw new Fault('control/no-leader', `${address} is not a member of this control store`)
-      heard.push([address, topology])
-      if (hasMajority(heard)) enough.resolve()
+      reports.push([address, topology])
+      if (hasMajority(reports)) enough.resolve()
     })
-    await Promise.any(asking).catch(({ errors }: AggregateError) => {
+    await Promise.any(queries).catch(({ errors }: AggregateError) => {
       // A wrong secret is a more useful error than a member that is down, unless only a cached address
       // rejects it.
       const ofSeeds = (errors as Fault[]).slice(0, new Set(this.#seeds).size)
       throw ofSeeds.find(({ code }) => code === 'handshake/secret') ?? errors[0]
     })
     await Promise.race([
-      Promise.allSettled(asking),
-      enough.promise.then(() => this.#parts.clock.sleep(GRACE_MS)),
+      Promise.allSettled(queries),
+      enough.promise.then(() => this.#deps.clock.sleep(GRACE_MS)),
     ])
-    return heard
+    return reports
   }
 }
 
-function freshestOf(heard: readonly Heard[]): Heard {
-  return heard.reduce((best, next) => (isFresher(next[1], best[1]) ? next : best))
+function freshestOf(reports: readonly TopologyReport[]): TopologyReport {
+  return reports.reduce((best, next) => (isFresher(next[1], best[1]) ? next : best))
 }
 
-function hasMajority(heard: readonly Heard[]): boolean {
-  const voters = freshestOf(heard)[1].members.filter(({ as }) => as === 'voter')
-  return 2 * voters.filter(({ id }) => heard.some(([, its]) => its.id === id)).length > voters.length
+function hasMajority(reports: readonly TopologyReport[]): boolean {
+  const voters = freshestOf(reports)[1].members.filter(({ as }) => as === 'voter')
+  return 2 * voters.filter(({ id }) => reports.some(([, its]) => its.id === id)).length > voters.length
 }
 
 function isFresher(a: Topology, b: Topology): boolean {

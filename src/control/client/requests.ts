@@ -1,11 +1,11 @@
 /** Request and response types of the control store, and the validation that both client and server apply. */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
-import type { Change, Guard, Item, Listing, Put, Read, Written } from '#control/control.ts'
+import type { Change, Guard, Item, Listing, Put, ReadConsistency, WriteResult } from '#control/control.ts'
 import {
   addressShape,
   type MemberAddress,
-  seatFields,
+  assignmentFields,
   type SnapshotFile,
 } from '#control/codec/raft-messages.ts'
 import {
@@ -26,9 +26,9 @@ export type Command =
   | { readonly kind: 'renew' | 'revoke'; readonly lease: string }
 
 /** Result of one command. `id` is set if the command created a lease or a session. */
-export type Outcome = (Written & { readonly id?: number }) | { readonly kind: 'full' }
+export type Outcome = (WriteResult & { readonly id?: number }) | { readonly kind: 'full' }
 
-export interface Run {
+export interface RunRequest {
   readonly kind: 'run'
   readonly commands: readonly Command[]
   /**
@@ -38,25 +38,25 @@ export interface Run {
   readonly session?: { readonly id: number; readonly number: number }
 }
 
-export interface Reading {
-  readonly read?: Read
+export interface ReadOptions {
+  readonly read?: ReadConsistency
   /** Minimum revision of the response. */
   readonly atLeast?: number
 }
 
-export interface SeatWish {
+export interface MemberSpec {
   readonly id: number
   readonly as: 'voter' | 'learner' | 'removed'
   readonly address?: string
 }
 
-export type Request =
-  | ({ readonly kind: 'get'; readonly key: string } & Reading)
-  | ({ readonly kind: 'list'; readonly prefix: string } & Reading)
+export type ControlRequest =
+  | ({ readonly kind: 'get'; readonly key: string } & ReadOptions)
+  | ({ readonly kind: 'list'; readonly prefix: string } & ReadOptions)
   | { readonly kind: 'changes'; readonly prefix: string; readonly after: number }
-  | Run
+  | RunRequest
   | { readonly kind: 'members' | 'snapshot' }
-  | { readonly kind: 'changeMembers'; readonly seats: readonly SeatWish[] }
+  | { readonly kind: 'changeMembers'; readonly assignments: readonly MemberSpec[] }
   | { readonly kind: 'transfer'; readonly to: number }
   | { readonly kind: 'chunk'; readonly name: string; readonly offset: number }
 
@@ -72,30 +72,30 @@ export interface Topology {
   readonly leader: number
   /** Only the leader reports `match` and `isResponsive`. */
   readonly members: readonly (MemberAddress &
-    SeatWish & { readonly match?: number; readonly answers?: boolean })[]
+    MemberSpec & { readonly match?: number; readonly isResponsive?: boolean })[]
 }
 
 /** The response type for each kind of request. */
-export interface Answers {
+export interface ResponseMap {
   get: { readonly revision: number; readonly item: Item | null }
   list: Listing
   /** All matching changes up to `revision`. */
   changes: { readonly revision: number; readonly changes: readonly Change[] }
   run: readonly Outcome[]
   members: Topology
-  seat: Topology
+  changeMembers: Topology
   transfer: Topology
   snapshot: { readonly index: number; readonly files: readonly SnapshotFile[] }
   chunk: Uint8Array
 }
 
-export interface Refusal {
+export interface ErrorReply {
   readonly error: { readonly code: string; readonly message: string; readonly leader?: string | undefined }
 }
 
-export type Reply = Answers[keyof Answers] | Refusal
+export type Reply = ResponseMap[keyof ResponseMap] | ErrorReply
 
-export function refusal(code: string, message: string, leader?: string): Refusal {
+export function errorReply(code: string, message: string, leader?: string): ErrorReply {
   return { error: { code, message, leader } }
 }
 
@@ -128,11 +128,11 @@ const commandFields = strictVariants<Command['kind']>({
 const commandShape: Schema<Command> = v.pipe(
   commandFields as Schema<Command>,
   v.check(
-    (command) => wrongWrite(command) === undefined,
-    ({ input }) => wrongWrite(input) ?? '',
+    (command) => validateWrite(command) === undefined,
+    ({ input }) => validateWrite(input) ?? '',
   ),
 )
-const requestShape = strictVariants<Request['kind']>({
+const requestShape = strictVariants<ControlRequest['kind']>({
   get: { key, ...reading },
   list: { prefix, ...reading },
   changes: { prefix, after: integer() },
@@ -142,9 +142,9 @@ const requestShape = strictVariants<Request['kind']>({
   },
   members: {},
   snapshot: {},
-  seat: {
-    seats: boundedArray(
-      v.strictObject({ ...seatFields, address: v.optional(addressShape) }),
+  changeMembers: {
+    assignments: boundedArray(
+      v.strictObject({ ...assignmentFields, address: v.optional(addressShape) }),
       controlLimits.controlMembersMax.value,
     ),
   },
@@ -152,24 +152,25 @@ const requestShape = strictVariants<Request['kind']>({
   chunk: { name: key, offset: integer() },
 })
 
-function wrongWrite(command: Command): string | undefined {
+function validateWrite(command: Command): string | undefined {
   if (command.kind !== 'write') return undefined
   const { puts } = command
   if (puts.length > 1 && new Set(puts.map((each) => each.key)).size < puts.length) return 'puts one key twice'
   if (puts.some((each) => each.value === null && each.lease !== undefined))
     return 'deletes a key with a lease'
-  return charactersOf(command) > VALUE_MAX ? `has more than ${VALUE_MAX} characters` : undefined
+  return commandSize(command) > VALUE_MAX ? `has more than ${VALUE_MAX} characters` : undefined
 }
 
 /** Returns the total number of characters in a command's keys and values. */
-export function charactersOf(command: Command): number {
+export function commandSize(command: Command): number {
   if (command.kind !== 'write') return 0
   const guarded = command.guards?.reduce((sum, each) => sum + each.key.length, 0) ?? 0
   return command.puts.reduce((sum, each) => sum + each.key.length + (each.value?.length ?? 0), guarded)
 }
 
 /** Validates a request. @throws Fault control/invalid */
-export const checkRequest = (request: unknown): Request => checked(request, requestShape) as Request
+export const checkRequest = (request: unknown): ControlRequest =>
+  checked(request, requestShape) as ControlRequest
 /** Validates a command. @throws Fault control/invalid */
 export const checkCommand = (command: unknown): Command => checked(command, commandShape)
 /** Validates a single put and wraps it in a write command. @throws Fault control/invalid */
@@ -185,9 +186,9 @@ function checked<T>(value: unknown, schema: Schema<T>): T {
 }
 
 /** Returns an error reply if `items` exceed the count or size limit of one list response. */
-export function tooMany(items: readonly Item[]): Refusal | undefined {
+export function checkListSize(items: readonly Item[]): ErrorReply | undefined {
   const size = items.reduce((sum, item) => sum + item.key.length + item.value.length, 0)
   if (items.length <= controlLimits.controlListMax.value && size <= controlLimits.controlListBytesMax.value)
     return undefined
-  return refusal('control/too-many', 'the list is too long for one response: use a longer prefix')
+  return errorReply('control/too-many', 'the list is too long for one response: use a longer prefix')
 }

@@ -3,19 +3,19 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
 
-export interface Patience {
+export interface RetryTimeouts {
   /** Timeout of the whole call, including retries. */
   readonly timeoutMs: number
   /** Timeout of the first attempt. Later attempts get more time. */
   readonly attemptMs: number
 }
 
-export interface RetryParts {
+export interface RetryDeps {
   readonly clock: Clock
   readonly random: Random
 }
 
-const PASSING: ReadonlySet<string | undefined> = new Set([
+const TRANSIENT_CODES: ReadonlySet<string | undefined> = new Set([
   'net/unreachable',
   'net/timeout',
   'net/lost',
@@ -33,20 +33,20 @@ const BACKOFF_MAX_MS = 1_000
  * @throws Fault control/unavailable on timeout, or any non-transient Fault of `attempt`
  */
 export async function retry<T>(
-  { timeoutMs, attemptMs }: Patience,
-  { clock, random }: RetryParts,
+  { timeoutMs, attemptMs }: RetryTimeouts,
+  { clock, random }: RetryDeps,
   attempt: (timeoutMs: number) => Promise<T>,
 ): Promise<T> {
-  const begunMs = clock.nowMs()
+  const startMs = clock.nowMs()
   let cause: unknown = 'earlier writes used up the timeout'
-  for (let spentMs = 0; spentMs < timeoutMs; spentMs = clock.nowMs() - begunMs) {
+  for (let elapsedMs = 0; elapsedMs < timeoutMs; elapsedMs = clock.nowMs() - startMs) {
     try {
-      return await attempt(Math.min(attemptMs + spentMs / 2, timeoutMs - spentMs))
-    } catch (thrown) {
-      if (!willPass(thrown)) throw thrown
-      cause = thrown
+      return await attempt(Math.min(attemptMs + elapsedMs / 2, timeoutMs - elapsedMs))
+    } catch (error) {
+      if (!isTransient(error)) throw error
+      cause = error
     }
-    await clock.sleep(Math.min(PAUSE_MIN_MS + spentMs / 8, BACKOFF_MAX_MS) * (1 - random.unit() / 2))
+    await clock.sleep(Math.min(PAUSE_MIN_MS + elapsedMs / 8, BACKOFF_MAX_MS) * (1 - random.unit() / 2))
   }
   throw new Fault(
     'control/unavailable',
@@ -60,16 +60,16 @@ export async function retry<T>(
  * Awaits one poll of a watch. Resolves to undefined as soon as the signal is aborted, or if the store is
  * unavailable.
  */
-export function whileWatching<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+export function awaitPoll<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
   const { promise, resolve, reject } = Promise.withResolvers<T | undefined>()
   const leave = (): void => resolve(undefined)
   signal.addEventListener('abort', leave)
-  work.then(resolve, (thrown: unknown) =>
-    faultCode(thrown) === 'control/unavailable' ? leave() : reject(thrown),
+  work.then(resolve, (error: unknown) =>
+    faultCode(error) === 'control/unavailable' ? leave() : reject(error),
   )
   return promise.finally(() => signal.removeEventListener('abort', leave))
 }
 
-export function willPass(thrown: unknown): boolean {
-  return PASSING.has(faultCode(thrown))
+export function isTransient(error: unknown): boolean {
+  return TRANSIENT_CODES.has(faultCode(error))
 }

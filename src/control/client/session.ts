@@ -6,18 +6,18 @@
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import { CALLS_IN_FLIGHT_MAX, controlLimits } from './limits.ts'
-import { charactersOf, checkCommand, type Command, type Outcome, type Run } from './requests.ts'
-import { type Patience, retry, type RetryParts } from './retry.ts'
+import { commandSize, checkCommand, type Command, type Outcome, type RunRequest } from './requests.ts'
+import { type RetryTimeouts, retry, type RetryDeps } from './retry.ts'
 
 /** The backend's side of a session. Each call is a single attempt, without retries. */
 export interface SessionEngine {
   readonly batchMax: number
   open(timeoutMs: number): Promise<number>
   /** Runs a batch of commands. @throws Fault control/session if the store has dropped the session */
-  run(run: Required<Run>, timeoutMs: number): Promise<readonly Outcome[]>
+  run(run: Required<RunRequest>, timeoutMs: number): Promise<readonly Outcome[]>
 }
 
-interface Waiting extends PromiseWithResolvers<Outcome> {
+interface PendingCommand extends PromiseWithResolvers<Outcome> {
   readonly command: Command
   readonly deadlineMs: number
 }
@@ -29,41 +29,41 @@ interface Waiting extends PromiseWithResolvers<Outcome> {
 const IDLE_MAX_MS = 60_000
 
 export function createSession(
-  patience: Patience,
+  timeouts: RetryTimeouts,
   engine: SessionEngine,
-  parts: RetryParts,
+  deps: RetryDeps,
 ): (command: Command) => Promise<Outcome> {
-  const { clock } = parts
-  const waiting: Waiting[] = []
+  const { clock } = deps
+  const queue: PendingCommand[] = []
   let session: { readonly id: number; number: number; usedMs: number } | undefined
   let isSending = false
 
   return async (command) => {
     checkCommand(command)
-    if (waiting.length >= CALLS_IN_FLIGHT_MAX)
+    if (queue.length >= CALLS_IN_FLIGHT_MAX)
       throw new Fault('control/busy', 'too many pending writes in this client')
     const one = {
       ...Promise.withResolvers<Outcome>(),
       command,
-      deadlineMs: clock.nowMs() + patience.timeoutMs,
+      deadlineMs: clock.nowMs() + timeouts.timeoutMs,
     }
-    waiting.push(one)
+    queue.push(one)
     if (!isSending) void sendAll()
     return one.promise
   }
 
   async function sendAll(): Promise<void> {
     isSending = true
-    while (waiting.length > 0) {
-      const batch = waiting.splice(0, batchLength(waiting, engine.batchMax))
+    while (queue.length > 0) {
+      const batch = queue.splice(0, batchLength(queue, engine.batchMax))
       try {
         const outcomes = await send(
           batch.map(({ command }) => command),
-          (batch.at(-1) as Waiting).deadlineMs,
+          (batch.at(-1) as PendingCommand).deadlineMs,
         )
         for (const [i, one] of batch.entries()) one.resolve(outcomes[i] as Outcome)
-      } catch (thrown) {
-        for (const one of batch) one.reject(thrown)
+      } catch (error) {
+        for (const one of batch) one.reject(error)
       }
     }
     isSending = false
@@ -73,7 +73,7 @@ export function createSession(
     if (session !== undefined && clock.nowMs() - session.usedMs > IDLE_MAX_MS) session = undefined
     if (session !== undefined) session.number++
     let mayHaveRun = false
-    return retry({ ...patience, timeoutMs: deadlineMs - clock.nowMs() }, parts, async (timeoutMs) => {
+    return retry({ ...timeouts, timeoutMs: deadlineMs - clock.nowMs() }, deps, async (timeoutMs) => {
       session ??= { id: await engine.open(timeoutMs), number: 1, usedMs: 0 }
       session.usedMs = clock.nowMs()
       try {
@@ -102,17 +102,17 @@ export function createSession(
   }
 }
 
-function batchLength(waiting: readonly Waiting[], batchMax: number): number {
+function batchLength(queue: readonly PendingCommand[], batchMax: number): number {
   let characters = 0
-  const over = waiting.findIndex(({ command }, i) => {
-    characters += charactersOf(command)
+  const over = queue.findIndex(({ command }, i) => {
+    characters += commandSize(command)
     return i === batchMax || characters > controlLimits.controlValueMax.value
   })
-  return over < 0 ? waiting.length : over
+  return over < 0 ? queue.length : over
 }
 
 /** Returns the outcome unless the store was full. @throws Fault control/full */
-export function unlessFull(outcome: Outcome): Exclude<Outcome, { kind: 'full' }> {
+export function throwIfFull(outcome: Outcome): Exclude<Outcome, { kind: 'full' }> {
   if (outcome.kind !== 'full') return outcome
   throw new Fault(
     'control/full',

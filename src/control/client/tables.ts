@@ -30,7 +30,7 @@ export interface Generations {
 const planShape = v.strictObject({ feed: boundedString(1, 4_096), agree: v.optional(integer(1)) })
 
 /** Returns the values of all keys under `prefix`, each paired with the rest of its key. */
-export function below(prefix: string, items: readonly Item[]): [name: string, value: string][] {
+export function valuesUnder(prefix: string, items: readonly Item[]): [name: string, value: string][] {
   return items
     .filter(({ key }) => key.startsWith(prefix))
     .map(({ key, value }) => [key.slice(prefix.length), value])
@@ -40,10 +40,10 @@ export function below(prefix: string, items: readonly Item[]): [name: string, va
  * Extracts the generations from the items under `config/`. Invalid rows and fields from a later release are
  * skipped, so that they cannot stop processes that do not need them.
  */
-export function generationsIn(config: readonly Item[]): Generations {
+export function parseGenerations(config: readonly Item[]): Generations {
   const current = config.find(({ key }) => key === CURRENT)?.value
-  const plans = below(GENERATIONS, config).flatMap(([name, value]) => {
-    const plan = planIn(value)
+  const plans = valuesUnder(GENERATIONS, config).flatMap(([name, value]) => {
+    const plan = parsePlan(value)
     return plan !== undefined && /^\d+$/.test(name) ? [[Number(name), plan] as const] : []
   })
   return {
@@ -52,14 +52,14 @@ export function generationsIn(config: readonly Item[]): Generations {
   }
 }
 
-function planIn(value: string): GenerationPlan | undefined {
+function parsePlan(value: string): GenerationPlan | undefined {
   try {
     const { feed, agree } = (JSON.parse(value) ?? {}) as GenerationPlan
     const plan = agree === undefined ? { feed } : { feed, agree }
     return v.is(planShape, plan) ? plan : undefined
-  } catch (thrown) {
-    if (thrown instanceof SyntaxError) return undefined
-    throw thrown
+  } catch (error) {
+    if (error instanceof SyntaxError) return undefined
+    throw error
   }
 }
 
@@ -70,9 +70,9 @@ function planIn(value: string): GenerationPlan | undefined {
  * @throws Fault control/*
  */
 export async function addGeneration(control: Control, plan: GenerationPlan): Promise<number> {
-  const { current, plans } = generationsIn((await control.list(CONFIG)).items)
-  const wrong = findProblem(planShape, plan)
-  if (wrong !== undefined) throw invalid(`the generation${wrong}`)
+  const { current, plans } = parseGenerations((await control.list(CONFIG)).items)
+  const problem = findProblem(planShape, plan)
+  if (problem !== undefined) throw invalid(`the generation${problem}`)
   if ([...plans.values()].some(({ feed }) => feed === plan.feed))
     throw invalid(`${plan.feed} is the feed of a generation already`)
   const number = Math.max(0, ...plans.keys()) + 1

@@ -8,7 +8,7 @@
 import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
-export const TOLD = 0
+export const ONE_WAY_ID = 0
 const CHUNK_HEAD_BYTES = 5
 
 export interface ControlFrame {

@@ -5,9 +5,9 @@
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import { findProblem, integer, matching, strictVariants } from '#lib/schema.ts'
-import type { Body, Message, SnapshotMark } from '#control/raft/messages.ts'
+import type { Body, Message, SnapshotMetadata } from '#control/raft/messages.ts'
 import { withData, withoutData } from './entries.ts'
-import { type ControlFrame, TOLD } from './frame.ts'
+import { type ControlFrame, ONE_WAY_ID } from './frame.ts'
 
 export interface MemberAddress {
   readonly id: number
@@ -20,7 +20,7 @@ export interface SnapshotFile {
 }
 
 export interface Manifest {
-  readonly mark: SnapshotMark
+  readonly mark: SnapshotMetadata
   readonly revision: number
   /** Includes removed members, so that no id is ever reused. */
   readonly addresses: readonly MemberAddress[]
@@ -30,7 +30,7 @@ export interface Manifest {
   readonly files: readonly SnapshotFile[]
 }
 
-export interface Letter {
+export interface PeerMessage {
   readonly message: Message
   /** The sender's address, once the sender has learned it. */
   readonly address: string | undefined
@@ -46,7 +46,7 @@ export const addressShape = matching(
   'HOST:PORT or unix:PATH',
   /^([\w.:[\]-]{1,180}:[1-9]\d{0,4}|unix:[!-~]{1,180})$/,
 )
-export const seatFields = { id: integer(1), as: v.picklist(['voter', 'learner', 'removed']) }
+export const assignmentFields = { id: integer(1), as: v.picklist(['voter', 'learner', 'removed']) }
 
 const count = integer()
 const flag = v.boolean()
@@ -60,7 +60,7 @@ const mark = v.strictObject({
 })
 const change = v.strictObject({
   way: v.picklist(['direct', 'through', 'enter', 'leave']),
-  seats: v.array(v.strictObject(seatFields)),
+  assignments: v.array(v.strictObject(assignmentFields)),
 })
 const entry = v.strictObject({
   ...idFields,
@@ -74,7 +74,7 @@ const body = strictVariants<Body['kind']>({
   appended: { index: count },
   mismatch: { index: count, hint: entryId },
   heartbeat: { commit: count, round: count, sentMs: time, cause: v.picklist(['tick', 'read']) },
-  heartbeatReply: { round: count, loyalUntilMs: time, cause: v.picklist(['tick', 'read']) },
+  heartbeatReply: { round: count, leaseUntilMs: time, cause: v.picklist(['tick', 'read']) },
   vote: voteFields,
   preVote: voteFields,
   voteReply: voteReplyFields,
@@ -90,17 +90,17 @@ const manifest = v.strictObject({
   addresses: v.array(v.strictObject({ id: integer(1), address: addressShape })),
   files: v.array(v.strictObject({ name: matching('the name of a snapshot', SNAPSHOT_NAME), bytes: count })),
 })
-const letterShape = v.strictObject({
+const peerMessageShape = v.strictObject({
   message: v.strictObject({ from: integer(1), to: integer(1), term: count, body }),
   address: v.optional(addressShape),
   manifest: v.optional(manifest),
 })
 
-export function frameOf(letter: Letter): ControlFrame {
-  const { body } = letter.message
-  if (body.kind !== 'append') return { id: TOLD, content: letter }
+export function encodePeerMessage(peerMessage: PeerMessage): ControlFrame {
+  const { body } = peerMessage.message
+  if (body.kind !== 'append') return { id: ONE_WAY_ID, content: peerMessage }
   const { entries, lines } = withoutData(body.entries)
-  return { id: TOLD, content: withBody(letter, { ...body, entries }), lines }
+  return { id: ONE_WAY_ID, content: withBody(peerMessage, { ...body, entries }), lines }
 }
 
 /**
@@ -109,22 +109,25 @@ export function frameOf(letter: Letter): ControlFrame {
  * @param sender the member id from the connection's handshake
  * @throws Fault handshake/protocol
  */
-export function readLetter({ content, lines = [] }: ControlFrame, sender: number | undefined): Letter {
-  const wrong = findProblem(letterShape, content)
-  if (wrong !== undefined) throw malformed(wrong)
-  const letter = content as Letter
-  const { from, body } = letter.message
+export function decodePeerMessage(
+  { content, lines = [] }: ControlFrame,
+  sender: number | undefined,
+): PeerMessage {
+  const problem = findProblem(peerMessageShape, content)
+  if (problem !== undefined) throw malformed(problem)
+  const peerMessage = content as PeerMessage
+  const { from, body } = peerMessage.message
   if (from !== sender) throw malformed(' has a sender that does not match the handshake')
-  if ((body.kind === 'snapshot') !== (letter.manifest !== undefined))
+  if ((body.kind === 'snapshot') !== (peerMessage.manifest !== undefined))
     throw malformed(' must carry a manifest if and only if it is a snapshot')
-  if (body.kind !== 'append') return letter
+  if (body.kind !== 'append') return peerMessage
   const hasGap = body.entries.some(({ index }, i) => index !== body.previous.index + 1 + i)
   if (hasGap || lines.length !== body.entries.length) throw malformed(' lacks an entry or its data')
-  return withBody(letter, { ...body, entries: withData(body.entries, lines) })
+  return withBody(peerMessage, { ...body, entries: withData(body.entries, lines) })
 }
 
-function withBody(letter: Letter, body: Body): Letter {
-  return { ...letter, message: { ...letter.message, body } }
+function withBody(peerMessage: PeerMessage, body: Body): PeerMessage {
+  return { ...peerMessage, message: { ...peerMessage.message, body } }
 }
 
 function malformed(what: string): Fault {

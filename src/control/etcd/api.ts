@@ -7,19 +7,19 @@ import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { EtcdGateway } from '#control/etcd-gateway.ts'
 
-export interface EtcdPair {
+export interface EtcdKeyValue {
   readonly key: string
   readonly value?: string
   readonly mod_revision: string
 }
 
 /** The fields that Drover reads, across all response types. */
-export interface EtcdAnswer {
+export interface EtcdResponse {
   readonly header?: { readonly revision: string }
-  readonly kvs?: readonly EtcdPair[]
-  readonly responses?: readonly { readonly response_range?: EtcdAnswer }[]
+  readonly kvs?: readonly EtcdKeyValue[]
+  readonly responses?: readonly { readonly response_range?: EtcdResponse }[]
   readonly TTL?: string
-  readonly events?: readonly { readonly type?: 'DELETE'; readonly kv: EtcdPair }[]
+  readonly events?: readonly { readonly type?: 'DELETE'; readonly kv: EtcdKeyValue }[]
   readonly created?: boolean
   readonly canceled?: boolean
   readonly compact_revision?: string
@@ -29,23 +29,23 @@ export interface EtcdAnswer {
 export const [NOT_FOUND, UNAVAILABLE] = [5, 14]
 const EXHAUSTED = 8
 const [CANCELLED, UNKNOWN, DEADLINE, INTERNAL] = [1, 2, 4, 13]
-const PASSING = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
+const TRANSIENT_CODES = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
 
 /** Any etcd member accepts any call, so this client sticks to one member until it fails. */
 export class EtcdApi {
   readonly #addresses: readonly string[]
-  readonly #parts: { readonly gateway: EtcdGateway; readonly clock: Clock }
-  #turn = 0
+  readonly #deps: { readonly gateway: EtcdGateway; readonly clock: Clock }
+  #failovers = 0
   #isClosed = false
 
-  constructor(addresses: readonly string[], parts: { readonly gateway: EtcdGateway; readonly clock: Clock }) {
+  constructor(addresses: readonly string[], deps: { readonly gateway: EtcdGateway; readonly clock: Clock }) {
     this.#addresses = addresses
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /** Number of times that the client has moved on to the next member. */
-  get turn(): number {
-    return this.#turn
+  get failovers(): number {
+    return this.#failovers
   }
 
   /**
@@ -54,47 +54,50 @@ export class EtcdApi {
    * @returns the response, or undefined if the call refers to a lease that has ended.
    * @throws Fault net/*, control/no-leader, control/full, control/etcd
    */
-  async call(path: string, body: object, timeoutMs: number): Promise<EtcdAnswer | undefined> {
-    const [stop, turn] = [new AbortController(), this.#turn]
-    const timer = this.#parts.clock.after(timeoutMs, () => stop.abort())
+  async call(path: string, body: object, timeoutMs: number): Promise<EtcdResponse | undefined> {
+    const [stop, failovers] = [new AbortController(), this.#failovers]
+    const timer = this.#deps.clock.after(timeoutMs, () => stop.abort())
     try {
-      const answers: (EtcdAnswer | undefined)[] = []
-      for await (const answer of this.stream(path, body, stop.signal)) answers.push(answer)
-      if (answers.length === 0) throw new Fault('net/lost', 'etcd ended the call without a response')
-      return answers[0]
-    } catch (thrown) {
-      if (turn === this.#turn) this.#turn++
-      if (faultCode(thrown) === 'net/response-too-large')
+      const responses: (EtcdResponse | undefined)[] = []
+      for await (const response of this.stream(path, body, stop.signal)) responses.push(response)
+      if (responses.length === 0) throw new Fault('net/lost', 'etcd ended the call without a response')
+      return responses[0]
+    } catch (error) {
+      if (failovers === this.#failovers) this.#failovers++
+      if (faultCode(error) === 'net/response-too-large')
         throw new Fault('control/too-many', 'the list is too long: use a longer prefix')
-      throw thrown
+      throw error
     } finally {
       timer.cancel()
     }
   }
 
-  async *stream(path: string, body: object, signal: AbortSignal): AsyncGenerator<EtcdAnswer | undefined> {
+  async *stream(path: string, body: object, signal: AbortSignal): AsyncGenerator<EtcdResponse | undefined> {
     if (this.#isClosed) throw new Fault('scope/closed', 'control store client is closed')
-    const address = this.#addresses[this.#turn % this.#addresses.length] as string
-    for await (const document of this.#parts.gateway.post(address, { path, body }, signal))
-      yield answerIn(document, address)
+    const address = this.#addresses[this.#failovers % this.#addresses.length] as string
+    for await (const document of this.#deps.gateway.post(address, { path, body }, signal))
+      yield parseResponse(document, address)
   }
 
   close(): void {
     this.#isClosed = true
-    this.#parts.gateway.close()
+    this.#deps.gateway.close()
   }
 }
 
 /** Unwraps a response document. Streams wrap responses in `result` and errors in `error`. */
-function answerIn(document: unknown, address: string): EtcdAnswer | undefined {
+function parseResponse(document: unknown, address: string): EtcdResponse | undefined {
   const wrapped = (document ?? {}) as { result?: object; error?: object }
-  const answer: EtcdAnswer & { code?: number; message?: string } = wrapped.result ?? wrapped.error ?? wrapped
-  if (answer.header !== undefined) return answer
-  const { code = 0, message = 'unexpected response, expected the format of etcd 3.6' } = answer
+  const response: EtcdResponse & { code?: number; message?: string } =
+    wrapped.result ?? wrapped.error ?? wrapped
+  if (response.header !== undefined) return response
+  const { code = 0, message = 'unexpected response, expected the format of etcd 3.6' } = response
   if (code === NOT_FOUND && message.includes('lease')) return undefined
-  const said = `etcd at ${address} returned an error: ${message}`
-  if (message.includes('space exceeded')) throw new Fault('control/full', said)
-  throw PASSING.includes(code) ? new Fault('control/no-leader', said) : new Fault('control/etcd', said)
+  const description = `etcd at ${address} returned an error: ${message}`
+  if (message.includes('space exceeded')) throw new Fault('control/full', description)
+  throw TRANSIENT_CODES.includes(code)
+    ? new Fault('control/no-leader', description)
+    : new Fault('control/etcd', description)
 }
 
 const latin1 = (text: string): string =>
@@ -107,7 +110,7 @@ export function toEtcd(text: string): string {
 /** Decodes a base64 key or value. @throws Fault control/etcd if it is not UTF-8 */
 export function fromEtcd(base64 = ''): string {
   try {
-    return fromUtf8(Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0)))
+    return fromUtf8(Uint8Array.from(atob(base64), (char) => char.charCodeAt(0)))
   } catch (cause) {
     throw new Fault(
       'control/etcd',

@@ -3,15 +3,15 @@
  * member from the last revision that it delivered.
  */
 import { LONG_POLL_MS } from '#control/client/limits.ts'
-import { willPass } from '#control/client/retry.ts'
+import { isTransient } from '#control/client/retry.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
-import { firstOf } from '#lib/abort.ts'
+import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
-import { type EtcdAnswer, type EtcdApi, rangeOf, toEtcd } from './api.ts'
+import { type EtcdResponse, type EtcdApi, rangeOf, toEtcd } from './api.ts'
 
 const PROBE_MS = LONG_POLL_MS / 2
 
-interface WatchParts {
+interface WatchDeps {
   readonly api: EtcdApi
   readonly clock: Clock
 }
@@ -23,35 +23,35 @@ interface WatchParts {
  */
 export async function* watchEtcd(
   { prefix, after }: { prefix: string; after: number },
-  parts: WatchParts,
+  deps: WatchDeps,
   signal: AbortSignal,
-): AsyncGenerator<NonNullable<EtcdAnswer['events']>> {
+): AsyncGenerator<NonNullable<EtcdResponse['events']>> {
   while (!signal.aborted) {
     const stop = new AbortController()
-    const open = firstOf(signal, stop.signal)
-    const broken = { isSo: false }
-    const probing = probe(prefix, parts, { open, broken, seen: () => after }).finally(() => stop.abort())
+    const open = anySignal(signal, stop.signal)
+    const broken = { value: false }
+    const probing = probe(prefix, deps, { open, broken, seen: () => after }).finally(() => stop.abort())
     try {
       const create_request = { ...rangeOf(prefix), start_revision: String(after + 1), progress_notify: true }
-      for await (const answer of parts.api.stream('watch', { create_request }, open)) {
-        if (answer?.compact_revision !== undefined)
+      for await (const response of deps.api.stream('watch', { create_request }, open)) {
+        if (response?.compact_revision !== undefined)
           throw new Fault(
             'control/too-old',
             `etcd has compacted the changes after revision ${after}: list the keys, and watch from there`,
           )
-        if (answer === undefined || answer.canceled)
+        if (response === undefined || response.canceled)
           throw new Fault('control/etcd', "etcd cancelled the watch: check this client's permissions")
-        if (answer.created) continue
+        if (response.created) continue
         // A response without events is a progress notification: nothing changed up to its revision.
-        after = Math.max(after, Number(answer.events?.at(-1)?.kv.mod_revision ?? answer.header?.revision))
-        if (answer.events !== undefined) yield answer.events
+        after = Math.max(after, Number(response.events?.at(-1)?.kv.mod_revision ?? response.header?.revision))
+        if (response.events !== undefined) yield response.events
       }
       throw new Fault('net/lost', 'etcd has ended the watch')
-    } catch (thrown) {
-      if (faultCode(thrown) === 'net/response-too-large')
+    } catch (error) {
+      if (faultCode(error) === 'net/response-too-large')
         throw new Fault('control/too-old', 'the watch is too far behind: list the keys again')
-      if (!willPass(thrown)) throw thrown
-      broken.isSo = true
+      if (!isTransient(error)) throw error
+      broken.value = true
       if ((await probing) === 'wentBack')
         throw new Fault(
           'control/store-mismatch',
@@ -70,20 +70,20 @@ export async function* watchEtcd(
  */
 async function probe(
   prefix: string,
-  { api, clock }: WatchParts,
-  { open, broken, seen }: { open: AbortSignal; broken: { isSo: boolean }; seen: () => number },
+  { api, clock }: WatchDeps,
+  { open, broken, seen }: { open: AbortSignal; broken: { value: boolean }; seen: () => number },
 ): Promise<'wentBack' | 'ended'> {
-  const { turn } = api
+  const { failovers } = api
   try {
     do {
       await clock.sleep(PROBE_MS, open)
       // The stream may bring newer revisions during the read.
       const needed = seen()
-      const answer = await api.call('kv/range', { key: toEtcd(prefix) }, PROBE_MS)
-      if (Number(answer?.header?.revision) < needed) return 'wentBack'
-    } while (api.turn === turn && !broken.isSo)
-  } catch (thrown) {
-    if (!open.aborted && !(thrown instanceof Fault)) throw thrown
+      const response = await api.call('kv/range', { key: toEtcd(prefix) }, PROBE_MS)
+      if (Number(response?.header?.revision) < needed) return 'wentBack'
+    } while (api.failovers === failovers && !broken.value)
+  } catch (error) {
+    if (!open.aborted && !(error instanceof Fault)) throw error
   }
   return 'ended'
 }

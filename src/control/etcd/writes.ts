@@ -4,7 +4,7 @@
  * request changes nothing.
  */
 import type { Command, Outcome } from '#control/client/requests.ts'
-import type { RetryParts } from '#control/client/retry.ts'
+import type { RetryDeps } from '#control/client/retry.ts'
 import type { SessionEngine } from '#control/client/session.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
@@ -15,7 +15,7 @@ import { type EtcdApi, fromEtcd, toEtcd } from './api.ts'
 const SESSION_TTL_MS = 600_000
 
 /** Prefixes of etcd's keys. */
-export type Spaces = Record<'keys' | 'sessions', string>
+export type KeyPrefixes = Record<'keys' | 'sessions', string>
 
 /**
  * Makes one attempt to grant a lease. Each attempt uses a new id: the lease of a lost attempt has no keys and
@@ -31,10 +31,10 @@ export async function grantOnce(
   return { id, ttlMs: Number(granted?.TTL) * 1_000 }
 }
 
-export function etcdEngine(spaces: Spaces, api: EtcdApi, { clock, random }: RetryParts): SessionEngine {
+export function etcdEngine(prefixes: KeyPrefixes, api: EtcdApi, { clock, random }: RetryDeps): SessionEngine {
   let renewedMs = 0
-  const mark = (id: number, value: string) => ({
-    key: toEtcd(spaces.sessions + id),
+  const sessionEntry = (id: number, value: string) => ({
+    key: toEtcd(prefixes.sessions + id),
     value: toEtcd(value),
     lease: String(id),
   })
@@ -44,7 +44,7 @@ export function etcdEngine(spaces: Spaces, api: EtcdApi, { clock, random }: Retr
     async open(timeoutMs) {
       renewedMs = clock.nowMs()
       const id = Number((await grantOnce(api, random, { ttlMs: SESSION_TTL_MS, timeoutMs })).id)
-      await api.call('kv/txn', { success: [{ request_put: mark(id, padded(0)) }] }, timeoutMs)
+      await api.call('kv/txn', { success: [{ request_put: sessionEntry(id, padded(0)) }] }, timeoutMs)
       return id
     },
     async run({ session: { id, number }, commands: [command] }, timeoutMs) {
@@ -53,21 +53,23 @@ export function etcdEngine(spaces: Spaces, api: EtcdApi, { clock, random }: Retr
         await api.call('lease/keepalive', { ID: String(id) }, timeoutMs)
         renewedMs = clock.nowMs()
       }
-      const { key, value } = mark(id, padded(number))
-      const remember = (kind: Outcome['kind']) => ({ request_put: mark(id, `${padded(number)} ${kind}`) })
-      const { compare, success } = transactionOf(command, spaces.keys)
+      const { key, value } = sessionEntry(id, padded(number))
+      const remember = (kind: Outcome['kind']) => ({
+        request_put: sessionEntry(id, `${padded(number)} ${kind}`),
+      })
+      const { compare, success } = transactionOf(command, prefixes.keys)
       const write = {
         request_txn: { compare, success: [...success, remember('done')], failure: [remember('conflict')] },
       }
       const recall = { request_range: { key } }
       const isNew = [{ key, target: 'VALUE', result: 'LESS', value }]
-      const answer = await api.call(
+      const response = await api.call(
         'kv/txn',
         { compare: isNew, success: [write, recall], failure: [recall] },
         timeoutMs,
       )
-      if (answer === undefined) return [{ kind: 'noLease' }]
-      const pair = answer.responses?.at(-1)?.response_range?.kvs?.[0]
+      if (response === undefined) return [{ kind: 'noLease' }]
+      const pair = response.responses?.at(-1)?.response_range?.kvs?.[0]
       const [last, kind] = fromEtcd(pair?.value).split(' ')
       if (last !== padded(number)) throw new Fault('control/session', 'the session has ended')
       return [kind === 'done' ? { kind, revision: Number(pair?.mod_revision) } : { kind: 'conflict' }]
@@ -75,10 +77,10 @@ export function etcdEngine(spaces: Spaces, api: EtcdApi, { clock, random }: Retr
   }
 }
 
-function transactionOf({ puts, guards = [] }: Command & { kind: 'write' }, space: string) {
+function transactionOf({ puts, guards = [] }: Command & { kind: 'write' }, prefix: string) {
   return {
     compare: guards.map(({ key, revision }) => ({
-      key: toEtcd(space + key),
+      key: toEtcd(prefix + key),
       target: 'MOD',
       result: 'EQUAL',
       mod_revision: String(revision),
@@ -87,8 +89,8 @@ function transactionOf({ puts, guards = [] }: Command & { kind: 'write' }, space
       .toSorted(byKey)
       .map(({ key, value, lease }) =>
         value === null
-          ? { request_delete_range: { key: toEtcd(space + key) } }
-          : { request_put: { key: toEtcd(space + key), value: toEtcd(value), lease } },
+          ? { request_delete_range: { key: toEtcd(prefix + key) } }
+          : { request_put: { key: toEtcd(prefix + key), value: toEtcd(value), lease } },
       ),
   }
 }

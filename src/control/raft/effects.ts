@@ -2,14 +2,14 @@
  * The output of the Raft state machine: what its driver must send, persist and apply. The driver must handle
  * the fields in their numbered order, which guarantees durability.
  */
-import type { Entry, EntryId, HardState, Message, SnapshotMark } from './messages.ts'
+import type { Entry, EntryId, HardState, Message, SnapshotMetadata } from './messages.ts'
 import type { Raft, ReadPoint } from './state.ts'
 
 export interface Effects {
   /** 1. May be sent immediately: a leader writes to disk in parallel with its followers (thesis §10.2.1). */
   readonly send: readonly Message[]
   /** 2. A snapshot that replaces the state machine and the whole log, after all earlier writes. */
-  readonly install: SnapshotMark | undefined
+  readonly install: SnapshotMetadata | undefined
   /** 3. Stored atomically with `hardState`. An entry replaces the one at its index and all later ones. */
   readonly entries: readonly Entry[]
   /** Undefined if it has not changed. */
@@ -22,7 +22,7 @@ export interface Effects {
    */
   readonly afterSync: readonly Message[]
   /** 5. The driver then passes this event to `step`. */
-  readonly receipt: Receipt | undefined
+  readonly receipt: StoredEvent | undefined
   /**
    * 6. Committed entries. The driver applies them and reports `applied`. With `background` storage it need
    *   not wait for the write.
@@ -32,11 +32,11 @@ export interface Effects {
   readonly reads: readonly ReadPoint[]
 }
 
-export interface Receipt {
+export interface StoredEvent {
   readonly kind: 'stored'
   readonly term: number
   readonly last: EntryId | undefined
-  readonly installed: SnapshotMark | undefined
+  readonly installed: SnapshotMetadata | undefined
 }
 
 /**
@@ -57,7 +57,7 @@ export function takeEffects(raft: Raft): Effects | undefined {
   if (!usesDisk && send.length + apply.length + reads.length === 0) return undefined
 
   const last = log.stored < log.lastIndex ? log.idAt(log.lastIndex) : undefined
-  const receipt: Receipt | undefined =
+  const receipt: StoredEvent | undefined =
     usesDisk && (last ?? install) !== undefined
       ? { kind: 'stored', term, last, installed: install }
       : undefined
@@ -69,7 +69,7 @@ export function takeEffects(raft: Raft): Effects | undefined {
   return { send, install, entries, hardState, mustSync, afterSync, receipt, apply, reads }
 }
 
-export function onStored(raft: Raft, { term, last, installed }: Receipt): void {
+export function onStored(raft: Raft, { term, last, installed }: StoredEvent): void {
   if (installed?.index === raft.snapshot.index) raft.isInstalling = false
   // Ignore events from an older term: the entry may have been replaced and restored since, with those writes
   // still in flight.

@@ -1,21 +1,21 @@
 /** Leader election (Raft paper §5.2, §5.4.1) with PreVote (thesis §9.6). */
-import { type MemberId, membersOf, NO_MEMBER, seatOf, tally } from './membership.ts'
+import { type MemberId, membersOf, NO_MEMBER, memberRoleOf, tally } from './membership.ts'
 import type { BodyOf, Message } from './messages.ts'
-import { lead } from './replication.ts'
+import { becomeLeader } from './replication.ts'
 import { become, type Raft, send } from './state.ts'
 
-type Request = BodyOf<'vote' | 'preVote'>
+type VoteRequest = BodyOf<'vote' | 'preVote'>
 
 export function campaign(raft: Raft, cause: 'timeout' | 'transfer'): void {
   const { log, options } = raft
   if (raft.role.kind === 'leader' || raft.isInstalling) return
-  if (seatOf(raft.membership, options.id) !== 'voter') return
+  if (memberRoleOf(raft.membership, options.id) !== 'voter') return
   // Quorums of a membership that is two changes old may not overlap those of the newest one.
   if (log.between(log.applied, log.commit).some(({ change }) => change !== undefined)) return
-  askForVotes(raft, cause === 'timeout' && options.hasPreVote ? 'preVote' : 'vote', cause)
+  requestVotes(raft, cause === 'timeout' && options.hasPreVote ? 'preVote' : 'vote', cause)
 }
 
-function askForVotes(raft: Raft, kind: Request['kind'], cause: 'timeout' | 'transfer'): void {
+function requestVotes(raft: Raft, kind: VoteRequest['kind'], cause: 'timeout' | 'transfer'): void {
   const { log, options, membership } = raft
   const term = raft.term + 1
   if (kind === 'preVote') become(raft, { kind: 'preCandidate', votes: new Map() })
@@ -34,12 +34,12 @@ function askForVotes(raft: Raft, kind: Request['kind'], cause: 'timeout' | 'tran
  * Handles a vote or pre-vote request. Learners vote too, because a learner may not have seen its own
  * promotion yet.
  */
-export function onVoteRequest(raft: Raft, { from, term }: Message, request: Request): void {
+export function onVoteRequest(raft: Raft, { from, term }: Message, request: VoteRequest): void {
   if (term < raft.term) {
     if (request.kind === 'preVote') reply(raft, from, request, undefined)
     return
   }
-  if (!request.isTransfer && isLoyal(raft, term)) return
+  if (!request.isTransfer && isInLeaderLease(raft, term)) return
   if (request.kind === 'vote' && term > raft.term) become(raft, { kind: 'follower' }, term)
   const isFree =
     term > raft.term || raft.vote === from || (raft.vote === NO_MEMBER && raft.leader === NO_MEMBER)
@@ -56,12 +56,20 @@ export function onVoteRequest(raft: Raft, { from, term }: Message, request: Requ
  * Checks for an active leader lease: a member that was recently contacted by a leader ignores candidates
  * (thesis §4.2.3, §6.4.1).
  */
-function isLoyal({ options, leader, elapsedTicks, loyalTicks, term }: Raft, asked: number): boolean {
-  if (options.leaseMs > 0 && loyalTicks > 0) return true
-  return options.checksQuorum && asked > term && leader !== NO_MEMBER && elapsedTicks < options.electionTicks
+function isInLeaderLease(
+  { options, leader, elapsedTicks, leaseTicks, term }: Raft,
+  requestedTerm: number,
+): boolean {
+  if (options.leaseMs > 0 && leaseTicks > 0) return true
+  return (
+    options.checksQuorum &&
+    requestedTerm > term &&
+    leader !== NO_MEMBER &&
+    elapsedTicks < options.electionTicks
+  )
 }
 
-function reply(raft: Raft, to: MemberId, { kind, last }: Request, grantedTerm: number | undefined): void {
+function reply(raft: Raft, to: MemberId, { kind, last }: VoteRequest, grantedTerm: number | undefined): void {
   const committed = raft.log.idAt(raft.log.commit)
   send(raft, to, { kind: `${kind}Reply`, isGranted: grantedTerm !== undefined, last, committed }, grantedTerm)
 }
@@ -73,9 +81,9 @@ export function onVoteReply(
 ): void {
   const { role, log } = raft
   if (role.kind !== 'candidate' && role.kind !== 'preCandidate') return
-  const isTrial = role.kind === 'preCandidate'
-  if (isTrial !== (body.kind === 'preVoteReply')) return
-  if (isTrial && body.isGranted && term !== raft.term + 1) return
+  const isPreVote = role.kind === 'preCandidate'
+  if (isPreVote !== (body.kind === 'preVoteReply')) return
+  if (isPreVote && body.isGranted && term !== raft.term + 1) return
   // Requests are sent before the sync, so this reply may be for a previous incarnation that campaigned in the
   // same term with entries that it then lost.
   if (!log.has(body.last)) return
@@ -84,8 +92,8 @@ export function onVoteReply(
   if (outcome === 'lost') become(raft, { kind: 'follower' })
   // The candidate's own vote proves that its term is durable.
   if (outcome !== 'won' || !role.votes.has(raft.options.id)) return
-  if (isTrial) askForVotes(raft, 'vote', 'timeout')
-  else lead(raft)
+  if (isPreVote) requestVotes(raft, 'vote', 'timeout')
+  else becomeLeader(raft)
 }
 
 /**
@@ -93,7 +101,7 @@ export function onVoteReply(
  * log and be the only member that has seen its removal commit. It rejects every vote and never campaigns, so
  * candidates must learn of the change from its rejections.
  */
-export function learnFromRefusal(raft: Raft, { committed }: BodyOf<'voteReply' | 'preVoteReply'>): void {
+export function learnFromRejection(raft: Raft, { committed }: BodyOf<'voteReply' | 'preVoteReply'>): void {
   const { log } = raft
   if (raft.leader !== NO_MEMBER || !log.has(committed)) return
   if (log.between(log.commit, committed.index).every(({ change }) => change === undefined)) return

@@ -8,7 +8,7 @@ import type { MemberId } from './membership.ts'
 import type { Body, BodyOf } from './messages.ts'
 import { become, type Raft, send } from './state.ts'
 
-export function follow(
+export function onLeaderMessage(
   raft: Raft,
   leader: MemberId,
   body: BodyOf<'append' | 'heartbeat' | 'snapshot'>,
@@ -35,8 +35,8 @@ function onAppend({ log }: Raft, { previous, entries, commit }: BodyOf<'append'>
 
 function onHeartbeat(raft: Raft, { commit, round, sentMs, cause }: BodyOf<'heartbeat'>): Body {
   raft.log.commitTo(commit)
-  raft.loyalTicks = raft.options.electionTicks
-  return { kind: 'heartbeatReply', round, cause, loyalUntilMs: sentMs + raft.options.leaseMs }
+  raft.leaseTicks = raft.options.electionTicks
+  return { kind: 'heartbeatReply', round, cause, leaseUntilMs: sentMs + raft.options.leaseMs }
 }
 
 function onSnapshot(raft: Raft, { mark }: BodyOf<'snapshot'>): Body {

@@ -22,34 +22,38 @@ export interface Membership {
 
 export const NO_MEMBERS: Membership = { voters: [], outgoing: [], learners: [], leavesByItself: false }
 
-export interface Seat {
+export interface RoleAssignment {
   readonly id: MemberId
   readonly as: 'voter' | 'learner' | 'removed'
 }
 
 export interface MembershipChange {
   /** `through` enters joint consensus and leaves it automatically. `enter` must be followed by a `leave`. */
-  readonly way: 'direct' | 'through' | 'enter' | 'leave'
+  readonly transition: 'direct' | 'through' | 'enter' | 'leave'
   /** If a member is listed more than once, its last assignment wins. */
-  readonly seats: readonly Seat[]
+  readonly assignments: readonly RoleAssignment[]
 }
 
-export type ChangeRefusal = 'joint' | 'notJoint' | 'noOldVoter' | 'noVoter' | 'severalVoters'
+export type MembershipChangeError = 'joint' | 'notJoint' | 'noOldVoter' | 'noVoter' | 'severalVoters'
 
 /** Returns the membership after a change, or the reason why the change is unsafe. */
-export function changed(before: Membership, { way, seats }: MembershipChange): Membership | ChangeRefusal {
+export function applyMembershipChange(
+  before: Membership,
+  { transition, assignments }: MembershipChange,
+): Membership | MembershipChangeError {
   const isJoint = before.outgoing.length > 0
-  if (way === 'leave') return isJoint ? { ...before, outgoing: [], leavesByItself: false } : 'notJoint'
+  if (transition === 'leave') return isJoint ? { ...before, outgoing: [], leavesByItself: false } : 'notJoint'
   if (isJoint) return 'joint'
-  if (way !== 'direct' && before.voters.length === 0) return 'noOldVoter'
-  const everybody = ascending([...membersOf(before), ...seats.map(({ id }) => id)])
-  const seatAfter = (id: MemberId) => seats.findLast((seat) => seat.id === id)?.as ?? seatOf(before, id)
-  const voters = everybody.filter((id) => seatAfter(id) === 'voter')
-  const learners = everybody.filter((id) => seatAfter(id) === 'learner')
+  if (transition !== 'direct' && before.voters.length === 0) return 'noOldVoter'
+  const allIds = ascending([...membersOf(before), ...assignments.map(({ id }) => id)])
+  const roleAfter = (id: MemberId) =>
+    assignments.findLast((assignment) => assignment.id === id)?.as ?? memberRoleOf(before, id)
+  const voters = allIds.filter((id) => roleAfter(id) === 'voter')
+  const learners = allIds.filter((id) => roleAfter(id) === 'learner')
   if (voters.length === 0) return 'noVoter'
-  if (way !== 'direct')
-    return { voters, learners, outgoing: before.voters, leavesByItself: way === 'through' }
-  const moved = everybody.filter((id) => voters.includes(id) !== before.voters.includes(id))
+  if (transition !== 'direct')
+    return { voters, learners, outgoing: before.voters, leavesByItself: transition === 'through' }
+  const moved = allIds.filter((id) => voters.includes(id) !== before.voters.includes(id))
   return moved.length > 1 ? 'severalVoters' : { ...before, voters, learners }
 }
 
@@ -58,7 +62,7 @@ export function membersOf({ voters, outgoing, learners }: Membership): MemberId[
   return ascending([...voters, ...outgoing, ...learners])
 }
 
-export function seatOf({ voters, outgoing, learners }: Membership, id: MemberId): Seat['as'] {
+export function memberRoleOf({ voters, outgoing, learners }: Membership, id: MemberId): RoleAssignment['as'] {
   if (voters.includes(id) || outgoing.includes(id)) return 'voter'
   return learners.includes(id) ? 'learner' : 'removed'
 }

@@ -16,7 +16,7 @@ export interface Entry extends EntryId {
 }
 
 /** Identifies the last entry that a snapshot covers. The driver stores and transfers the content. */
-export interface SnapshotMark extends EntryId {
+export interface SnapshotMetadata extends EntryId {
   readonly membership: Membership
 }
 
@@ -57,10 +57,10 @@ export type Body =
   | {
       readonly kind: 'heartbeatReply'
       readonly round: number
-      readonly loyalUntilMs: number
+      readonly leaseUntilMs: number
       readonly cause: 'tick' | 'read'
     }
-  | { readonly kind: 'snapshot'; readonly mark: SnapshotMark }
+  | { readonly kind: 'snapshot'; readonly mark: SnapshotMetadata }
   | { readonly kind: 'timeoutNow' }
   | { readonly kind: 'readIndex'; readonly id: number }
   | { readonly kind: 'readIndexReply'; readonly id: number; readonly index: number }

@@ -13,13 +13,13 @@ export interface Progress {
   next: number
   flow: Flow
   /** If set, no append is sent until the member responds to an append or a heartbeat. */
-  isWaiting: boolean
+  isPaused: boolean
   /** True if the member has responded since the last quorum check. */
   isActive: boolean
-  toldCommit: number
+  sentCommit: number
   /** This field and the next come from the member's latest heartbeat reply. */
   round: number
-  loyalUntilMs: number
+  leaseUntilMs: number
 }
 
 export interface Window {
@@ -32,11 +32,11 @@ export function unknownProgress(next: number): Progress {
     match: 0,
     next,
     flow: { kind: 'probing' },
-    isWaiting: false,
+    isPaused: false,
     isActive: false,
-    toldCommit: 0,
+    sentCommit: 0,
     round: 0,
-    loyalUntilMs: 0,
+    leaseUntilMs: 0,
   }
 }
 
@@ -44,20 +44,20 @@ export function unknownProgress(next: number): Progress {
  * Returns the progress of each of `members`. A new member is first probed with the last entry, and counts as
  * active.
  */
-export function seated(
+export function progressForMembers(
   known: ReadonlyMap<number, Progress>,
   members: readonly number[],
   lastIndex: number,
 ): Map<number, Progress> {
-  const newcomer = (): Progress => ({ ...unknownProgress(Math.max(lastIndex, 1)), isActive: true })
-  return new Map(members.map((id) => [id, known.get(id) ?? newcomer()]))
+  const newProgress = (): Progress => ({ ...unknownProgress(Math.max(lastIndex, 1)), isActive: true })
+  return new Map(members.map((id) => [id, known.get(id) ?? newProgress()]))
 }
 
 export function restartFlow(progress: Progress, flow: Flow, next = progress.match + 1): void {
   progress.flow = flow
   progress.next = next
-  progress.isWaiting = false
-  progress.toldCommit = Math.min(progress.toldCommit, next - 1)
+  progress.isPaused = false
+  progress.sentCommit = Math.min(progress.sentCommit, next - 1)
 }
 
 export function isWindowFull({ flow }: Progress, window: Window): boolean {

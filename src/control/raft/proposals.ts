@@ -4,8 +4,14 @@
  * in progress.
  */
 import { bytesOf } from './log.ts'
-import { changed, type MembershipChange, membersOf, NO_MEMBER, seatOf } from './membership.ts'
-import { seated } from './progress.ts'
+import {
+  applyMembershipChange,
+  type MembershipChange,
+  membersOf,
+  NO_MEMBER,
+  memberRoleOf,
+} from './membership.ts'
+import { progressForMembers } from './progress.ts'
 import { advanceCommit, extendLog, fillWindow, type Proposal } from './replication.ts'
 import { become, type Raft } from './state.ts'
 
@@ -22,11 +28,11 @@ export function propose(raft: Raft, proposal: Proposal): number | 'notLeader' | 
     return 'notLeader'
   if (leader.uncommittedBytes >= options.uncommittedBytesMax) return 'full'
   const { change } = proposal
-  const isTaken =
+  const isAccepted =
     change === undefined ||
     options.changesCheckedBy === 'driver' ||
-    (leader.changeIndex <= log.applied && typeof changed(raft.membership, change) !== 'string')
-  extendLog(raft, leader, isTaken ? proposal : { data: '' })
+    (leader.changeIndex <= log.applied && typeof applyMembershipChange(raft.membership, change) !== 'string')
+  extendLog(raft, leader, isAccepted ? proposal : { data: '' })
   return log.lastIndex
 }
 
@@ -43,18 +49,18 @@ export function onApplied(raft: Raft, index: number): void {
 export function leaveJointIfDue(raft: Raft): void {
   const { role, membership, log } = raft
   if (role.kind === 'leader' && membership.leavesByItself && role.changeIndex <= log.applied)
-    propose(raft, { data: '', change: { way: 'leave', seats: [] } })
+    propose(raft, { data: '', change: { transition: 'leave', assignments: [] } })
 }
 
 function changeMembership(raft: Raft, change: MembershipChange): void {
-  const membership = changed(raft.membership, change)
+  const membership = applyMembershipChange(raft.membership, change)
   if (typeof membership === 'string') return
   raft.membership = membership
   const { role: leader, options } = raft
   if (leader.kind !== 'leader') return
-  leader.progress = seated(leader.progress, membersOf(membership), raft.log.lastIndex)
-  if (seatOf(membership, leader.successor) !== 'voter') leader.successor = NO_MEMBER
-  if (seatOf(membership, options.id) === 'voter') {
+  leader.progress = progressForMembers(leader.progress, membersOf(membership), raft.log.lastIndex)
+  if (memberRoleOf(membership, leader.successor) !== 'voter') leader.successor = NO_MEMBER
+  if (memberRoleOf(membership, options.id) === 'voter') {
     advanceCommit(raft, leader)
     for (const [id, progress] of leader.progress) fillWindow(raft, id, progress)
   } else if (options.removedLeader === 'stepsDown') become(raft, { kind: 'follower' })

@@ -1,8 +1,8 @@
 /** Raft event orderings that the simulator hits too rarely. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { raftOptionsOf, usualSizes } from '#control/server/settings.ts'
-import { type Receipt, takeEffects } from './effects.ts'
+import { raftOptionsOf, defaultSizes } from '#control/server/settings.ts'
+import { type StoredEvent, takeEffects } from './effects.ts'
 import { NO_MEMBERS } from './membership.ts'
 import type { Body } from './messages.ts'
 import { propose } from './proposals.ts'
@@ -16,32 +16,33 @@ const entry = (index: number, term = 1) => ({ ...id(index, term), data: '' })
 /** Returns member 1, just started in term 1 with the uncommitted entries 2 to 4. */
 function started(options: Partial<RaftOptions> = { leaseMs: 0, hasPreVote: false }) {
   const raft = createRaft(
-    { ...raftOptionsOf({ ...usualSizes, id: 1, electionMs: 150 }), ...options },
+    { ...raftOptionsOf({ ...defaultSizes, id: 1, electionMs: 150 }), ...options },
     {
       hardState: { term: 1, vote: 0, commit: 1 },
       snapshot: { ...id(1), membership },
       entries: [entry(2), entry(3), entry(4)],
     },
   )
-  const hear = (from: number, term: number, body: Body) => {
+  const receive = (from: number, term: number, body: Body) => {
     step(raft, { kind: 'received', message: { from, to: 1, term, body } }, 0)
     return takeEffects(raft)
   }
   const grant = (from: number, last: number) =>
-    hear(from, 2, { kind: 'voteReply', isGranted: true, last: id(last), committed: id(1) })
-  return { raft, hear, grant }
+    receive(from, 2, { kind: 'voteReply', isGranted: true, last: id(last), committed: id(1) })
+  return { raft, receive, grant }
 }
 
 test('a follower commits no further than the last entry of the append', () => {
-  const { hear } = started()
-  assert.deepEqual(hear(2, 2, { kind: 'append', previous: id(1), entries: [entry(2)], commit: 4 })?.apply, [
-    entry(2),
-  ])
+  const { receive } = started()
+  assert.deepEqual(
+    receive(2, 2, { kind: 'append', previous: id(1), entries: [entry(2)], commit: 4 })?.apply,
+    [entry(2)],
+  )
 })
 
 test('a late snapshot does not drop the entries after it', () => {
-  const { raft, hear } = started()
-  hear(2, 1, { kind: 'snapshot', mark: { ...id(3), membership } })
+  const { raft, receive } = started()
+  receive(2, 1, { kind: 'snapshot', mark: { ...id(3), membership } })
   assert.deepEqual([raft.log.commit, raft.log.lastIndex], [3, 4])
 })
 
@@ -66,9 +67,10 @@ test('a candidate with a majority waits for its own vote, which proves that its 
 })
 
 test('an entry that was replaced and put back is applied only after its last write', () => {
-  const { raft, hear } = started()
+  const { raft, receive } = started()
   const put = (term: number, its: number, commit: number) =>
-    hear(2, term, { kind: 'append', previous: id(4), entries: [entry(5, its)], commit })?.receipt as Receipt
+    receive(2, term, { kind: 'append', previous: id(4), entries: [entry(5, its)], commit })
+      ?.receipt as StoredEvent
   const applied = [put(1, 1, 1), put(2, 2, 1), put(3, 1, 5)].map((receipt) => {
     step(raft, receipt, 0)
     return takeEffects(raft)?.apply
@@ -77,43 +79,43 @@ test('an entry that was replaced and put back is applied only after its last wri
 })
 
 test('a member that has just started does not vote, because a leader lease may depend on it', () => {
-  const { raft, hear } = started({})
-  const votes = Array.from({ length: usualSizes.electionTicks }, () => {
+  const { raft, receive } = started({})
+  const votes = Array.from({ length: defaultSizes.electionTicks }, () => {
     step(raft, { kind: 'tick', chance: 0.9 }, 0)
-    hear(2, 2, { kind: 'vote', last: id(4), isTransfer: false })
+    receive(2, 2, { kind: 'vote', last: id(4), isTransfer: false })
     return raft.vote
   })
   assert.deepEqual(votes.slice(-2), [0, 2])
 })
 
 test('a member does not campaign before it has applied a committed change', () => {
-  const { raft, hear } = started()
-  hear(2, 1, {
+  const { raft, receive } = started()
+  receive(2, 1, {
     kind: 'append',
     previous: id(4),
-    entries: [{ ...entry(5), change: { way: 'enter', seats: [] } }],
+    entries: [{ ...entry(5), change: { transition: 'enter', assignments: [] } }],
     commit: 5,
   })
-  hear(2, 1, { kind: 'timeoutNow' })
+  receive(2, 1, { kind: 'timeoutNow' })
   assert.equal(raft.role.kind, 'follower')
 })
 
 test('propose returns full while too many bytes are uncommitted', () => {
-  const { raft, hear, grant } = started({ leaseMs: 0, hasPreVote: false, uncommittedBytesMax: 100 })
+  const { raft, receive, grant } = started({ leaseMs: 0, hasPreVote: false, uncommittedBytesMax: 100 })
   step(raft, { kind: 'campaign' }, 0)
   for (const voter of [1, 2]) grant(voter, 4)
   const large = { data: 'x'.repeat(100) }
   assert.deepEqual([propose(raft, large), propose(raft, large)], [6, 'full'])
-  for (const voter of [1, 2]) hear(voter, 2, { kind: 'appended', index: 6 })
+  for (const voter of [1, 2]) receive(voter, 2, { kind: 'appended', index: 6 })
   step(raft, { kind: 'applied', index: 6 }, 0)
   assert.equal(propose(raft, large), 7)
 })
 
 test('a leader resends an append only after periodic heartbeats, not read heartbeats', () => {
-  const { raft, hear, grant } = started()
+  const { raft, receive, grant } = started()
   step(raft, { kind: 'campaign' }, 0)
   for (const voter of [1, 2]) grant(voter, 4)
   const sent = (cause: 'read' | 'tick') =>
-    hear(3, 2, { kind: 'heartbeatReply', round: 1, loyalUntilMs: 0, cause })?.send.length
+    receive(3, 2, { kind: 'heartbeatReply', round: 1, leaseUntilMs: 0, cause })?.send.length
   assert.deepEqual([sent('read'), sent('tick')], [undefined, 1])
 })

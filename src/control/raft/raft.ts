@@ -5,11 +5,11 @@
  * A driver creates a member with `createRaft`, calls `step` and `propose` any number of times, and then
  * executes the effects returned by `takeEffects`. All members apply the same entries in the same order.
  */
-import { onStored, type Receipt } from './effects.ts'
-import { campaign, learnFromRefusal, onVoteReply, onVoteRequest } from './election.ts'
-import { follow } from './following.ts'
-import { type MemberId, NO_MEMBER, reachedByQuorum, seatOf } from './membership.ts'
-import type { Message, SnapshotMark } from './messages.ts'
+import { onStored, type StoredEvent } from './effects.ts'
+import { campaign, learnFromRejection, onVoteReply, onVoteRequest } from './election.ts'
+import { onLeaderMessage } from './following.ts'
+import { type MemberId, NO_MEMBER, reachedByQuorum, memberRoleOf } from './membership.ts'
+import type { Message, SnapshotMetadata } from './messages.ts'
 import { restartFlow } from './progress.ts'
 import { leaveJointIfDue, onApplied } from './proposals.ts'
 import { beginRead, sendHeartbeats } from './reads.ts'
@@ -20,12 +20,12 @@ export type RaftEvent =
   /** `chance` is uniform in [0, 1). */
   | { readonly kind: 'tick'; readonly chance: number }
   | { readonly kind: 'received'; readonly message: Message }
-  | Receipt
+  | StoredEvent
   | { readonly kind: 'applied'; readonly index: number }
   /** `id` must be unique, even across restarts of this member. */
   | { readonly kind: 'read'; readonly id: number }
   /** The driver has a durable snapshot. */
-  | { readonly kind: 'snapshotted'; readonly mark: SnapshotMark; readonly dropUpTo: number }
+  | { readonly kind: 'snapshotted'; readonly mark: SnapshotMetadata; readonly dropUpTo: number }
   | { readonly kind: 'transfer' | 'unreachable' | 'snapshotFailed'; readonly member: MemberId }
   /** For a driver that has detected the leader's failure by other means. Neither event violates a lease. */
   | { readonly kind: 'campaign' | 'forgetLeader' }
@@ -40,8 +40,8 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
   switch (event.kind) {
     case 'tick':
       raft.elapsedTicks++
-      raft.loyalTicks = Math.max(0, raft.loyalTicks - 1)
-      return role.kind === 'leader' ? tickLeader(raft, role, nowMs) : tickOthers(raft, event.chance)
+      raft.leaseTicks = Math.max(0, raft.leaseTicks - 1)
+      return role.kind === 'leader' ? tickLeader(raft, role, nowMs) : tickElection(raft, event.chance)
     case 'received':
       return receive(raft, event.message, nowMs)
     case 'stored':
@@ -56,7 +56,7 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
       if (event.mark.index > raft.snapshot.index) raft.snapshot = event.mark
       return raft.log.dropUpTo(Math.min(event.dropUpTo, event.mark.index))
     case 'transfer':
-      if (role.kind === 'leader' && seatOf(raft.membership, event.member) === 'voter')
+      if (role.kind === 'leader' && memberRoleOf(raft.membership, event.member) === 'voter')
         transfer(raft, role, event.member)
       return
     case 'unreachable':
@@ -67,14 +67,14 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
       return
     }
     case 'campaign':
-      if (options.leaseMs === 0 || raft.loyalTicks === 0) campaign(raft, 'timeout')
+      if (options.leaseMs === 0 || raft.leaseTicks === 0) campaign(raft, 'timeout')
       return
     case 'forgetLeader':
       if (role.kind === 'follower' && options.leaseMs === 0) raft.leader = NO_MEMBER
   }
 }
 
-function tickOthers(raft: Raft, chance: number): void {
+function tickElection(raft: Raft, chance: number): void {
   raft.timeoutTicks ??= Math.floor(raft.options.electionTicks * (1 + chance))
   if (raft.elapsedTicks < raft.timeoutTicks) return
   // A non-voter never campaigns, so it would otherwise report a dead leader forever.
@@ -89,8 +89,10 @@ function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
     leader.successor = NO_MEMBER
     if (options.checksQuorum) {
       // Thesis §6.2: a partitioned leader steps down, so that its clients move on.
-      const heard = reachedByQuorum(raft.membership, (id) => (leader.progress.get(id)?.isActive ? 1 : 0))
-      if (heard === 0) return become(raft, { kind: 'follower' })
+      const activeQuorum = reachedByQuorum(raft.membership, (id) =>
+        leader.progress.get(id)?.isActive ? 1 : 0,
+      )
+      if (activeQuorum === 0) return become(raft, { kind: 'follower' })
       for (const [id, progress] of leader.progress) progress.isActive = id === options.id
     }
     leaveJointIfDue(raft)
@@ -102,10 +104,10 @@ function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
 function receive(raft: Raft, message: Message, nowMs: number): void {
   const { from, term, body } = message
   if (body.kind === 'vote' || body.kind === 'preVote') return onVoteRequest(raft, message, body)
-  if ('isGranted' in body && !body.isGranted) learnFromRefusal(raft, body)
-  if (term < raft.term) return tellNewerTerm(raft, message)
-  const isTrialTerm = body.kind === 'preVoteReply' && body.isGranted
-  if (term > raft.term && !isTrialTerm) become(raft, { kind: 'follower' }, term)
+  if ('isGranted' in body && !body.isGranted) learnFromRejection(raft, body)
+  if (term < raft.term) return replyWithNewerTerm(raft, message)
+  const isPreVoteTerm = body.kind === 'preVoteReply' && body.isGranted
+  if (term > raft.term && !isPreVoteTerm) become(raft, { kind: 'follower' }, term)
   switch (body.kind) {
     case 'voteReply':
     case 'preVoteReply':
@@ -113,7 +115,7 @@ function receive(raft: Raft, message: Message, nowMs: number): void {
     case 'append':
     case 'heartbeat':
     case 'snapshot':
-      return follow(raft, from, body)
+      return onLeaderMessage(raft, from, body)
     case 'appended':
     case 'mismatch':
     case 'heartbeatReply':
@@ -132,7 +134,7 @@ function receive(raft: Raft, message: Message, nowMs: number): void {
  * Sends the current term to a stale leader. If vote requests do not propagate terms, a member with a higher
  * term needs this reply to rejoin.
  */
-function tellNewerTerm(raft: Raft, { from, body }: Message): void {
+function replyWithNewerTerm(raft: Raft, { from, body }: Message): void {
   const isFromLeader = body.kind === 'append' || body.kind === 'heartbeat'
   if (isFromLeader && (raft.options.checksQuorum || raft.options.hasPreVote))
     send(raft, from, { kind: 'appended', index: 0 })

@@ -19,8 +19,8 @@ export function sendHeartbeats(
   for (const [id, progress] of leader.progress) {
     if (id === raft.options.id) continue
     // Above `match` the member may still hold entries of another leader.
-    progress.toldCommit = Math.min(progress.match, raft.log.commit)
-    send(raft, id, { kind: 'heartbeat', commit: progress.toldCommit, round, sentMs, cause })
+    progress.sentCommit = Math.min(progress.match, raft.log.commit)
+    send(raft, id, { kind: 'heartbeat', commit: progress.sentCommit, round, sentMs, cause })
   }
 }
 

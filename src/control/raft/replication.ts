@@ -8,7 +8,7 @@ import { become, type Leader, type Raft, send } from './state.ts'
 
 export type Proposal = Pick<Entry, 'data' | 'change'>
 
-export function lead(raft: Raft): void {
+export function becomeLeader(raft: Raft): void {
   const { lastIndex } = raft.log
   const leader: Leader = {
     kind: 'leader',
@@ -44,11 +44,11 @@ export function extendLog(raft: Raft, leader: Leader, proposal: Proposal): void 
 function replicate(raft: Raft, to: MemberId, progress: Progress): boolean {
   const { log, options, snapshot } = raft
   const { flow } = progress
-  if (to === options.id || progress.isWaiting || flow.kind === 'snapshot') return false
+  if (to === options.id || progress.isPaused || flow.kind === 'snapshot') return false
   if (progress.next <= log.baseIndex) {
     if (!progress.isActive) return false
     restartFlow(progress, { kind: 'snapshot', index: snapshot.index }, snapshot.index + 1)
-    progress.toldCommit = snapshot.index
+    progress.sentCommit = snapshot.index
     send(raft, to, { kind: 'snapshot', mark: snapshot })
     return true
   }
@@ -58,12 +58,12 @@ function replicate(raft: Raft, to: MemberId, progress: Progress): boolean {
     ? []
     : log.between(previous.index, log.lastIndex, options.appendBytesMax)
   send(raft, to, { kind: 'append', previous, entries, commit: log.commit })
-  progress.toldCommit = log.commit
+  progress.sentCommit = log.commit
   if (flow.kind === 'streaming' && entries.length > 0) {
     progress.next += entries.length
     flow.inFlight.push({ last: progress.next - 1, bytes: bytesOf(entries) })
   }
-  progress.isWaiting = flow.kind === 'probing' ? entries.length > 0 : isWindowFull(progress, options)
+  progress.isPaused = flow.kind === 'probing' ? entries.length > 0 : isWindowFull(progress, options)
   return true
 }
 
@@ -94,17 +94,17 @@ export function onFollowerReply(
     if (backOff(raft, progress, body)) replicate(raft, from, progress)
   } else if (body.kind === 'heartbeatReply') {
     progress.round = Math.max(progress.round, body.round)
-    progress.loyalUntilMs = Math.max(progress.loyalUntilMs, body.loyalUntilMs)
+    progress.leaseUntilMs = Math.max(progress.leaseUntilMs, body.leaseUntilMs)
     releaseReads(raft, leader)
     // Appends are resent at the pace of ticks, however many reads there are.
     if (body.cause === 'read') return
-    progress.isWaiting = false
+    progress.isPaused = false
     if (progress.match < log.lastIndex || progress.flow.kind === 'probing') replicate(raft, from, progress)
   } else if (acknowledge(raft, progress, body.index)) {
     advanceCommit(raft, leader)
-    if (progress.toldCommit < Math.min(log.commit, progress.next - 1)) replicate(raft, from, progress)
+    if (progress.sentCommit < Math.min(log.commit, progress.next - 1)) replicate(raft, from, progress)
     fillWindow(raft, from, progress)
-    if (from === leader.successor) handOverIfReady(raft, leader)
+    if (from === leader.successor) sendTimeoutNowIfReady(raft, leader)
   }
 }
 
@@ -114,7 +114,7 @@ function acknowledge({ log }: Raft, progress: Progress, index: number): boolean 
   if (index < match || (index === match && flow.kind !== 'probing')) return false
   progress.match = index
   progress.next = Math.max(progress.next, index + 1)
-  progress.isWaiting = false
+  progress.isPaused = false
   if (flow.kind === 'streaming') flow.inFlight = flow.inFlight.filter(({ last }) => last > index)
   else if (flow.kind === 'probing' || index >= log.baseIndex)
     restartFlow(progress, { kind: 'streaming', inFlight: [] })
@@ -143,10 +143,10 @@ export function transfer(raft: Raft, leader: Leader, to: MemberId): void {
   if (leader.successor === NO_MEMBER) return
   raft.elapsedTicks = 0
   if (progress.match < raft.log.lastIndex) replicate(raft, to, progress)
-  handOverIfReady(raft, leader)
+  sendTimeoutNowIfReady(raft, leader)
 }
 
-function handOverIfReady(raft: Raft, leader: Leader): void {
+function sendTimeoutNowIfReady(raft: Raft, leader: Leader): void {
   if (leader.progress.get(leader.successor)?.match !== raft.log.lastIndex) return
   leader.hasSentTimeoutNow = true
   send(raft, leader.successor, { kind: 'timeoutNow' })

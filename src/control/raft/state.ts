@@ -1,7 +1,7 @@
 /** The state and options of one Raft member, with the helpers for changing role and sending messages. */
 import { Log } from './log.ts'
 import { type MemberId, type Membership, NO_MEMBER } from './membership.ts'
-import type { Body, Entry, HardState, Message, SnapshotMark } from './messages.ts'
+import type { Body, Entry, HardState, Message, SnapshotMetadata } from './messages.ts'
 import type { Progress, Window } from './progress.ts'
 
 export interface RaftOptions extends Window {
@@ -66,22 +66,22 @@ export interface Raft {
   log: Log
   /** As of the last applied entry. */
   membership: Membership
-  snapshot: SnapshotMark
+  snapshot: SnapshotMetadata
   /** True from the arrival of a leader's snapshot until the driver has stored it. */
   isInstalling: boolean
   elapsedTicks: number
   /** Randomized election timeout, drawn at the first tick in each role. */
   timeoutTicks: number | undefined
   /** Number of remaining ticks during which a leader's lease may depend on this member. */
-  loyalTicks: number
+  leaseTicks: number
   /** The hard state last handed to the driver. */
   hardState: HardState
-  out: { send: Message[]; afterSync: Message[]; reads: ReadPoint[]; install: SnapshotMark | undefined }
+  out: { send: Message[]; afterSync: Message[]; reads: ReadPoint[]; install: SnapshotMetadata | undefined }
 }
 
-export interface Stored {
+export interface PersistedState {
   readonly hardState: HardState
-  readonly snapshot: SnapshotMark
+  readonly snapshot: SnapshotMetadata
   /** The entries after the snapshot. */
   readonly entries: readonly Entry[]
 }
@@ -90,7 +90,7 @@ export interface Stored {
  * Creates a Raft member in the follower role from its persisted state. The application's state machine must
  * be at the snapshot.
  */
-export function createRaft(options: RaftOptions, { hardState, snapshot, entries }: Stored): Raft {
+export function createRaft(options: RaftOptions, { hardState, snapshot, entries }: PersistedState): Raft {
   const log = new Log(snapshot, entries)
   log.commitTo(hardState.commit)
   return {
@@ -106,7 +106,7 @@ export function createRaft(options: RaftOptions, { hardState, snapshot, entries 
     elapsedTicks: 0,
     timeoutTicks: undefined,
     // The previous incarnation may have acknowledged a heartbeat a moment ago.
-    loyalTicks: hardState.term > 0 ? options.electionTicks : 0,
+    leaseTicks: hardState.term > 0 ? options.electionTicks : 0,
     hardState: { ...hardState, commit: log.commit },
     out: { send: [], afterSync: [], reads: [], install: undefined },
   }

@@ -1,37 +1,41 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import type { SeatWish } from '#control/client/requests.ts'
+import type { MemberSpec } from '#control/client/requests.ts'
 import { ControlCluster } from '#sim/control/cluster.ts'
-import { stage } from '#sim/control/testing/stage.ts'
+import { createSimFixture } from '#sim/control/testing/stage.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'
 import { startControlMember } from './control.ts'
 import { createControlHttp } from './api/http.ts'
-import { type MemberSettings, usualSizes } from './settings.ts'
+import { type MemberSettings, defaultSizes } from './settings.ts'
 
 async function running(t: TestContext, settings: Partial<MemberSettings> = {}) {
-  const parts = stage(t)
-  const cluster = new ControlCluster(parts.world, 3, { ...usualSizes, snapshotAfterBytes: 1e6, ...settings })
-  const client = cluster.client(parts.life, { timeoutMs: 3_000 })
-  await client.steer({ kind: 'transfer', to: 1 })
+  const parts = createSimFixture(t)
+  const cluster = new ControlCluster(parts.world, 3, {
+    ...defaultSizes,
+    snapshotAfterBytes: 1e6,
+    ...settings,
+  })
+  const client = cluster.client(parts.incarnation, { timeoutMs: 3_000 })
+  await client.admin({ kind: 'transfer', to: 1 })
   const set = (key: string, value: string | null = '') => client.write([{ key, value }])
-  const seat = (...seats: SeatWish[]) => client.steer({ kind: 'changeMembers', seats })
+  const changeMembers = (...assignments: MemberSpec[]) => client.admin({ kind: 'changeMembers', assignments })
   const process = (id: number) => cluster.machines[id - 1]?.process
-  return { ...parts, cluster, client, set, seat, process, clock: parts.life.clock }
+  return { ...parts, cluster, client, set, changeMembers, process, clock: parts.incarnation.clock }
 }
 
 test('discovery does not wait for a stopped member', async (t) => {
-  const { cluster, life, process, clock } = await running(t)
+  const { cluster, incarnation, process, clock } = await running(t)
   process(2)?.pause()
   const begunMs = clock.nowMs()
-  await cluster.client(life).get('k')
+  await cluster.client(incarnation).get('k')
   assert.ok(clock.nowMs() - begunMs < 30)
 })
 
 test('a client batches its queued writes', async (t) => {
   const { client, set } = await running(t)
   await Promise.all(Array.from({ length: 200 }, (_, i) => set(`${i}`)))
-  assert.ok((await client.steer({ kind: 'members' })).commit < 12)
+  assert.ok((await client.admin({ kind: 'members' })).commit < 12)
 })
 
 test('a stopping leader transfers leadership without an election timeout', async (t) => {
@@ -44,22 +48,22 @@ test('a stopping leader transfers leadership without an election timeout', async
 })
 
 test('a client survives the replacement of all its seed members, and ids cannot be reused', async (t) => {
-  const { cluster, client, set, seat, process } = await running(t)
+  const { cluster, client, set, changeMembers, process } = await running(t)
   await set('k', 'kept')
   for (const id of [1, 2, 3]) {
-    await seat(cluster.addMachine(), { id, as: 'removed' })
+    await changeMembers(cluster.addMachine(), { id, as: 'removed' })
     process(id)?.kill('is retired')
   }
   assert.equal((await client.get('k'))?.value, 'kept')
-  await assert.rejects(seat({ id: 1, as: 'voter', address: 'new:1' }), /used before/)
+  await assert.rejects(changeMembers({ id: 1, as: 'voter', address: 'new:1' }), /used before/)
 })
 
 test('membership changes that would lose the quorum are rejected', async (t) => {
-  const { client, set, seat, process } = await running(t)
+  const { client, set, changeMembers, process } = await running(t)
   process(3)?.kill('is down')
-  await assert.rejects(seat({ id: 9, as: 'voter', address: 'typo:1' }), /remains a learner/)
-  await assert.rejects(seat({ id: 2, as: 'removed' }), /remove dead members first/)
-  await assert.rejects(client.steer({ kind: 'transfer', to: 9 }), { code: 'control/members' })
+  await assert.rejects(changeMembers({ id: 9, as: 'voter', address: 'typo:1' }), /remains a learner/)
+  await assert.rejects(changeMembers({ id: 2, as: 'removed' }), /remove dead members first/)
+  await assert.rejects(client.admin({ kind: 'transfer', to: 9 }), { code: 'control/members' })
   assert.equal((await set('k')).kind, 'done')
 })
 
@@ -93,16 +97,16 @@ test('an oversized list and a watch that is too far behind are rejected', async 
 })
 
 test('HTTP rejects a wrong token, an Origin header and overload, and a data directory rejects another id', async (t) => {
-  const { cluster, life, newDisk } = await running(t)
-  const parts = {
+  const { cluster, incarnation, newDisk } = await running(t)
+  const deps = {
     ...newDisk(),
-    transport: createTransport(life, cluster.network),
+    transport: createTransport(incarnation, cluster.network),
     isShortOfMemory: () => false,
     afterTurn: setImmediate,
   }
   const settings = { ...(cluster.leader()?.member?.settings as MemberSettings), id: 8, listen: '127.0.0.1:8' }
-  const { driver, close } = await startControlMember(settings, parts)
-  const { gate } = createControlHttp(driver, { arrived() {}, token: 'word', metrics: () => '' })
+  const { driver, close } = await startControlMember(settings, deps)
+  const { gate } = createControlHttp(driver, { onRequestBytes() {}, token: 'word', metrics: () => '' })
   const head = (headers = {}) => ({
     method: 'POST',
     target: '/set',
@@ -115,36 +119,36 @@ test('HTTP rejects a wrong token, an Origin header and overload, and a data dire
   gate.left(head())
   assert.equal(gate.enter(head()), undefined)
   await close()
-  await assert.rejects(startControlMember({ ...settings, id: 9 }, parts), /belongs to member 8/)
+  await assert.rejects(startControlMember({ ...settings, id: 9 }, deps), /belongs to member 8/)
 })
 
 test('a recreated store rejects the sessions, leases and revisions of the previous one', async (t) => {
-  const { cluster, client, set, life } = await running(t)
+  const { cluster, client, set, incarnation } = await running(t)
   const lease = await client.grant(60_000)
   await Promise.all(Array.from({ length: 30 }, () => set('old')))
   for (const { process } of cluster.machines) process.kill('is wiped')
   for (const machine of cluster.machines)
-    Object.assign(machine, { disk: createSimDisk(life.random) }).process.start()
-  const newer = cluster.client(life, { timeoutMs: 3_000 })
+    Object.assign(machine, { disk: createSimDisk(incarnation.random) }).process.start()
+  const newer = cluster.client(incarnation, { timeoutMs: 3_000 })
   await newer.grant(60_000)
   await assert.rejects(client.get('old'), { code: 'control/store-mismatch' })
   await assert.rejects(newer.watch('', 99, t.signal)[Symbol.asyncIterator]().next(), {
     code: 'control/store-mismatch',
   })
-  await client.steer({ kind: 'transfer', to: 1 }) // after a redirect the outcome would be unknown
+  await client.admin({ kind: 'transfer', to: 1 }) // after a redirect the outcome would be unknown
   assert.equal(await client.renew(lease.id), false)
 })
 
 test('discovery finds the quorum even if a removed member responds first', async (t) => {
-  const { cluster, seat, process, life, clock } = await running(t)
-  await seat(cluster.addMachine())
-  await seat({ id: 4, as: 'removed' })
+  const { cluster, changeMembers, process, incarnation, clock } = await running(t)
+  await changeMembers(cluster.addMachine())
+  await changeMembers({ id: 4, as: 'removed' })
   process(1)?.kill('is down')
   await clock.sleep(1_000)
   assert.equal(cluster.machines[3]?.member?.raft.leader, 0)
   for (const id of [2, 3]) process(id)?.pause()
-  life.after(40, () => [2, 3].forEach((id) => process(id)?.resume()))
-  assert.ok([2, 3].includes((await cluster.client(life).steer({ kind: 'members' })).leader))
+  incarnation.after(40, () => [2, 3].forEach((id) => process(id)?.resume()))
+  assert.ok([2, 3].includes((await cluster.client(incarnation).admin({ kind: 'members' })).leader))
 })
 
 test('a leader with a hung disk transfers leadership', async (t) => {
@@ -156,76 +160,76 @@ test('a leader with a hung disk transfers leadership', async (t) => {
 test('deletions shrink the snapshot without further writes', async (t) => {
   const { cluster, client, set, clock } = await running(t)
   for (const key of 'ab') await set(key, 'x'.repeat(60_000))
-  await client.steer({ kind: 'snapshot' })
+  await client.admin({ kind: 'snapshot' })
   for (const key of 'ab') await set(key, null)
   await clock.sleep(100)
-  assert.ok(cluster.leader()?.member?.folder.snapshots.manifest.files.every(({ bytes }) => bytes < 1_000))
+  assert.ok(cluster.leader()?.member?.dataDir.snapshots.manifest.files.every(({ bytes }) => bytes < 1_000))
 })
 
 test("a second process with a member's id cannot lock that member out, even if it connects first", async (t) => {
-  const { world, life, newDisk } = stage(t)
+  const { world, incarnation, newDisk } = createSimFixture(t)
   const cluster = new ControlCluster(world, 3)
   const real = cluster.machines[0]?.process
   real?.kill('starts late')
-  await life.clock.sleep(100)
+  await incarnation.clock.sleep(100)
   const settings = {
     ...(cluster.machines[1]?.member?.settings as MemberSettings),
     id: 1,
     listen: '127.0.0.1:9',
   }
-  const transport = createTransport(life, cluster.network)
-  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
-  const double = await startControlMember(settings, parts)
-  await life.clock.sleep(1_000)
+  const transport = createTransport(incarnation, cluster.network)
+  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const double = await startControlMember(settings, deps)
+  await incarnation.clock.sleep(1_000)
   real?.start()
-  await cluster.client(life, { timeoutMs: 3_000 }).steer({ kind: 'transfer', to: 1 })
-  assert.equal(real?.lives(), 2)
+  await cluster.client(incarnation, { timeoutMs: 3_000 }).admin({ kind: 'transfer', to: 1 })
+  assert.equal(real?.incarnations(), 2)
   assert.equal(double.driver.member.raft.log.lastIndex, 1)
 })
 
 test('a member that restarts with an empty data directory is rejected before it votes', async (t) => {
-  const { cluster, set, life, newDisk, process } = await running(t)
+  const { cluster, set, incarnation, newDisk, process } = await running(t)
   await set('k')
   const settings = cluster.machines[2]?.member?.settings as MemberSettings
   for (const id of [1, 3]) process(id)?.kill('is down')
-  const transport = createTransport(life, cluster.network)
-  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
-  const wiped = await startControlMember(settings, parts)
+  const transport = createTransport(incarnation, cluster.network)
+  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const wiped = await startControlMember(settings, deps)
   await assert.rejects(wiped.failed, { code: 'control/data-lost' })
   assert.notEqual(cluster.machines[1]?.member?.raft.role.kind, 'leader')
 })
 
 test("peers record the journal of a member that reuses a dead member's address", async (t) => {
-  const { cluster, seat, life, newDisk, process, clock } = await running(t)
+  const { cluster, changeMembers, incarnation, newDisk, process, clock } = await running(t)
   const settings = { ...(cluster.machines[2]?.member?.settings as MemberSettings), id: 4 }
   process(3)?.kill('is lost')
-  const transport = createTransport(life, cluster.network)
-  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
-  const { driver } = await startControlMember(settings, parts)
+  const transport = createTransport(incarnation, cluster.network)
+  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const { driver } = await startControlMember(settings, deps)
   await clock.sleep(2_000)
-  await seat({ id: 3, as: 'removed' })
-  await seat({ id: 4, as: 'voter', address: settings.listen })
+  await changeMembers({ id: 3, as: 'removed' })
+  await changeMembers({ id: 4, as: 'voter', address: settings.listen })
   await clock.sleep(2_000)
   for (const { member } of cluster.machines.slice(0, 2))
-    assert.equal(member?.folder.identity.journals[4], driver.member.folder.journal.log.identity())
+    assert.equal(member?.dataDir.identity.journals[4], driver.member.dataDir.journal.log.identity())
 })
 
 for (const slow of [[2], [2, 3]])
   test(`a leader is elected although fsync takes a second on ${slow.length} of the two survivors`, async (t) => {
-    const { cluster, life, set, process } = await running(t)
+    const { cluster, incarnation, set, process } = await running(t)
     await set('k')
     for (const id of slow)
       Object.assign(cluster.machines[id - 1]?.disk.faults ?? {}, { opMs: { min: 500, max: 500 } })
     process(1)?.kill('is down')
-    const patient = cluster.client(life, { timeoutMs: 30_000 })
-    assert.ok(await patient.get('k'))
+    const longTimeoutClient = cluster.client(incarnation, { timeoutMs: 30_000 })
+    assert.ok(await longTimeoutClient.get('k'))
   })
 
 test('a survivor that restarts without a quorum still serves the last write', async (t) => {
-  const { cluster, life, set, process, clock } = await running(t)
+  const { cluster, incarnation, set, process, clock } = await running(t)
   await set('k', 'last')
   await clock.sleep(300)
-  const journal = cluster.leader()?.member?.folder.journal.log
+  const journal = cluster.leader()?.member?.dataDir.journal.log
   const idle = journal?.bounds()
   await clock.sleep(1_000)
   assert.deepEqual(journal?.bounds(), idle)
@@ -233,7 +237,7 @@ test('a survivor that restarts without a quorum still serves the last write', as
   for (const id of [1, 2, 3]) {
     process(id)?.start()
     await clock.sleep(100)
-    assert.equal((await cluster.client(life).get('k', 'any'))?.value, 'last')
+    assert.equal((await cluster.client(incarnation).get('k', 'any'))?.value, 'last')
     process(id)?.kill('is down')
   }
 })
@@ -249,7 +253,7 @@ test("a lease renewal does not queue behind its client's writes", async (t) => {
 })
 
 test('a watch falls back to the leader if the followers no longer have its changes', async (t) => {
-  const { cluster, life, set, process, clock } = await running(t, { snapshotAfterBytes: 1 })
+  const { cluster, incarnation, set, process, clock } = await running(t, { snapshotAfterBytes: 1 })
   await set('k', 'first')
   await set('k', 'second')
   for (const id of [2, 3]) {
@@ -258,6 +262,6 @@ test('a watch falls back to the leader if the followers no longer have its chang
     process(id)?.start()
   }
   await clock.sleep(500)
-  const { value } = await cluster.client(life).watch('k', 0, t.signal)[Symbol.asyncIterator]().next()
+  const { value } = await cluster.client(incarnation).watch('k', 0, t.signal)[Symbol.asyncIterator]().next()
   assert.equal(value?.length, 2)
 })

@@ -11,12 +11,12 @@
 import type { Transport } from '#io/net/transport.ts'
 import { openScope } from '#lib/scope.ts'
 import { createRaft } from '#control/raft/state.ts'
-import { openFolder } from './disk/folder.ts'
-import type { DiskParts } from './disk/small-file.ts'
+import { openDataDir } from './disk/folder.ts'
+import type { DiskDeps } from './disk/small-file.ts'
 import { Driver } from './member/driver.ts'
 import type { Member } from './member/member.ts'
-import { openDoor } from './api/listener.ts'
-import { handOver, successorOf } from './api/membership.ts'
+import { startListener } from './api/listener.ts'
+import { transferLeadership, successorOf } from './api/membership.ts'
 import { type MemberSettings, raftOptionsOf } from './settings.ts'
 import { Store } from './store/store.ts'
 
@@ -37,18 +37,18 @@ export interface RunningMember {
  */
 export async function startControlMember(
   settings: MemberSettings,
-  parts: DiskParts & Pick<Member, 'afterTurn' | 'isShortOfMemory'> & { readonly transport: Transport },
+  deps: DiskDeps & Pick<Member, 'afterTurn' | 'isShortOfMemory'> & { readonly transport: Transport },
 ): Promise<RunningMember> {
-  const { clock, random, log, transport, afterTurn, isShortOfMemory } = parts
-  const { folder, stored } = await openFolder(settings, parts)
+  const { clock, random, log, transport, afterTurn, isShortOfMemory } = deps
+  const { dataDir, stored } = await openDataDir(settings, deps)
   const scope = openScope('control')
   const raft = createRaft(raftOptionsOf(settings), stored)
   const driver = new Driver(
     {
       settings,
       raft,
-      store: new Store(folder.snapshots.manifest),
-      folder,
+      store: new Store(dataDir.snapshots.manifest),
+      dataDir,
       clock,
       random,
       log,
@@ -63,19 +63,19 @@ export async function startControlMember(
     try {
       await scope.close()
     } finally {
-      await folder.journal.log.close()
+      await dataDir.journal.log.close()
     }
   }
   try {
-    await folder.snapshots.restore(driver.member.store)
-    const door = await openDoor(driver, transport)
-    scope.defer(() => door.close())
+    await dataDir.snapshots.restore(driver.member.store)
+    const listener = await startListener(driver, transport)
+    scope.defer(() => listener.close())
     scope.defer(() => driver.stop())
     driver.start()
-    return { address: door.address, driver, failed: scope.failed, close }
-  } catch (thrown) {
+    return { address: listener.address, driver, failed: scope.failed, close }
+  } catch (error) {
     await close()
-    throw thrown
+    throw error
   }
 }
 
@@ -83,7 +83,7 @@ async function resign(member: Member): Promise<void> {
   const { raft, clock, settings, scope } = member
   const successor = successorOf(member)
   if (successor === undefined || scope.signal.aborted) return
-  handOver(member, successor)
+  transferLeadership(member, successor)
   for (let tick = 0; tick < settings.electionTicks && raft.leader !== successor; tick++)
     await clock.sleep(settings.electionMs / settings.electionTicks)
 }

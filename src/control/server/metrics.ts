@@ -18,14 +18,14 @@ export function controlMetrics(member: Member, meter: ScrapableMeter): RenderMet
     component: ['keys', 'live', 'journal', 'snapshot'],
   })
   return () => {
-    const { raft, store, folder } = member
+    const { raft, store, dataDir } = member
     leader.set(raft.leader)
     term.set(raft.term)
     applied.set(raft.log.applied)
     size.set(store.bytes, { component: 'keys' })
     size.set(totalBytes(store.tables), { component: 'live' })
-    size.set(totalBytes(folder.journal.log.segments()), { component: 'journal' })
-    size.set(totalBytes(folder.snapshots.manifest.files), { component: 'snapshot' })
+    size.set(totalBytes(dataDir.journal.log.segments()), { component: 'journal' })
+    size.set(totalBytes(dataDir.snapshots.manifest.files), { component: 'snapshot' })
     return meter.render()
   }
 }

@@ -13,18 +13,18 @@ const APPENDS_IN_FLIGHT_MAX = 64
 /** Size at which requests are split into another entry, and entries into another message. */
 const ENTRY_BYTES_MAX = 256 * 1024
 
-export interface MemberSettings extends Readonly<typeof usualSizes> {
+export interface MemberSettings extends Readonly<typeof defaultSizes> {
   readonly id: number
   readonly listen: string
   /** Used only on first start. A member that is not listed waits until a leader adds it. */
-  readonly founders: readonly MemberAddress[]
+  readonly initialMembers: readonly MemberAddress[]
   readonly secret: string | undefined
   readonly electionMs: number
   readonly snapshotAfterBytes: number
   readonly sizeBytesMax: number
 }
 
-export const usualSizes = {
+export const defaultSizes = {
   electionTicks: 15,
   heartbeatTicks: 3,
   segmentBytesMax: 2 * 1024 * 1024,
@@ -46,7 +46,7 @@ export function raftOptionsOf({
   electionTicks,
   heartbeatTicks,
   entryBytesMax,
-}: Pick<MemberSettings, 'id' | 'electionMs' | keyof typeof usualSizes>): RaftOptions {
+}: Pick<MemberSettings, 'id' | 'electionMs' | keyof typeof defaultSizes>): RaftOptions {
   return {
     id,
     electionTicks,

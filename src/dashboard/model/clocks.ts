@@ -6,7 +6,7 @@
  */
 const RECORDS_KEPT = 32
 
-export interface Clocks {
+export interface ClockOffsets {
   /**
    * Updates the writer's offset with one record.
    *
@@ -15,18 +15,18 @@ export interface Clocks {
    * @returns a function that converts the writer's times to local times. It maps 0 (unknown) to
    *   `receivedAtMs`.
    */
-  of(writer: string, writtenAtMs: number, heardAtMs: number): (theirMs: number) => number
+  of(writer: string, writtenAtMs: number, receivedAtMs: number): (theirMs: number) => number
 }
 
-export function createClocks(): Clocks {
-  const apart = new Map<string, readonly number[]>()
+export function createClockOffsets(): ClockOffsets {
+  const offsets = new Map<string, readonly number[]>()
   return {
-    of(writer, writtenAtMs, heardAtMs) {
-      if (writtenAtMs === 0) return () => heardAtMs
-      const kept = [...(apart.get(writer) ?? []), heardAtMs - writtenAtMs].slice(-RECORDS_KEPT)
-      apart.set(writer, kept)
+    of(writer, writtenAtMs, receivedAtMs) {
+      if (writtenAtMs === 0) return () => receivedAtMs
+      const kept = [...(offsets.get(writer) ?? []), receivedAtMs - writtenAtMs].slice(-RECORDS_KEPT)
+      offsets.set(writer, kept)
       const least = Math.min(...kept)
-      return (theirMs) => (theirMs === 0 ? heardAtMs : theirMs + least)
+      return (theirMs) => (theirMs === 0 ? receivedAtMs : theirMs + least)
     },
   }
 }

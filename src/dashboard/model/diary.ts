@@ -2,27 +2,27 @@
  * The event log: tracks when each member entered its state, its recent outages, and the events that the
  * dashboard lists. A state that lasts less than a second is shown but logs no event.
  */
-import type { Absence, Happening, Level, MemberRole, MemberState } from '#dashboard/contract.ts'
+import type { Outage, ClusterEvent, Level, MemberRole, MemberState } from '#dashboard/contract.ts'
 
 const EVENTS_MAX = 40
-const ABSENCES_MAX = 8
-const WORTH_TELLING_MS = 1_000
+const OUTAGES_MAX = 8
+const EVENT_THRESHOLD_MS = 1_000
 
-interface Entered {
+interface StateEntry {
   readonly state: MemberState
   readonly since: number
 }
 
-interface Page {
+interface MemberHistory {
   /** The member's role and name. */
   readonly of: string
-  now: Entered
+  now: StateEntry
   /** The last state that was considered for an event. */
-  told: Entered
-  away: readonly Absence[]
+  logged: StateEntry
+  outages: readonly Outage[]
 }
 
-export interface Seen {
+export interface MemberObservation {
   readonly id: string
   /** Distinguishes members that have the same id. */
   readonly address?: string | null
@@ -39,73 +39,78 @@ export interface Seen {
   readonly knownSince?: number | null
 }
 
-export interface Diary {
+export interface EventLog {
   /** Records a member's state at time `at`. Returns the start of that state and the member's outages. */
-  see(member: Seen, at: number): { readonly since: number; readonly away: readonly Absence[] }
+  observe(
+    member: MemberObservation,
+    at: number,
+  ): { readonly since: number; readonly outages: readonly Outage[] }
   forget(address: string): void
-  tell(level: Level, text: string, at: number): void
+  addEvent(level: Level, text: string, at: number): void
   /** Newest first. */
-  events(): readonly Happening[]
+  events(): readonly ClusterEvent[]
 }
 
-export function createDiary(): Diary {
-  const pages = new Map<string, Page>()
-  let events: readonly Happening[] = []
+export function createEventLog(): EventLog {
+  const histories = new Map<string, MemberHistory>()
+  let events: readonly ClusterEvent[] = []
 
-  const tell: Diary['tell'] = (level, text, at) => {
+  const addEvent: EventLog['addEvent'] = (level, text, at) => {
     events = [{ at, level, text }, ...events].slice(0, EVENTS_MAX)
   }
   /** Finds the history of a down member with the same role and id, so that it continues at a new address. */
-  const leftBy = (member: Seen): Page | undefined => {
-    const left = [...pages.values()].findLast(({ of, now }) => of === nameOf(member) && now.state === 'down')
+  const previousHistory = (member: MemberObservation): MemberHistory | undefined => {
+    const left = [...histories.values()].findLast(
+      ({ of, now }) => of === nameOf(member) && now.state === 'down',
+    )
     return left && { ...left }
   }
   return {
-    see(member, at) {
+    observe(member, at) {
       const key = member.address ?? member.id
-      const page = pages.get(key) ?? leftBy(member) ?? begin(member, at)
-      pages.set(key, page)
-      if (page.now.state !== member.state) enter(page, member, at)
-      const isLasting = member.state === 'at head' || at - page.now.since > WORTH_TELLING_MS
-      if (isLasting && page.told.state !== member.state) {
-        const news = sentence(member, page.told, at)
-        if (news !== undefined) tell(news.level, news.text, at)
-        page.told = page.now
+      const history = histories.get(key) ?? previousHistory(member) ?? begin(member, at)
+      histories.set(key, history)
+      if (history.now.state !== member.state) enter(history, member, at)
+      const isLasting = member.state === 'at head' || at - history.now.since > EVENT_THRESHOLD_MS
+      if (isLasting && history.logged.state !== member.state) {
+        const event = describeTransition(member, history.logged, at)
+        if (event !== undefined) addEvent(event.level, event.text, at)
+        history.logged = history.now
       }
-      return { since: page.now.since, away: page.away }
+      return { since: history.now.since, outages: history.outages }
     },
-    forget: (address) => void pages.delete(address),
-    tell,
+    forget: (address) => void histories.delete(address),
+    addEvent,
     events: () => events,
   }
 }
 
-function nameOf({ role, id }: Seen): string {
+function nameOf({ role, id }: MemberObservation): string {
   return `${role} ${id}`
 }
 
-function begin(member: Seen, at: number): Page {
+function begin(member: MemberObservation, at: number): MemberHistory {
   const now = { state: member.state, since: member.began ?? member.knownSince ?? at }
-  return { of: nameOf(member), now, told: now, away: absenceOf(now) }
+  return { of: nameOf(member), now, logged: now, outages: outageOf(now) }
 }
 
-function enter(page: Page, { state, began }: Seen, at: number): void {
-  const before = page.away.map((absence) => (absence.to === null ? { ...absence, to: at } : absence))
-  page.now = { state, since: began ?? at }
-  page.away = [...before, ...absenceOf(page.now)].slice(-ABSENCES_MAX)
+function enter(history: MemberHistory, { state, began }: MemberObservation, at: number): void {
+  const before = history.outages.map((outage) => (outage.to === null ? { ...outage, to: at } : outage))
+  history.now = { state, since: began ?? at }
+  history.outages = [...before, ...outageOf(history.now)].slice(-OUTAGES_MAX)
 }
 
-function absenceOf({ state, since }: Entered): readonly Absence[] {
-  return isAway(state) ? [{ state, from: since, to: null }] : []
+function outageOf({ state, since }: StateEntry): readonly Outage[] {
+  return isOutage(state) ? [{ state, from: since, to: null }] : []
 }
 
-function isAway(state: MemberState): boolean {
+function isOutage(state: MemberState): boolean {
   return state !== 'at head' && state !== 'starting'
 }
 
-function sentence(
-  { id, role, state }: Seen,
-  before: Entered,
+function describeTransition(
+  { id, role, state }: MemberObservation,
+  before: StateEntry,
   at: number,
 ): { readonly level: Level; readonly text: string } | undefined {
   const who =
@@ -114,7 +119,7 @@ function sentence(
       : role === 'gateway'
         ? 'Gateway'
         : `${role === 'master' ? 'Master' : 'Replica'} ${id}`
-  const grave: Level = role === 'client' || role === 'gateway' ? 'bad' : 'watch'
+  const severity: Level = role === 'client' || role === 'gateway' ? 'bad' : 'watch'
   const after = seconds(at - before.since)
   switch (state) {
     case 'at head':
@@ -122,7 +127,7 @@ function sentence(
       if (before.state !== 'stalled') return { level: 'good', text: `${who} recovered after ${after}.` }
       return { level: 'good', text: `${role === 'client' ? 'Chain' : who} resumed after ${after}.` }
     case 'down':
-      return { level: grave, text: `${who} is down.` }
+      return { level: severity, text: `${who} is down.` }
     case 'catching up':
       return { level: 'watch', text: `${who} is catching up.` }
     case 'draining':

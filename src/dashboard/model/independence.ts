@@ -1,14 +1,14 @@
 /** Summarizes how much an attached cluster still depends on its execution client for reads. */
 import type { Independence } from '#dashboard/contract.ts'
-import { type GatewayPage, lacksState } from '#dashboard/gateway-page.ts'
+import { type GatewayReport, lacksState } from '#dashboard/gateway-page.ts'
 
 /**
  * Lists the sync progress of each attached replica, and the requests that still need the execution client.
  *
  * @returns null for a cluster that started at genesis
  */
-export function independenceOf({ replicas }: Pick<GatewayPage, 'replicas'>): Independence | null {
-  const attached = replicas.filter(({ hasHoles }) => hasHoles)
+export function independenceOf({ replicas }: Pick<GatewayReport, 'replicas'>): Independence | null {
+  const attached = replicas.filter(({ hasPartialState }) => hasPartialState)
   if (attached.length === 0) return null
   const fills = attached.flatMap(({ id, fills: own = [] }) =>
     own.map(({ what, permille, secondsLeft }) => ({

@@ -5,27 +5,27 @@
  * reorg yields two blocks with the same number. Reports may arrive in any order, and those that precede their
  * block are buffered.
  */
-import type { BlockJourney } from '#dashboard/contract.ts'
+import type { BlockTimeline } from '#dashboard/contract.ts'
 import { medianMs } from '#chain/header/timestamps.ts'
 
 /** Number of blocks retained. The page shows fewer. */
-export const JOURNEYS_MAX = 40
+export const TIMELINES_MAX = 40
 const EARLY_MAX = 64
 
-export interface HeardBlock {
+export interface ObservedBlock {
   readonly number: number
   readonly hash: string
   readonly parent: string
   readonly transactions: number | null
   /** The header's timestamp in Unix milliseconds; null if only the feed has reported the block. */
-  readonly stampedAt: number | null
+  readonly timestampMs: number | null
 }
 
-interface Journey extends HeardBlock {
+interface TrackedBlock extends ObservedBlock {
   transactions: number | null
-  stampedAt: number | null
-  bornAt: number
-  published: BlockJourney['published']
+  timestampMs: number | null
+  firstSeenAt: number
+  published: BlockTimeline['published']
   applied: Record<string, number>
   servedAt: number | null
   /** True if the block was ever on the execution client's canonical chain. */
@@ -33,14 +33,14 @@ interface Journey extends HeardBlock {
   replaced: boolean
 }
 
-export interface Journeys {
+export interface BlockTimelines {
   /** Records that a source has seen the block. The earliest report sets `firstSeenAt`. */
-  heard(block: HeardBlock, atMs: number): void
+  observe(block: ObservedBlock, atMs: number): void
   /** Records that the execution client already had the block at `atMs`. */
-  born(hash: string, atMs: number): void
+  seenByClient(hash: string, atMs: number): void
   /** Sets the execution client's head. @returns the number of blocks that this reorged out */
-  headIs(hash: string): number
-  published(hash: string, frame: NonNullable<BlockJourney['published']>): void
+  setHead(hash: string): number
+  published(hash: string, frame: NonNullable<BlockTimeline['published']>): void
   /** Records that a replica has applied the block and its ancestors. */
   applied(hash: string, replica: string, atMs: number): void
   /** Records that the served head has reached the block and its ancestors. */
@@ -51,54 +51,55 @@ export interface Journeys {
    * Returns the median block time from header timestamps, which stays correct while a node imports many
    * blocks at once.
    */
-  stampedGapMs(): number | null
+  headerBlockTimeMs(): number | null
   /** Returns the execution client's current head. */
-  newest(): BlockJourney | undefined
+  newest(): BlockTimeline | undefined
   /** Oldest first. */
-  list(): readonly BlockJourney[]
+  list(): readonly BlockTimeline[]
 }
 
-export function createJourneys(): Journeys {
-  const blocks = new Map<string, Journey>()
+export function createBlockTimelines(): BlockTimelines {
+  const blocks = new Map<string, TrackedBlock>()
   /** Members repeat their head with each heartbeat, so only the first report of each kind is kept. */
-  const early = new Map<string, Map<string, (block: Journey) => void>>()
+  const early = new Map<string, Map<string, (block: TrackedBlock) => void>>()
   let newest: string | undefined
 
   /** Yields the block and its known ancestors, newest first. */
-  function* chain(hash: string): Generator<Journey> {
+  function* chain(hash: string): Generator<TrackedBlock> {
     for (let at = blocks.get(hash); at !== undefined; at = blocks.get(at.parent)) yield at
   }
-  const tell = (hash: string, kind: string, news: (block: Journey) => void): void => {
+  const applyOrBuffer = (hash: string, kind: string, update: (block: TrackedBlock) => void): void => {
     const block = blocks.get(hash)
-    if (block !== undefined) return news(block)
-    const reports = early.get(hash) ?? new Map<string, typeof news>()
-    if (!reports.has(kind)) early.set(hash, reports.set(kind, news))
+    if (block !== undefined) return update(block)
+    const reports = early.get(hash) ?? new Map<string, typeof update>()
+    if (!reports.has(kind)) early.set(hash, reports.set(kind, update))
     for (const [first] of early) if (early.size > EARLY_MAX) early.delete(first)
   }
   const forget = (): void => {
-    for (const [hash] of blocks) if (blocks.size > JOURNEYS_MAX) blocks.delete(hash)
+    for (const [hash] of blocks) if (blocks.size > TIMELINES_MAX) blocks.delete(hash)
   }
 
   return {
-    heard(block, atMs) {
+    observe(block, atMs) {
       const known = blocks.get(block.hash)
       if (known !== undefined) {
-        known.bornAt = Math.min(known.bornAt, atMs)
+        known.firstSeenAt = Math.min(known.firstSeenAt, atMs)
         known.transactions ??= block.transactions
-        known.stampedAt ??= block.stampedAt
+        known.timestampMs ??= block.timestampMs
         return
       }
-      const journey: Journey = {
-        ...{ ...block, bornAt: atMs, published: null, applied: {}, servedAt: null },
+      const tracked: TrackedBlock = {
+        ...{ ...block, firstSeenAt: atMs, published: null, applied: {}, servedAt: null },
         ...{ wasCanonical: false, replaced: false },
       }
-      blocks.set(block.hash, journey)
-      for (const news of early.get(block.hash)?.values() ?? []) news(journey)
+      blocks.set(block.hash, tracked)
+      for (const update of early.get(block.hash)?.values() ?? []) update(tracked)
       early.delete(block.hash)
       forget()
     },
-    born: (hash, atMs) => tell(hash, 'born', (block) => (block.bornAt = Math.min(block.bornAt, atMs))),
-    headIs(hash) {
+    seenByClient: (hash, atMs) =>
+      applyOrBuffer(hash, 'born', (block) => (block.firstSeenAt = Math.min(block.firstSeenAt, atMs))),
+    setHead(hash) {
       if (hash === newest || !blocks.has(hash)) return 0
       newest = hash
       const canonical = new Set(chain(hash))
@@ -113,34 +114,39 @@ export function createJourneys(): Journeys {
       }
       return replaced
     },
-    published: (hash, frame) => tell(hash, 'published', (block) => (block.published ??= frame)),
+    published: (hash, frame) => applyOrBuffer(hash, 'published', (block) => (block.published ??= frame)),
     applied: (hash, replica, atMs) =>
-      tell(hash, `applied ${replica}`, () => {
+      applyOrBuffer(hash, `applied ${replica}`, () => {
         for (const block of chain(hash)) {
           if (block.applied[replica] !== undefined) break
           block.applied[replica] = atMs
         }
       }),
     served: (hash, atMs) =>
-      tell(hash, 'served', () => {
+      applyOrBuffer(hash, 'served', () => {
         for (const block of chain(hash)) {
           if (block.servedAt !== null) break
           block.servedAt = atMs
         }
       }),
     isCanonical: (hash) => blocks.get(hash)?.wasCanonical === true && blocks.get(hash)?.replaced === false,
-    stampedGapMs: () =>
+    headerBlockTimeMs: () =>
       medianMs(
-        [...blocks.values()].flatMap(({ stampedAt, parent }) => {
-          const parentAt = blocks.get(parent)?.stampedAt ?? null
-          return stampedAt === null || parentAt === null ? [] : stampedAt - parentAt
+        [...blocks.values()].flatMap(({ timestampMs, parent }) => {
+          const parentAt = blocks.get(parent)?.timestampMs ?? null
+          return timestampMs === null || parentAt === null ? [] : timestampMs - parentAt
         }),
       ),
     newest: () => (newest === undefined ? undefined : blocks.get(newest)),
-    list: () => [...blocks.values()].map(shown),
+    list: () => [...blocks.values()].map(toTimeline),
   }
 }
 
-function shown({ parent: _, wasCanonical: __, stampedAt: ___, ...block }: Journey): BlockJourney {
+function toTimeline({
+  parent: _,
+  wasCanonical: __,
+  timestampMs: ___,
+  ...block
+}: TrackedBlock): BlockTimeline {
   return { ...block, applied: { ...block.applied } }
 }

@@ -6,7 +6,7 @@
  */
 const QUIET_MS = 1_500
 
-export interface Leader {
+export interface LeaderTracker {
   /** Records a published frame. @returns the previous leader, if `master` has taken over */
   published(master: string, atMs: number, blockTimeMs: number | null): string | undefined
   /**
@@ -16,7 +16,7 @@ export interface Leader {
   name(): string | undefined
 }
 
-export function createLeader(): Leader {
+export function createLeaderTracker(): LeaderTracker {
   let leader: string | undefined
   let lastMs = 0
   let isProven = false

@@ -2,13 +2,13 @@
  * Derives the displayed state of each member. A member's own status takes precedence; the gateway's report is
  * the fallback if the dashboard has no link to that member.
  */
-import type { BlockJourney, Cost, Member, MemberState } from '#dashboard/contract.ts'
-import { type GatewayPage, isStalled } from '#dashboard/gateway-page.ts'
+import type { BlockTimeline, ResourceUsage, Member, MemberState } from '#dashboard/contract.ts'
+import { type GatewayReport, isStalled } from '#dashboard/gateway-page.ts'
 import { type ClientPhase, clientState, isFarBehind, masterState, replicaState } from '#dashboard/states.ts'
-import type { Diary, Seen } from './diary.ts'
-import type { HeardMembers } from './heard-members.ts'
-import type { Journeys } from './journeys.ts'
-import { levelInMs } from './pace.ts'
+import type { EventLog, MemberObservation } from './diary.ts'
+import type { MemberStatuses } from './heard-members.ts'
+import type { BlockTimelines } from './journeys.ts'
+import { estimateCatchUpMs } from './pace.ts'
 
 /**
  * For this long after the dashboard starts, a member that has never reported counts as starting, not down.
@@ -18,30 +18,30 @@ const START_MS = 5_000
  * The slowest replica is unroutable for a few milliseconds after each block. Gaps shorter than this are not
  * shown.
  */
-const ASKED_MS = 1_500
+const ROUTABLE_GRACE_MS = 1_500
 /** The chain counts as stalled after this many block times, but not before `STALL_MS_MIN`. */
-const STILL_BLOCKS = 5
-const STILL_MS_MIN = 2_000
+const STALL_BLOCKS = 5
+const STALL_MS_MIN = 2_000
 /**
  * A master counts as stalled once a block has been unpublished for this many block times, but not before
  * `UNPUBLISHED_MS_MIN`.
  */
-const UNTAKEN_BLOCKS = 3
-const UNTAKEN_MS_MIN = 3_000
+const UNPUBLISHED_BLOCKS = 3
+const UNPUBLISHED_MS_MIN = 3_000
 /** Assumed until two blocks have been seen: the longest block time among common chains. */
 const BLOCK_TIME_MS_DEFAULT = 12_000
 
-export interface MemberFacts {
+export interface MemberInputs {
   readonly at: number
   readonly startedAt: number
   /** The gateway's latest report, kept while the gateway is down. Undefined before the first one. */
-  readonly page: GatewayPage | undefined
+  readonly report: GatewayReport | undefined
   readonly gatewayAt: number
-  readonly isGatewayThere: boolean
+  readonly isGatewayUp: boolean
   /** When the gateway last reported each replica as routable, by address. */
-  readonly askedAt: ReadonlyMap<string, number>
+  readonly routableAt: ReadonlyMap<string, number>
   /** Undefined if the dashboard has no connection of its own to an execution client. */
-  readonly isClientThere: boolean | undefined
+  readonly isClientConnected: boolean | undefined
   readonly clientVersion: string | null
   readonly leader: string | undefined
   /** Block number of the newest frame; undefined while the feed is not followed. */
@@ -49,26 +49,26 @@ export interface MemberFacts {
   readonly blockTimeMs: number | null
 }
 
-export interface MemberParts {
-  readonly heard: HeardMembers
-  readonly journeys: Journeys
-  readonly diary: Diary
-  readonly costOf: (id: string) => Cost | null
+export interface MemberDeps {
+  readonly statuses: MemberStatuses
+  readonly timelines: BlockTimelines
+  readonly eventLog: EventLog
+  readonly costOf: (id: string) => ResourceUsage | null
 }
 
-type Shown = Seen &
-  Partial<Pick<Member, 'active' | 'head' | 'behind' | 'levelInMs' | 'version' | 'conditions'>>
+type MemberRow = MemberObservation &
+  Partial<Pick<Member, 'active' | 'head' | 'behind' | 'catchUpMs' | 'version' | 'conditions'>>
 
 /**
  * Returns the status of the execution client, masters, replicas and gateway, and records their states in the
  * event log.
  */
-export function describeMembers(facts: MemberFacts, parts: MemberParts): readonly Member[] {
-  const { page } = facts
-  const shown: readonly Shown[] = [
-    client(facts, parts),
-    ...(page?.masters ?? []).map((line) => master(line, facts, parts)),
-    ...(page?.replicas ?? []).map((line) => replica(line, facts, parts)),
+export function describeMembers(facts: MemberInputs, deps: MemberDeps): readonly Member[] {
+  const { report } = facts
+  const shown: readonly MemberRow[] = [
+    client(facts, deps),
+    ...(report?.masters ?? []).map((line) => master(line, facts, deps)),
+    ...(report?.replicas ?? []).map((line) => replica(line, facts, deps)),
     gateway(facts),
   ]
   return shown.map((one) => {
@@ -78,32 +78,37 @@ export function describeMembers(facts: MemberFacts, parts: MemberParts): readonl
       address: null,
       head: null,
       behind: null,
-      levelInMs: null,
+      catchUpMs: null,
       version: null,
       conditions: [],
     }
-    return { ...rest, ...member, ...parts.diary.see(one, facts.at), cost: parts.costOf(one.id) }
+    return { ...rest, ...member, ...deps.eventLog.observe(one, facts.at), cost: deps.costOf(one.id) }
   })
 }
 
-function client(facts: MemberFacts, { journeys, heard }: MemberParts): Shown {
-  const { at, page } = facts
-  const phases = (page?.masters ?? []).map((line) => clientPhase(line, heard, at))
+function client(facts: MemberInputs, { timelines, statuses }: MemberDeps): MemberRow {
+  const { at, report } = facts
+  const phases = (report?.masters ?? []).map((line) => clientPhase(line, statuses, at))
   // The dashboard follows one execution client, but a master may be connected to another.
   const state =
-    facts.isClientThere === false && !phases.includes('there')
-      ? absent(facts, undefined)
-      : clientState(phases, page !== undefined && isStalled(page))
-  const newest = newestOf(journeys, page)
+    facts.isClientConnected === false && !phases.includes('there')
+      ? unreachableState(facts, undefined)
+      : clientState(phases, report !== undefined && isStalled(report))
+  const newest = newestOf(timelines, report)
   const shown = {
-    ...({ id: 'client', role: 'client', head: clientHead(facts, { journeys, heard }) } as const),
-    knownSince: sinceOf(longest(page?.masters ?? []), facts),
+    ...({ id: 'client', role: 'client', head: clientHead(facts, { timelines, statuses }) } as const),
+    knownSince: sinceOf(longest(report?.masters ?? []), facts),
     version: facts.clientVersion,
   } as const
-  if (facts.isClientThere === true && newest !== undefined && state === 'at head') {
-    const blockTimeMs = Math.max(facts.blockTimeMs ?? BLOCK_TIME_MS_DEFAULT, journeys.stampedGapMs() ?? 0)
-    const isStill = at - newest.bornAt > Math.max(STILL_MS_MIN, STILL_BLOCKS * blockTimeMs)
-    return isStill ? { ...shown, state: 'stalled', began: newest.bornAt } : { ...shown, state: 'at head' }
+  if (facts.isClientConnected === true && newest !== undefined && state === 'at head') {
+    const blockTimeMs = Math.max(
+      facts.blockTimeMs ?? BLOCK_TIME_MS_DEFAULT,
+      timelines.headerBlockTimeMs() ?? 0,
+    )
+    const hasStalled = at - newest.firstSeenAt > Math.max(STALL_MS_MIN, STALL_BLOCKS * blockTimeMs)
+    return hasStalled
+      ? { ...shown, state: 'stalled', began: newest.firstSeenAt }
+      : { ...shown, state: 'at head' }
   }
   return { ...shown, state }
 }
@@ -112,9 +117,9 @@ function client(facts: MemberFacts, { journeys, heard }: MemberParts): Shown {
  * Returns the latest observed head, or undefined if the served head is higher. In that case the dashboard's
  * own source lags, not the chain.
  */
-function newestOf(journeys: Journeys, page: GatewayPage | undefined): BlockJourney | undefined {
-  const newest = journeys.newest()
-  return newest !== undefined && newest.number >= (page?.head?.number ?? 0) ? newest : undefined
+function newestOf(timelines: BlockTimelines, report: GatewayReport | undefined): BlockTimeline | undefined {
+  const newest = timelines.newest()
+  return newest !== undefined && newest.number >= (report?.head?.number ?? 0) ? newest : undefined
 }
 
 /**
@@ -122,47 +127,51 @@ function newestOf(journeys: Journeys, page: GatewayPage | undefined): BlockJourn
  * is followed.
  */
 function clientHead(
-  { page, at }: MemberFacts,
-  { journeys, heard }: Pick<MemberParts, 'journeys' | 'heard'>,
+  { report, at }: MemberInputs,
+  { timelines, statuses }: Pick<MemberDeps, 'timelines' | 'statuses'>,
 ): number | null {
-  const newest = newestOf(journeys, page)
+  const newest = newestOf(timelines, report)
   if (newest !== undefined) return newest.number
-  const told = (page?.masters ?? []).flatMap(({ address, head }) => {
-    const status = heard.get(address, at)?.status
+  const reported = (report?.masters ?? []).flatMap(({ address, head }) => {
+    const status = statuses.get(address, at)?.status
     return status?.kind === 'masterStatus' ? status.client.number : (head ?? [])
   })
-  return told.length === 0 ? null : Math.max(...told)
+  return reported.length === 0 ? null : Math.max(...reported)
 }
 
-function clientPhase(line: GatewayPage['masters'][number], heard: HeardMembers, at: number): ClientPhase {
-  const status = heard.get(line.address, at)?.status
+function clientPhase(
+  line: GatewayReport['masters'][number],
+  statuses: MemberStatuses,
+  at: number,
+): ClientPhase {
+  const status = statuses.get(line.address, at)?.status
   return status?.kind === 'masterStatus' ? status.client.state : line.client
 }
 
-function master(line: GatewayPage['masters'][number], facts: MemberFacts, parts: MemberParts): Shown {
+function master(line: GatewayReport['masters'][number], facts: MemberInputs, deps: MemberDeps): MemberRow {
   const { at, feedHead, blockTimeMs } = facts
-  const own = parts.heard.get(line.address, at)
-  const phase = clientPhase(line, parts.heard, at)
-  const isThere = own !== undefined || (facts.isGatewayThere && line.client !== 'unlinked')
-  const head = clientHead(facts, parts)
-  const served = facts.page?.head?.number ?? 0
+  const own = deps.statuses.get(line.address, at)
+  const phase = clientPhase(line, deps.statuses, at)
+  const isUp = own !== undefined || (facts.isGatewayUp && line.client !== 'unlinked')
+  const head = clientHead(facts, deps)
+  const served = facts.report?.head?.number ?? 0
   const behind =
     head === null || feedHead === undefined ? null : Math.max(0, head - Math.max(feedHead, served))
   const conditions = own?.status.conditions ?? line.conditions ?? []
   const state = ((): MemberState => {
-    if (!isThere) return absent(facts, parts.heard.lastMs(line.address))
-    const said = masterState(phase)
+    if (!isUp) return unreachableState(facts, deps.statuses.lastMs(line.address))
+    const reportedState = masterState(phase)
     if (conditions.includes('master/block-rejected')) return 'stalled'
-    if (said !== 'at head' || feedHead === undefined) return said
-    if (takesNoBlock(facts, parts, own?.sinceMs ?? 0)) return 'stalled'
-    return isFarBehind(behind, blockTimeMs) ? 'catching up' : said
+    if (reportedState !== 'at head' || feedHead === undefined) return reportedState
+    if (isMasterStalled(facts, deps, own?.sinceMs ?? 0)) return 'stalled'
+    return isFarBehind(behind, blockTimeMs) ? 'catching up' : reportedState
   })()
   return {
     ...{ id: line.id, address: line.address, role: 'master', state, head, behind },
-    ...{ began: beganGone(state, line, parts), knownSince: sinceOf(line.clientSeconds, facts) },
+    ...{ began: downSince(state, line, deps), knownSince: sinceOf(line.clientSeconds, facts) },
     active: state !== 'down' && line.id === facts.leader,
     conditions,
-    levelInMs: own === undefined ? null : levelInMs(behind, own.pace, blockTimeMs),
+    catchUpMs: own === undefined ? null : estimateCatchUpMs(behind, own.rate, blockTimeMs),
   }
 }
 
@@ -171,46 +180,51 @@ function master(line: GatewayPage['masters'][number], facts: MemberFacts, parts:
  *
  * @param backMs when this master last reconnected
  */
-function takesNoBlock({ at, blockTimeMs }: MemberFacts, { journeys }: MemberParts, backMs: number): boolean {
-  const blocks = journeys.list().filter(({ replaced }) => !replaced)
+function isMasterStalled(
+  { at, blockTimeMs }: MemberInputs,
+  { timelines }: MemberDeps,
+  backMs: number,
+): boolean {
+  const blocks = timelines.list().filter(({ replaced }) => !replaced)
   const next = blocks[blocks.findLastIndex(({ published, servedAt }) => (published ?? servedAt) !== null) + 1]
-  const patienceMs = Math.max(UNTAKEN_MS_MIN, UNTAKEN_BLOCKS * (blockTimeMs ?? BLOCK_TIME_MS_DEFAULT))
+  const timeoutMs = Math.max(UNPUBLISHED_MS_MIN, UNPUBLISHED_BLOCKS * (blockTimeMs ?? BLOCK_TIME_MS_DEFAULT))
   const lastMs = Math.max(backMs, ...blocks.map(({ published }) => published?.at ?? 0))
-  return next !== undefined && at - Math.max(next.bornAt, lastMs) > patienceMs
+  return next !== undefined && at - Math.max(next.firstSeenAt, lastMs) > timeoutMs
 }
 
-function replica(line: GatewayPage['replicas'][number], facts: MemberFacts, parts: MemberParts): Shown {
+function replica(line: GatewayReport['replicas'][number], facts: MemberInputs, deps: MemberDeps): MemberRow {
   const { at, feedHead, blockTimeMs } = facts
-  const own = parts.heard.get(line.address, at)
+  const own = deps.statuses.get(line.address, at)
   const status = own?.status.kind === 'status' ? own.status : undefined
   const head = status?.head.head.number ?? line.head ?? null
-  const top = Math.max(feedHead ?? status?.announcedNumber ?? 0, facts.page?.head?.number ?? 0)
+  const top = Math.max(feedHead ?? status?.announcedNumber ?? 0, facts.report?.head?.number ?? 0)
   const behind = status === undefined ? line.lag : Math.max(0, top - status.head.head.number)
-  const phase = status?.phase ?? (facts.isGatewayThere ? line.phase : 'away')
+  const phase = status?.phase ?? (facts.isGatewayUp ? line.phase : 'away')
   const state =
     phase === 'away'
-      ? absent(facts, parts.heard.lastMs(line.address))
+      ? unreachableState(facts, deps.statuses.lastMs(line.address))
       : replicaState(phase, behind, blockTimeMs)
   return {
     ...{ id: line.id, address: line.address, role: 'replica', state, head, behind },
-    ...{ began: beganGone(state, line, parts), knownSince: sinceOf(line.phaseSeconds, facts) },
+    ...{ began: downSince(state, line, deps), knownSince: sinceOf(line.phaseSeconds, facts) },
     // Measured from the gateway's last report, because an unresponsive gateway reports no routing.
-    active: state !== 'down' && facts.gatewayAt - (facts.askedAt.get(line.address) ?? 0) < ASKED_MS,
+    active:
+      state !== 'down' && facts.gatewayAt - (facts.routableAt.get(line.address) ?? 0) < ROUTABLE_GRACE_MS,
     conditions: status?.conditions ?? line.conditions,
-    levelInMs: own === undefined ? null : levelInMs(behind, own.pace, blockTimeMs),
+    catchUpMs: own === undefined ? null : estimateCatchUpMs(behind, own.rate, blockTimeMs),
   }
 }
 
-function gateway(facts: MemberFacts): Shown {
-  const head = facts.page?.head?.number ?? null
+function gateway(facts: MemberInputs): MemberRow {
+  const head = facts.report?.head?.number ?? null
   const shown = { id: 'gateway', role: 'gateway', head } as const
-  if (facts.isGatewayThere && facts.page !== undefined)
+  if (facts.isGatewayUp && facts.report !== undefined)
     return {
-      ...{ ...shown, state: 'at head', conditions: facts.page.conditions },
-      knownSince: sinceOf(facts.page.upSeconds, facts),
+      ...{ ...shown, state: 'at head', conditions: facts.report.conditions },
+      knownSince: sinceOf(facts.report.upSeconds, facts),
     }
-  const state = facts.page === undefined ? absent(facts, undefined) : 'down'
-  return { ...shown, state, began: facts.page === undefined ? undefined : facts.gatewayAt }
+  const state = facts.report === undefined ? unreachableState(facts, undefined) : 'down'
+  return { ...shown, state, began: facts.report === undefined ? undefined : facts.gatewayAt }
 }
 
 /**
@@ -219,7 +233,7 @@ function gateway(facts: MemberFacts): Shown {
  *
  * @param lastMs when the member last reported
  */
-function absent({ at, startedAt }: MemberFacts, lastMs: number | undefined): MemberState {
+function unreachableState({ at, startedAt }: MemberInputs, lastMs: number | undefined): MemberState {
   return lastMs === undefined && at - startedAt < START_MS ? 'starting' : 'down'
 }
 
@@ -227,20 +241,20 @@ function absent({ at, startedAt }: MemberFacts, lastMs: number | undefined): Mem
  * Returns the longest time for which any master reports that its execution client has been in its current
  * state.
  */
-function longest(masters: GatewayPage['masters']): number | null {
+function longest(masters: GatewayReport['masters']): number | null {
   const seconds = masters.flatMap(({ clientSeconds }) => clientSeconds ?? [])
   return seconds.length === 0 ? null : Math.max(...seconds)
 }
 
-function sinceOf(seconds: number | null, { gatewayAt }: MemberFacts): number | null {
+function sinceOf(seconds: number | null, { gatewayAt }: MemberInputs): number | null {
   return seconds === null ? null : gatewayAt - seconds * 1_000
 }
 
 /** Dates an outage from the member's last message, not from when the outage was detected. */
-function beganGone(
+function downSince(
   state: MemberState,
   { address }: { readonly address: string },
-  { heard }: MemberParts,
+  { statuses }: MemberDeps,
 ): number | undefined {
-  return state === 'down' ? heard.lastMs(address) : undefined
+  return state === 'down' ? statuses.lastMs(address) : undefined
 }

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createLeader } from './leader.ts'
+import { createLeaderTracker } from './leader.ts'
 import { medianGapMs } from '#chain/header/timestamps.ts'
-import { createPace, levelInMs } from './pace.ts'
+import { createSyncRate, estimateCatchUpMs } from './pace.ts'
 
 test('estimateCatchUpMs accounts for the blocks that arrive in the meantime', () => {
-  const pace = createPace()
-  assert.equal(levelInMs(100, pace, 1_000), null)
+  const pace = createSyncRate()
+  assert.equal(estimateCatchUpMs(100, pace, 1_000), null)
   pace.add(0, 0)
   pace.add(22, 2_000) // 11 blocks a second, where the chain makes one
-  assert.equal(Math.round(levelInMs(100, pace, 1_000) ?? 0), 10_000)
-  assert.equal(levelInMs(100, pace, 50), null)
+  assert.equal(Math.round(estimateCatchUpMs(100, pace, 1_000) ?? 0), 10_000)
+  assert.equal(estimateCatchUpMs(100, pace, 50), null)
   assert.deepEqual([pace.moves(3_000), pace.moves(8_000)], [true, false])
 })
 
@@ -20,7 +20,7 @@ test('block time is a median, so one long pause does not change it', () => {
 })
 
 test('the leader changes after it stops publishing, but not when masters alternate in a burst', () => {
-  const leader = createLeader()
+  const leader = createLeaderTracker()
   leader.claimed('m2')
   assert.equal(leader.name(), 'm2')
   assert.equal(leader.published('m1', 0, 1_000), undefined)

@@ -3,10 +3,10 @@ import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { FeedRecord, RecordBody } from '#feed/records/records.ts'
-import type { GatewayPage } from '#dashboard/gateway-page.ts'
+import type { GatewayReport } from '#dashboard/gateway-page.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
-import type { ClientStanding, MasterStatus } from '#link/codec/master-status.ts'
-import { createPicture, type Picture } from './picture.ts'
+import type { ClientStatus, MasterStatus } from '#link/codec/master-status.ts'
+import { createViewModel, type ViewModel } from './picture.ts'
 
 const REPLICAS = ['r1', 'r2'] as const
 
@@ -17,7 +17,7 @@ const headOf = (hash: string) => ({
 
 /** A fake cluster of one master and two replicas that reports its events to a view model. */
 class Cluster {
-  readonly picture: Picture = createPicture(() => null, 0)
+  readonly model: ViewModel = createViewModel(() => null, 0)
   at = 0
   listed: readonly string[] = REPLICAS
   #served: { readonly hash: string; readonly at: number }[] = []
@@ -25,8 +25,8 @@ class Cluster {
   /** Produces a block, one per second. It reaches all running members within 40 ms. */
   block(hash: string, parent: string, replicas: readonly string[] = REPLICAS): void {
     this.at += 1_000
-    this.picture.clientIs(true)
-    this.picture.clientHad([{ ...refOf(hash), parent, transactions: 3, stampedAt: null }], this.at)
+    this.model.setClientConnected(true)
+    this.model.onClientBlocks([{ ...refOf(hash), parent, transactions: 3, timestampMs: null }], this.at)
     this.feed('m1', {
       ...{ kind: 'framePart', block: refOf(hash), parent: parent as BlockHash, level: 'receipts' },
       ...{ frameDigest: hash as Hex, deltaHash: '0x' as Hex, index: 0, count: 1, bytes: new Uint8Array(900) },
@@ -34,16 +34,16 @@ class Cluster {
     this.serve(hash, replicas)
   }
   serve(hash: string, replicas: readonly string[] = REPLICAS): void {
-    for (const id of replicas) this.picture.memberTold(id, this.replica(hash), this.at + 30)
+    for (const id of replicas) this.model.onMemberStatus(id, this.replica(hash), this.at + 30)
     this.#served.unshift({ hash, at: this.at + 40 })
     this.master({ state: 'there', number: refOf(hash).number, behind: 0 })
     this.gateway(replicas)
   }
   feed(producer: string, body: RecordBody): void {
     const envelope = { schema: 1, cluster: 'c', epoch: 1, incarnation: 1n, sequence: 1 }
-    this.picture.feedTold({ ...envelope, producer, body } satisfies FeedRecord, this.at + 20)
+    this.model.onFeedRecord({ ...envelope, producer, body } satisfies FeedRecord, this.at + 20)
   }
-  master(client: ClientStanding): void {
+  master(client: ClientStatus): void {
     const status: MasterStatus = {
       ...{
         kind: 'masterStatus',
@@ -55,7 +55,7 @@ class Cluster {
         client,
       },
     }
-    this.picture.memberTold('m1', status, this.at)
+    this.model.onMemberStatus('m1', status, this.at)
   }
   replica(hash: string): ReplicaStatus {
     return {
@@ -66,7 +66,7 @@ class Cluster {
   gateway(replicas: readonly string[], client: 'there' | 'unlinked' = 'there'): void {
     const now = this.at + 50
     const heads = this.#served.map(({ hash, at }) => ({ ...refOf(hash), ageMs: now - at }))
-    const page: GatewayPage = {
+    const page: GatewayReport = {
       upSeconds: 90,
       ...{
         chainId: 1,
@@ -81,18 +81,18 @@ class Cluster {
       conditions: [],
       masters: [{ address: 'm1', id: 'm1', client, clientSeconds: 9, behind: 0 }],
       replicas: this.listed.map((id) => {
-        const isThere = replicas.includes(id)
+        const isUp = replicas.includes(id)
         return {
-          ...{ address: id, id, phase: isThere ? 'ready' : 'away', phaseSeconds: 9, lag: 0 },
-          ...{ routable: isThere, conditions: [] },
+          ...{ address: id, id, phase: isUp ? 'ready' : 'away', phaseSeconds: 9, lag: 0 },
+          ...{ routable: isUp, conditions: [] },
         } as const
       }),
     }
-    this.picture.gatewayTold(page, now)
+    this.model.onGatewayStatus(page, now)
     this.document()
   }
   document() {
-    return this.picture.document(this.at + 50)
+    return this.model.document(this.at + 50)
   }
 }
 
@@ -107,7 +107,7 @@ test('the view model tracks a block from the execution client through feed and r
   const cluster = running()
   const { blocks, verdict, members, chain, served } = cluster.document()
   const last = blocks.at(-1)
-  assert.equal(last?.bornAt, 5_000)
+  assert.equal(last?.firstSeenAt, 5_000)
   assert.deepEqual(last?.published, { at: 5_020, by: 'm1', bytes: 900 })
   assert.deepEqual(last?.applied, { r1: 5_030, r2: 5_030 })
   assert.equal(last?.servedAt, 5_040)
@@ -120,7 +120,7 @@ test('the view model tracks a block from the execution client through feed and r
 
 test('a lost replica is shown as down from its last message until it recovers', () => {
   const cluster = running()
-  cluster.picture.memberLost('r2')
+  cluster.model.onMemberLost('r2')
   for (let n = 6; n <= 9; n++) cluster.block(`a${n}`, `a${n - 1}`, ['r1'])
   const { verdict } = cluster.document()
   assert.deepEqual([verdict.title, verdict.since], ['Replica r2 is down', 5_030])
@@ -131,7 +131,7 @@ test('a lost replica is shown as down from its last message until it recovers', 
     events.map(({ text }) => text),
     ['Replica r2 recovered after 5.0 s.', 'Replica r2 is down.'],
   )
-  assert.equal(members.find(({ id }) => id === 'r2')?.away.length, 1)
+  assert.equal(members.find(({ id }) => id === 'r2')?.outages.length, 1)
 })
 
 test('a problem that comes from a condition is dated from its first report', () => {
@@ -141,7 +141,7 @@ test('a problem that comes from a condition is dated from its first report', () 
     cluster.at += 500
     for (const id of REPLICAS) {
       const conditions = id === 'r2' ? ['store/disk-low'] : []
-      cluster.picture.memberTold(id, { ...cluster.replica('a5'), conditions }, cluster.at)
+      cluster.model.onMemberStatus(id, { ...cluster.replica('a5'), conditions }, cluster.at)
     }
     cluster.gateway(REPLICAS)
     const { verdict } = cluster.document()
@@ -168,9 +168,9 @@ test('a reorg is logged once the served head reaches the new branch', () => {
 test('traffic figures are unknown while the gateway is down', () => {
   const cluster = running()
   const load = { methods: [], p50Ms: 1, p99Ms: 2 }
-  cluster.picture.measured({ load, costs: new Map(), stepsDown: 0 })
+  cluster.model.onMetrics({ load, costs: new Map(), rollbacks: 0 })
   assert.equal(cluster.document().traffic.failed, 0)
-  cluster.picture.gatewayLost()
+  cluster.model.onGatewayLost()
   const { verdict, traffic } = cluster.document()
   assert.deepEqual([verdict.title, traffic.failed, traffic.p50Ms], ['Gateway is down', null, null])
 })
@@ -182,7 +182,7 @@ test('the verdict distinguishes a stalled chain from an execution client that is
   cluster.gateway(REPLICAS)
   const { verdict } = cluster.document()
   assert.deepEqual([verdict.title, verdict.since], ['Chain stalled', 5_000])
-  cluster.picture.clientIs(false)
+  cluster.model.setClientConnected(false)
   cluster.master({ state: 'away', number: 5, behind: 0 })
   assert.equal(cluster.document().verdict.title, 'Execution client is down')
 })
@@ -194,9 +194,9 @@ test('a slow chain is not reported as stalled after its node imports many blocks
     cluster.at -= 990
   }
   const late = { ...refOf('a41'), parent: 'a40', transactions: 3 }
-  cluster.picture.clientHad([{ ...late, stampedAt: 41 * 12_000 }], cluster.at)
-  cluster.picture.clientHad(
-    [{ ...refOf('a42'), parent: 'a41', transactions: 3, stampedAt: 42 * 12_000 }],
+  cluster.model.onClientBlocks([{ ...late, timestampMs: 41 * 12_000 }], cluster.at)
+  cluster.model.onClientBlocks(
+    [{ ...refOf('a42'), parent: 'a41', transactions: 3, timestampMs: 42 * 12_000 }],
     cluster.at,
   )
   cluster.at += 20_000
@@ -208,7 +208,7 @@ test('a slow chain is not reported as stalled when only one block has been seen'
   const cluster = new Cluster()
   cluster.block('a1', 'a0')
   cluster.at += 11_000
-  for (const id of REPLICAS) cluster.picture.memberTold(id, cluster.replica('a1'), cluster.at)
+  for (const id of REPLICAS) cluster.model.onMemberStatus(id, cluster.replica('a1'), cluster.at)
   cluster.master({ state: 'there', number: 1, behind: 0 })
   cluster.gateway(REPLICAS)
   assert.equal(cluster.document().verdict.title, 'Healthy')
@@ -217,7 +217,10 @@ test('a slow chain is not reported as stalled when only one block has been seen'
 test('masters are reported as stalled when they do not publish a block that the execution client has', () => {
   const cluster = running()
   cluster.at += 1_000
-  cluster.picture.clientHad([{ ...refOf('a6'), parent: 'a5', transactions: 1, stampedAt: null }], cluster.at)
+  cluster.model.onClientBlocks(
+    [{ ...refOf('a6'), parent: 'a5', transactions: 1, timestampMs: null }],
+    cluster.at,
+  )
   for (let i = 0; i < 8; i++) {
     cluster.at += 500
     cluster.master({ state: 'there', number: 6, behind: 0 })
@@ -228,11 +231,11 @@ test('masters are reported as stalled when they do not publish a block that the 
 
 test('a master is up while either the dashboard or the gateway is connected to it', () => {
   const cluster = running()
-  cluster.picture.memberLost('m1')
+  cluster.model.onMemberLost('m1')
   cluster.gateway(REPLICAS)
   const state = () => cluster.document().members.find(({ id }) => id === 'm1')?.state
   assert.equal(state(), 'at head')
-  cluster.picture.gatewayLost()
+  cluster.model.onGatewayLost()
   assert.equal(state(), 'down')
   cluster.gateway(REPLICAS, 'unlinked')
   assert.equal(cluster.document().verdict.title, 'Master is down')
@@ -250,23 +253,23 @@ test('the head of the execution client comes from the masters if neither client 
 })
 
 test('a failure of the dashboard’s own sources is no cluster problem while the served head advances', () => {
-  for (const trouble of ['client down', 'client stuck', 'feed stuck']) {
+  for (const failure of ['client down', 'client stuck', 'feed stuck']) {
     const cluster = running()
-    cluster.picture.clientIs(trouble !== 'client down')
+    cluster.model.setClientConnected(failure !== 'client down')
     for (let n = 6; n <= 15; n++) {
       cluster.at += 1_000
-      const block = { ...refOf(`a${n}`), parent: `a${n - 1}`, transactions: 0, stampedAt: null }
-      if (trouble === 'feed stuck') cluster.picture.clientHad([block], cluster.at)
+      const block = { ...refOf(`a${n}`), parent: `a${n - 1}`, transactions: 0, timestampMs: null }
+      if (failure === 'feed stuck') cluster.model.onClientBlocks([block], cluster.at)
       cluster.serve(block.hash)
     }
     const { verdict, members } = cluster.document()
-    assert.deepEqual([trouble, verdict.title, members[0]?.head], [trouble, 'Healthy', 15])
+    assert.deepEqual([failure, verdict.title, members[0]?.head], [failure, 'Healthy', 15])
   }
 })
 
 test('a master that lags behind another causes no reorg', () => {
   const cluster = running()
-  cluster.picture.clientIs(false)
+  cluster.model.setClientConnected(false)
   cluster.feed('m2', {
     kind: 'headEvent',
     head: refOf('a4'),
@@ -280,14 +283,14 @@ test('a master that lags behind another causes no reorg', () => {
 test('a member that the gateway no longer lists is forgotten after 15 minutes', () => {
   const absencesAfter = (ms: number) => {
     const cluster = running()
-    cluster.picture.memberLost('r2')
+    cluster.model.onMemberLost('r2')
     cluster.block('a6', 'a5', ['r1'])
     cluster.listed = ['r1']
     cluster.at += ms
     cluster.gateway(['r1'])
     cluster.listed = REPLICAS
     cluster.block('a7', 'a6')
-    return cluster.document().members.find(({ id }) => id === 'r2')?.away.length
+    return cluster.document().members.find(({ id }) => id === 'r2')?.outages.length
   }
   assert.deepEqual([absencesAfter(899_000), absencesAfter(901_000)], [1, 0])
 })

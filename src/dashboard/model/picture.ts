@@ -4,19 +4,19 @@
  * It does no I/O. Each source passes in what it received and when. A source may disconnect and return at any
  * time; the state of its member shows that, and the rest of the document keeps updating.
  */
-import { isBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
+import { isPlausibleBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
 import type { Status } from '#link/client.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
-import type { ClusterStatus, Cost, DevOffers, Traffic } from '#dashboard/contract.ts'
-import { type GatewayPage, hasHoles, paceOf } from '#dashboard/gateway-page.ts'
-import { judge } from '#dashboard/judge.ts'
-import { createClocks } from './clocks.ts'
-import { createDiary, type Diary } from './diary.ts'
-import { createHeardMembers } from './heard-members.ts'
+import type { ClusterStatus, ResourceUsage, DevCapabilities, Traffic } from '#dashboard/contract.ts'
+import { type GatewayReport, hasPartialState, meanBlockTimeMs } from '#dashboard/gateway-page.ts'
+import { computeVerdict } from '#dashboard/judge.ts'
+import { createClockOffsets } from './clocks.ts'
+import { createEventLog, type EventLog } from './diary.ts'
+import { createMemberStatuses } from './heard-members.ts'
 import { independenceOf } from './independence.ts'
-import { createJourneys, type HeardBlock, type Journeys } from './journeys.ts'
-import { createLeader } from './leader.ts'
-import { describeMembers, type MemberFacts } from './members.ts'
+import { createBlockTimelines, type ObservedBlock, type BlockTimelines } from './journeys.ts'
+import { createLeaderTracker } from './leader.ts'
+import { describeMembers, type MemberInputs } from './members.ts'
 import type { Load } from './traffic.ts'
 
 /** How long a member's history is kept after the gateway stops listing it. */
@@ -25,72 +25,74 @@ const UNLISTED_RETENTION_MS = 900_000
 const GATEWAY_SILENT_MS = 1_250
 const SECONDS_SHOWN = 60
 
-export interface Measured {
+export interface MetricsSummary {
   readonly load: Load
-  readonly costs: ReadonlyMap<string, Cost>
+  readonly costs: ReadonlyMap<string, ResourceUsage>
   /** How often the served head has moved to a lower block number. */
-  readonly stepsDown: number | null
+  readonly rollbacks: number | null
 }
 
 /** Sources report through these methods. A boolean result says whether the page has something new to show. */
-export interface Picture {
+export interface ViewModel {
   /** Records new blocks of the execution client's chain, oldest first. */
-  clientHad(blocks: readonly HeardBlock[], at: number): void
-  clientIs(there: boolean): void
-  feedTold(record: FeedRecord, at: number): boolean
-  feedLost(): void
-  memberTold(address: string, status: Status, at: number): boolean
-  memberLost(address: string): void
-  gatewayTold(page: GatewayPage, at: number): boolean
-  gatewayLost(): void
-  measured(measured: Measured): void
+  onClientBlocks(blocks: readonly ObservedBlock[], at: number): void
+  setClientConnected(isConnected: boolean): void
+  onFeedRecord(record: FeedRecord, at: number): boolean
+  onFeedLost(): void
+  onMemberStatus(address: string, status: Status, at: number): boolean
+  onMemberLost(address: string): void
+  onGatewayStatus(report: GatewayReport, at: number): boolean
+  onGatewayLost(): void
+  onMetrics(onMetrics: MetricsSummary): void
   /** Samples the request rate. Call it once a second. */
   tick(at: number): void
   document(at: number): ClusterStatus
 }
 
-export function createPicture(dev: () => DevOffers | null, startedAt: number): Picture {
-  const journeys = createJourneys()
-  const diary = createDiary()
-  const heard = createHeardMembers()
-  const leader = createLeader()
-  const clocks = createClocks()
-  const reorganisation = createReorganisation(journeys, diary)
+export function createViewModel(dev: () => DevCapabilities | null, startedAt: number): ViewModel {
+  const timelines = createBlockTimelines()
+  const eventLog = createEventLog()
+  const statuses = createMemberStatuses()
+  const leader = createLeaderTracker()
+  const clocks = createClockOffsets()
+  const reorg = createReorgTracker(timelines, eventLog)
   /** Bytes received so far for each incomplete frame. */
   const frames = new Map<string, number>()
-  const askedAt = new Map<string, number>()
+  const routableAt = new Map<string, number>()
   const listedAt = new Map<string, number>()
-  let measured: Measured | undefined
-  let page: GatewayPage | undefined
+  let measured: MetricsSummary | undefined
+  let report: GatewayReport | undefined
   let gatewayAt = Number.NEGATIVE_INFINITY
   let isGatewayLost = false
-  let isClientThere: boolean | undefined
+  let isClientConnected: boolean | undefined
   let clientVersion: string | null = null
   let feedHead: number | undefined
   let perSecond: readonly number[] = []
-  let told = { title: '', at: startedAt }
+  let currentVerdict = { title: '', at: startedAt }
 
   const blockTimeMs = (): number | null => {
-    const stampedMs = journeys.stampedGapMs() ?? 0
-    if (isBlockTime(stampedMs)) return stampedMs
-    const seenMs = medianGapMs(journeys.list().flatMap(({ replaced, bornAt }) => (replaced ? [] : bornAt)))
-    return seenMs ?? (page === undefined ? null : paceOf(page))
+    const stampedMs = timelines.headerBlockTimeMs() ?? 0
+    if (isPlausibleBlockTime(stampedMs)) return stampedMs
+    const seenMs = medianGapMs(
+      timelines.list().flatMap(({ replaced, firstSeenAt }) => (replaced ? [] : firstSeenAt)),
+    )
+    return seenMs ?? (report === undefined ? null : meanBlockTimeMs(report))
   }
-  const isGatewayThere = (at: number): boolean => !isGatewayLost && at - gatewayAt < GATEWAY_SILENT_MS
-  const factsAt = (at: number): MemberFacts => ({
-    ...{ at, startedAt, page, gatewayAt, askedAt, isClientThere, clientVersion, feedHead },
-    ...{ isGatewayThere: isGatewayThere(at), leader: leader.name(), blockTimeMs: blockTimeMs() },
+  const isGatewayUp = (at: number): boolean => !isGatewayLost && at - gatewayAt < GATEWAY_SILENT_MS
+  const factsAt = (at: number): MemberInputs => ({
+    ...{ at, startedAt, report, gatewayAt, routableAt, isClientConnected, clientVersion, feedHead },
+    ...{ isGatewayUp: isGatewayUp(at), leader: leader.name(), blockTimeMs: blockTimeMs() },
   })
   /**
    * Drops members that the gateway has not listed for a while, because a member may get a new address at each
    * start.
    */
-  const forgetUnlisted = ({ masters, replicas }: GatewayPage, at: number): void => {
+  const forgetUnlisted = ({ masters, replicas }: GatewayReport, at: number): void => {
     for (const { address } of [...masters, ...replicas]) listedAt.set(address, at)
     for (const [address, lastAt] of listedAt) {
       if (at - lastAt <= UNLISTED_RETENTION_MS) continue
-      for (const times of [listedAt, askedAt]) times.delete(address)
-      for (const memory of [heard, diary]) memory.forget(address)
+      for (const times of [listedAt, routableAt]) times.delete(address)
+      for (const memory of [statuses, eventLog]) memory.forget(address)
     }
   }
   const frameEnded = (producer: string, body: Frame, at: number): void => {
@@ -101,88 +103,88 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
     if (body.index + 1 < body.count) return
     frames.clear() // also drops frames that a master left unfinished
     feedHead = number
-    journeys.heard({ number, hash, parent: body.parent, transactions: null, stampedAt: null }, at)
-    journeys.published(hash, { at, by: producer, bytes })
+    timelines.observe({ number, hash, parent: body.parent, transactions: null, timestampMs: null }, at)
+    timelines.published(hash, { at, by: producer, bytes })
     const before = leader.published(producer, at, blockTimeMs())
-    if (before !== undefined) diary.tell('good', `${producer} took over from ${before} as leader.`, at)
+    if (before !== undefined) eventLog.addEvent('good', `${producer} took over from ${before} as leader.`, at)
   }
 
   return {
-    clientHad(blocks, at) {
-      for (const block of blocks) journeys.heard(block, at)
+    onClientBlocks(blocks, at) {
+      for (const block of blocks) timelines.observe(block, at)
       const head = blocks.at(-1)
-      if (head !== undefined) reorganisation.headIs(head.hash, page?.head?.number)
+      if (head !== undefined) reorg.setHead(head.hash, report?.head?.number)
     },
-    clientIs: (there) => void (isClientThere = there),
-    feedTold({ producer, body, writtenAtMs = 0 }, heardAt) {
-      const ownTime = clocks.of(producer, writtenAtMs, heardAt)
+    setClientConnected: (isConnected) => void (isClientConnected = isConnected),
+    onFeedRecord({ producer, body, writtenAtMs = 0 }, receivedAt) {
+      const ownTime = clocks.of(producer, writtenAtMs, receivedAt)
       const at = ownTime(writtenAtMs)
       if (body.kind === 'beat') clientVersion = body.client.version
       if (body.kind === 'framePart') frameEnded(producer, body, at)
       // If the execution client is followed directly, it reports its head sooner than the feed does.
-      if (body.kind === 'headEvent' && isClientThere !== true) {
-        journeys.born(body.head.hash, ownTime(body.heardAtMs ?? 0))
+      if (body.kind === 'headEvent' && isClientConnected !== true) {
+        timelines.seenByClient(body.head.hash, ownTime(body.receivedAtMs ?? 0))
         // A lagging master reports an ancestor of the head, which is not a reorg.
-        if (!journeys.isCanonical(body.head.hash)) reorganisation.headIs(body.head.hash, page?.head?.number)
+        if (!timelines.isCanonical(body.head.hash)) reorg.setHead(body.head.hash, report?.head?.number)
       }
       return body.kind !== 'beat'
     },
-    feedLost() {
+    onFeedLost() {
       feedHead = undefined
     },
-    memberTold(address, status, at) {
-      const before = heard.get(address, at)?.status
-      heard.told(address, status, at)
-      const line = page?.replicas.find((replica) => replica.address === address)
+    onMemberStatus(address, status, at) {
+      const before = statuses.get(address, at)?.status
+      statuses.update(address, status, at)
+      const line = report?.replicas.find((replica) => replica.address === address)
       if (status.kind === 'status' && line !== undefined)
-        journeys.applied(status.head.head.hash, line.id, at - (status.headAgeMs ?? 0))
+        timelines.applied(status.head.head.hash, line.id, at - (status.headAgeMs ?? 0))
       return before?.phase !== status.phase || before.head?.head.hash !== status.head?.head.hash
     },
-    memberLost: heard.lost,
-    gatewayTold(told, at) {
-      const isNews = !isGatewayThere(at) || page === undefined || gistOf(page) !== gistOf(told)
-      page = told
+    onMemberLost: statuses.lost,
+    onGatewayStatus(latest, at) {
+      const hasChanged = !isGatewayUp(at) || report === undefined || changeKey(report) !== changeKey(latest)
+      report = latest
       gatewayAt = at
       isGatewayLost = false
-      forgetUnlisted(told, at)
-      if (told.leader != null) leader.claimed(told.leader)
-      for (const { address, routable } of told.replicas) if (routable) askedAt.set(address, at)
-      for (const { hash, ageMs } of told.heads.toReversed())
-        journeys.served(hash, Math.round((at - ageMs) * 10) / 10)
-      const newest = told.heads[0]
-      if (newest !== undefined) reorganisation.served(newest, at)
-      return isNews
+      forgetUnlisted(latest, at)
+      if (latest.leader != null) leader.claimed(latest.leader)
+      for (const { address, routable } of latest.replicas) if (routable) routableAt.set(address, at)
+      for (const { hash, ageMs } of latest.heads.toReversed())
+        timelines.served(hash, Math.round((at - ageMs) * 10) / 10)
+      const newest = latest.heads[0]
+      if (newest !== undefined) reorg.served(newest, at)
+      return hasChanged
     },
-    gatewayLost() {
+    onGatewayLost() {
       isGatewayLost = true
     },
-    measured(news) {
-      measured = news
+    onMetrics(summary) {
+      measured = summary
     },
     tick(at) {
-      const now = isGatewayThere(at) ? (page?.requestsPerSecond ?? 0) : 0
-      if (page !== undefined) perSecond = [...perSecond, now].slice(-SECONDS_SHOWN)
+      const now = isGatewayUp(at) ? (report?.requestsPerSecond ?? 0) : 0
+      if (report !== undefined) perSecond = [...perSecond, now].slice(-SECONDS_SHOWN)
     },
     document(at) {
-      const costOf = (id: string): Cost | null => measured?.costs.get(id) ?? null
-      const members = describeMembers(factsAt(at), { heard, journeys, diary, costOf })
-      const served = servedIn(page, measured)
-      const failed = isGatewayThere(at) ? (page?.failedInLastMinute ?? null) : null
-      const traffic: Traffic = { ...NO_LOAD, ...(isGatewayThere(at) && measured?.load), perSecond, failed }
+      const costOf = (id: string): ResourceUsage | null => measured?.costs.get(id) ?? null
+      const members = describeMembers(factsAt(at), { statuses, timelines, eventLog, costOf })
+      const served = servedIn(report, measured)
+      const failed = isGatewayUp(at) ? (report?.failedInLastMinute ?? null) : null
+      const traffic: Traffic = { ...NO_LOAD, ...(isGatewayUp(at) && measured?.load), perSecond, failed }
       const chain = {
-        ...{ id: page?.chainId ?? null, blockTimeMs: blockTimeMs() },
-        hasHoles: page !== undefined && hasHoles(page),
+        ...{ id: report?.chainId ?? null, blockTimeMs: blockTimeMs() },
+        hasPartialState: report !== undefined && hasPartialState(report),
       }
-      const judged = { chain, members, served, traffic, dev: dev() }
-      const verdict = judge({ ...judged, dispute: page?.dispute })
-      if (verdict.title !== told.title) told = { title: verdict.title, at }
+      const input = { chain, members, served, traffic, dev: dev() }
+      const verdict = computeVerdict({ ...input, dispute: report?.dispute })
+      if (verdict.title !== currentVerdict.title) currentVerdict = { title: verdict.title, at }
       return {
-        ...{ at, ...judged },
+        ...{ at, ...input },
         ...{
-          verdict: { ...verdict, since: verdict.since ?? told.at },
-          independence: page === undefined ? null : independenceOf(page),
-          blocks: journeys.list(),
-          events: diary.events(),
+          verdict: { ...verdict, since: verdict.since ?? currentVerdict.at },
+          independence: report === undefined ? null : independenceOf(report),
+          blocks: timelines.list(),
+          events: eventLog.events(),
         },
       }
     },
@@ -195,18 +197,18 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
  *
  * @param at when the report was received, in Unix milliseconds
  */
-export function documentOf(page: GatewayPage, at: number): ClusterStatus {
-  const picture = createPicture(() => null, Number.NEGATIVE_INFINITY)
-  picture.gatewayTold(page, at)
-  picture.tick(at)
-  const document = picture.document(at)
+export function statusFromGateway(report: GatewayReport, at: number): ClusterStatus {
+  const model = createViewModel(() => null, Number.NEGATIVE_INFINITY)
+  model.onGatewayStatus(report, at)
+  model.tick(at)
+  const document = model.document(at)
   const { verdict } = document
   // A single status does not show when a condition began.
   return { ...document, verdict: { ...verdict, since: verdict.since === at ? null : verdict.since } }
 }
 
 /** Summarizes the fields of a report whose change is pushed to the page immediately. */
-function gistOf({ heads, replicas, masters, conditions }: GatewayPage): string {
+function changeKey({ heads, replicas, masters, conditions }: GatewayReport): string {
   return [
     heads[0]?.hash,
     replicas.map(({ phase }) => phase),
@@ -219,23 +221,26 @@ type Frame = Extract<FeedRecord['body'], { kind: 'framePart' }>
 
 const NO_LOAD: Load = { methods: [], p50Ms: null, p99Ms: null }
 
-function servedIn(page: GatewayPage | undefined, measured: Measured | undefined): ClusterStatus['served'] {
-  if (page === undefined || page.head === null) return null
-  const { head, safe, finalized } = page
-  return { number: head.number, safe, finalized, stepsDown: measured?.stepsDown ?? null }
+function servedIn(
+  report: GatewayReport | undefined,
+  measured: MetricsSummary | undefined,
+): ClusterStatus['served'] {
+  if (report === undefined || report.head === null) return null
+  const { head, safe, finalized } = report
+  return { number: head.number, safe, finalized, rollbacks: measured?.rollbacks ?? null }
 }
 
 /** Tracks a reorg, and logs it once the served head has reached the new branch. */
-function createReorganisation(journeys: Journeys, diary: Diary) {
+function createReorgTracker(timelines: BlockTimelines, eventLog: EventLog) {
   let open: { readonly replaced: number; readonly from: number } | undefined
   return {
     /** Sets the execution client's head. @param served the block number of the served head */
-    headIs(hash: string, served: number | undefined): void {
-      const replaced = journeys.headIs(hash)
+    setHead(hash: string, served: number | undefined): void {
+      const replaced = timelines.setHead(hash)
       if (replaced > 0) open = { replaced: (open?.replaced ?? 0) + replaced, from: open?.from ?? served ?? 0 }
     },
     served({ number, hash }: { readonly number: number; readonly hash: string }, at: number): void {
-      if (open === undefined || !journeys.isCanonical(hash)) return
+      if (open === undefined || !timelines.isCanonical(hash)) return
       const { replaced, from } = open
       open = undefined
       const to = number.toLocaleString('en')
@@ -246,7 +251,7 @@ function createReorganisation(journeys: Journeys, diary: Diary) {
             ? `advanced to block ${to}`
             : `rolled back from block ${from.toLocaleString('en')} to ${to}`
       const what = `Reorg replaced ${replaced} ${replaced === 1 ? 'block' : 'blocks'}.`
-      diary.tell(number < from ? 'watch' : 'good', `${what} The served head ${how}.`, at)
+      eventLog.addEvent(number < from ? 'watch' : 'good', `${what} The served head ${how}.`, at)
     },
   }
 }

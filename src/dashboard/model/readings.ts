@@ -4,64 +4,64 @@
  */
 
 /** One scrape: the value of each series, keyed by metric name and labels. */
-export type Reading = ReadonlyMap<string, number>
+export type Scrape = ReadonlyMap<string, number>
 
 /** Parses a `/metrics` response. */
-export function readingOf(text: string): Reading {
-  const reading = new Map<string, number>()
+export function parseMetrics(text: string): Scrape {
+  const scrape = new Map<string, number>()
   for (const line of text.split('\n')) {
     const space = line.lastIndexOf(' ')
-    if (space > 0 && !line.startsWith('#')) reading.set(line.slice(0, space), Number(line.slice(space + 1)))
+    if (space > 0 && !line.startsWith('#')) scrape.set(line.slice(0, space), Number(line.slice(space + 1)))
   }
-  return reading
+  return scrape
 }
 
 /** The recent scrapes of one process. */
-export interface Readings {
-  add(reading: Reading, atMs: number): void
+export interface MetricsWindow {
+  add(scrape: Scrape, atMs: number): void
   /** Returns the increase of each series of a metric over the window, keyed by its labels. */
-  growth(name: string): ReadonlyMap<string, number>
+  increaseByLabels(name: string): ReadonlyMap<string, number>
   /**
    * Returns the total increase of a metric's series whose labels match, or null with fewer than two scrapes.
    */
-  grown(name: string, fits?: (labels: string) => boolean): number | null
+  increase(name: string, fits?: (labels: string) => boolean): number | null
   /** Returns the latest value of a series. */
   value(series: string): number | null
   /** Returns the time between the oldest and the latest scrape. */
   seconds(): number
 }
 
-export function createReadings(forMs: number): Readings {
+export function createMetricsWindow(windowMs: number): MetricsWindow {
   /** Counters adjusted for process restarts, so that growth is a single subtraction. */
-  let kept: readonly { readonly atMs: number; readonly totals: Reading }[] = []
-  let newest: Reading = new Map()
+  let kept: readonly { readonly atMs: number; readonly totals: Scrape }[] = []
+  let newest: Scrape = new Map()
   /** The totals that each counter had reached before its process restarted. */
   const before = new Map<string, number>()
-  const growth: Readings['growth'] = (name) => {
+  const increaseByLabels: MetricsWindow['increaseByLabels'] = (name) => {
     const first = kept[0]?.totals
-    const grown = new Map<string, number>()
+    const increase = new Map<string, number>()
     for (const [series, total] of kept.at(-1)?.totals ?? [])
       if (series.startsWith(name) && (series.length === name.length || series[name.length] === '{'))
-        grown.set(series.slice(name.length), total - (first?.get(series) ?? 0))
-    return grown
+        increase.set(series.slice(name.length), total - (first?.get(series) ?? 0))
+    return increase
   }
   return {
-    add(reading, atMs) {
+    add(scrape, atMs) {
       const totals = new Map<string, number>()
-      for (const [series, value] of reading) {
+      for (const [series, value] of scrape) {
         const last = newest.get(series) ?? 0
         // A counter that decreased was reset to 0 by a restart.
         if (value < last) before.set(series, (before.get(series) ?? 0) + last)
         totals.set(series, value + (before.get(series) ?? 0))
       }
-      newest = reading
-      const from = kept.findLastIndex((each) => each.atMs <= atMs - forMs)
+      newest = scrape
+      const from = kept.findLastIndex((each) => each.atMs <= atMs - windowMs)
       kept = [...kept.slice(Math.max(0, from)), { atMs, totals }]
     },
-    growth,
-    grown(name, fits = () => true) {
+    increaseByLabels,
+    increase(name, fits = () => true) {
       if (kept.length < 2) return null
-      return [...growth(name)].reduce((sum, [labels, grew]) => sum + (fits(labels) ? grew : 0), 0)
+      return [...increaseByLabels(name)].reduce((sum, [labels, delta]) => sum + (fits(labels) ? delta : 0), 0)
     },
     value: (series) => newest.get(series) ?? null,
     seconds: () => ((kept.at(-1)?.atMs ?? 0) - (kept[0]?.atMs ?? 0)) / 1_000,

@@ -2,8 +2,8 @@
  * Computes request rates, latencies and resource usage from the `/metrics` of the gateway, replicas and
  * masters.
  */
-import type { Cost, MethodLoad, Traffic } from '#dashboard/contract.ts'
-import { bucketsOf, quantileMs, type Readings } from './readings.ts'
+import type { ResourceUsage, MethodLoad, Traffic } from '#dashboard/contract.ts'
+import { bucketsOf, quantileMs, type MetricsWindow } from './readings.ts'
 
 const METHODS_MAX = 8
 
@@ -14,10 +14,10 @@ export type Load = Omit<Traffic, 'perSecond' | 'failed'>
  *
  * @param gateway undefined if its metrics have not been scraped
  */
-export function loadOf(gateway: Readings | undefined, replicas: readonly Readings[]): Load {
-  const edge = bucketsOf(gateway?.growth('drover_gateway_request_duration_seconds_bucket') ?? [])
+export function loadOf(gateway: MetricsWindow | undefined, replicas: readonly MetricsWindow[]): Load {
+  const edge = bucketsOf(gateway?.increaseByLabels('drover_gateway_request_duration_seconds_bucket') ?? [])
   return {
-    methods: joined([
+    methods: mergeByMethod([
       ...methodsOfReplicas(replicas),
       ...(gateway === undefined ? [] : methodsOfGateway(gateway)),
     ])
@@ -33,23 +33,23 @@ export function loadOf(gateway: Readings | undefined, replicas: readonly Reading
  * Merges the entries of each method. Callers may query replicas directly, so both a replica and the gateway
  * can serve one method.
  */
-function joined(loads: readonly MethodLoad[]): readonly MethodLoad[] {
+function mergeByMethod(loads: readonly MethodLoad[]): readonly MethodLoad[] {
   return [...Map.groupBy(loads, ({ method }) => method).values()].map((same) => ({
     ...(same[0] as MethodLoad),
     perSecond: same.reduce((sum, { perSecond }) => sum + perSecond, 0),
   }))
 }
 
-function methodsOfReplicas(replicas: readonly Readings[]): readonly MethodLoad[] {
+function methodsOfReplicas(replicas: readonly MetricsWindow[]): readonly MethodLoad[] {
   const calls = new Map<string, number>()
   const times = new Map<string, (readonly [string, number])[]>()
-  for (const readings of replicas) {
-    const seconds = Math.max(1, readings.seconds())
-    for (const [labels, grew] of readings.growth('drover_replica_calls_total')) {
+  for (const metrics of replicas) {
+    const seconds = Math.max(1, metrics.seconds())
+    for (const [labels, increase] of metrics.increaseByLabels('drover_replica_calls_total')) {
       const method = methodIn(labels)
-      calls.set(method, (calls.get(method) ?? 0) + grew / seconds)
+      calls.set(method, (calls.get(method) ?? 0) + increase / seconds)
     }
-    for (const series of readings.growth('drover_replica_call_duration_seconds_bucket')) {
+    for (const series of metrics.increaseByLabels('drover_replica_call_duration_seconds_bucket')) {
       const method = methodIn(series[0])
       times.set(method, [...(times.get(method) ?? []), series])
     }
@@ -64,13 +64,13 @@ function methodsOfReplicas(replicas: readonly Readings[]): readonly MethodLoad[]
  * Returns the rates of transactions and of calls that the gateway serves itself. They have no per-method
  * latency.
  */
-function methodsOfGateway(gateway: Readings): readonly MethodLoad[] {
+function methodsOfGateway(gateway: MetricsWindow): readonly MethodLoad[] {
   const untimed = { p50Ms: null, p99Ms: null }
   const seconds = Math.max(1, gateway.seconds())
-  const own = [...gateway.growth('drover_gateway_local_calls_total')].map(([labels, grew]) => ({
-    ...{ method: methodIn(labels), perSecond: grew / seconds, ...untimed },
+  const own = [...gateway.increaseByLabels('drover_gateway_local_calls_total')].map(([labels, increase]) => ({
+    ...{ method: methodIn(labels), perSecond: increase / seconds, ...untimed },
   }))
-  const sent = (gateway.grown('drover_gateway_transactions_total') ?? 0) / seconds
+  const sent = (gateway.increase('drover_gateway_transactions_total') ?? 0) / seconds
   return [...own, { method: 'eth_sendRawTransaction', perSecond: sent, ...untimed }]
 }
 
@@ -79,13 +79,13 @@ function methodIn(labels: string): string {
 }
 
 /** Returns the CPU, memory and disk usage of a process, or null if it reports no memory metric. */
-export function costOf(readings: Readings): Cost | null {
-  const memoryBytes = readings.value('drover_memory_anonymous_bytes')
-  const cpuSeconds = readings.grown('process_cpu_seconds_total')
+export function costOf(metrics: MetricsWindow): ResourceUsage | null {
+  const memoryBytes = metrics.value('drover_memory_anonymous_bytes')
+  const cpuSeconds = metrics.increase('process_cpu_seconds_total')
   if (memoryBytes === null) return null
   return {
-    cores: cpuSeconds === null ? null : cpuSeconds / Math.max(1, readings.seconds()),
+    cores: cpuSeconds === null ? null : cpuSeconds / Math.max(1, metrics.seconds()),
     memoryBytes,
-    diskBytes: readings.value('drover_datadir_size_bytes'),
+    diskBytes: metrics.value('drover_datadir_size_bytes'),
   }
 }

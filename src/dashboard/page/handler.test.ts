@@ -9,7 +9,7 @@ import type { ClusterStatus } from '#dashboard/contract.ts'
 import { dashboardLimits } from '#dashboard/limits.ts'
 import { createPageHandler } from './handler.ts'
 import { createLogin, type Login } from './login.ts'
-import type { DevControl, Order } from './orders.ts'
+import type { DevControl, DevCommand } from './orders.ts'
 import { createDocumentStream, UPDATE_INTERVAL_MS } from './stream.ts'
 
 const HOST = '127.0.0.1:8700'
@@ -94,10 +94,10 @@ test('/orders is not available outside of a dev cluster', async () => {
 })
 
 test('/orders executes only the available commands, and only from the dashboard’s own origin', async () => {
-  const orders: Order[] = []
+  const orders: DevCommand[] = []
   const page = pageOf({
-    offers: { kill: ['r1', 'r2'], replaceBlocks: 0, request: 'curl' },
-    carryOut: async (order) => void orders.push(order),
+    capabilities: { kill: ['r1', 'r2'], replaceBlocks: 0, request: 'curl' },
+    execute: async (order) => void orders.push(order),
   })
   const send = async (headers: HttpRequest['headers'], body: string): Promise<number> =>
     (await page.ask({ method: 'POST', target: '/orders', headers, body: utf8(body) })).status

@@ -9,7 +9,7 @@ import { messageOf } from '#lib/fault.ts'
 import type { HttpHandler, HttpRequest, HttpResponse } from '#io/net/http.ts'
 import type { ClusterStatus } from '#dashboard/contract.ts'
 import type { Login } from './login.ts'
-import { type DevControl, isFromOwnPage, orderIn } from './orders.ts'
+import { type DevControl, isSameOrigin, parseCommand } from './orders.ts'
 import type { DocumentStream } from './stream.ts'
 
 export interface PageFile {
@@ -17,7 +17,7 @@ export interface PageFile {
   readonly body: Uint8Array
 }
 
-export interface PageParts {
+export interface PageDeps {
   /** Static files by path, such as `/` and `/page.js`. */
   readonly files: ReadonlyMap<string, PageFile>
   readonly document: () => ClusterStatus
@@ -30,49 +30,49 @@ export interface PageParts {
 
 const LOOPBACK_HOST = /^(127\.0\.0\.1|localhost|\[::1\])(:\d+)?$/
 
-export function createPageHandler(parts: PageParts): HttpHandler {
+export function createPageHandler(deps: PageDeps): HttpHandler {
   return (request) => {
-    const stop = parts.login === undefined ? notLocal(request) : parts.login(request)
-    if (stop !== undefined) return { ...stop, headers: { ...HEADERS, ...stop.headers } }
+    const rejection = deps.login === undefined ? rejectForeignHost(request) : deps.login(request)
+    if (rejection !== undefined) return { ...rejection, headers: { ...HEADERS, ...rejection.headers } }
     const path = request.target.split('?')[0] ?? ''
-    const dev = parts.dev()
-    if (path === '/orders' && dev !== undefined) return takeOrder(request, dev)
+    const dev = deps.dev()
+    if (path === '/orders' && dev !== undefined) return handleCommand(request, dev)
     if (request.method !== 'GET' && request.method !== 'HEAD') return text(405, 'method not allowed')
-    const file = parts.files.get(path)
-    if (file !== undefined) return answer(200, file.type, file.body)
-    if (path === '/status.json') return answer(200, 'application/json', JSON.stringify(parts.document()))
+    const file = deps.files.get(path)
+    if (file !== undefined) return respond(200, file.type, file.body)
+    if (path === '/status.json') return respond(200, 'application/json', JSON.stringify(deps.document()))
     if (path === '/live') return text(200, 'live')
     if (path !== '/stream') return text(404, 'not found')
-    const body = parts.stream.open()
+    const body = deps.stream.open()
     return body === undefined
       ? text(503, 'too many dashboard pages are open')
-      : answer(200, 'text/event-stream', body)
+      : respond(200, 'text/event-stream', body)
   }
 }
 
-function notLocal({ headers }: HttpRequest): HttpResponse | undefined {
+function rejectForeignHost({ headers }: HttpRequest): HttpResponse | undefined {
   if (LOOPBACK_HOST.test(headers['host'] ?? '')) return undefined
   return text(403, 'the dashboard accepts only loopback hosts: a reverse proxy must send Host: 127.0.0.1')
 }
 
-async function takeOrder(request: HttpRequest, dev: DevControl): Promise<HttpResponse> {
+async function handleCommand(request: HttpRequest, dev: DevControl): Promise<HttpResponse> {
   if (request.method !== 'POST') return text(405, 'method not allowed')
-  if (!isFromOwnPage(request)) return text(403, 'commands must come from the dashboard page')
-  const order = orderIn(request.body, dev.offers)
-  if (order === undefined) return text(400, 'unknown or unavailable command')
+  if (!isSameOrigin(request)) return text(403, 'commands must come from the dashboard page')
+  const command = parseCommand(request.body, dev.capabilities)
+  if (command === undefined) return text(400, 'unknown or unavailable command')
   try {
-    await dev.carryOut(order)
-    return answer(204, 'text/plain', '')
-  } catch (thrown) {
-    return text(409, messageOf(thrown))
+    await dev.execute(command)
+    return respond(204, 'text/plain', '')
+  } catch (error) {
+    return text(409, messageOf(error))
   }
 }
 
 function text(status: number, body: string): HttpResponse {
-  return answer(status, 'text/plain; charset=utf-8', body)
+  return respond(status, 'text/plain; charset=utf-8', body)
 }
 
-function answer(status: number, type: string, body: HttpResponse['body']): HttpResponse {
+function respond(status: number, type: string, body: HttpResponse['body']): HttpResponse {
   return { status, headers: { ...HEADERS, 'content-type': type }, body }
 }
 

@@ -7,7 +7,7 @@
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
-import { goText } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/go-text.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import { isSameProof } from '#net/handshake-codec.ts'
 
@@ -18,21 +18,21 @@ const DAY_SECONDS = 86_400
 export type Login = (request: HttpRequest) => HttpResponse | undefined
 
 export function createLogin(token: string): Login {
-  const wanted = digestOf(token)
-  const pass = toHex(digestOf(`${COOKIE} ${token}`))
+  const tokenDigest = digestOf(token)
+  const cookieValue = toHex(digestOf(`${COOKIE} ${token}`))
   const isToken = (given: string | undefined): boolean =>
-    given !== undefined && isSameProof(digestOf(given), wanted)
+    given !== undefined && isSameProof(digestOf(given), tokenDigest)
   return (request) => {
     const { headers, method, target } = request
     if (method === 'POST' && target === '/login')
-      return isToken(typedIn(request.body))
+      return isToken(tokenFromForm(request.body))
         ? redirect(
-            `${COOKIE}=${pass}; Max-Age=${30 * DAY_SECONDS}; Path=/; HttpOnly; Secure; SameSite=Strict`,
+            `${COOKIE}=${cookieValue}; Max-Age=${30 * DAY_SECONDS}; Path=/; HttpOnly; Secure; SameSite=Strict`,
           )
         : form('Invalid token.')
     const cookies = (headers['cookie'] ?? '').split(';').map((each) => each.trim())
     const given = cookies.find((each) => each.startsWith(`${COOKIE}=`))?.slice(COOKIE.length + 1)
-    if (given !== undefined && isSameProof(digestOf(given), digestOf(pass))) return undefined
+    if (given !== undefined && isSameProof(digestOf(given), digestOf(cookieValue))) return undefined
     if (isToken(/^Bearer (.+)$/i.exec(headers['authorization'] ?? '')?.[1])) return undefined
     return form('')
   }
@@ -43,8 +43,8 @@ function digestOf(text: string): Uint8Array {
 }
 
 /** Extracts the token from the body of the login form. */
-function typedIn(body: Uint8Array): string | undefined {
-  const value = /^token=([^&]*)$/.exec(goText(body))?.[1]
+function tokenFromForm(body: Uint8Array): string | undefined {
+  const value = /^token=([^&]*)$/.exec(decodeUtf8Lossy(body))?.[1]
   try {
     return value && decodeURIComponent(value.replaceAll('+', ' ')).trim()
   } catch {
@@ -56,10 +56,10 @@ function redirect(cookie: string): HttpResponse {
   return { status: 303, headers: { location: '/', 'set-cookie': cookie }, body: '' }
 }
 
-function form(wrong: string): HttpResponse {
+function form(errorText: string): HttpResponse {
   const body = `<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
 <meta name="color-scheme" content="light dark"><title>Drover</title><h1>Drover</h1>
 <form method="post" action="/login"><label>Token <input name="token" type="password" autofocus required></label>
-<button>Open</button></form><p role="alert">${wrong}</p></html>`
+<button>Open</button></form><p role="alert">${errorText}</p></html>`
   return { status: 401, headers: { 'content-type': 'text/html; charset=utf-8' }, body }
 }

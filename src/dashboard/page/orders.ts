@@ -4,33 +4,33 @@
  */
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { HttpRequest } from '#io/net/http.ts'
-import type { DevOffers } from '#dashboard/contract.ts'
+import type { DevCapabilities } from '#dashboard/contract.ts'
 
-export type Order = { readonly kind: 'kill'; readonly id: string } | { readonly kind: 'replaceBlocks' }
+export type DevCommand = { readonly kind: 'kill'; readonly id: string } | { readonly kind: 'replaceBlocks' }
 
 export interface DevControl {
-  readonly offers: DevOffers
+  readonly capabilities: DevCapabilities
   /** Executes a command. On failure it rejects with a human-readable reason. */
-  carryOut(order: Order): Promise<void>
+  execute(command: DevCommand): Promise<void>
 }
 
 /**
  * Guards against cross-site requests. Another site can post a form or plain text here, but not JSON with our
  * origin.
  */
-export function isFromOwnPage({ headers }: Pick<HttpRequest, 'headers'>): boolean {
+export function isSameOrigin({ headers }: Pick<HttpRequest, 'headers'>): boolean {
   return headers['content-type'] === 'application/json' && headers['origin'] === `http://${headers['host']}`
 }
 
 /** Parses a command from a request body. Returns undefined if it is malformed or not available. */
-export function orderIn(body: Uint8Array, offers: DevOffers): Order | undefined {
+export function parseCommand(body: Uint8Array, capabilities: DevCapabilities): DevCommand | undefined {
   let value: { readonly kind?: unknown; readonly id?: unknown } | null
   try {
     value = JSON.parse(fromUtf8(body)) as typeof value
   } catch {
     return undefined
   }
-  if (value?.kind === 'replaceBlocks' && offers.replaceBlocks > 0) return { kind: 'replaceBlocks' }
-  const id = offers.kill.find((each) => each === value?.id)
+  if (value?.kind === 'replaceBlocks' && capabilities.replaceBlocks > 0) return { kind: 'replaceBlocks' }
+  const id = capabilities.kill.find((each) => each === value?.id)
   return value?.kind === 'kill' && id !== undefined ? { kind: 'kill', id } : undefined
 }

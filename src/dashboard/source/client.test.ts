@@ -7,7 +7,7 @@ import { followClient } from './client.ts'
 test('followClient coalesces head notifications while the execution client is slow to respond', async () => {
   await using scope = openScope('test')
   const clock = createVirtualClock()
-  const heard: [numbers: number[], at: number][] = []
+  const received: [numbers: number[], at: number][] = []
   let [head, reads] = [1, 0]
   let notice = (): void => {}
   const call = async (_method: string, [which]: readonly unknown[]): Promise<unknown> => {
@@ -15,11 +15,11 @@ test('followClient coalesces head notifications while the execution client is sl
     if (which === 'latest' && ++reads === 2) await clock.sleep(1_000)
     return { number, hash: `${number}`, parentHash: `${number - 1}`, timestamp: 0, transactions: [] }
   }
-  const client = { call, connected: () => true, run: async (onNews: () => void) => void (notice = onNews) }
+  const client = { call, connected: () => true, run: async (onHead: () => void) => void (notice = onHead) }
   const startMs = clock.nowMs()
   const time = (): number => clock.nowMs() - startMs
   followClient(
-    { client, time, had: (blocks, at) => heard.push([blocks.map((one) => one.number), at]) },
+    { client, time, onBlocks: (blocks, at) => received.push([blocks.map((one) => one.number), at]) },
     scope,
   )
   for (; head <= 5; head++) {
@@ -29,7 +29,7 @@ test('followClient coalesces head notifications while the execution client is sl
   }
   head = 5
   await clock.advance(2_000)
-  assert.deepEqual(heard, [
+  assert.deepEqual(received, [
     [[2], 300],
     [[3, 4, 5], 900],
   ])

@@ -4,7 +4,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { HeardBlock } from '#dashboard/model/journeys.ts'
+import type { ObservedBlock } from '#dashboard/model/journeys.ts'
 
 /** Limits one read to the number of blocks that the page shows. */
 const BLOCKS_MAX = 16
@@ -16,7 +16,7 @@ export interface ChainClient {
   call(method: string, params: readonly unknown[]): Promise<unknown>
   connected(): boolean
   /** Maintains the connection, and calls `onHead` on each new head and each new connection. */
-  run(onNews: () => void, signal: AbortSignal): Promise<void>
+  run(onHead: () => void, signal: AbortSignal): Promise<void>
 }
 
 export interface ClientSource {
@@ -24,19 +24,19 @@ export interface ClientSource {
   /** Returns the current time in Unix milliseconds. */
   readonly time: () => number
   /** Receives new blocks, oldest first. @param at when the notification arrived */
-  readonly had: (blocks: readonly HeardBlock[], at: number) => void
+  readonly onBlocks: (blocks: readonly ObservedBlock[], at: number) => void
 }
 
-export function followClient({ client, time, had }: ClientSource, scope: Scope): void {
+export function followClient({ client, time, onBlocks }: ClientSource, scope: Scope): void {
   const known = new Set<string>()
   let reading = Promise.resolve()
   /** Time of the latest notification while a read is queued. One read covers all earlier notifications. */
-  let noticedAt: number | undefined
+  let notifiedAt: number | undefined
 
   const read = async (): Promise<void> => {
-    const at = noticedAt as number
-    noticedAt = undefined
-    const found: HeardBlock[] = []
+    const at = notifiedAt as number
+    notifiedAt = undefined
+    const found: ObservedBlock[] = []
     let next = await blockAt(client, 'eth_getBlockByNumber', 'latest')
     while (next !== undefined) {
       found.unshift(next)
@@ -50,27 +50,31 @@ export function followClient({ client, time, had }: ClientSource, scope: Scope):
     const isFirst = known.size === 0
     for (const { hash } of found) known.add(hash)
     for (const hash of known) if (known.size > KNOWN_MAX) known.delete(hash)
-    if (!isFirst) had(found, at)
+    if (!isFirst) onBlocks(found, at)
   }
-  const onNews = (): void => {
-    const isWaiting = noticedAt !== undefined
-    noticedAt = time()
+  const onHead = (): void => {
+    const isWaiting = notifiedAt !== undefined
+    notifiedAt = time()
     if (isWaiting) return
-    reading = reading.then(read).catch((thrown: unknown) => {
+    reading = reading.then(read).catch((error: unknown) => {
       // The next notification or connection triggers a read of the missing blocks.
-      if (!(thrown instanceof Fault)) throw thrown
+      if (!(error instanceof Fault)) throw error
     })
   }
-  scope.spawn('follow the client', (signal) => client.run(onNews, signal))
+  scope.spawn('follow the client', (signal) => client.run(onHead, signal))
 }
 
-async function blockAt(client: ChainClient, method: string, which: string): Promise<HeardBlock | undefined> {
+async function blockAt(
+  client: ChainClient,
+  method: string,
+  which: string,
+): Promise<ObservedBlock | undefined> {
   const block = (await client.call(method, [which, false])) as RpcBlock | null | undefined
   if (!block || !Array.isArray(block.transactions)) return undefined
   const { hash, parentHash: parent, transactions, timestamp } = block
   return {
     ...{ number: Number(block.number), hash, parent, transactions: transactions.length },
-    stampedAt: Number(timestamp) * 1_000,
+    timestampMs: Number(timestamp) * 1_000,
   }
 }
 

@@ -6,35 +6,35 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 
-const PAUSE_MS = 500
+const RETRY_MS = 500
 
 export interface FeedSource {
   readonly openLog: () => Promise<RecordLog>
   readonly clock: Clock
   readonly log: Logger
-  readonly told: (record: FeedRecord) => void
-  readonly lost: () => void
+  readonly onRecord: (record: FeedRecord) => void
+  readonly onLost: () => void
 }
 
 export async function followFeed(source: FeedSource, signal: AbortSignal): Promise<void> {
-  let isTold = false
+  let hasWarned = false
   while (!signal.aborted) {
     try {
       const log = await source.openLog()
-      isTold = false
+      hasWarned = false
       try {
         const { next } = await log.bounds()
         for await (const records of log.tail(next, signal))
-          for (const { bytes } of records) source.told(decodeRecord(bytes))
+          for (const { bytes } of records) source.onRecord(decodeRecord(bytes))
       } finally {
         await log.close()
       }
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      if (!isTold) source.log.warn('cannot read the feed; retrying', { error: thrown.message })
-      isTold = true
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      if (!hasWarned) source.log.warn('cannot read the feed; retrying', { error: error.message })
+      hasWarned = true
     }
-    source.lost()
-    await source.clock.sleep(PAUSE_MS, signal)
+    source.onLost()
+    await source.clock.sleep(RETRY_MS, signal)
   }
 }

@@ -2,15 +2,15 @@
  * Follows a gateway's `/status`: fetches it once over HTTP, then receives updates over a WebSocket. The cycle
  * repeats when the socket closes, so a gateway behind a proxy without WebSocket support is polled.
  */
-import { goText } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/go-text.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
-import type { GatewayPage } from '#dashboard/gateway-page.ts'
+import type { GatewayReport } from '#dashboard/gateway-page.ts'
 
-const PAUSE_MS = 500
+const RETRY_MS = 500
 /** Timeout for fetching a member's status or metrics. */
 const SCRAPE_TIMEOUT_MS = 2_000
 /** Largest status or metrics response that is read. */
@@ -21,24 +21,24 @@ export interface GatewaySource {
   readonly log: Logger
   readonly webSocket: WebSocketClient
   readonly clock: Clock
-  readonly told: (page: GatewayPage) => void
-  readonly lost: () => void
+  readonly onStatus: (report: GatewayReport) => void
+  readonly onLost: () => void
 }
 
 export async function followGateway(url: string, source: GatewaySource, signal: AbortSignal): Promise<void> {
-  let told = ''
+  let lastError = ''
   while (!signal.aborted) {
     try {
-      source.told(pageIn(await getText(`${url}/status`, source.http, signal), url))
-      told = ''
+      source.onStatus(parseReport(await getText(`${url}/status`, source.http, signal), url))
+      lastError = ''
       if (await listen(url, source, signal)) continue
-    } catch (thrown) {
-      if (!(thrown instanceof Fault) || signal.aborted) throw thrown
-      source.lost()
-      if (told === '') source.log.warn('cannot read gateway status; retrying', { error: thrown.message })
-      told = thrown.message
+    } catch (error) {
+      if (!(error instanceof Fault) || signal.aborted) throw error
+      source.onLost()
+      if (lastError === '') source.log.warn('cannot read gateway status; retrying', { error: error.message })
+      lastError = error.message
     }
-    await source.clock.sleep(PAUSE_MS, signal)
+    await source.clock.sleep(RETRY_MS, signal)
   }
 }
 
@@ -52,11 +52,11 @@ async function listen(url: string, source: GatewaySource, signal: AbortSignal): 
   const { clock } = source
   const socket = await source.webSocket
     .connect(`${url.replace(/^http/, 'ws')}/status`, {
-      timeoutMs: PAUSE_MS,
+      timeoutMs: RETRY_MS,
       messageBytesMax: SCRAPE_BYTES_MAX,
     })
-    .catch((thrown: unknown) => {
-      if (!(thrown instanceof Fault)) throw thrown
+    .catch((error: unknown) => {
+      if (!(error instanceof Fault)) throw error
     })
   if (socket === undefined) return false
   const openedMs = clock.nowMs()
@@ -69,14 +69,14 @@ async function listen(url: string, source: GatewaySource, signal: AbortSignal): 
     silence.cancel()
     silence = clock.after(SCRAPE_TIMEOUT_MS, end)
     try {
-      source.told(pageIn(text, url))
-    } catch (thrown) {
-      ended.reject(thrown)
+      source.onStatus(parseReport(text, url))
+    } catch (error) {
+      ended.reject(error)
     }
   })
   try {
     if (!signal.aborted) await ended.promise
-    return clock.nowMs() - openedMs > PAUSE_MS
+    return clock.nowMs() - openedMs > RETRY_MS
   } finally {
     signal.removeEventListener('abort', end)
     silence.cancel()
@@ -99,21 +99,21 @@ export async function getText(url: string, http: HttpClient, signal: AbortSignal
       'dashboard/bad-endpoint',
       `${url} returned HTTP ${status}: check the address, and use the --admin-port if the gateway has one`,
     )
-  return goText(body)
+  return decodeUtf8Lossy(body)
 }
 
-function pageIn(text: string, url: string): GatewayPage {
-  let page: Partial<GatewayPage> | null = null
+function parseReport(text: string, url: string): GatewayReport {
+  let report: Partial<GatewayReport> | null = null
   try {
-    page = JSON.parse(text) as Partial<GatewayPage> | null
-  } catch (thrown) {
+    report = JSON.parse(text) as Partial<GatewayReport> | null
+  } catch (error) {
     throw new Fault(
       'dashboard/bad-endpoint',
-      `${url}/status is not JSON: ${messageOf(thrown)}. Check that the address is a gateway`,
+      `${url}/status is not JSON: ${messageOf(error)}. Check that the address is a gateway`,
     )
   }
-  const lists = [page?.heads, page?.replicas, page?.masters]
-  if (lists.every((list) => Array.isArray(list))) return page as GatewayPage
+  const lists = [report?.heads, report?.replicas, report?.masters]
+  if (lists.every((list) => Array.isArray(list))) return report as GatewayReport
   throw new Fault(
     'dashboard/bad-endpoint',
     `${url}/status is not from a gateway of this release: check the address, or upgrade the gateway`,

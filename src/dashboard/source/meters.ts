@@ -5,67 +5,72 @@
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpClient } from '#io/net/http.ts'
-import type { Cost } from '#dashboard/contract.ts'
-import type { Measured } from '#dashboard/model/picture.ts'
-import { createReadings, type Reading, type Readings, readingOf } from '#dashboard/model/readings.ts'
+import type { ResourceUsage } from '#dashboard/contract.ts'
+import type { MetricsSummary } from '#dashboard/model/picture.ts'
+import {
+  createMetricsWindow,
+  type Scrape,
+  type MetricsWindow,
+  parseMetrics,
+} from '#dashboard/model/readings.ts'
 import { costOf, loadOf } from '#dashboard/model/traffic.ts'
 import { getText } from './gateway.ts'
 
-const REMEMBERED_MS = 60_000
-const PAUSE_MS = 2_000
+const WINDOW_MS = 60_000
+const SCRAPE_INTERVAL_MS = 2_000
 /** Interval between checks for an open page. */
-const ALONE_PAUSE_MS = 250
+const IDLE_POLL_MS = 250
 
-export interface MeterSource {
+export interface MetricsSource {
   /** The HTTP address of each member, by id. The gateway's id is `gateway`. */
   readonly addresses: ReadonlyMap<string, string>
   /**
    * Returns the execution client's resource usage in the form of Drover's metrics, or undefined if unknown.
    */
-  readonly readClient: () => Reading | undefined
+  readonly readClient: () => Scrape | undefined
   readonly http: HttpClient
   readonly clock: Clock
   readonly isWatched: () => boolean
-  readonly measured: (measured: Measured) => void
+  readonly onMetrics: (onMetrics: MetricsSummary) => void
 }
 
-export async function followMeters(source: MeterSource, signal: AbortSignal): Promise<void> {
+export async function scrapeMetrics(source: MetricsSource, signal: AbortSignal): Promise<void> {
   const { addresses, clock } = source
-  const known = new Map<string, Readings>()
-  const take = (id: string, reading: Reading | undefined): void => {
-    if (reading === undefined) return void known.delete(id)
-    const readings = known.get(id) ?? createReadings(REMEMBERED_MS)
-    known.set(id, readings)
-    readings.add(reading, clock.nowMs())
+  const known = new Map<string, MetricsWindow>()
+  const record = (id: string, scrape: Scrape | undefined): void => {
+    if (scrape === undefined) return void known.delete(id)
+    const metrics = known.get(id) ?? createMetricsWindow(WINDOW_MS)
+    known.set(id, metrics)
+    metrics.add(scrape, clock.nowMs())
   }
   while (!signal.aborted) {
     if (!source.isWatched()) {
       known.clear()
-      source.measured(measuredFrom(known))
-      while (!source.isWatched()) await clock.sleep(ALONE_PAUSE_MS, signal)
+      source.onMetrics(summarize(known))
+      while (!source.isWatched()) await clock.sleep(IDLE_POLL_MS, signal)
     }
-    await Promise.all([...addresses].map(async ([id, url]) => take(id, await read(url, source, signal))))
-    take('client', source.readClient())
-    source.measured(measuredFrom(known))
-    await clock.sleep(PAUSE_MS, signal)
+    await Promise.all([...addresses].map(async ([id, url]) => record(id, await read(url, source, signal))))
+    record('client', source.readClient())
+    source.onMetrics(summarize(known))
+    await clock.sleep(SCRAPE_INTERVAL_MS, signal)
   }
 }
 
 /** Scrapes one process. Returns undefined if the request fails. */
-async function read(url: string, { http }: MeterSource, signal: AbortSignal): Promise<Reading | undefined> {
+async function read(url: string, { http }: MetricsSource, signal: AbortSignal): Promise<Scrape | undefined> {
   try {
-    return readingOf(await getText(`${url}/metrics`, http, signal))
-  } catch (thrown) {
-    if (thrown instanceof Fault) return undefined
-    throw thrown
+    return parseMetrics(await getText(`${url}/metrics`, http, signal))
+  } catch (error) {
+    if (error instanceof Fault) return undefined
+    throw error
   }
 }
 
-function measuredFrom(known: ReadonlyMap<string, Readings>): Measured {
+function summarize(known: ReadonlyMap<string, MetricsWindow>): MetricsSummary {
   const gateway = known.get('gateway')
-  const others = [...known].flatMap(([id, readings]) => (id === 'gateway' ? [] : [{ id, readings }]))
-  const costs = [...known].flatMap(([id, readings]): (readonly [string, Cost])[] => {
-    const cost = costOf(readings)
+  const others = [...known].flatMap(([id, metrics]) => (id === 'gateway' ? [] : [{ id, readings: metrics }]))
+  const costs = [...known].flatMap(([id, metrics]): (readonly [string, ResourceUsage])[] => {
+    const cost = costOf(metrics)
     return cost === null ? [] : [[id, cost]]
   })
   return {
@@ -74,6 +79,6 @@ function measuredFrom(known: ReadonlyMap<string, Readings>): Measured {
       others.map(({ readings }) => readings),
     ),
     costs: new Map(costs),
-    stepsDown: gateway?.value('drover_gateway_head_rollbacks_total') ?? null,
+    rollbacks: gateway?.value('drover_gateway_head_rollbacks_total') ?? null,
   }
 }

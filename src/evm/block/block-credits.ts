@@ -6,7 +6,7 @@ import type { Block } from '#chain/block/frame.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#wasm/evm.ts'
 import type { Credit } from '#wasm/evm-values.ts'
-import { type Failure, failureOf, takeSteps } from './system-calls.ts'
+import { type Failure, failureOf, applyProtocolSteps } from './system-calls.ts'
 
 const GWEI = 1_000_000_000n
 const ETHER = 10n ** 18n
@@ -21,7 +21,7 @@ export function creditBlock(evm: Evm, block: Block, rules: Rules): Failure | und
   const outcome = evm.credit(isActive(rules, 'amsterdam') ? credits : credits.filter(({ wei }) => wei !== 0n))
   if (outcome !== 'done') return failureOf('a withdrawal or reward', outcome)
   const steps = rules.set.after?.(block) ?? []
-  return 'reason' in steps ? steps : takeSteps(evm, steps)
+  return 'reason' in steps ? steps : applyProtocolSteps(evm, steps)
 }
 
 /** EIP-4895. */

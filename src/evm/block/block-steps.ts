@@ -25,7 +25,7 @@ import type { Failure } from './system-calls.ts'
 import { transactionRunner } from './transaction-runner.ts'
 
 /** The results of running a block. */
-export interface Run {
+export interface BlockResult {
   readonly receipts: readonly Receipt[]
   /** Execution requests (EIP-7685), each as type ‖ data, ordered by type. Undefined before Prague. */
   readonly requests: readonly Uint8Array[] | undefined
@@ -48,7 +48,7 @@ export function runInSteps(
   rules: Rules,
   view: StateView,
   { trie, pace }: { readonly trie: TrieReader | undefined; readonly pace: Pace },
-): Failure | Run {
+): Failure | BlockResult {
   const hasRoots = !isActive(rules, 'byzantium')
   if (hasRoots && trie === undefined)
     return {
@@ -68,13 +68,13 @@ export function runInSteps(
   evm.bind(state, environmentOf(block.header, rules, 'transaction'), pace)
   const step = (run: () => Failure | undefined): Failure | Delta => {
     evm.begin()
-    let isWhole = false
+    let isComplete = false
     try {
       const failure = run()
-      isWhole = failure === undefined
+      isComplete = failure === undefined
       if (failure !== undefined) return failure
     } finally {
-      if (!isWhole) evm.abandon()
+      if (!isComplete) evm.abandon()
     }
     const delta = deltaFrom(evm.finish(), state, rules, shortLived)
     state.apply(delta)

@@ -9,10 +9,10 @@ import type { Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
 import type { MissingKey } from '#wasm/evm-values.ts'
 import { assert } from '#lib/assert.ts'
-import { type ExecutedBlock, executeBlock, type Execution } from './execute-block.ts'
+import { type ExecutedBlock, executeBlock, type ExecutionOptions } from './execute-block.ts'
 
 /** A block that does not match its header. */
-export interface DifferentBlock {
+export interface MismatchedBlock {
   readonly kind: 'different'
   readonly difference: Difference
   /** Present if the view lacks state, in which case the block may still be valid. */
@@ -28,8 +28,8 @@ export interface DifferentBlock {
 export function checkBlock(
   block: Block,
   rules: Rules,
-  { parent, view, ...execution }: Execution & { readonly parent: BlockRef; readonly view: StateView },
-): ExecutedBlock | DifferentBlock {
+  { parent, view, ...execution }: ExecutionOptions & { readonly parent: BlockRef; readonly view: StateView },
+): ExecutedBlock | MismatchedBlock {
   assert(block.header.parentHash === parent.hash, 'block must be executed on its parent')
   const before = numberDifference(block, parent) ?? blockDifference(block)
   if (before !== undefined) return { kind: 'different', difference: before }

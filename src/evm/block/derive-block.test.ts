@@ -10,7 +10,7 @@ import type { Fork, Rules } from '#chain/fork/rules.ts'
 import { dropInstances } from '#wasm/evm.ts'
 import { bigintFrom, concatBytes } from '#lib/bytes.ts'
 import { code, deploying } from '#evm/testing/bytecode.ts'
-import { sealBlock, wholeWitness } from '#evm/testing/witness.ts'
+import { sealBlock, fullWitness } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock, type World } from '#evm/testing/world.ts'
 import { deriveBlock } from './derive-block.ts'
 import { executeBlock } from './execute-block.ts'
@@ -40,7 +40,7 @@ function scene(fork: Fork = 'osaka'): { block: Block; witness: Witness; world: W
     world,
   )
   const { header } = sealBlock(nextBlock({ ...world, header: first.header }, []), world)
-  const witness = wholeWitness(header, world.view)
+  const witness = fullWitness(header, world.view)
   const to = address(2)
   const block = nextBlock({ ...world, header }, [
     { from: address(1), nonce: 1, to, data: data(1, 7) },

@@ -5,7 +5,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf, type Source } from '#chain/block/frame.ts'
-import { type Difference, differs } from '#chain/block/difference.ts'
+import { type Difference, compareField } from '#chain/block/difference.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
@@ -37,13 +37,15 @@ export function deriveBlock(
   const checked = checkBlock(block, rules, { parent, view })
   if (checked.kind === 'different') {
     const [key] = checked.missing ?? []
-    return { difference: key === undefined ? checked.difference : lack(describeKey(key)) }
+    return { difference: key === undefined ? checked.difference : missingFromWitness(describeKey(key)) }
   }
   const frame = frameOf(block, checked, { view, source: 'witness' })
   const difference = rootDifference(block, view, checked.delta)
   if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame }
   const [assumed] = view.assumed()
-  return { difference: assumed === undefined ? difference : lack(`the trie node ${assumed.hash}`) }
+  return {
+    difference: assumed === undefined ? difference : missingFromWitness(`the trie node ${assumed.hash}`),
+  }
 }
 
 /** Builds a view of the parent state from a witness. */
@@ -57,7 +59,7 @@ export function stateBefore(
     return { difference: { field: 'fork', expected: 'cancun or later', computed: rules.fork } }
   const ancestors = ancestorsOf(header, witness.headers)
   const { parent } = ancestors
-  if (parent === undefined) return { difference: lack(`the header ${header.parentHash}`) }
+  if (parent === undefined) return { difference: missingFromWitness(`the header ${header.parentHash}`) }
   return { parent: refOf(parent), view: new ProvenState(parent.stateRoot, witness, ancestors) }
 }
 
@@ -78,9 +80,9 @@ export function rootDifference({ header }: Block, view: ProvenState, delta: Delt
     const root = view.rootAfter(delta)
     if (equalBytes(root, header.stateRoot)) return undefined
     return { field: 'stateRoot', expected: toHex(header.stateRoot), computed: toHex(root) }
-  } catch (thrown) {
-    if (thrown instanceof MissingNode) return lack(`the trie node ${thrown.hash}`)
-    throw thrown
+  } catch (error) {
+    if (error instanceof MissingNode) return missingFromWitness(`the trie node ${error.hash}`)
+    throw error
   }
 }
 
@@ -97,11 +99,12 @@ export function withdrawalsDifference(
 ): { readonly difference: Difference } | undefined {
   const root = set.withdrawalsAccount && view.storageRoot(set.withdrawalsAccount)
   const difference =
-    root && differs('withdrawalsRoot', toHex(root), header.withdrawalsRoot && toHex(header.withdrawalsRoot))
+    root &&
+    compareField('withdrawalsRoot', toHex(root), header.withdrawalsRoot && toHex(header.withdrawalsRoot))
   return difference && { difference }
 }
 
-function lack(what: string): Difference {
+function missingFromWitness(what: string): Difference {
   return { field: 'witness', expected: what, computed: 'missing' }
 }
 

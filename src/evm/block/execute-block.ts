@@ -15,7 +15,7 @@ import { type Evm, threadEvm } from '#wasm/evm.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import { deltaFrom } from './block-changes.ts'
 import { creditBlock } from './block-credits.ts'
-import { needsSteps, type Run, runInSteps } from './block-steps.ts'
+import { needsSteps, type BlockResult, runInSteps } from './block-steps.ts'
 import { transact } from './block-transaction.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { collectRequests } from './requests.ts'
@@ -38,7 +38,7 @@ export interface ExecutedBlock {
  * The block breaks the rules (an invalid transaction, a failing system call), or this release cannot execute
  * it. If `missing` is present, the cause is instead that the view lacks those keys.
  */
-export interface RefusedBlock extends Failure {
+export interface RejectedBlock extends Failure {
   readonly kind: 'refused'
 }
 
@@ -46,7 +46,7 @@ const U64_MAX = (1n << 64n) - 1n
 /** The largest exponent of the blob base fee: e^88 is just below 2^128 wei. */
 const BLOB_FEE_EXPONENT_MAX = 88n
 
-export interface Execution {
+export interface ExecutionOptions {
   /** The rows of the parent's state trie. Blocks before Byzantium are rejected without them. */
   readonly trie?: TrieReader | undefined
   /** Called before each transaction and periodically while code runs. It may throw to abort execution. */
@@ -63,9 +63,9 @@ export function executeBlock(
   block: Block,
   rules: Rules,
   view: StateView,
-  { trie, pace = unpaced }: Execution = {},
-): ExecutedBlock | RefusedBlock {
-  const impossible = impossibleHeader(block, rules)
+  { trie, pace = unpaced }: ExecutionOptions = {},
+): ExecutedBlock | RejectedBlock {
+  const impossible = checkHeaderLimits(block, rules)
   if (impossible !== undefined) return { kind: 'refused', ...impossible }
   const run = needsSteps(rules)
     ? runInSteps(block, rules, view, { trie, pace })
@@ -85,11 +85,11 @@ export function executeBlock(
   }
 }
 
-function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Failure | Run {
+function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Failure | BlockResult {
   const evm = threadEvm()
   evm.bind(view, environmentOf(block.header, rules, 'transaction'), pace)
   evm.begin()
-  let run: Failure | Omit<Run, 'delta'> | undefined
+  let run: Failure | Omit<BlockResult, 'delta'> | undefined
   try {
     run = runBlock(evm, block, rules, pace)
   } finally {
@@ -107,7 +107,7 @@ function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Fai
   }
 }
 
-function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | Omit<Run, 'delta'> {
+function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | Omit<BlockResult, 'delta'> {
   const before = callBeforeTransactions(evm, block.header, rules)
   if (before !== undefined) return before
   const run = transactionRunner(evm, block, rules)
@@ -131,7 +131,7 @@ function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | O
  * Rejects header values that are too large for revm, which no real chain reaches, and more blobs than the
  * fork allows (EIP-4844).
  */
-export function impossibleHeader({ header }: Pick<Block, 'header'>, { blob }: Rules): Failure | undefined {
+export function checkHeaderLimits({ header }: Pick<Block, 'header'>, { blob }: Rules): Failure | undefined {
   const { gasLimit, baseFeePerGas = 0n, blobGasUsed = 0n, excessBlobGas = 0n } = header
   if (gasLimit > U64_MAX || baseFeePerGas > U64_MAX)
     return { reason: 'the header has a gas limit or base fee above 64 bits' }

@@ -7,7 +7,7 @@ import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#wasm/evm.ts'
 import type { EvmOutcome, MissingKey } from '#wasm/evm-values.ts'
 import { fromHex } from '#lib/bytes.ts'
-import type { Step } from '#chain/fork/rule-set.ts'
+import type { ProtocolStep } from '#chain/fork/rule-set.ts'
 import { balanceOf } from '#evm/pre-check.ts'
 
 /** Why a block cannot be executed. If state is missing, `missing` lists the keys. */
@@ -24,7 +24,7 @@ const BLOCK_HASHES = fromHex('0x0000f90827f1c53a10cb7a02335b175320002935')
  * effect.
  */
 export function callBeforeTransactions(evm: Evm, header: Header, rules: Rules): Failure | undefined {
-  const failure = takeSteps(evm, rules.set.before?.(header) ?? [])
+  const failure = applyProtocolSteps(evm, rules.set.before?.(header) ?? [])
   if (failure !== undefined) return failure
   const calls: (readonly [what: string, address: Uint8Array, data: Uint8Array])[] = []
   if (header.parentBeaconBlockRoot !== undefined)
@@ -44,7 +44,7 @@ export function callBeforeTransactions(evm: Evm, header: Header, rules: Rules): 
  * Applies a rule set's state changes outside transactions. A call that fails changes nothing, and the block
  * continues.
  */
-export function takeSteps(evm: Evm, steps: readonly Step[]): Failure | undefined {
+export function applyProtocolSteps(evm: Evm, steps: readonly ProtocolStep[]): Failure | undefined {
   for (const step of steps) {
     const outcome = step.kind === 'calls' ? evm.systemCalls(step.calls) : evm.setCode(step.address, step.code)
     if (outcome !== 'done' && (outcome.kind === 'missing' || outcome.kind === 'invalid'))

@@ -29,7 +29,7 @@ export function transactionRunner(
   { set }: Rules,
 ): TransactionRunner {
   const missing: MissingKey[] = []
-  const termsOf = set.terms?.(header, stateOf(evm, missing))
+  const optionsOf = set.transactionOptions?.(header, stateOf(evm, missing))
   return (index, watcher) => {
     const transaction = transactions[index] as Transaction
     const wanted = transactionFor(transaction, senders[index] as Address)
@@ -38,11 +38,11 @@ export function transactionRunner(
         kind: 'invalid',
         reason: `this chain allows no transactions of type ${wanted.type}`,
       }
-    if (isImpossible(wanted)) return { kind: 'invalid', reason: 'gas price or chain id is out of range' }
-    if (termsOf === undefined) return evm.transact(wanted, watcher)
+    if (isOutOfRange(wanted)) return { kind: 'invalid', reason: 'gas price or chain id is out of range' }
+    if (optionsOf === undefined) return evm.transact(wanted, watcher)
     if (isSystem(transaction) && !equalBytes(transaction.from, wanted.from))
       return { kind: 'invalid', reason: 'the transaction encodes another sender' }
-    const { payment, nonce = wanted.nonce, calls, ...counted } = termsOf(transaction)
+    const { payment, nonce = wanted.nonce, calls, ...counted } = optionsOf(transaction)
     if (missing.length > 0) return { kind: 'missing', keys: missing }
     return calls === undefined
       ? { ...evm.transact({ ...wanted, payment, nonce }, watcher), ...counted }
@@ -79,7 +79,7 @@ function callAll(evm: Evm, calls: readonly SystemCall[]): EvmOutcome {
   return { kind: 'success', ...noGas, output: new Uint8Array(0), logs: outcome.logs }
 }
 
-function isImpossible({
+function isOutOfRange({
   gasPrice,
   priorityFee = 0n,
   maxFeePerBlobGas = 0n,

@@ -13,13 +13,13 @@ import { watchAccess } from '#evm/trace/access-list.ts'
 import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import type { CallContext, CallInput, CallOutcome, CallRunner } from './call.ts'
 
-export interface FoundAccess {
+export interface AccessListResult {
   readonly accessList: readonly AccessListItem[]
   /** The outcome of the call with this list. */
   readonly outcome: CallOutcome
 }
 
-const NOBODY = new Uint8Array(20)
+const ZERO_ADDRESS = new Uint8Array(20)
 const NONCE_MAX = (1n << 64n) - 1n
 
 /**
@@ -27,7 +27,7 @@ const NONCE_MAX = (1n << 64n) - 1n
  *
  * @param input must include the nonce, which determines the address of a created contract
  */
-export function findAccessList(caller: CallRunner, input: CallInput, context: CallContext): FoundAccess {
+export function findAccessList(caller: CallRunner, input: CallInput, context: CallContext): AccessListResult {
   const own = environmentOf(context.header, context.rules, 'call')
   const environment = {
     ...own,
@@ -48,7 +48,7 @@ export function findAccessList(caller: CallRunner, input: CallInput, context: Ca
 
 /** Sender, recipient, precompiles, and the accounts that authorize code. */
 function warmAddresses(input: CallInput, { chainId: own, ...version }: EvmEnvironment): ReadonlySet<Hex> {
-  const { from = NOBODY, to, nonce = 0n, authorizationList = [] } = input
+  const { from = ZERO_ADDRESS, to, nonce = 0n, authorizationList = [] } = input
   const out = new Set<Hex>(precompilesOf(version))
   out.add(toHex(from)).add(toHex(to ?? createdAddress(from, nonce)))
   for (const authorization of authorizationList) {

@@ -15,10 +15,10 @@ import { environmentOf } from '#evm/environment.ts'
 import { haltText } from '#evm/error-text/halt-text.ts'
 import { intrinsicGas } from '#evm/intrinsic-gas.ts'
 import type { CallInput } from '#chain/call-input.ts'
-import { type Message, messageFrom, refused, type Refusal, transactionFrom } from '#evm/message.ts'
+import { type Message, messageFrom, rejectCall, type CallRejection, transactionFrom } from '#evm/message.ts'
 import { modexpGas } from '#evm/modexp-gas.ts'
 import { MODEXP_TOO_LONG } from '#evm/error-text/precompile-text.ts'
-import { creatorsNonce, type Missing, preCheck } from '#evm/pre-check.ts'
+import { creatorsNonce, type MissingOutcome, preCheck } from '#evm/pre-check.ts'
 
 export type { CallInput } from '#chain/call-input.ts'
 
@@ -49,9 +49,9 @@ export type CallOutcome =
   /** Execution halted with an error. `reason` is geth's message. */
   | (Gas & { readonly kind: 'halted'; readonly reason: string })
   /** The call could not start. `reason` is geth's message, without `err: ` and ` (supplied gas N)`. */
-  | Refusal
+  | CallRejection
   /** The call reads state that is not available locally. */
-  | Missing
+  | MissingOutcome
 
 export interface CallRunner {
   /**
@@ -87,15 +87,11 @@ function run(evm: Evm, message: Message, environment: EvmEnvironment, context: C
   if (typeof nonce !== 'bigint') return nonce
   evm.bind(context.view, environment, context.pace)
   const outcome = evm.call(transactionFrom(message, environment, nonce), context.watcher)
-  return outcomeInGethsWords(outcome, message, environment)
+  return toCallOutcome(outcome, message, environment)
 }
 
 /** Converts an EVM outcome to a call outcome with geth's error messages. */
-export function outcomeInGethsWords(
-  outcome: EvmOutcome,
-  message: Message,
-  { spec }: EvmEnvironment,
-): CallOutcome {
+export function toCallOutcome(outcome: EvmOutcome, message: Message, { spec }: EvmEnvironment): CallOutcome {
   switch (outcome.kind) {
     case 'success': {
       const { output, gasUsed, gasSpent, logs } = outcome
@@ -114,7 +110,7 @@ export function outcomeInGethsWords(
     }
     case 'invalid':
       // preCheck covers all of geth's checks, so revm is stricter than geth here.
-      return { ...refused(outcome.reason), suppliedGas: message.gas }
+      return { ...rejectCall(outcome.reason), suppliedGas: message.gas }
     case 'missing':
       return outcome
   }

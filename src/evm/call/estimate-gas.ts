@@ -7,8 +7,8 @@ import { type EvmEnvironment, SPEC } from '#wasm/evm-values.ts'
 import type { CallContext, CallRunner, CallInput, CallOutcome } from './call.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { TRANSACTION_GAS } from '#evm/intrinsic-gas.ts'
-import { contradiction } from '#evm/message.ts'
-import { balanceOf, type Missing } from '#evm/pre-check.ts'
+import { checkCallArgs } from '#evm/message.ts'
+import { balanceOf, type MissingOutcome } from '#evm/pre-check.ts'
 
 const CALL_STIPEND = 2_300n
 /** The transaction gas cap from Osaka on (EIP-7825). */
@@ -43,8 +43,8 @@ export type Estimate =
  */
 export function estimateGas(caller: CallRunner, input: CallInput, context: CallContext): Estimate {
   const environment = asMined(context.environment ?? environmentOf(context.header, context.rules, 'call'))
-  const contradictory = contradiction(input, environment)
-  if (contradictory !== undefined) return { kind: 'failed', outcome: contradictory, gas: 0n }
+  const conflict = checkCallArgs(input, environment)
+  if (conflict !== undefined) return { kind: 'failed', outcome: conflict, gas: 0n }
   const bound = upperBound(input, context, environment)
   if (typeof bound !== 'bigint')
     return bound.kind === 'missing' ? { kind: 'failed', outcome: bound, gas: 0n } : bound
@@ -107,10 +107,10 @@ function upperBound(
   input: CallInput,
   context: CallContext,
   { legacyFees }: EvmEnvironment,
-): bigint | Missing | Extract<Estimate, { kind: 'noFunds' }> {
-  const { rules, view, gasMax, isTransactionCapped = isCapped(rules) } = context
+): bigint | MissingOutcome | Extract<Estimate, { kind: 'noFunds' }> {
+  const { rules, view, gasMax, isTransactionCapped = hasTransactionGasCap(rules) } = context
   let high = input.gas !== undefined && input.gas >= TRANSACTION_GAS ? input.gas : blockGas(context)
-  if (isTransactionCapped) high = smaller(high, rules.set.core?.transactionGasMax ?? TRANSACTION_GAS_MAX)
+  if (isTransactionCapped) high = smaller(high, rules.set.evmRules?.transactionGasMax ?? TRANSACTION_GAS_MAX)
   const feeCap = input.gasPrice ?? (legacyFees === true ? 0n : (input.maxFeePerGas ?? 0n))
   if (feeCap > 0n) {
     const balance = balanceOf(input.from ?? new Uint8Array(20), view)
@@ -131,8 +131,8 @@ function upperBound(
  * Returns whether the rules cap a transaction's gas limit (EIP-7825). From Amsterdam on, the cap applies only
  * to execution gas (EIP-8037), so it does not count here.
  */
-export function isCapped(rules: Rules): boolean {
-  if (rules.set.core?.transactionGasMax !== undefined) return true
+export function hasTransactionGasCap(rules: Rules): boolean {
+  if (rules.set.evmRules?.transactionGasMax !== undefined) return true
   return isActive(rules, 'osaka') && !isActive(rules, 'amsterdam')
 }
 

@@ -2,7 +2,7 @@
  * Applies the state and block overrides of `eth_call` and related methods, following geth's
  * internal/ethapi/override.
  */
-import { checksumText } from '#chain/codec/checksum.ts'
+import { checksumAddress } from '#chain/codec/checksum.ts'
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { AccountChange, Code, Delta, SlotChange } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
@@ -10,8 +10,8 @@ import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { type EvmEnvironment, type PrecompileChange, SPEC } from '#wasm/evm-values.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintFrom, fromHex, toHex } from '#lib/bytes.ts'
-import { refused, type Refusal } from '#evm/message.ts'
-import type { Missing } from '#evm/pre-check.ts'
+import { rejectCall, type CallRejection } from '#evm/message.ts'
+import type { MissingOutcome } from '#evm/pre-check.ts'
 import { type EvmVersion, precompilesOf } from '#evm/precompiles.ts'
 import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
 
@@ -46,22 +46,23 @@ export function readOverrides(
   view: StateView,
   overrides: StateOverrides,
   version: EvmVersion | undefined,
-): Overridden | Refusal | Missing {
+): Overridden | CallRejection | MissingOutcome {
   const precompiles: PrecompileChange[] = []
   const addresses = version && precompilesOf(version)
-  const name = (address: Uint8Array): string => `account ${checksumText(address)}`
+  const name = (address: Uint8Array): string => `account ${checksumAddress(address)}`
   for (const [address, override] of [...overrides].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const at = fromHex(address)
     const isPrecompile = addresses?.has(address) === true
     const to = override.movePrecompileTo
     if (to !== undefined) {
-      if (!isPrecompile) return refused(`${name(at)} is not a precompile`)
-      if (overrides.has(toHex(to))) return refused(`${name(to)} is already overridden`)
+      if (!isPrecompile) return rejectCall(`${name(at)} is not a precompile`)
+      if (overrides.has(toHex(to))) return rejectCall(`${name(to)} is already overridden`)
       precompiles.push({ at: to, runs: at })
     }
     // Any override turns a precompile into an ordinary account.
     if (isPrecompile) precompiles.push({ at })
-    if (override.state && override.stateDiff) return refused(`${name(at)} has both 'state' and 'stateDiff'`)
+    if (override.state && override.stateDiff)
+      return rejectCall(`${name(at)} has both 'state' and 'stateDiff'`)
   }
   const delta = deltaOf(view, overrides)
   return 'kind' in delta ? delta : { delta, precompiles }
@@ -82,7 +83,7 @@ export function overrideState(
   view: StateView,
   overrides: StateOverrides,
   version: EvmVersion | undefined,
-): OverriddenState | Refusal | Missing {
+): OverriddenState | CallRejection | MissingOutcome {
   const overridden = readOverrides(view, overrides, version)
   if ('kind' in overridden) return overridden
   const staged = new StagedState(view)
@@ -94,7 +95,7 @@ export function overrideState(
  * As in geth, overriding any field creates the account, even if it is empty. An empty `stateDiff` overrides
  * nothing.
  */
-function deltaOf(view: StateView, overrides: StateOverrides): Delta | Missing {
+function deltaOf(view: StateView, overrides: StateOverrides): Delta | MissingOutcome {
   const accounts: AccountChange[] = []
   const slots: SlotChange[] = []
   const codes: Code[] = []

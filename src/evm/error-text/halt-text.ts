@@ -97,8 +97,8 @@ function depthOf(opcode: number, immediate: number): number {
 
 /** Returns the precompile's own error message, if the outermost call is to a precompile. */
 function ofPrecompile(reason: string): string {
-  const words = /^PrecompileErrorWithContext\("(.*)"\)$/.exec(reason)?.[1]
-  return words === undefined ? reason : precompileText(words)
+  const message = /^PrecompileErrorWithContext\("(.*)"\)$/.exec(reason)?.[1]
+  return message === undefined ? reason : precompileText(message)
 }
 
 /** Stack items that an instruction needs, by opcode. */

@@ -9,10 +9,10 @@ import { unpaced } from '#lib/pace.ts'
 
 test('oversized operands produce geth’s error messages', () => {
   const caller = createCallRunner()
-  const said = readSizeTable().map(({ program }) => {
+  const actual = readSizeTable().map(({ program }) => {
     const world = createWorld({ 2: { code: code(program) } })
     const outcome = caller.call({ to: address(2) }, { ...world, gasMax: 50_000_000n, pace: unpaced })
     return { program, words: outcome.kind === 'halted' ? outcome.reason : outcome.kind }
   })
-  assert.deepEqual(said, readSizeTable())
+  assert.deepEqual(actual, readSizeTable())
 })

@@ -6,21 +6,21 @@ import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { Evm } from '#wasm/evm.ts'
 import { type EvmEnvironment, type EvmOutcome, SPEC } from '#wasm/evm-values.ts'
-import { type CallOutcome, outcomeInGethsWords } from '#evm/call/call.ts'
+import { type CallOutcome, toCallOutcome } from '#evm/call/call.ts'
 import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { type Message, messageFrom, transactionFrom } from '#evm/message.ts'
-import { creatorsNonce, type Missing, nonceOf, preCheck } from '#evm/pre-check.ts'
-import { type LogWatcher, type PlacedLog, watchLogs } from '#evm/trace/transfers.ts'
+import { creatorsNonce, type MissingOutcome, nonceOf, preCheck } from '#evm/pre-check.ts'
+import { type LogWatcher, type IndexedLog, watchLogs } from '#evm/trace/transfers.ts'
 import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
 import { failure, failureOf, type SimulationFailure } from './failure.ts'
 
-export type Ended = Extract<CallOutcome, { kind: 'returned' | 'reverted' | 'halted' }>
+export type ExecutedOutcome = Extract<CallOutcome, { kind: 'returned' | 'reverted' | 'halted' }>
 
 export interface SimulatedCall {
-  readonly outcome: Ended
+  readonly outcome: ExecutedOutcome
   /** Includes ether transfers if `traceTransfers` is set. */
-  readonly logs: readonly PlacedLog[]
+  readonly logs: readonly IndexedLog[]
   /** The call's gas was lowered to what remained of the request's budget. */
   readonly isGasCapped: boolean
 }
@@ -33,14 +33,14 @@ export interface Budget {
 }
 
 /** The options of `eth_simulateV1`. */
-export interface Manner {
+export interface SimulationOptions {
   /** Check nonces and fees, as in a real block. */
   readonly validation: boolean
   /** Emit a log for each ether transfer. */
   readonly traceTransfers: boolean
 }
 
-const NOBODY = new Uint8Array(20)
+const ZERO_ADDRESS = new Uint8Array(20)
 
 export class BlockCalls {
   readonly results: SimulatedCall[] = []
@@ -49,7 +49,7 @@ export class BlockCalls {
   readonly senders: Uint8Array[] = []
   readonly #evm: Evm
   readonly #environment: EvmEnvironment
-  readonly #manner: Manner
+  readonly #manner: SimulationOptions
   readonly #budget: Budget
   /**
    * Totals so far: the cumulative gas of the receipts, and the two block totals used from Amsterdam on
@@ -59,7 +59,7 @@ export class BlockCalls {
   #nextLog = 0
 
   constructor(
-    { environment, manner }: { readonly environment: EvmEnvironment; readonly manner: Manner },
+    { environment, manner }: { readonly environment: EvmEnvironment; readonly manner: SimulationOptions },
     { evm, budget }: { readonly evm: Evm; readonly budget: Budget },
   ) {
     this.#environment = environment
@@ -76,8 +76,8 @@ export class BlockCalls {
   }
 
   /** Runs the next call. Returns undefined if it executed, even if it reverted or halted. */
-  run(input: CallInput): SimulationFailure | Missing | undefined {
-    const nonce = input.nonce ?? nonceOf(input.from ?? NOBODY, this.#evm)
+  run(input: CallInput): SimulationFailure | MissingOutcome | undefined {
+    const nonce = input.nonce ?? nonceOf(input.from ?? ZERO_ADDRESS, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
     const left = this.#gasLeft()
     const { gas: wanted = left } = input
@@ -87,8 +87,8 @@ export class BlockCalls {
     const message = messageFrom(this.#withBlobFee(input), this.#environment, gas)
     if ('kind' in message) return failureOf(message)
     Object.assign(message, { nonce })
-    const rigour = this.#manner.validation ? 'validated' : 'called'
-    const refusal = preCheck(message, this.#environment, this.#evm, rigour)
+    const mode = this.#manner.validation ? 'validated' : 'called'
+    const refusal = preCheck(message, this.#environment, this.#evm, mode)
     if (refusal?.kind === 'refused') return failureOf(refusal, gas)
     return refusal ?? this.#transact(input, message, gas < wanted)
   }
@@ -110,12 +110,12 @@ export class BlockCalls {
     input: CallInput,
     message: Message,
     isGasCapped: boolean,
-  ): SimulationFailure | Missing | undefined {
+  ): SimulationFailure | MissingOutcome | undefined {
     const nonce = creatorsNonce(message, this.#environment, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
     const watcher = this.#watcher()
     const ran = this.#evm.transact(transactionFrom(message, this.#environment, nonce), watcher)
-    const outcome = outcomeInGethsWords(ran, message, this.#environment)
+    const outcome = toCallOutcome(ran, message, this.#environment)
     if (outcome.kind === 'missing') return outcome
     if (outcome.kind === 'refused') return failureOf(outcome, message.gas)
     const call = { outcome, logs: this.#logsOf(outcome, watcher), isGasCapped }
@@ -134,24 +134,24 @@ export class BlockCalls {
     return this.#manner.traceTransfers ? watchLogs(this.#nextLog, 'traced') : undefined
   }
 
-  #logsOf(outcome: Ended, watcher: LogWatcher | undefined): readonly PlacedLog[] {
+  #logsOf(outcome: ExecutedOutcome, watcher: LogWatcher | undefined): readonly IndexedLog[] {
     if (watcher !== undefined) {
       this.#nextLog = watcher.end()
       return watcher.logs()
     }
     const logs = outcome.kind === 'returned' ? outcome.logs : []
-    const { made, places } = this.#evm.logPlaces(logs.length)
+    const { total, positions } = this.#evm.logPositions(logs.length)
     const first = this.#nextLog
-    this.#nextLog += made
+    this.#nextLog += total
     return logs.map(({ address, topics, data }, i) => ({
       address,
       topics,
       data,
-      index: first + (places[i] as number),
+      index: first + (positions[i] as number),
     }))
   }
 
-  #spend({ gasUsed }: Ended, ran: EvmOutcome): void {
+  #spend({ gasUsed }: ExecutedOutcome, ran: EvmOutcome): void {
     this.#budget.gas -= gasUsed
     this.#gas.used += gasUsed
     if (!('blockGas' in ran)) return
@@ -160,7 +160,7 @@ export class BlockCalls {
   }
 
   /** Appends the call to the block as an unsigned transaction with its receipt. */
-  #include(input: CallInput, { from, nonce, gas }: Message, outcome: Ended): void {
+  #include(input: CallInput, { from, nonce, gas }: Message, outcome: ExecutedOutcome): void {
     const { chainId, legacyFees } = this.#environment
     const transaction = unsignedTransaction(input, { nonce, gas, chainId, legacyFees })
     this.transactions.push(transaction)

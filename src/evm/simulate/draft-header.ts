@@ -9,12 +9,12 @@ import type { Header } from '#chain/header/header.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { BLOOM_BYTES } from '#chain/transaction/bloom.ts'
 import type { EvmEnvironment } from '#wasm/evm-values.ts'
-import { impossibleHeader } from '#evm/block/execute-block.ts'
+import { checkHeaderLimits } from '#evm/block/execute-block.ts'
 import type { Failure } from '#evm/block/system-calls.ts'
 import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
 import { overrideEnvironment } from '#evm/call/overrides.ts'
 import { environmentOf } from '#evm/environment.ts'
-import type { Manner } from './block-calls.ts'
+import type { SimulationOptions } from './block-calls.ts'
 import type { NumberedBlock } from './complete-chain.ts'
 
 const ZEROS = new Uint8Array(32)
@@ -30,10 +30,10 @@ export interface Draft {
 export function draftOf(
   wanted: NumberedBlock,
   parent: Header,
-  { config, manner }: { readonly config: ChainConfig; readonly manner: Manner },
+  { config, manner }: { readonly config: ChainConfig; readonly manner: SimulationOptions },
 ): Draft | Failure {
   const { header, rules } = draftHeader(wanted, parent, { config, validates: manner.validation })
-  const impossible = impossibleHeader({ header }, rules)
+  const impossible = checkHeaderLimits({ header }, rules)
   if (impossible !== undefined) return impossible
   const { blobBaseFee } = wanted.block
   const isCapped = manner.validation && isActive(rules, 'amsterdam')
@@ -59,7 +59,7 @@ function draftHeader(
 ): Pick<Draft, 'header' | 'rules'> {
   const inherited = isAfterMerge(config, number, timestamp) ? 0n : parent.difficulty
   const difficulty = inherited === 0n ? 0n : (block.difficulty ?? inherited)
-  const rules = config.pretendedRules({ number, timestamp, merged: difficulty === 0n })
+  const rules = config.simulatedRules({ number, timestamp, merged: difficulty === 0n })
   const baseFee =
     block.baseFee ?? (isActive(rules, 'london') ? (validates ? nextBaseFee(parent) : 0n) : undefined)
   const header = headerFromFields({

@@ -2,10 +2,10 @@
  * Errors that fail an entire `eth_simulateV1` request, with geth's messages and the causes that it
  * distinguishes.
  */
-import type { Refusal, RefusalCause } from '#evm/message.ts'
+import type { CallRejection, RejectionCause } from '#evm/message.ts'
 
 export type FailureCause =
-  | RefusalCause
+  | RejectionCause
   | 'blockNumber'
   | 'blockTime'
   | 'blockGas'
@@ -28,7 +28,7 @@ export function failure(cause: FailureCause, reason: string): SimulationFailure 
  * Converts a call's rejection to a simulation failure. geth appends the supplied gas only if the call reached
  * the EVM.
  */
-export function failureOf({ cause, reason }: Refusal, suppliedGas?: bigint): SimulationFailure {
+export function failureOf({ cause, reason }: CallRejection, suppliedGas?: bigint): SimulationFailure {
   if (suppliedGas === undefined) return failure('impossible', reason)
   return failure(cause, `err: ${reason} (supplied gas ${suppliedGas})`)
 }

@@ -8,7 +8,7 @@ import { code, returning } from '#evm/testing/bytecode.ts'
 import { address, createWorld, type World } from '#evm/testing/world.ts'
 import { bigintFrom, bigintTo, type Hex, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
-import type { Manner } from './block-calls.ts'
+import type { SimulationOptions } from './block-calls.ts'
 import type { BlockOfCalls } from './complete-chain.ts'
 import { simulate, type SimulationContext } from './simulate.ts'
 import type { SimulatedBlock } from './simulated-block.ts'
@@ -20,7 +20,11 @@ const COUNTER = code('0 SLOAD 1 ADD DUP1 0 SSTORE 0 MSTORE 32 0 RETURN')
 function outcomeOn(
   world: World,
   blocks: readonly Partial<BlockOfCalls>[],
-  { validation = false, traceTransfers = false, ...more }: Partial<SimulationContext & Manner> = {},
+  {
+    validation = false,
+    traceTransfers = false,
+    ...more
+  }: Partial<SimulationContext & SimulationOptions> = {},
 ) {
   const { view, header, config } = world
   const trie = stagedRows(NO_ROWS)

@@ -5,7 +5,7 @@
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
-import { commitToReceipts, requestsHash, transactionsRoot } from '#chain/block/roots.ts'
+import { receiptsRootAndBloom, requestsHash, transactionsRoot } from '#chain/block/roots.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { type ChainConfig, isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -21,10 +21,10 @@ import { callBeforeTransactions, type Failure } from '#evm/block/system-calls.ts
 import type { StateOverrides } from '#chain/call-input.ts'
 import { readOverrides } from '#evm/call/overrides.ts'
 import type { CallInput } from '#chain/call-input.ts'
-import type { Missing } from '#evm/pre-check.ts'
+import type { MissingOutcome } from '#evm/pre-check.ts'
 import { equalBytes } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
-import { BlockCalls, type Budget, type Manner, type SimulatedCall } from './block-calls.ts'
+import { BlockCalls, type Budget, type SimulationOptions, type SimulatedCall } from './block-calls.ts'
 import type { NumberedBlock } from './complete-chain.ts'
 import { type Draft, draftOf } from './draft-header.ts'
 import { failure, failureOf, type SimulationFailure } from './failure.ts'
@@ -38,16 +38,16 @@ export interface SimulatedBlock {
   readonly requests: Requests
 }
 
-export interface Run {
+export interface SimulationRun {
   readonly chain: SimulatedChain
   readonly config: ChainConfig
-  readonly manner: Manner
+  readonly manner: SimulationOptions
   readonly budget: Budget
   readonly pace: Pace
 }
 
 /** The cached result of running a block without calls or overrides (`empty-block-cache.ts`). */
-export interface UsualBlock {
+export interface CachedEmptyBlock {
   readonly draft: Draft
   readonly changes: ChainChanges
   readonly requests: Requests
@@ -65,27 +65,27 @@ type Requests = readonly Uint8Array[] | undefined
  */
 export function simulateBlock(
   wanted: NumberedBlock,
-  run: Run,
-  usual?: UsualBlock,
-): SimulatedBlock | SimulationFailure | Missing {
+  run: SimulationRun,
+  cached?: CachedEmptyBlock,
+): SimulatedBlock | SimulationFailure | MissingOutcome {
   const { chain } = run
-  const drafted = usual?.draft ?? draftOf(wanted, chain.head, run)
+  const drafted = cached?.draft ?? draftOf(wanted, chain.head, run)
   if ('reason' in drafted) return failed(drafted)
   const { header, rules } = drafted
-  const view = usual === undefined ? chain.state : hiding(chain.state, usual.read)
+  const view = cached === undefined ? chain.state : hideAccounts(chain.state, cached.read)
   const environment = applyOverrides(wanted.state, drafted.environment, { view, chain })
   if ('kind' in environment) return environment
   // A system call may reach a precompile that has moved.
-  if (usual !== undefined && environment.precompiles !== undefined) return { kind: 'missing', keys: [] }
+  if (cached !== undefined && environment.precompiles !== undefined) return { kind: 'missing', keys: [] }
   const evm = threadEvm()
   evm.bind(view, environment, run.pace)
   const calls = new BlockCalls({ environment, manner: run.manner }, { evm, budget: run.budget })
   const draft: Block = { header, transactions: [], senders: [], ommers: [] }
   if (isActive(rules, 'shanghai')) Object.assign(draft, { withdrawals: wanted.block.withdrawals ?? [] })
-  const ended = runSession(evm, wanted.calls, { draft, rules, calls, run, usual })
+  const ended = runSession(evm, wanted.calls, { draft, rules, calls, run, cached })
   if ('kind' in ended) return ended
   const { transactions, senders } = calls
-  const block = { ...draft, header: finished(header, calls, ended), transactions, senders }
+  const block = { ...draft, header: finalizeHeader(header, calls, ended), transactions, senders }
   chain.extend(block.header)
   return { block, calls: calls.results, requests: ended.requests }
 }
@@ -95,7 +95,7 @@ function applyOverrides(
   overrides: StateOverrides,
   environment: EvmEnvironment,
   { view, chain }: { readonly view: StateView; readonly chain: SimulatedChain },
-): EvmEnvironment | SimulationFailure | Missing {
+): EvmEnvironment | SimulationFailure | MissingOutcome {
   if (overrides.size === 0) return environment
   const overridden = readOverrides(view, overrides, environment)
   if ('kind' in overridden) return overridden.kind === 'refused' ? failureOf(overridden) : overridden
@@ -104,7 +104,7 @@ function applyOverrides(
   return precompiles.length === 0 ? environment : { ...environment, precompiles }
 }
 
-function hiding(view: StateView, hidden: readonly Address[]): StateView {
+function hideAccounts(view: StateView, hidden: readonly Address[]): StateView {
   return {
     account: (address, out) =>
       hidden.some((one) => equalBytes(one, address)) ? Lookup.missing : view.account(address, out),
@@ -119,12 +119,12 @@ interface Session {
   readonly draft: Block
   readonly rules: Rules
   readonly calls: BlockCalls
-  readonly run: Run
-  readonly usual: UsualBlock | undefined
+  readonly run: SimulationRun
+  readonly cached: CachedEmptyBlock | undefined
 }
 
 /** The execution results that the final header commits to. */
-interface Ended {
+interface SessionResult {
   readonly stateRoot: Uint8Array
   readonly requests: Requests
   readonly accessList: Uint8Array | undefined
@@ -134,22 +134,22 @@ function runSession(
   evm: Evm,
   inputs: readonly CallInput[],
   session: Session,
-): Ended | SimulationFailure | Missing {
-  const { draft, rules, usual } = session
+): SessionResult | SimulationFailure | MissingOutcome {
+  const { draft, rules, cached } = session
   evm.begin()
-  let isWhole = false
+  let isComplete = false
   try {
-    const before = usual === undefined ? callBeforeTransactions(evm, draft.header, rules) : undefined
+    const before = cached === undefined ? callBeforeTransactions(evm, draft.header, rules) : undefined
     const refused = before === undefined ? runCalls(evm, inputs, session) : failed(before)
     if (refused !== undefined) return refused
     evm.accessIndex(inputs.length + 1)
     const requests = endBlock(evm, session)
     if (requests !== undefined && 'reason' in requests) return failed(requests)
-    isWhole = true
-    const { stateRoot, accessList } = settle(evm, session)
+    isComplete = true
+    const { stateRoot, accessList } = commitSession(evm, session)
     return { stateRoot, accessList, requests }
   } finally {
-    if (!isWhole) evm.abandon()
+    if (!isComplete) evm.abandon()
   }
 }
 
@@ -157,7 +157,7 @@ function runCalls(
   evm: Evm,
   inputs: readonly CallInput[],
   session: Session,
-): SimulationFailure | Missing | undefined {
+): SimulationFailure | MissingOutcome | undefined {
   const { calls, rules, run } = session
   for (const [i, input] of inputs.entries()) {
     run.pace()
@@ -165,7 +165,7 @@ function runCalls(
     const refused = calls.run(input)
     if (refused !== undefined) return refused
     if (isActive(rules, 'byzantium')) continue
-    calls.commitTo(settle(evm, session).stateRoot)
+    calls.commitTo(commitSession(evm, session).stateRoot)
     evm.begin()
   }
   return undefined
@@ -176,8 +176,8 @@ function runCalls(
  * (EIP-7928) if a system call to that account follows, so from Amsterdam on credits come last, as in real
  * blocks. No system contract reads a balance.
  */
-function endBlock(evm: Evm, { draft, rules, calls, usual }: Session): Requests | Failure {
-  if (usual !== undefined) return usual.requests && withDeposits(usual.requests, calls.receipts, rules)
+function endBlock(evm: Evm, { draft, rules, calls, cached }: Session): Requests | Failure {
+  if (cached !== undefined) return cached.requests && withDeposits(cached.requests, calls.receipts, rules)
   // A block with zero difficulty pays no reward, even under pre-Merge rules.
   const isCredited = draft.header.difficulty !== 0n || isActive(rules, 'merge')
   const credit = (): Failure | undefined => (isCredited ? creditBlock(evm, draft, rules) : undefined)
@@ -189,21 +189,24 @@ function endBlock(evm: Evm, { draft, rules, calls, usual }: Session): Requests |
 }
 
 /** Ends the EVM session and applies its changes to the simulated state. */
-function settle(evm: Evm, { rules, run: { chain } }: Session): Pick<Ended, 'stateRoot' | 'accessList'> {
+function commitSession(
+  evm: Evm,
+  { rules, run: { chain } }: Session,
+): Pick<SessionResult, 'stateRoot' | 'accessList'> {
   const changes = evm.finish()
   return { stateRoot: chain.change(deltaFrom(changes, chain.state, rules)), accessList: changes.accessList }
 }
 
-function failed({ reason, missing }: Failure): SimulationFailure | Missing {
+function failed({ reason, missing }: Failure): SimulationFailure | MissingOutcome {
   return missing === undefined ? failure('impossible', reason) : { kind: 'missing', keys: missing }
 }
 
-function finished(
+function finalizeHeader(
   header: Header,
   { transactions, receipts, gasUsed }: BlockCalls,
-  { stateRoot, requests, accessList }: Ended,
+  { stateRoot, requests, accessList }: SessionResult,
 ): Header {
-  const { root, bloom } = commitToReceipts(receipts)
+  const { root, bloom } = receiptsRootAndBloom(receipts)
   const blobs = transactions.reduce((n, t) => n + (t.type === 3 ? t.blobVersionedHashes.length : 0), 0)
   const fields = {
     ...header,

@@ -12,7 +12,7 @@ import { BranchRows } from '#chain/trie/update.ts'
 import { fromHex } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
 
-export interface Base {
+export interface SimulationBase {
   readonly header: Header
   /** The state after the base block, and its trie. */
   readonly view: StateView
@@ -36,7 +36,7 @@ export class SimulatedChain {
   #head: Header
 
   /** @param earlier the changes of another chain on the same base, from which to continue */
-  constructor({ header, view, trie }: Base, pace: Pace, earlier?: ChainChanges) {
+  constructor({ header, view, trie }: SimulationBase, pace: Pace, earlier?: ChainChanges) {
     this.#head = header
     this.state = new StagedState(withHashes(view, this.#hashes))
     if (earlier !== undefined) this.state.apply(earlier.delta)

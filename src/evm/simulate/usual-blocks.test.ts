@@ -13,7 +13,7 @@ import { bigintTo, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import type { BlockOfCalls } from './complete-chain.ts'
 import { simulate, type Simulation } from './simulate.ts'
-import { UsualBlocks } from './usual-blocks.ts'
+import { EmptyBlockCache } from './usual-blocks.ts'
 
 const BEACON_ROOTS = fromHex('0x000f3df6d732807ef1319fb7b8bb8522d0beac02')
 const WITHDRAWALS = fromHex('0x00000961ef480eb55e80d19ad83579a64c007002')
@@ -63,13 +63,13 @@ function rig(fork: Fork, helperWei = 5n) {
   }
   const withDeposits = CONFIGS.get(fork) ?? {
     ...config,
-    pretendedRules: (block) => ({ ...config.pretendedRules(block), depositContract: DEPOSITS }),
+    simulatedRules: (block) => ({ ...config.simulatedRules(block), depositContract: DEPOSITS }),
   }
   CONFIGS.set(fork, withDeposits)
   const limits = { blocksMax: 256, gasMax: 50_000_000n, bytesMax: 1_000_000, pace: unpaced }
   const context = { base: { header, view, trie }, config: withDeposits, ...limits }
-  const run = (simulation: Simulation, usualBlocks?: UsualBlocks, other = context.config) =>
-    simulate(simulation, { ...context, config: other, ...(usualBlocks && { usualBlocks }) })
+  const run = (simulation: Simulation, emptyBlockCache?: EmptyBlockCache, other = context.config) =>
+    simulate(simulation, { ...context, config: other, ...(emptyBlockCache && { emptyBlockCache }) })
   return { seen, run, config: context.config }
 }
 
@@ -122,10 +122,10 @@ const COUNT: Simulation = {
 for (const fork of ['shanghai', 'cancun', 'osaka', 'amsterdam'] as const)
   test(`EmptyBlockCache does not change simulation results (${fork})`, () => {
     const { run } = rig(fork)
-    const usualBlocks = new UsualBlocks()
+    const emptyBlockCache = new EmptyBlockCache()
     fc.assert(
       fc.property(anySimulation, (simulation) =>
-        assert.deepEqual(run(simulation, usualBlocks), run(simulation)),
+        assert.deepEqual(run(simulation, emptyBlockCache), run(simulation)),
       ),
       { numRuns: 400 },
     )
@@ -133,10 +133,10 @@ for (const fork of ['shanghai', 'cancun', 'osaka', 'amsterdam'] as const)
 
 test('EmptyBlockCache skips system calls from the third simulation on a base', () => {
   const { run, seen } = rig('osaka')
-  const usualBlocks = new UsualBlocks()
+  const emptyBlockCache = new EmptyBlockCache()
   const runsSystemCalls = (): boolean => {
     seen.systemReads = 0
-    run(COUNT, usualBlocks)
+    run(COUNT, emptyBlockCache)
     return seen.systemReads > 0
   }
   assert.deepEqual([runsSystemCalls(), runsSystemCalls(), runsSystemCalls()], [true, true, false])
@@ -144,16 +144,16 @@ test('EmptyBlockCache skips system calls from the third simulation on a base', (
 
 test('EmptyBlockCache does not reuse a block whose base state differs', () => {
   const [first, second] = [rig('osaka', 5n), rig('osaka', 6n)]
-  const usualBlocks = new UsualBlocks()
-  for (let i = 0; i < 3; i++) first.run(COUNT, usualBlocks)
-  assert.deepEqual(second.run(COUNT, usualBlocks), second.run(COUNT))
+  const emptyBlockCache = new EmptyBlockCache()
+  for (let i = 0; i < 3; i++) first.run(COUNT, emptyBlockCache)
+  assert.deepEqual(second.run(COUNT, emptyBlockCache), second.run(COUNT))
 })
 
 test('EmptyBlockCache is invalidated by a newly announced fork', () => {
   const [{ run }, { config }] = [rig('cancun'), rig('osaka')]
-  const usualBlocks = new UsualBlocks()
-  for (let i = 0; i < 3; i++) run(COUNT, usualBlocks)
-  assert.deepEqual(run(COUNT, usualBlocks, config), run(COUNT, undefined, config))
+  const emptyBlockCache = new EmptyBlockCache()
+  for (let i = 0; i < 3; i++) run(COUNT, emptyBlockCache)
+  assert.deepEqual(run(COUNT, emptyBlockCache, config), run(COUNT, undefined, config))
 })
 
 test('the access list keeps a withdrawal to a system contract that is called afterwards', () => {

@@ -15,23 +15,23 @@ import { trieRootOf } from '#chain/trie/update.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import type { NumberedBlock } from './complete-chain.ts'
 import { draftOf } from './draft-header.ts'
-import { type Run, simulateBlock, type UsualBlock } from './simulated-block.ts'
-import { type Base, SimulatedChain } from './simulated-chain.ts'
+import { type SimulationRun, simulateBlock, type CachedEmptyBlock } from './simulated-block.ts'
+import { type SimulationBase, SimulatedChain } from './simulated-chain.ts'
 
 /** Maximum number of entries. A base has separate entries with and without validation. */
-const KEPT_MAX = 8
+const ENTRIES_MAX = 8
 /**
  * Ethereum's system calls read five accounts. Every account that a user's call reads is compared with all of
  * them.
  */
 const READ_ACCOUNTS_MAX = 16
 
-type Terms = Pick<Run, 'config' | 'manner' | 'pace'>
+type RunOptions = Pick<SimulationRun, 'config' | 'manner' | 'pace'>
 
 /** Caches the result of running an empty block on each recently used base. */
-export class UsualBlocks {
+export class EmptyBlockCache {
   /** A block is computed on the second use of its base, because most old blocks are used only once. */
-  readonly #kept = new Map<string, UsualBlock | 'namedOnce' | 'unfit'>()
+  readonly #entries = new Map<string, CachedEmptyBlock | 'namedOnce' | 'unfit'>()
   /** The config of the cached entries. It changes if a master announces a new fork. */
   #config: object | undefined
 
@@ -41,29 +41,33 @@ export class UsualBlocks {
    * @param first the simulation's first block
    * @throws the same errors as `simulate`
    */
-  find(first: NumberedBlock, base: Base, terms: Terms): UsualBlock | undefined {
+  find(first: NumberedBlock, base: SimulationBase, options: RunOptions): CachedEmptyBlock | undefined {
     if (Object.keys(first.block).length > 0) return undefined
-    if (terms.config.json !== this.#config) this.#kept.clear()
-    this.#config = terms.config.json
+    if (options.config.json !== this.#config) this.#entries.clear()
+    this.#config = options.config.json
     // The key includes the state root, because a re-derived frame may change a block's state.
-    const key = `${base.header.hash}${toHex(trieRootOf(base.trie, ACCOUNTS))}${terms.manner.validation}`
-    const known = this.#kept.get(key)
-    if (known === undefined && this.#kept.size === KEPT_MAX)
-      this.#kept.delete(this.#kept.keys().next().value as string)
-    const found = known === 'namedOnce' ? (runEmpty(first, base, terms) ?? 'unfit') : (known ?? 'namedOnce')
-    if (found !== known) this.#kept.set(key, found)
+    const key = `${base.header.hash}${toHex(trieRootOf(base.trie, ACCOUNTS))}${options.manner.validation}`
+    const known = this.#entries.get(key)
+    if (known === undefined && this.#entries.size === ENTRIES_MAX)
+      this.#entries.delete(this.#entries.keys().next().value as string)
+    const found = known === 'namedOnce' ? (runEmpty(first, base, options) ?? 'unfit') : (known ?? 'namedOnce')
+    if (found !== known) this.#entries.set(key, found)
     return typeof found === 'string' ? undefined : found
   }
 }
 
-function runEmpty(first: NumberedBlock, base: Base, terms: Terms): UsualBlock | undefined {
-  const draft = draftOf(first, base.header, terms)
+function runEmpty(
+  first: NumberedBlock,
+  base: SimulationBase,
+  options: RunOptions,
+): CachedEmptyBlock | undefined {
+  const draft = draftOf(first, base.header, options)
   // From Amsterdam on, one session must list the accesses of all calls (EIP-7928).
   if ('reason' in draft || !isActive(draft.rules, 'cancun') || isActive(draft.rules, 'amsterdam'))
     return undefined
   const read: Address[] = []
-  const chain = new SimulatedChain({ ...base, view: noting(base.view, read) }, terms.pace)
-  const run = { ...terms, chain, budget: { gas: 0n, bytes: 0 } }
+  const chain = new SimulatedChain({ ...base, view: recordReads(base.view, read) }, options.pace)
+  const run = { ...options, chain, budget: { gas: 0n, bytes: 0 } }
   const empty = simulateBlock({ ...first, state: new Map(), calls: [] }, run)
   if ('kind' in empty || read.length > READ_ACCOUNTS_MAX) return undefined
   return { draft, changes: chain.changes(), requests: empty.requests, read }
@@ -73,7 +77,7 @@ function runEmpty(first: NumberedBlock, base: Base, terms: Terms): UsualBlock | 
  * Records the accounts that are read. That is enough, because the EVM reads an account before its slots and
  * code.
  */
-function noting(view: StateView, read: Address[]): StateView {
+function recordReads(view: StateView, read: Address[]): StateView {
   return {
     account(address, out) {
       if (read.length <= READ_ACCOUNTS_MAX && !read.some((one) => equalBytes(one, address)))

@@ -5,7 +5,7 @@ import type { Block, Frame } from '#chain/block/frame.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { KeySet, type StateKeys } from '#chain/proof/state-keys.ts'
 import { code } from '#evm/testing/bytecode.ts'
-import { proofNodes, sealBlock, wholeWitness } from '#evm/testing/witness.ts'
+import { proofNodes, sealBlock, fullWitness } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
 import { dropInstances } from '#wasm/evm.ts'
 import { bigintTo, type Hex, toHex } from '#lib/bytes.ts'
@@ -30,7 +30,7 @@ function scene(cleared: readonly number[]) {
   })
   const first = sealBlock(nextBlock(world, []), world)
   const parent = sealBlock(nextBlock({ ...world, header: first.header }, []), world).header
-  const witness = { ...wholeWitness(parent, world.view), headers: [parent.rlp, first.header.rlp] }
+  const witness = { ...fullWitness(parent, world.view), headers: [parent.rlp, first.header.rlp] }
   const before = (keys: StateKeys): Uint8Array[] => proofNodes(old, keys)
   const old = createWorld({}).view
   for (const name of ['accounts', 'slots', 'codes'] as const)

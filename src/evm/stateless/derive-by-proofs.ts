@@ -6,12 +6,12 @@ import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Difference } from '#chain/block/verify-block.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import type { Rules } from '#chain/fork/rules.ts'
-import { formerNodes } from '#chain/proof/lifted-nodes.ts'
+import { nodesBeforeCollapse } from '#chain/proof/lifted-nodes.ts'
 import type { ProvenState } from '#chain/proof/proven-state.ts'
 import { KeySet } from '#chain/proof/state-keys.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { frameOf, rootDifference, stateBefore, withdrawalsDifference } from '#evm/block/derive-block.ts'
-import { GuessedState, type MissingState } from './guessed-state.ts'
+import { SpeculativeState, type MissingState } from './guessed-state.ts'
 
 export interface Proofs extends Witness {
   /** Nodes from the post-state proofs of deleted keys. */
@@ -34,26 +34,27 @@ export function deriveByProofs(
   proofs: Proofs & { readonly source?: KeySource },
 ): { readonly frame: Frame } | { readonly difference: Difference } | { readonly missing: MissingState } {
   const { after, source = 'proofs', ...before } = proofs
-  const state = after === undefined ? before.state : [...before.state, ...after.flatMap(formerNodes)]
+  const state = after === undefined ? before.state : [...before.state, ...after.flatMap(nodesBeforeCollapse)]
   const begun = stateBefore(block, rules, { ...before, state })
   if ('difference' in begun) return begun
   const { parent, view } = begun
-  const guessed = new GuessedState(view)
-  const checked = checkBlock(block, rules, { parent, view: guessed })
-  const frame = checked.kind === 'different' ? undefined : frameOf(block, checked, { view: guessed, source })
-  const missing = guessed.missing()
+  const speculative = new SpeculativeState(view)
+  const checked = checkBlock(block, rules, { parent, view: speculative })
+  const frame =
+    checked.kind === 'different' ? undefined : frameOf(block, checked, { view: speculative, source })
+  const missing = speculative.missing()
   if (missing !== undefined) return { missing }
   if (checked.kind === 'different') return { difference: checked.difference }
   const difference = rootDifference(block, view, checked.delta)
   if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame: frame as Frame }
-  const removed = removedBeside(view)
+  const removed = deletedKeysWithUnknownSibling(view)
   return after === undefined && removed.size > 0
     ? { missing: { keys: new KeySet(), codes: [], removed } }
     : { difference }
 }
 
-function removedBeside(view: ProvenState): KeySet {
+function deletedKeysWithUnknownSibling(view: ProvenState): KeySet {
   const removed = new KeySet()
-  for (const { address, slot } of view.assumed()) removed.want(address, slot === undefined ? [] : [slot])
+  for (const { address, slot } of view.assumed()) removed.add(address, slot === undefined ? [] : [slot])
   return removed
 }

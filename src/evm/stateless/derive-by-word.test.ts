@@ -8,7 +8,7 @@ import { code } from '#evm/testing/bytecode.ts'
 import { sealBlock } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
 import { fromHex, type Hex } from '#lib/bytes.ts'
-import { deriveByWord, type Told } from './derive-by-word.ts'
+import { deriveUnproven, type UnprovenState } from './derive-by-word.ts'
 
 /** Adds the value of each call to slot 1, and remembers a block's hash. */
 const COUNT = code('1 SLOAD CALLVALUE ADD 1 SSTORE 2 NUMBER SUB BLOCKHASH 2 SSTORE STOP')
@@ -25,10 +25,10 @@ test('deriveUnproven executes a block on reported values, requesting more until 
   const before = createWorld({ 1: { balance: 10n ** 18n }, 2: { code: COUNT, storage: { 1: 7n } } }).view
   const block = sealBlock(unsealed, world)
 
-  let told: Told = { accounts: new Map(), slots: new Map(), codes: [], blockHashes: new Map() }
+  let reported: UnprovenState = { accounts: new Map(), slots: new Map(), codes: [], blockHashes: new Map() }
   for (let round = 1; ; round++) {
     assert.ok(round < 9)
-    const outcome = deriveByWord(block, world.rules, structuredClone(told))
+    const outcome = deriveUnproven(block, world.rules, structuredClone(reported))
     if ('difference' in outcome) assert.fail(JSON.stringify(outcome.difference))
     if ('frame' in outcome) {
       const { frame } = outcome
@@ -36,12 +36,12 @@ test('deriveUnproven executes a block on reported values, requesting more until 
       assert.deepEqual([frame.level, frame.source], ['receipts', 'trace'])
       return
     }
-    const accounts = new Map(told.accounts)
+    const accounts = new Map(reported.accounts)
     const slots = new Map<Hex, Map<Hex, Uint8Array>>()
     for (const [who, wanted] of outcome.missing.keys) {
       const account = new Uint8Array(ACCOUNT_BYTES)
       accounts.set(who, before.account(fromHex(who), account) > 0 ? account : undefined)
-      const words = new Map(told.slots.get(who))
+      const words = new Map(reported.slots.get(who))
       for (const slot of wanted) {
         const word = new Uint8Array(32)
         before.slot(fromHex(who), fromHex(slot), word)
@@ -50,9 +50,9 @@ test('deriveUnproven executes a block on reported values, requesting more until 
       slots.set(who, words)
     }
     const { blockHash } = outcome.missing
-    told = {
-      ...{ accounts, slots: new Map([...told.slots, ...slots]), codes: [...before.codes.values()] },
-      blockHashes: new Map(blockHash === undefined ? told.blockHashes : [[blockHash, world.header.hash]]),
+    reported = {
+      ...{ accounts, slots: new Map([...reported.slots, ...slots]), codes: [...before.codes.values()] },
+      blockHashes: new Map(blockHash === undefined ? reported.blockHashes : [[blockHash, world.header.hash]]),
     }
   }
 })

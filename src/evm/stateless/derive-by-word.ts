@@ -12,10 +12,10 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { frameOf } from '#evm/block/derive-block.ts'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import { GuessedState, type MissingState } from './guessed-state.ts'
+import { SpeculativeState, type MissingState } from './guessed-state.ts'
 
 /** Parent state without proofs, as plain values that can be sent between threads. */
-export interface Told {
+export interface UnprovenState {
   /** `ACCOUNT_BYTES` each; undefined where there is no such account. */
   readonly accounts: ReadonlyMap<Hex, Uint8Array | undefined>
   /** Words of 32 bytes by address and slot. */
@@ -30,13 +30,13 @@ export interface Told {
  * @returns a frame at level `receipts`, the first mismatch, or the state to fetch before retrying
  * @throws Fault wasm/trap
  */
-export function deriveByWord(
+export function deriveUnproven(
   block: Block,
   rules: Rules,
-  told: Told,
+  state: UnprovenState,
 ): { readonly frame: Frame } | { readonly difference: Difference } | { readonly missing: MissingState } {
   const { number, parentHash } = block.header
-  const view = new GuessedState(viewOf(told))
+  const view = new SpeculativeState(viewOf(state))
   const checked = checkBlock(block, rules, { parent: { number: number - 1, hash: parentHash }, view })
   const frame = checked.kind === 'different' ? undefined : frameOf(block, checked, { view, source: 'trace' })
   const missing = view.missing()
@@ -45,7 +45,7 @@ export function deriveByWord(
   return { frame: { ...(frame as Frame), level: 'receipts' } }
 }
 
-function viewOf({ accounts, slots, codes, blockHashes }: Told): StateView {
+function viewOf({ accounts, slots, codes, blockHashes }: UnprovenState): StateView {
   const byHash = new Map(codes.map((code) => [toHex(keccak256(code)), code]))
   const copied = (bytes: Uint8Array | undefined, out: Uint8Array): Lookup => {
     if (bytes !== undefined) out.set(bytes)

@@ -22,7 +22,7 @@ export interface MissingState {
 
 const CODE_HASH_AT = 40
 
-export class GuessedState implements StateView {
+export class SpeculativeState implements StateView {
   readonly #known: StateView
   readonly #keys = new KeySet()
   readonly #codes = new Set<Hex>()
@@ -51,14 +51,14 @@ export class GuessedState implements StateView {
       if (codeHash !== EMPTY_CODE_HASH) this.#ownerOf.set(codeHash, toHex(address))
     }
     if (found !== Lookup.missing) return found
-    this.#keys.want(toHex(address))
+    this.#keys.add(toHex(address))
     return Lookup.absent
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
     const found = this.#known.slot(address, slot, out)
     if (found !== Lookup.missing) return found
-    this.#keys.want(toHex(address), [toHex(slot)])
+    this.#keys.add(toHex(address), [toHex(slot)])
     out.fill(0, 0, 32)
     return Lookup.absent
   }

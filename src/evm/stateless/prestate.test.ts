@@ -5,8 +5,8 @@ import { dropInstances } from '#wasm/evm.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { sealBlock } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
-import { deriveByWord } from './derive-by-word.ts'
-import { recordPrestate, toldOf } from './prestate.ts'
+import { deriveUnproven } from './derive-by-word.ts'
+import { recordPrestate, decodePrestate } from './prestate.ts'
 
 const COUNT = code('1 SLOAD CALLVALUE ADD 1 SSTORE 1 NUMBER SUB BLOCKHASH 2 SSTORE STOP')
 const worldWith = (count: bigint) =>
@@ -17,7 +17,9 @@ const block = sealBlock(nextBlock(world, [{ from: address(1), nonce: 0, to: addr
 test('a recorded prestate suffices to execute the block in one run, even if the recording EVM had cached the code', () => {
   const { rows, delta } = recordPrestate(block, world.rules, worldWith(7n).view)
   dropInstances()
-  assert.partialDeepStrictEqual(deriveByWord(block, world.rules, toldOf(rows)), { frame: { delta } })
+  assert.partialDeepStrictEqual(deriveUnproven(block, world.rules, decodePrestate(rows)), {
+    frame: { delta },
+  })
 })
 
 test('recordPrestate throws if the state yields different receipts', () => {

@@ -4,7 +4,7 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
-import { hashText, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
+import { toBlockHash, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
 import type { Rules } from '#chain/fork/rules.ts'
@@ -12,7 +12,7 @@ import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Told } from './derive-by-word.ts'
+import type { UnprovenState } from './derive-by-word.ts'
 
 /**
  * The length of a key identifies its kind: an address (20 bytes), an address and a slot (52), a code hash
@@ -33,7 +33,7 @@ export function recordPrestate(
   state: StateView,
 ): { readonly rows: Prestate; readonly delta: Delta } {
   const noted = new Map<Hex, Uint8Array>()
-  const view = noting(state, (key, value) => noted.set(toHex(key), value))
+  const view = recordReads(state, (key, value) => noted.set(toHex(key), value))
   const { number, parentHash } = block.header
   const checked = checkBlock(block, rules, { parent: { number: number - 1, hash: parentHash }, view })
   if (checked.kind === 'different') {
@@ -47,7 +47,7 @@ export function recordPrestate(
   return { delta: checked.delta, rows: [...noted].map(([key, value]) => ({ key: fromHex(key), value })) }
 }
 
-function noting(state: StateView, note: (key: Uint8Array, value: Uint8Array) => void): StateView {
+function recordReads(state: StateView, note: (key: Uint8Array, value: Uint8Array) => void): StateView {
   return {
     account(address, out) {
       const found = state.account(address, out)
@@ -78,7 +78,7 @@ function noting(state: StateView, note: (key: Uint8Array, value: Uint8Array) => 
  *
  * @throws Fault chain/malformed
  */
-export function toldOf(rows: Prestate): Told {
+export function decodePrestate(rows: Prestate): UnprovenState {
   const accounts = new Map<Hex, Uint8Array | undefined>()
   const slots = new Map<Hex, Map<Hex, Uint8Array>>()
   const blockHashes = new Map<number, BlockHash>()
@@ -92,7 +92,7 @@ export function toldOf(rows: Prestate): Told {
     else if (key.length === ADDRESS_BYTES + WORD_BYTES) {
       const address = toHex(key, 0, ADDRESS_BYTES)
       slots.set(address, (slots.get(address) ?? new Map()).set(toHex(key, ADDRESS_BYTES), value))
-    } else blockHashes.set(rlpNumber(key, "a block's number"), hashText(value))
+    } else blockHashes.set(rlpNumber(key, "a block's number"), toBlockHash(value))
   }
   return { accounts, slots, codes, blockHashes }
 }

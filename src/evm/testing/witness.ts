@@ -4,7 +4,7 @@
  */
 import type { Block } from '#chain/block/frame.ts'
 import {
-  commitToReceipts,
+  receiptsRootAndBloom,
   requestsHash,
   stateRoot,
   transactionsRoot,
@@ -16,7 +16,7 @@ import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import type { StateKeys } from '#chain/proof/state-keys.ts'
-import { type PlacedNode, trieNodes } from '#chain/proof/testing/trie-nodes.ts'
+import { type NodeAtPath, trieNodes } from '#chain/proof/testing/trie-nodes.ts'
 import { nibblesOf } from '#chain/trie/nibbles.ts'
 import { slotLeaf } from '#chain/trie/state-trie.ts'
 import { type TrieEntry, trieRoot } from '#chain/trie/trie-root.ts'
@@ -28,7 +28,7 @@ import type { MapState } from './map-state.ts'
 import type { World } from './world.ts'
 
 /** Builds a witness that contains the full state and the header of its block. */
-export function wholeWitness(header: Header, state: MapState): Witness {
+export function fullWitness(header: Header, state: MapState): Witness {
   const { accounts, storages } = entriesOf(state)
   const nodes = [...storages.values(), accounts].flatMap((entries) =>
     trieNodes(entries).map(({ rlp }) => rlp),
@@ -47,7 +47,7 @@ export function proofNodes(state: MapState, keys: StateKeys): Uint8Array[] {
 
 function nodesTo(plain: Uint8Array, entries: readonly TrieEntry[]): Uint8Array[] {
   const nibbles = nibblesOf(keccak256(plain))
-  const leads = ({ path }: PlacedNode): boolean => path.every((nibble, i) => nibble === nibbles[i])
+  const leads = ({ path }: NodeAtPath): boolean => path.every((nibble, i) => nibble === nibbles[i])
   return trieNodes(entries)
     .filter(leads)
     .map(({ rlp }) => rlp)
@@ -76,7 +76,7 @@ export function sealBlock(block: Block, { rules, view }: World): Block {
   assert(executed.kind === 'executed', 'test block must be executable')
   view.applyDelta(executed.delta)
   const { accounts, slots } = view.contents()
-  const { root, bloom } = commitToReceipts(executed.receipts)
+  const { root, bloom } = receiptsRootAndBloom(executed.receipts)
   const header = headerFromFields({
     ...block.header,
     transactionsRoot: transactionsRoot(block.transactions),

@@ -52,7 +52,7 @@ export function stateBeforeTransaction(replay: Replay, index: number): StateView
   const { rules, view, pace } = replay
   const evm = threadEvm()
   let failure = begin(evm, replay)
-  let isWhole = false
+  let isComplete = false
   try {
     const next = inOrder(evm, replay)
     for (let i = 0; i < index && failure === undefined; i++) {
@@ -60,10 +60,10 @@ export function stateBeforeTransaction(replay: Replay, index: number): StateView
       const outcome = next()
       if (outcome.kind === 'missing') failure = { reason: 'missing state', missing: outcome.keys }
     }
-    isWhole = failure === undefined
+    isComplete = failure === undefined
     if (failure !== undefined) return failure
   } finally {
-    if (!isWhole) evm.abandon()
+    if (!isComplete) evm.abandon()
   }
   const state = new StagedState(view)
   state.apply(deltaFrom(evm.finish(), view, rules))

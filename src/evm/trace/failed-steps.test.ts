@@ -19,11 +19,11 @@ const evm = createEvm()
 
 const table = readFileSync(new URL('./testdata/failed-steps.txt', import.meta.url), 'utf8')
 for (const line of table.trimEnd().split('\n')) {
-  const [fork, call, gas, program = '', told] = line.split('|').map((part) => part.trim())
-  test(`in ${fork}, a ${call} with ${gas} gas of \`${program}\` ends with ${told}`, () => {
+  const [fork, call, gas, program = '', expected] = line.split('|').map((part) => part.trim())
+  test(`in ${fork}, a ${call} with ${gas} gas of \`${program}\` ends with ${expected}`, () => {
     const inner = program.replace('unused', hexOf(UNUSED)).replace('outer', hexOf(OUTER))
     const outer = `0 0 0 0 ${call === 'CALL' ? 0 : ''} ${hexOf(INNER)} ${gas} ${call}`
-    assert.equal(lastInnerStep(fork as Fork, inner, outer), told)
+    assert.equal(lastInnerStep(fork as Fork, inner, outer), expected)
   })
 }
 
@@ -38,7 +38,8 @@ function lastInnerStep(fork: Fork, inner: string, outer: string): string {
   const message = { type: 0, from: address(SENDER), to: address(OUTER), gas: 262_144n, gasPrice: 0n }
   evm.bind(world.view, environmentOf(world.header, world.rules, 'call'))
   evm.call({ ...message, value: 0n, nonce: 0n, data: new Uint8Array(0) }, { steps })
-  const told = JSON.parse(`[${text}]`) as readonly { depth: number; gasCost: number; error?: string }[]
-  const { gasCost, error = '' } = told.findLast(({ depth }) => depth === 2) ?? assert.fail('no inner step')
+  const parsedSteps = JSON.parse(`[${text}]`) as readonly { depth: number; gasCost: number; error?: string }[]
+  const { gasCost, error = '' } =
+    parsedSteps.findLast(({ depth }) => depth === 2) ?? assert.fail('no inner step')
   return `${gasCost} ${error}`.trim()
 }

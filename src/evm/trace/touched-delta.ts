@@ -20,7 +20,7 @@ export function exists({ nonce, balance, codeHash }: AccountValues): boolean {
  */
 export function deltaOfTouched(accounts: readonly TouchedAccount[]): Delta {
   const changed = accounts.filter(({ before, after }) => !isSame(before, after))
-  const gone = changed.filter(({ before, after }) => exists(before) && !exists(after))
+  const deleted = changed.filter(({ before, after }) => exists(before) && !exists(after))
   const kept = accounts.filter(({ after }) => exists(after))
   return makeDelta({
     accounts: changed.map(({ address, after }) => ({ address, after: exists(after) ? after : undefined })),
@@ -29,7 +29,7 @@ export function deltaOfTouched(accounts: readonly TouchedAccount[]): Delta {
         .filter(({ before, after }) => !equalBytes(before, after))
         .map(({ key, after }) => ({ address, key, value: after })),
     ),
-    cleared: gone.map(({ address }) => address),
+    cleared: deleted.map(({ address }) => address),
     codes: changed
       .filter(({ before, after }) => after.code.length > 0 && !equalBytes(before.codeHash, after.codeHash))
       .map(({ after }) => ({ hash: after.codeHash, code: after.code })),

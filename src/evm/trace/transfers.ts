@@ -11,7 +11,7 @@ const ETHER_ADDRESS = fromHex('0xeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeee')
 /** keccak-256 of `Transfer(address,address,uint256)`. */
 const TRANSFER = fromHex('0xddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef')
 
-export interface PlacedLog extends EvmLog {
+export interface IndexedLog extends EvmLog {
   /** The log's index in the block. */
   readonly index: number
 }
@@ -19,7 +19,7 @@ export interface PlacedLog extends EvmLog {
 export interface LogWatcher {
   readonly frames: NonNullable<RunWatcher['frames']>
   /** Returns the logs in order. Call it after the run. */
-  logs(): readonly PlacedLog[]
+  logs(): readonly IndexedLog[]
   /** Returns the next log index, counting the logs of reverted frames too. */
   end(): number
 }
@@ -30,7 +30,7 @@ export interface LogWatcher {
  * @param from the index of the first log
  */
 export function watchLogs(from: number, transfers: 'traced' | 'untraced'): LogWatcher {
-  const logs: PlacedLog[] = []
+  const logs: IndexedLog[] = []
   /** For each open frame, the number of logs before it. */
   const starts: number[] = []
   let index = from

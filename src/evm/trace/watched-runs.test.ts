@@ -3,7 +3,7 @@ import test from 'node:test'
 import '#test/support/core.ts'
 import { createEvm } from '#wasm/evm.ts'
 import type { EvmEnvironment, EvmLog, EvmOutcome } from '#wasm/evm-values.ts'
-import type { EnteredFrame, LeftFrame, RunWatcher } from '#wasm/run-watcher.ts'
+import type { EnteredFrame, ExitedFrame, RunWatcher } from '#wasm/run-watcher.ts'
 import { overrideState } from '#evm/call/overrides.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { code } from '#evm/testing/bytecode.ts'
@@ -47,7 +47,7 @@ function run(n: number, watcher?: RunWatcher, rules: EvmEnvironment = environmen
   evm.bind(world.view, rules)
   return evm.call(messageTo(n), watcher)
 }
-const told = ({ address: from, topics, data }: EvmLog): string =>
+const formatLog = ({ address: from, topics, data }: EvmLog): string =>
   topics.length === 0
     ? `log of ${bigintFrom(from.subarray(16))}`
     : `${bigintFrom(data)} wei to ${bigintFrom((topics[2] as Uint8Array).subarray(28))}`
@@ -55,7 +55,7 @@ const told = ({ address: from, topics, data }: EvmLog): string =>
 function transfersOf(n: number): string[] {
   const watcher = watchLogs(0, 'traced')
   assert.equal(run(n, watcher).kind, 'success')
-  return watcher.logs().map(told)
+  return watcher.logs().map(formatLog)
 }
 
 test('watchLogs interleaves transfers with logs and drops those of reverted frames', () => {
@@ -82,7 +82,7 @@ test('a watcher receives frames in order, each with its outcome', () => {
   const events: string[] = []
   const frames = {
     enter: ({ opcode, value }: EnteredFrame) => void events.push(`${opcode.toString(16)} ${value}`),
-    exit: ({ kind }: LeftFrame) => void events.push(kind),
+    exit: ({ kind }: ExitedFrame) => void events.push(kind),
   }
   run(4, { frames })
   const [inner, failed] = [
@@ -150,9 +150,9 @@ test('steps are reported as JSON, including the cost of the step that ran out of
   evm.bind(world.view, environment)
   const outcome = evm.call({ ...messageTo(7), gas: 21_000n + 10_000n }, { steps })
   assert.equal(outcome.kind, 'halt')
-  const told = JSON.parse(`[${text}]`) as readonly Record<string, unknown>[]
-  assert.deepEqual(told[0], { pc: 0, op: 'PUSH1', gas: 10_000, gasCost: 3, depth: 1, stack: [] })
-  const { storage, ...last } = told.at(-1) ?? {}
+  const parsedSteps = JSON.parse(`[${text}]`) as readonly Record<string, unknown>[]
+  assert.deepEqual(parsedSteps[0], { pc: 0, op: 'PUSH1', gas: 10_000, gasCost: 3, depth: 1, stack: [] })
+  const { storage, ...last } = parsedSteps.at(-1) ?? {}
   assert.deepEqual(last, {
     ...{ pc: 4, op: 'SSTORE', gas: 9_994, gasCost: 22_100, depth: 1, error: 'out of gas' },
     stack: ['0x1', '0x3'],
@@ -180,7 +180,7 @@ test('a creation by an account at the maximum nonce fails without consuming its 
   view.accounts.set(toHex(address(1)), { ...account, nonce: 2n ** 64n - 1n })
   const left: unknown[] = []
   evm.bind(view, environment)
-  const frames = { enter() {}, exit: ({ reason, gasUsed }: LeftFrame) => void left.push(reason, gasUsed) }
+  const frames = { enter() {}, exit: ({ reason, gasUsed }: ExitedFrame) => void left.push(reason, gasUsed) }
   const outcome = evm.call({ ...messageTo(1), to: undefined }, { frames })
   assert.ok(outcome.kind === 'halt')
   assert.deepEqual(

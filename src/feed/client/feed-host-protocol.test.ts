@@ -6,28 +6,28 @@ import { decodeFromHost, decodeToHost, encodeFromHost, encodeToHost } from './fe
 const record = <T>(fields: { [K in keyof T]: fc.Arbitrary<T[K]> }) =>
   fc.record<T>(fields, { noNullPrototype: true })
 const id = fc.nat({ max: 0xffff_ffff })
-const place = fc.maxSafeNat()
+const position = fc.maxSafeNat()
 const bytes = fc.uint8Array({ maxLength: 300 })
 const toHost = fc.oneof(
   record({ kind: fc.constant('append' as const), id, records: fc.array(bytes, { maxLength: 5 }) }),
-  record({ kind: fc.constant('read' as const), id, from: place, maxBytes: id }),
+  record({ kind: fc.constant('read' as const), id, from: position, maxBytes: id }),
   record({ kind: fc.constantFrom('bounds' as const, 'stopTail' as const, 'segments' as const), id }),
-  record({ kind: fc.constant('tail' as const), id, from: place }),
+  record({ kind: fc.constant('tail' as const), id, from: position }),
   record({ kind: fc.constant('acknowledge' as const), id, bytes: id }),
-  record({ kind: fc.constant('trim' as const), id, before: place }),
+  record({ kind: fc.constant('trim' as const), id, before: position }),
 )
 const segment = record({
-  ...{ first: place, next: place, bytes: place },
+  ...{ first: position, next: position, bytes: position },
   begunMs: fc.option(fc.integer({ min: 1 }), { nil: undefined }),
 })
 const fromHost = fc.oneof(
-  record({ kind: fc.constant('appended' as const), id, positions: fc.array(place, { maxLength: 5 }) }),
+  record({ kind: fc.constant('appended' as const), id, positions: fc.array(position, { maxLength: 5 }) }),
   record({
     kind: fc.constant('records' as const),
     id,
-    records: fc.array(record({ position: place, bytes }), { maxLength: 5 }),
+    records: fc.array(record({ position, bytes }), { maxLength: 5 }),
   }),
-  record({ kind: fc.constant('bounds' as const), id, first: place, next: place }),
+  record({ kind: fc.constant('bounds' as const), id, first: position, next: position }),
   record({ kind: fc.constant('segments' as const), id, segments: fc.array(segment, { maxLength: 5 }) }),
   record({ kind: fc.constant('failed' as const), id, code: fc.string(), message: fc.string() }),
 )
@@ -53,8 +53,8 @@ test('decoding arbitrary bytes throws nothing but a Fault', () => {
   const isFaultOrFine = (decode: (bytes: Uint8Array) => unknown, bytes_: Uint8Array): void => {
     try {
       decode(bytes_)
-    } catch (thrown) {
-      assert.equal((thrown as { code?: string }).code, 'feed/protocol')
+    } catch (error) {
+      assert.equal((error as { code?: string }).code, 'feed/protocol')
     }
   }
   const failed = encodeFromHost({ kind: 'failed', id: 1, code: 'feed/lost', message: 'why' })

@@ -37,7 +37,8 @@ const TO_HOST = ['append', 'read', 'bounds', 'tail', 'acknowledge', 'stopTail', 
 const FROM_HOST = ['appended', 'records', 'bounds', 'failed', 'segments'] as const
 
 export function encodeToHost(message: ToHost): Uint8Array {
-  const begin = (bodyBytes: number): Bytes => new Bytes(TO_HOST.indexOf(message.kind), message.id, bodyBytes)
+  const begin = (bodyBytes: number): MessageWriter =>
+    new MessageWriter(TO_HOST.indexOf(message.kind), message.id, bodyBytes)
   switch (message.kind) {
     case 'append': {
       const w = begin(4 + sumOf(message.records, (record) => 4 + record.length)).u32(message.records.length)
@@ -61,7 +62,7 @@ export function encodeToHost(message: ToHost): Uint8Array {
 
 /** Decodes a client's message. @throws Fault feed/protocol */
 export function decodeToHost(bytes: Uint8Array): ToHost {
-  const r = new Parse(bytes)
+  const r = new MessageReader(bytes)
   const kind = TO_HOST[r.u8()]
   const id = r.u32()
   switch (kind) {
@@ -85,8 +86,8 @@ export function decodeToHost(bytes: Uint8Array): ToHost {
 }
 
 export function encodeFromHost(message: FromHost): Uint8Array {
-  const begin = (bodyBytes: number): Bytes =>
-    new Bytes(FROM_HOST.indexOf(message.kind), message.id, bodyBytes)
+  const begin = (bodyBytes: number): MessageWriter =>
+    new MessageWriter(FROM_HOST.indexOf(message.kind), message.id, bodyBytes)
   switch (message.kind) {
     case 'appended': {
       const { positions } = message
@@ -128,7 +129,7 @@ function sumOf<T>(items: readonly T[], bytesOf: (item: T) => number): number {
 
 /** Decodes a feed host's message. @throws Fault feed/protocol */
 export function decodeFromHost(bytes: Uint8Array): FromHost {
-  const r = new Parse(bytes)
+  const r = new MessageReader(bytes)
   const kind = FROM_HOST[r.u8()]
   const id = r.u32()
   switch (kind) {
@@ -151,7 +152,7 @@ export function decodeFromHost(bytes: Uint8Array): FromHost {
   }
 }
 
-function segmentFrom(r: Parse): LogSegment {
+function segmentFrom(r: MessageReader): LogSegment {
   const [first, next, bytes, begunMs] = [r.u64(), r.u64(), r.u64(), r.u64()]
   return { first, next, bytes, begunMs: begunMs === 0 ? undefined : begunMs }
 }
@@ -164,7 +165,7 @@ function malformed(): Fault<'feed/protocol'> {
 }
 
 /** Writes a message of a known length. */
-class Bytes {
+class MessageWriter {
   readonly #bytes: Uint8Array
   #at = 1
 
@@ -197,7 +198,7 @@ class Bytes {
   }
 }
 
-class Parse {
+class MessageReader {
   readonly #bytes: Uint8Array
   #at = 0
 

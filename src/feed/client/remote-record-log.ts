@@ -11,10 +11,10 @@ import { decodeFromHost, encodeToHost, type FromHost, type ToHost } from './feed
 import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
-import { textFrom } from '#net/handshake-codec.ts'
+import { decodePeerText } from '#net/handshake-codec.ts'
 import { FEED_HOST_VERSIONS } from '#net/versions.ts'
-import { greetHost, type GreetParts } from '#net/handshake.ts'
-import type { Call } from '#net/handshake-machine.ts'
+import { initiateHandshake, type HandshakeDeps } from '#net/handshake.ts'
+import type { ServiceRequest } from '#net/handshake-machine.ts'
 
 const CONNECT_TIMEOUT_MS = 5_000
 /** Time without any message, while a request other than a trim is pending, before `feed/lost`. */
@@ -25,7 +25,7 @@ const SILENT_CHECKS_MAX = 6
 /**
  * What a caller presents in the handshake. The `trim` service allows `trim` in addition to all other calls.
  */
-export type FeedCall = Omit<Call, 'versions'>
+export type FeedCredentials = Omit<ServiceRequest, 'versions'>
 
 /**
  * Connects to a feed host and performs the handshake. Callers retry after any of the Faults below, because a
@@ -35,22 +35,25 @@ export type FeedCall = Omit<Call, 'versions'>
  */
 export async function openRemoteRecordLog(
   address: string,
-  call: FeedCall,
-  parts: GreetParts & { readonly transport: Transport },
+  call: FeedCredentials,
+  deps: HandshakeDeps & { readonly transport: Transport },
 ): Promise<TrimmableLog> {
   try {
-    const connection = await parts.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
-    return await greetHost(
+    const connection = await deps.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
+    return await initiateHandshake(
       connection,
       { ...call, versions: FEED_HOST_VERSIONS },
-      { ...parts, take: ({ about }) => new Remote(address, textFrom(about), { ...parts, connection }) },
+      {
+        ...deps,
+        take: ({ about }) => new RemoteRecordLog(address, decodePeerText(about), { ...deps, connection }),
+      },
     )
   } catch (cause) {
     const code = faultCode(cause)
     if (code === undefined || code === 'net/unreachable') throw cause
-    const isRefused = code.startsWith('handshake/')
+    const isRejected = code.startsWith('handshake/')
     throw new Fault(
-      isRefused ? 'feed/rejected' : 'feed/lost',
+      isRejected ? 'feed/rejected' : 'feed/lost',
       `cannot open feed at ${address}: ${messageOf(cause)}`,
       { code },
       { cause },
@@ -60,8 +63,8 @@ export async function openRemoteRecordLog(
 
 interface Pending {
   readonly kind: ToHost['kind']
-  settle(answer: FromHost): void
-  fail(thrown: unknown): void
+  settle(response: FromHost): void
+  fail(error: unknown): void
 }
 
 interface Tail {
@@ -70,7 +73,7 @@ interface Tail {
   failure: unknown
 }
 
-class Remote implements TrimmableLog {
+class RemoteRecordLog implements TrimmableLog {
   readonly #address: string
   readonly #connection: Connection
   readonly #pending = new Map<number, Pending>()
@@ -96,21 +99,21 @@ class Remote implements TrimmableLog {
   }
 
   async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
-    return ((await this.#ask({ kind: 'append', records })) as FromHost & { kind: 'appended' }).positions
+    return ((await this.#request({ kind: 'append', records })) as FromHost & { kind: 'appended' }).positions
   }
   async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
-    return ((await this.#ask({ kind: 'read', from, maxBytes })) as FromHost & { kind: 'records' }).records
+    return ((await this.#request({ kind: 'read', from, maxBytes })) as FromHost & { kind: 'records' }).records
   }
   async bounds(): Promise<LogBounds> {
-    const { first, next } = (await this.#ask({ kind: 'bounds' })) as FromHost & { kind: 'bounds' }
+    const { first, next } = (await this.#request({ kind: 'bounds' })) as FromHost & { kind: 'bounds' }
     return { first, next }
   }
   async trim(before: number): Promise<LogBounds> {
-    const { first, next } = (await this.#ask({ kind: 'trim', before })) as FromHost & { kind: 'bounds' }
+    const { first, next } = (await this.#request({ kind: 'trim', before })) as FromHost & { kind: 'bounds' }
     return { first, next }
   }
   async segments(): Promise<readonly LogSegment[]> {
-    return ((await this.#ask({ kind: 'segments' })) as FromHost & { kind: 'segments' }).segments
+    return ((await this.#request({ kind: 'segments' })) as FromHost & { kind: 'segments' }).segments
   }
   async identity(): Promise<string> {
     return this.#identity
@@ -143,7 +146,7 @@ class Remote implements TrimmableLog {
     }
   }
 
-  #ask(message: Request): Promise<FromHost> {
+  #request(message: HostRequest): Promise<FromHost> {
     if (this.#lost !== undefined) return Promise.reject(this.#lost)
     const { promise, resolve, reject } = Promise.withResolvers<FromHost>()
     const id = ++this.#lastId
@@ -175,19 +178,19 @@ class Remote implements TrimmableLog {
       tail.wake()
       return
     }
-    const asked = this.#pending.get(message.id)
+    const pending = this.#pending.get(message.id)
     this.#pending.delete(message.id)
-    if (message.kind === 'failed') asked?.fail(new Fault(message.code, message.message))
-    else asked?.settle(message)
+    if (message.kind === 'failed') pending?.fail(new Fault(message.code, message.message))
+    else pending?.settle(message)
   }
 
   #onLost(cause: unknown): void {
     if (this.#lost !== undefined) return
     this.#nextCheck?.cancel()
-    const why = cause === undefined ? 'the host closed it' : messageOf(cause)
+    const reason = cause === undefined ? 'the host closed it' : messageOf(cause)
     this.#lost = new Fault(
       'feed/lost',
-      `lost connection to feed host at ${this.#address}: ${why}`,
+      `lost connection to feed host at ${this.#address}: ${reason}`,
       {},
       { cause },
     )
@@ -211,7 +214,7 @@ class Remote implements TrimmableLog {
   }
 }
 
-type Request = ToHost extends infer M ? (M extends ToHost ? Omit<M, 'id'> : never) : never
+type HostRequest = ToHost extends infer M ? (M extends ToHost ? Omit<M, 'id'> : never) : never
 
 export function bytesOf(records: readonly LogRecord[]): number {
   return records.reduce((sum, { bytes }) => sum + bytes.length, 0)

@@ -43,16 +43,16 @@ export function refFields({ number: n, hash: h }: BlockRef): { number: bigint; h
  * Converts a protobuf enum value to its name. Value 0 is "unspecified", so a name's value is its index in
  * `names` plus one.
  */
-export function name<T extends string>(names: readonly T[], value: number, what: string): T {
+export function enumName<T extends string>(names: readonly T[], value: number, what: string): T {
   const found = names[value - 1]
   if (found === undefined) throw malformed(`unknown ${what} ${value}`)
   return found
 }
 
 export function level(value: number): Level {
-  return name(LEVELS, value, 'level')
+  return enumName(LEVELS, value, 'level')
 }
 
-export function place<T extends string>(names: readonly T[], value: T): number {
+export function enumValue<T extends string>(names: readonly T[], value: T): number {
   return names.indexOf(value) + 1
 }

@@ -3,15 +3,15 @@ import type { Frame } from '#chain/block/frame.ts'
 import { blockDifference, receiptsDifference } from '#chain/block/verify-block.ts'
 import { toHex } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
-import type { WholeFrame } from '#feed/fork-choice/effects.ts'
+import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
 import { decodeFrame, frameDigestOf } from './frame.ts'
 import type { Compressor } from './section.ts'
 
 /** `digest` checks hashes, links and digests. `strict` also checks all roots of the header. */
-export type Verify = 'digest' | 'strict'
+export type VerifyMode = 'digest' | 'strict'
 
 /** The frame's identity from its feed records. */
-type NamedFrame = Omit<WholeFrame, 'producer'>
+type ExpectedFrame = Omit<CompleteFrame, 'producer'>
 
 export type FrameVerdict =
   | { readonly kind: 'good'; readonly frame: Frame }
@@ -25,28 +25,33 @@ export type FrameVerdict =
  */
 export function checkFrame(
   bytes: Uint8Array,
-  named: NamedFrame,
-  verify: Verify,
+  expected: ExpectedFrame,
+  verify: VerifyMode,
   compress: Compressor,
 ): FrameVerdict {
   const digest = frameDigestOf(bytes)
-  if (digest !== named.frameDigest)
-    return bad(`its bytes have the digest ${digest}, not ${named.frameDigest}`)
+  if (digest !== expected.frameDigest)
+    return bad(`its bytes have the digest ${digest}, not ${expected.frameDigest}`)
   let frame: Frame
   try {
     frame = decodeFrame(bytes, compress, 'covered')
-  } catch (thrown) {
-    return bad(messageOf(thrown)) // any error means a bad frame, because the bytes come from another process
+  } catch (error) {
+    return bad(messageOf(error)) // any error means a bad frame, because the bytes come from another process
   }
-  const why = notAsNamed(frame, named) ?? (verify === 'strict' ? notAsCommitted(frame) : undefined)
+  const why =
+    findIdentityMismatch(frame, expected) ?? (verify === 'strict' ? findRootMismatch(frame) : undefined)
   return why === undefined ? { kind: 'good', frame } : bad(why)
 }
 
-function notAsNamed({ block: { header }, deltaHash }: Frame, named: NamedFrame): string | undefined {
-  if (header.hash !== named.block.hash || header.number !== named.block.number)
+function findIdentityMismatch(
+  { block: { header }, deltaHash }: Frame,
+  expected: ExpectedFrame,
+): string | undefined {
+  if (header.hash !== expected.block.hash || header.number !== expected.block.number)
     return `it contains block ${header.number} ${header.hash}`
-  if (header.parentHash !== named.parent) return `its parent is ${header.parentHash}, not ${named.parent}`
-  return toHex(deltaHash) === named.deltaHash
+  if (header.parentHash !== expected.parent)
+    return `its parent is ${header.parentHash}, not ${expected.parent}`
+  return toHex(deltaHash) === expected.deltaHash
     ? undefined
     : 'its delta differs from the one in the feed records'
 }
@@ -56,7 +61,7 @@ function notAsNamed({ block: { header }, deltaHash }: Frame, named: NamedFrame):
  *
  * @returns a description of the first mismatch, or undefined if all match.
  */
-export function notAsCommitted({ block, receipts }: Frame): string | undefined {
+export function findRootMismatch({ block, receipts }: Frame): string | undefined {
   const difference = blockDifference(block) ?? receiptsDifference(block, receipts)
   return (
     difference && `${difference.field} is ${difference.computed}, but its header has ${difference.expected}`

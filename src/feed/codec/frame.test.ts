@@ -144,8 +144,8 @@ test('encodeFrame reproduces the recorded frame of schema 1 byte for byte', () =
   const sections = new Map<string, Uint8Array>()
   const remembering: Compressor = {
     codec: 'zstd',
-    expand(codec, data, rawLength) {
-      const raw = zstd.expand(codec, data, rawLength)
+    decompress(codec, data, rawLength) {
+      const raw = zstd.decompress(codec, data, rawLength)
       sections.set(toHex(raw), data)
       return raw
     },
@@ -158,11 +158,11 @@ test('decodeFrame rejects a flipped bit unless it has no effect', () => {
   const frame: Frame = { ...sample(utf8('payload')), before }
   const bytes = encodeFrame(frame, zstd)
   for (let at = 0; at < bytes.length; at++) {
-    const flipped = Uint8Array.from(bytes)
-    flipped[at] = (flipped[at] as number) ^ (1 << (at % 8))
+    const corrupted = Uint8Array.from(bytes)
+    corrupted[at] = (corrupted[at] as number) ^ (1 << (at % 8))
     let read: Frame
     try {
-      read = decodeFrame(flipped, zstd)
+      read = decodeFrame(corrupted, zstd)
     } catch {
       continue
     }
@@ -206,7 +206,7 @@ const level = fc.constantFrom(
   'hash' as const,
 )
 const bytes = fc.uint8Array({ maxLength: 64 })
-const living = fc.record(
+const startBlock = fc.record(
   {
     chainConfig: fc.string(),
     hashesBelow: fc.integer({ min: 0, max: 256 }).map((count) => new Uint8Array(32 * count)),
@@ -227,7 +227,7 @@ const body = fc.oneof(
       baseHeader: bytes,
       baseStateRoot: hash,
       settings: fc.record({ agree: fc.integer({ min: 1, max: 9 }) }),
-      living,
+      startBlock,
     },
     {
       requiredKeys: [
@@ -256,7 +256,7 @@ const body = fc.oneof(
   }),
   fc.record({
     ...{ kind: fc.constant('headEvent' as const), head: ref, checked: fc.constant([]) },
-    heardAtMs: fc.integer({ min: 1 }),
+    receivedAtMs: fc.integer({ min: 1 }),
   }),
   fc.record({
     kind: fc.constant('beat' as const),
@@ -284,7 +284,7 @@ const body = fc.oneof(
   fc.record({ kind: fc.constant('maintenanceRelease' as const), lease: fc.bigInt(0n, 2n ** 64n - 1n) }),
   fc.constant({ kind: 'schemaRaise' as const }),
   fc.constant({ kind: 'fence' as const, master: 'm1', from: 2 ** 40 }),
-  fc.record({ kind: fc.constant('rebase' as const), after: ref, base: ref, baseHeader: bytes, living }),
+  fc.record({ kind: fc.constant('rebase' as const), after: ref, base: ref, baseHeader: bytes, startBlock }),
 )
 const record: fc.Arbitrary<FeedRecord> = fc.record({
   schema: fc.integer({ min: RECORD_VERSIONS_READ.from, max: RECORD_VERSIONS_READ.to }),
@@ -320,7 +320,7 @@ test('decodeRecord rejects truncated or excess ancestor hashes of a start block'
   assert.ok(example?.body.kind === 'generation')
   for (const length of [31, 33, 257 * 32]) {
     const spoiled = { chainConfig: '{}', hashesBelow: new Uint8Array(length) }
-    const encoded = encodeRecord({ ...example, body: { ...example.body, living: spoiled } })
+    const encoded = encodeRecord({ ...example, body: { ...example.body, startBlock: spoiled } })
     assert.throws(() => decodeRecord(encoded), { code: 'codec/malformed' })
   }
 })
@@ -329,8 +329,8 @@ test('decodeRecord has distinct Faults for a newer schema, an unknown kind and r
   const code = (act: () => unknown): string => {
     try {
       act()
-    } catch (thrown) {
-      return (thrown as Fault).code
+    } catch (error) {
+      return (error as Fault).code
     }
     return 'nothing was thrown'
   }

@@ -17,7 +17,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { concatBytes, equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { FramePart } from '#feed/records/records.ts'
-import { fixed, level, malformed, name, place } from './convert.ts'
+import { fixed, level, malformed, enumName, enumValue } from './convert.ts'
 import {
   BeforeSectionSchema,
   type DeltaSection,
@@ -29,7 +29,7 @@ import {
   type Withdrawals,
 } from './gen/drover/feed/v1/feed_pb.js'
 import { create, fromBinary, toBinary } from './protobuf.ts'
-import { type Compressor, type Digests, openSection, packSection } from './section.ts'
+import { type Compressor, type DigestMode, openSection, packSection } from './section.ts'
 
 /** Maximum size of a part's data. It keeps a record below Kafka's default limit of 1 MB. */
 export const PART_BYTES_MAX = 900_000
@@ -44,8 +44,8 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
     create(FrameSchema, {
       header: block.header.rlp,
       deltaHash: frame.deltaHash,
-      source: place(SOURCES, frame.source),
-      level: place(LEVELS, frame.level),
+      source: enumValue(SOURCES, frame.source),
+      level: enumValue(LEVELS, frame.level),
       sendersClaimed: frame.senders === 'claimed',
       transactions: pack(
         toBinary(
@@ -82,7 +82,7 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
  *   `bytes`. Hashing the decompressed sections would take longer than the rest of the decoding.
  * @throws Fault codec/malformed, chain/*, compress/damaged
  */
-export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: Digests = 'check'): Frame {
+export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: DigestMode = 'check'): Frame {
   const message = parse(bytes)
   const delta = decodeDelta(
     fromBinary(DeltaSectionSchema, openSection(message.delta, 'delta', compressor, digests)),
@@ -95,7 +95,9 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
     ReceiptsSectionSchema,
     openSection(message.receipts, 'receipts', compressor, digests),
   )
-  const receipts = cut(receiptsSection.encoded, receiptsSection.lengths, 'receipts').map(decodeReceipt)
+  const receipts = splitByLengths(receiptsSection.encoded, receiptsSection.lengths, 'receipts').map(
+    decodeReceipt,
+  )
   if (receipts.length !== transactions.length)
     throw malformed(`${transactions.length} transactions and ${receipts.length} receipts`)
   return {
@@ -113,13 +115,13 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
       before: decodeBefore(openSection(message.before, 'values before', compressor, digests), delta),
     }),
     senders: message.sendersClaimed ? 'claimed' : 'recovered',
-    source: name(SOURCES, message.source, 'source'),
+    source: enumName(SOURCES, message.source, 'source'),
     level: level(message.level),
   }
 }
 
 /** The identity of a frame, which each of its parts contains. */
-export interface FrameName {
+export interface FrameIdentity {
   readonly block: BlockRef
   readonly parent: BlockHash
   readonly deltaHash: Hex
@@ -131,7 +133,7 @@ export interface FrameName {
  * in this order.
  */
 export function splitFrame(
-  { block, parent, deltaHash: delta, level: proven, bytes }: FrameName & { readonly bytes: Uint8Array },
+  { block, parent, deltaHash: delta, level: proven, bytes }: FrameIdentity & { readonly bytes: Uint8Array },
   partBytesMax: number = PART_BYTES_MAX,
 ): FramePart[] {
   const frameDigest = frameDigestOf(bytes)
@@ -165,13 +167,13 @@ function parse(bytes: Uint8Array): FrameMessage {
 function decodeTransactions(
   message: FrameMessage,
   compressor: Compressor,
-  digests: Digests,
+  digests: DigestMode,
 ): { transactions: Transaction[]; senders: Uint8Array[] } {
   const section = fromBinary(
     TransactionsSectionSchema,
     openSection(message.transactions, 'transactions', compressor, digests),
   )
-  const transactions = cut(section.raw, section.lengths, 'transactions').map(decodeTransaction)
+  const transactions = splitByLengths(section.raw, section.lengths, 'transactions').map(decodeTransaction)
   fixed(section.senders, 20 * transactions.length, 'senders')
   fixed(section.hashes, 32 * transactions.length, 'transaction hashes')
   for (const [i, { hash }] of transactions.entries()) {
@@ -181,7 +183,7 @@ function decodeTransactions(
   return { transactions, senders: transactions.map((_, i) => section.senders.subarray(20 * i, 20 * i + 20)) }
 }
 
-function cut(bytes: Uint8Array, lengths: readonly number[], what: string): Uint8Array[] {
+function splitByLengths(bytes: Uint8Array, lengths: readonly number[], what: string): Uint8Array[] {
   let at = 0
   const pieces = lengths.map((length) => bytes.subarray(at, (at += length)))
   if (at !== bytes.length)

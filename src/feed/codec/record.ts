@@ -7,17 +7,28 @@ import { LEVELS } from '#chain/block/frame.ts'
 import { bigintFrom, bigintTo, fromHex, trimZeros } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import {
-  type Beat,
+  type Heartbeat,
   type FeedRecord,
   type FramePart,
   type Generation,
   type HeadEvent,
-  type LivingBase,
+  type StartBlock,
   PHASES,
   type Rebase,
   type RecordBody,
 } from '#feed/records/records.ts'
-import { digest, fixed, hash, level, malformed, name, number, place, ref, refFields } from './convert.ts'
+import {
+  digest,
+  fixed,
+  hash,
+  level,
+  malformed,
+  enumName,
+  number,
+  enumValue,
+  ref,
+  refFields,
+} from './convert.ts'
 import {
   type HeadEvent as HeadEventMessage,
   type ScheduledFork as ForkMessage,
@@ -28,7 +39,7 @@ import {
 } from './gen/drover/feed/v1/feed_pb.js'
 import { create, fromBinary, toBinary } from './protobuf.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_READ } from '#net/versions.ts'
-import { FORK_KEY, type ToldFork } from '#chain/fork/rules.ts'
+import { FORK_KEY, type AnnouncedFork } from '#chain/fork/rules.ts'
 
 /** On the wire, a record's kind is the name of its body field. */
 const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
@@ -105,7 +116,7 @@ function encodeBody(body: RecordBody): { case: NonNullable<BodyMessage['case']>;
     case 'headEvent':
       return { case: 'headEvent', value: encodeHeadEvent(body) }
     case 'beat':
-      return { case: 'heartbeat', value: encodeBeat(body) }
+      return { case: 'heartbeat', value: encodeHeartbeat(body) }
     case 'maintenanceLease': {
       const { lease, client, reason, others, alarmAfterMs, override } = body
       const value = {
@@ -158,7 +169,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
           agree: value.settings?.masterQuorum ?? 1,
           ...(value.settings?.allowRewind && { goesBack: true }),
         },
-        ...(value.startBlock && { living: decodeLiving(value.startBlock) }),
+        ...(value.startBlock && { startBlock: decodeStartBlock(value.startBlock) }),
       }
     }
     case 'framePart':
@@ -168,29 +179,29 @@ function decodeKnown(body: BodyMessage): RecordBody {
       return {
         kind: 'headEvent',
         head: ref(value.head, 'head'),
-        ...marksOf(value),
+        ...decodeFinality(value),
         checked: value.checked.map((entry) => ({
           block: ref(entry.block, 'a checked block'),
           deltaHash: digest(entry.deltaHash, 'delta hash'),
           level: level(entry.level),
         })),
         ...(value.clientId !== '' && { client: value.clientId }),
-        ...(value.receivedAtMs > 0n && { heardAtMs: Number(value.receivedAtMs) }),
+        ...(value.receivedAtMs > 0n && { receivedAtMs: Number(value.receivedAtMs) }),
       }
     }
     case 'heartbeat': {
       const { value } = body
       return {
         kind: 'beat',
-        phase: name(PHASES, value.phase, 'phase'),
+        phase: enumName(PHASES, value.phase, 'phase'),
         head: ref(value.head, 'head'),
         client: {
           ...{ id: value.clientId, version: value.clientVersion },
           ...(value.clientEnode !== '' && { enode: value.clientEnode }),
         },
-        ...(value.forks.length > 0 && { forks: value.forks.slice(-BEAT_FORKS_MAX).map(decodeFork) }),
+        ...(value.forks.length > 0 && { forks: value.forks.slice(-HEARTBEAT_FORKS_MAX).map(decodeFork) }),
         ...(value.startBlockNumber !== undefined && {
-          livingFrom: number(value.startBlockNumber, 'start block'),
+          startBlockNumber: number(value.startBlockNumber, 'start block'),
         }),
         ...(value.readPosition !== undefined && { readTo: number(value.readPosition, 'read position') }),
       }
@@ -230,26 +241,34 @@ function encodeGeneration(body: Generation): object {
     baseHeader: body.baseHeader,
     baseStateRoot: fromHex(body.baseStateRoot),
     settings: { masterQuorum: body.settings.agree, allowRewind: body.settings.goesBack === true },
-    ...(body.living && { startBlock: encodeLiving(body.living) }),
+    ...(body.startBlock && { startBlock: encodeStartBlock(body.startBlock) }),
   }
 }
 
-function encodeLiving(living: LivingBase): object {
-  return { chainConfig: living.chainConfig, ancestorHashes: living.hashesBelow, ...marksFields(living) }
+function encodeStartBlock(startBlock: StartBlock): object {
+  return {
+    chainConfig: startBlock.chainConfig,
+    ancestorHashes: startBlock.hashesBelow,
+    ...finalityFields(startBlock),
+  }
 }
 
-function decodeLiving({ chainConfig, ancestorHashes: hashesBelow, ...marks }: StartBlockMessage): LivingBase {
+function decodeStartBlock({
+  chainConfig,
+  ancestorHashes: hashesBelow,
+  ...finality
+}: StartBlockMessage): StartBlock {
   if (hashesBelow.length % 32 !== 0 || hashesBelow.length > 32 * HASHES_BELOW_MAX)
     throw malformed(`the hashes below the base are ${hashesBelow.length} bytes`)
-  return { chainConfig, hashesBelow, ...marksOf(marks) }
+  return { chainConfig, hashesBelow, ...decodeFinality(finality) }
 }
 
-function encodeRebase({ after, base, baseHeader, living, client = '' }: Rebase): object {
+function encodeRebase({ after, base, baseHeader, startBlock, client = '' }: Rebase): object {
   return {
     previousHead: refFields(after),
     base: refFields(base),
     baseHeader,
-    startBlock: encodeLiving(living),
+    startBlock: encodeStartBlock(startBlock),
     clientId: client,
   }
 }
@@ -258,7 +277,7 @@ function decodeRebase({ previousHead, base, baseHeader, startBlock, clientId }: 
   if (startBlock === undefined) throw malformed('rebase has no start block data')
   return {
     ...{ kind: 'rebase', after: ref(previousHead, 'head before the gap'), base: ref(base, 'base') },
-    ...{ baseHeader, living: decodeLiving(startBlock) },
+    ...{ baseHeader, startBlock: decodeStartBlock(startBlock) },
     ...(clientId !== '' && { client: clientId }),
   }
 }
@@ -269,7 +288,7 @@ function encodePart(body: FramePart): object {
     parent: fromHex(body.parent),
     frameDigest: fromHex(body.frameDigest),
     deltaHash: fromHex(body.deltaHash),
-    level: place(LEVELS, body.level),
+    level: enumValue(LEVELS, body.level),
     index: body.index,
     count: body.count,
     data: body.bytes,
@@ -295,37 +314,37 @@ function decodePart(value: Extract<BodyMessage, { case: 'framePart' }>['value'])
 function encodeHeadEvent(body: HeadEvent): object {
   return {
     head: refFields(body.head),
-    ...marksFields(body),
+    ...finalityFields(body),
     checked: body.checked.map((entry) => ({
       block: refFields(entry.block),
       deltaHash: fromHex(entry.deltaHash),
-      level: place(LEVELS, entry.level),
+      level: enumValue(LEVELS, entry.level),
     })),
     clientId: body.client ?? '',
-    receivedAtMs: BigInt(body.heardAtMs ?? 0),
+    receivedAtMs: BigInt(body.receivedAtMs ?? 0),
   }
 }
 
 /** Encodes the safe and finalized heads. A client without finality reports neither. */
-function marksFields({ safe, finalized }: Pick<HeadEvent, 'safe' | 'finalized'>): object {
+function finalityFields({ safe, finalized }: Pick<HeadEvent, 'safe' | 'finalized'>): object {
   return { ...(safe && { safe: refFields(safe) }), ...(finalized && { finalized: refFields(finalized) }) }
 }
 
-function marksOf({ safe, finalized }: Pick<HeadEventMessage, 'safe' | 'finalized'>) {
+function decodeFinality({ safe, finalized }: Pick<HeadEventMessage, 'safe' | 'finalized'>) {
   return {
     ...(safe && { safe: ref(safe, 'safe') }),
     ...(finalized && { finalized: ref(finalized, 'finalized') }),
   }
 }
 
-function encodeBeat(body: Beat): object {
+function encodeHeartbeat(body: Heartbeat): object {
   return {
-    phase: place(PHASES, body.phase),
+    phase: enumValue(PHASES, body.phase),
     head: refFields(body.head),
     clientId: body.client.id,
     clientVersion: body.client.version,
     clientEnode: body.client.enode ?? '',
-    ...(body.livingFrom !== undefined && { startBlockNumber: BigInt(body.livingFrom) }),
+    ...(body.startBlockNumber !== undefined && { startBlockNumber: BigInt(body.startBlockNumber) }),
     ...(body.readTo !== undefined && { readPosition: BigInt(body.readTo) }),
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRefused = false }) => ({
       ...{ key, activation: BigInt(at), value, unsupported: isRefused },
@@ -338,9 +357,9 @@ function encodeBeat(body: Beat): object {
   }
 }
 
-const BEAT_FORKS_MAX = 64
+const HEARTBEAT_FORKS_MAX = 64
 
-function decodeFork({ key, activation: at, value, unsupported, ...blob }: ForkMessage): ToldFork {
+function decodeFork({ key, activation: at, value, unsupported, ...blob }: ForkMessage): AnnouncedFork {
   if (!FORK_KEY.test(key) || at === 0n) throw malformed('heartbeat contains an invalid fork')
   const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
   return {

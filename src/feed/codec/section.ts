@@ -15,7 +15,7 @@ export interface Compressor {
   readonly codec: 'zstd' | 'stored'
   compress(raw: Uint8Array): Uint8Array
   /** Decompresses `bytes`. @throws if the result is not exactly `rawLength` bytes long */
-  expand(codec: 'zstd' | 'stored', bytes: Uint8Array, rawLength: number): Uint8Array
+  decompress(codec: 'zstd' | 'stored', bytes: Uint8Array, rawLength: number): Uint8Array
 }
 
 /**
@@ -37,7 +37,7 @@ export function packSection(raw: Uint8Array, compressor: Compressor): Omit<Secti
  * `check`: compare the section's own digest. `covered`: skip it, because the digest of the whole frame was
  * already checked.
  */
-export type Digests = 'check' | 'covered'
+export type DigestMode = 'check' | 'covered'
 
 /**
  * Decompresses a section and, if `digests` is `check`, verifies its digest.
@@ -48,7 +48,7 @@ export function openSection(
   section: Section | undefined,
   what: string,
   compressor: Compressor,
-  digests: Digests,
+  digests: DigestMode,
 ): Uint8Array {
   if (section === undefined) throw malformed(`the frame has no section for ${what}`)
   const { codec, rawLength } = section
@@ -56,7 +56,7 @@ export function openSection(
     throw malformed(`the ${what} are compressed with "${codec}", an unknown codec`)
   if (rawLength > SECTION_BYTES_MAX)
     throw malformed(`the ${what} have ${rawLength} bytes, more than the limit of ${SECTION_BYTES_MAX}`)
-  const raw = compressor.expand(codec, section.data, rawLength)
+  const raw = compressor.decompress(codec, section.data, rawLength)
   if (digests === 'check' && !equalBytes(keccak256(raw), section.digest))
     throw malformed(`the ${what} do not have the digest in the frame`)
   return raw

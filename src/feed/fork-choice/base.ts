@@ -5,37 +5,37 @@
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { FeedEffect } from './effects.ts'
-import type { FeedRecord, Generation, LivingBase, Rebase } from '#feed/records/records.ts'
+import type { FeedRecord, Generation, StartBlock, Rebase } from '#feed/records/records.ts'
 import { type FeedState, UNDISPUTED } from './machine-state.ts'
 import { othersServe } from './ranking.ts'
 import { BlockTree } from './tree.ts'
 import { voteForBase } from './disputes/agreement.ts'
 
-export interface Born {
+export interface MachineState {
   readonly state: FeedState
   readonly tree: BlockTree
 }
 
-export function bornAt(
+export function initialState(
   { cluster, schema }: FeedRecord,
-  { base, genesisHash, living, settings }: Generation,
-): Born {
+  { base, genesisHash, startBlock, settings }: Generation,
+): MachineState {
   // Block 0 represents "no safe or finalized block yet", because no client reports it as either.
   const none = { number: 0, hash: genesisHash }
   const state: FeedState = {
     cluster,
-    livingFrom: living === undefined ? null : base.number,
+    startBlockNumber: startBlock === undefined ? null : base.number,
     goesBack: settings.goesBack === true,
     agree: settings.agree,
     ...UNDISPUTED,
     schema,
     head: base,
-    ...marksAt(base, living, { safe: none, finalized: none }),
+    ...finalityAt(base, startBlock, { safe: none, finalized: none }),
     floor: base,
     leader: undefined,
     highest: base.number,
     producers: new Map(),
-    firstWords: [],
+    firstFrames: [],
   }
   return { state, tree: new BlockTree([base], []) }
 }
@@ -46,24 +46,24 @@ export function bornAt(
  */
 export function mayRebase(state: FeedState, producer: string): boolean {
   if (state.dispute !== undefined) return false
-  return state.livingFrom !== null && !othersServe(state, producer)
+  return state.startBlockNumber !== null && !othersServe(state, producer)
 }
 
 /**
  * Applies a rebase record. Several masters may write one for the same gap. The first one moves the head, so
  * the rest are ignored.
  */
-export function beginAgain({ state, tree }: Born, producer: string, rebase: Rebase): FeedEffect[] {
-  const { after, base, living } = rebase
+export function applyRebase({ state, tree }: MachineState, producer: string, rebase: Rebase): FeedEffect[] {
+  const { after, base, startBlock } = rebase
   if (!mayRebase(state, producer) || !sameBlock(after, state.head) || base.number <= state.highest) return []
   if (state.agree > 1 && !voteForBase(state, producer, rebase)) return []
-  Object.assign(state, marksAt(base, living, state))
+  Object.assign(state, finalityAt(base, startBlock, state))
   state.head = base
   state.floor = base
-  state.livingFrom = base.number
+  state.startBlockNumber = base.number
   state.highest = base.number
   state.leader = undefined
-  state.firstWords = []
+  state.firstFrames = []
   state.voidFrom = undefined
   for (const each of state.producers.values())
     Object.assign(each, { event: undefined, unfinished: undefined })
@@ -71,15 +71,15 @@ export function beginAgain({ state, tree }: Born, producer: string, rebase: Reba
   return [{ kind: 'rebased', rebase }]
 }
 
-type Marks = Pick<FeedState, 'safe' | 'finalized'>
+type Finality = Pick<FeedState, 'safe' | 'finalized'>
 
 /** Returns the client's safe and finalized heads, or the previous ones if those are higher. */
-function marksAt(base: BlockRef, living: LivingBase | undefined, before: Marks): Marks {
+function finalityAt(base: BlockRef, startBlock: StartBlock | undefined, before: Finality): Finality {
   // The client may have advanced while its master read the safe and finalized heads. The base is then below
   // them, so it is safe or finalized too.
-  const upToBase = (mark: BlockRef): BlockRef => (mark.number < base.number ? mark : base)
-  const finalized = higher(before.finalized, upToBase(living?.finalized ?? before.finalized))
-  const safe = higher(before.safe, upToBase(living?.safe ?? before.safe))
+  const upToBase = (block: BlockRef): BlockRef => (block.number < base.number ? block : base)
+  const finalized = higher(before.finalized, upToBase(startBlock?.finalized ?? before.finalized))
+  const safe = higher(before.safe, upToBase(startBlock?.safe ?? before.safe))
   return { safe: higher(finalized, safe), finalized }
 }
 

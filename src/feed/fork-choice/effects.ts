@@ -5,7 +5,7 @@ import type { Hex } from '#lib/bytes.ts'
 import type { Generation, Rebase } from '#feed/records/records.ts'
 
 /** The identity of a complete frame, without its content. */
-export interface WholeFrame {
+export interface CompleteFrame {
   readonly block: BlockRef
   readonly parent: BlockHash
   readonly producer: string
@@ -25,7 +25,7 @@ export type FeedEffect =
    * The producer's kept parts form the first complete frame of a block. Store the frame in the side-chain
    * store and drop the parts.
    */
-  | { readonly kind: 'frameComplete'; readonly frame: WholeFrame }
+  | { readonly kind: 'frameComplete'; readonly frame: CompleteFrame }
   /**
    * The cluster's head moved. Undo blocks newest first, then apply blocks oldest first. All frames to apply
    * are complete.

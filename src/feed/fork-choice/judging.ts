@@ -7,15 +7,15 @@
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Alarm, FeedEffect } from './effects.ts'
-import type { FeedState, KeptEvent, ProducerState } from './machine-state.ts'
+import type { FeedState, StoredHeadEvent, ProducerState } from './machine-state.ts'
 import { type BlockTree, keptAbove, KEPT_BLOCKS, type Joined } from './tree.ts'
-import { unagreed } from './disputes/agreement.ts'
+import { blocksAwaitingVotes } from './disputes/agreement.ts'
 
 /**
  * The leader counts as down once another master has sent this many heartbeats since the leader's last record.
  * Counting heartbeats makes the decision independent of clocks.
  */
-export const GONE_AFTER_BEATS = 3
+export const DOWN_AFTER_HEARTBEATS = 3
 /** Rule 4d: a branch this far above the highest head so far wins, from any producer. */
 const CLEARLY_AHEAD = 2
 
@@ -23,16 +23,16 @@ const CLEARLY_AHEAD = 2
  * Evaluates a head event and returns its effects. Returns undefined during a dispute, and while frames
  * between the event's head and the canonical chain are missing or lack votes; the event then stays parked.
  */
-export function judge(
+export function evaluateHeadEvent(
   state: FeedState,
   tree: BlockTree,
   id: string,
-  event: KeptEvent,
+  event: StoredHeadEvent,
 ): FeedEffect[] | undefined {
   if (state.dispute !== undefined) return undefined
   // Below the start block there are no frames to distinguish an ancestor of H from another branch, so the
   // block counts as an ancestor.
-  if (event.head.number < (state.livingFrom ?? 0)) return [] // 2
+  if (event.head.number < (state.startBlockNumber ?? 0)) return [] // 2
   const path = tree.pathDown(event.head, state.voidFrom)
   if (path.kind === 'broken') {
     if (path.missing.number > keptAbove(state.floor.number, state.highest)) return undefined
@@ -43,14 +43,14 @@ export function judge(
     )
   }
   if (path.at.number < state.floor.number && path.blocks.length > 0) return alarm(conflict(state, id, event)) // 1
-  const lackingVotes = unagreed(state)
+  const lackingVotes = blocksAwaitingVotes(state)
   if (path.blocks.some(({ hash }) => lackingVotes.has(hash))) return undefined
   // After a fence the head never moves back, and no void block is finalized.
   if (state.voidFrom !== undefined && event.head.number < state.head.number) return []
   const effects: FeedEffect[] = []
-  if (path.blocks.length > 0 ? wins(state, tree, id, event, path) : isSetBack(state, id, event))
+  if (path.blocks.length > 0 ? wins(state, tree, id, event, path) : isRewind(state, id, event))
     effects.push(move(state, tree, id, event, path))
-  effects.push(...marks(state, tree, event)) // even if the head did not move
+  effects.push(...updateFinality(state, tree, event)) // even if the head did not move
   return effects
 }
 
@@ -58,12 +58,12 @@ export function judge(
  * Checks whether the leader is down: there is none, its phase is not `serving`, or another master has sent
  * three heartbeats since its last record.
  */
-export function isGone({ leader: id, producers }: FeedState): boolean {
+export function isLeaderDown({ leader: id, producers }: FeedState): boolean {
   const leader = id === undefined ? undefined : producers.get(id)
   if (leader?.phase !== 'serving') return true
   return [...producers.values()].some(
-    ({ lastBeats: [thirdLast], lastBeats }) =>
-      lastBeats.length === GONE_AFTER_BEATS && (thirdLast as number) > leader.lastPosition,
+    ({ lastHeartbeats: [thirdLast], lastHeartbeats }) =>
+      lastHeartbeats.length === DOWN_AFTER_HEARTBEATS && (thirdLast as number) > leader.lastPosition,
   )
 }
 
@@ -71,7 +71,7 @@ function isBelowFinal(state: FeedState, missing: BlockRef): boolean {
   return missing.number <= state.floor.number && missing.number > state.highest - KEPT_BLOCKS
 }
 
-function conflict({ floor }: FeedState, producer: string, { head }: KeptEvent): Alarm {
+function conflict({ floor }: FeedState, producer: string, { head }: StoredHeadEvent): Alarm {
   return { code: 'conflictsWithFinalized', producer, head, finalized: floor }
 }
 
@@ -83,19 +83,19 @@ function alarm(what: Alarm): FeedEffect[] {
  * Rule 2: a user has rewound the leader's client to an ancestor of H, which only dev nodes allow. That
  * block's children must still be retained, or the head could never leave it.
  */
-function isSetBack(state: FeedState, id: string, { head }: KeptEvent): boolean {
+function isRewind(state: FeedState, id: string, { head }: StoredHeadEvent): boolean {
   if (!state.goesBack || id !== state.leader) return false
   return head.number >= keptAbove(state.floor.number, state.highest) && head.number < state.head.number
 }
 
-function wins(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, path: Joined): boolean {
+function wins(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent, path: Joined): boolean {
   const { head } = event
   if (state.voidFrom !== undefined) return true
   if (sameBlock(path.at, state.head)) return true // 3
   return (
     finalizesAnother(state, tree, event, path) || // 4a
     id === state.leader || // 4b
-    (head.number > state.head.number && isGone(state)) || // 4c
+    (head.number > state.head.number && isLeaderDown(state)) || // 4c
     head.number >= state.highest + CLEARLY_AHEAD // 4d
   )
 }
@@ -104,7 +104,7 @@ function wins(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, p
 function finalizesAnother(
   state: FeedState,
   tree: BlockTree,
-  { finalized }: KeptEvent,
+  { finalized }: StoredHeadEvent,
   path: Joined,
 ): boolean {
   if (finalized === undefined || finalized.number <= state.floor.number || tree.isCanonical(finalized))
@@ -112,7 +112,13 @@ function finalizesAnother(
   return path.blocks.some((block) => sameBlock(block, finalized))
 }
 
-function move(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, path: Joined): FeedEffect {
+function move(
+  state: FeedState,
+  tree: BlockTree,
+  id: string,
+  event: StoredHeadEvent,
+  path: Joined,
+): FeedEffect {
   const { head: from, voidFrom } = state
   const undo = tree.switchTo(path, from, voidFrom)
   if (voidFrom !== undefined) state.revision++
@@ -132,7 +138,7 @@ function move(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, p
   }
 }
 
-function marks(state: FeedState, tree: BlockTree, event: KeptEvent): FeedEffect[] {
+function updateFinality(state: FeedState, tree: BlockTree, event: StoredHeadEvent): FeedEffect[] {
   const { safe, finalized } = state
   // Clients are trusted for blocks below the base, for which the feed has no frames. The safe and finalized
   // heads are below the floor only while the floor is the base.
@@ -155,7 +161,7 @@ function marks(state: FeedState, tree: BlockTree, event: KeptEvent): FeedEffect[
 }
 
 /** Returns the producers whose latest event has not been evaluated yet, in feed order. */
-export function parked(state: FeedState): [string, NonNullable<ProducerState['event']>][] {
+export function parkedEvents(state: FeedState): [string, NonNullable<ProducerState['event']>][] {
   return [...state.producers]
     .flatMap(([id, { event }]): [string, NonNullable<ProducerState['event']>][] =>
       event && !event.judged ? [[id, event]] : [],

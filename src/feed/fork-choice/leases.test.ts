@@ -12,8 +12,8 @@ function feed() {
   const leases = new Leases()
   let position = 0
   let highest = 0
-  const say = (producer: string, body: RecordBody): LeaseEffect[] =>
-    leases.take(
+  const append = (producer: string, body: RecordBody): LeaseEffect[] =>
+    leases.step(
       ++position,
       { schema: 1, cluster: 'test', producer, epoch: 1, incarnation: 1n, sequence: position, body },
       highest,
@@ -21,20 +21,20 @@ function feed() {
   return {
     leases,
     grow: (to: number) => (highest = to),
-    beat: (master: string, phase: Phase, { head = highest, client = `c${master.slice(1)}` } = {}) =>
-      say(master, {
+    heartbeat: (master: string, phase: Phase, { head = highest, client = `c${master.slice(1)}` } = {}) =>
+      append(master, {
         kind: 'beat',
         phase,
         head: { number: head, hash: HASH },
         client: { id: client, version: 'x' },
       }),
     ask: (master: string, lease: bigint, more: Partial<MaintenanceLease> = {}) =>
-      say(master, {
+      append(master, {
         kind: 'maintenanceLease',
         ...{ lease, client: `c${master.slice(1)}`, reason: 'compaction', others: 1 },
         ...{ alarmAfterMs: 60_000, override: false, ...more },
       }),
-    release: (master: string, lease: bigint) => say(master, { kind: 'maintenanceRelease', lease }),
+    release: (master: string, lease: bigint) => append(master, { kind: 'maintenanceRelease', lease }),
   }
 }
 
@@ -43,49 +43,49 @@ const whyOf = ([effect]: readonly LeaseEffect[]): string | undefined =>
   effect?.kind === 'refused' ? effect.why : undefined
 
 test('Leases grants one client at a time, and the next once the first serves again', () => {
-  const { beat, ask, leases } = feed()
-  for (const master of ['m1', 'm2']) beat(master, 'serving')
-  beat('m1', 'maintaining')
+  const { heartbeat, ask, leases } = feed()
+  for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
+  heartbeat('m1', 'maintaining')
   assert.deepEqual(kinds(ask('m1', 1n)), ['granted'])
   assert.match(whyOf(ask('m2', 2n)) ?? '', /^m1 is under maintenance since position 4 \(compaction\)/)
-  beat('m1', 'maintaining')
-  beat('m1', 'syncing')
+  heartbeat('m1', 'maintaining')
+  heartbeat('m1', 'syncing')
   assert.equal(leases.open().length, 1)
-  const [ended] = beat('m1', 'serving')
+  const [ended] = heartbeat('m1', 'serving')
   assert.ok(ended?.kind === 'ended' && ended.by === 'serving')
-  beat('m2', 'maintaining')
+  heartbeat('m2', 'maintaining')
   assert.deepEqual(kinds(ask('m2', 3n)), ['granted'])
 })
 
 test('Leases rejects a request and names the clients that are behind, silent or not serving', () => {
-  const { beat, ask, grow } = feed()
+  const { heartbeat, ask, grow } = feed()
   assert.equal(
     whyOf(ask('m1', 1n)),
     'no other client is available: 1 must keep serving during the maintenance',
   )
-  beat('m1', 'serving')
-  beat('m2', 'syncing')
+  heartbeat('m1', 'serving')
+  heartbeat('m2', 'syncing')
   assert.equal(whyOf(ask('m1', 2n)), 'm2 is syncing: try again later')
   grow(20)
-  beat('m2', 'serving', { head: 6 })
+  heartbeat('m2', 'serving', { head: 6 })
   assert.equal(whyOf(ask('m1', 3n)), 'm2 is 14 blocks behind: try again later')
-  beat('m2', 'serving')
-  for (let i = 0; i < 3; i++) beat('m1', 'serving')
+  heartbeat('m2', 'serving')
+  for (let i = 0; i < 3; i++) heartbeat('m1', 'serving')
   assert.equal(whyOf(ask('m1', 4n)), 'm2 is silent: try again later')
 })
 
 test('Leases counts masters that share a client as one', () => {
-  const { beat, ask } = feed()
-  for (const master of ['m1', 'm2']) beat(master, 'serving', { client: 'shared' })
+  const { heartbeat, ask } = feed()
+  for (const master of ['m1', 'm2']) heartbeat(master, 'serving', { client: 'shared' })
   assert.match(whyOf(ask('m1', 1n, { client: 'shared' })) ?? '', /no other client/)
-  beat('m3', 'serving')
+  heartbeat('m3', 'serving')
   assert.deepEqual(kinds(ask('m1', 2n, { client: 'shared' })), ['granted'])
   assert.match(whyOf(ask('m3', 3n)) ?? '', /^m1 is under maintenance/)
 })
 
 test('an operator can override a rejection and release an abandoned lease', () => {
-  const { beat, ask, release, leases } = feed()
-  beat('m1', 'serving')
+  const { heartbeat, ask, release, leases } = feed()
+  heartbeat('m1', 'serving')
   assert.deepEqual(kinds(ask('m1', 1n, { override: true })), ['granted', 'alone'])
   const [ended] = release('m2', 1n)
   assert.ok(ended?.kind === 'ended' && ended.by === 'operator')
@@ -94,19 +94,19 @@ test('an operator can override a rejection and release an abandoned lease', () =
 })
 
 test('Leases raises one alarm each time the only other client is lost', () => {
-  const { beat, ask } = feed()
-  for (const master of ['m1', 'm2']) beat(master, 'serving')
+  const { heartbeat, ask } = feed()
+  for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
   ask('m1', 1n)
-  assert.deepEqual(kinds(beat('m2', 'syncing')), ['alone'])
-  assert.deepEqual(kinds(beat('m2', 'syncing')), [])
-  assert.deepEqual(kinds(beat('m2', 'serving')), [])
-  for (let i = 0; i < 2; i++) assert.deepEqual(kinds(beat('m1', 'maintaining')), [])
-  assert.deepEqual(kinds(beat('m1', 'maintaining')), ['alone'], 'three heartbeats since its last record')
+  assert.deepEqual(kinds(heartbeat('m2', 'syncing')), ['alone'])
+  assert.deepEqual(kinds(heartbeat('m2', 'syncing')), [])
+  assert.deepEqual(kinds(heartbeat('m2', 'serving')), [])
+  for (let i = 0; i < 2; i++) assert.deepEqual(kinds(heartbeat('m1', 'maintaining')), [])
+  assert.deepEqual(kinds(heartbeat('m1', 'maintaining')), ['alone'], 'three heartbeats since its last record')
 })
 
 test('Leases treats a record that was appended twice as one lease', () => {
-  const { beat, ask, release } = feed()
-  for (const master of ['m1', 'm2']) beat(master, 'serving')
+  const { heartbeat, ask, release } = feed()
+  for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
   ask('m1', 1n)
   assert.deepEqual(ask('m1', 1n), [])
   release('m1', 1n)
@@ -127,7 +127,7 @@ test('without an override, Leases never lets two clients stall at once, nor the 
   })
   fc.assert(
     fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
-      const { leases, beat, ask, release, grow } = feed()
+      const { leases, heartbeat, ask, release, grow } = feed()
       const newest = new Map<string, { phase: string; head: number }>()
       let highest = 0
       let id = 0n
@@ -137,7 +137,7 @@ test('without an override, Leases never lets two clients stall at once, nor the 
         else if (what !== 'ask') {
           const head = Math.max(0, highest - behind)
           newest.set(master, { phase: what, head })
-          beat(master, what as Phase, { head, client: client(master) })
+          heartbeat(master, what as Phase, { head, client: client(master) })
         } else {
           const before = leases.open().length
           const granted = ask(master, ++id, { client: client(master) }).some(({ kind }) => kind === 'granted')

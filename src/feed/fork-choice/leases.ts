@@ -8,7 +8,7 @@
  * by an operator's command. It never expires.
  */
 import type { FeedRecord, MaintenanceLease, Phase } from '#feed/records/records.ts'
-import { GONE_AFTER_BEATS } from './judging.ts'
+import { DOWN_AFTER_HEARTBEATS } from './judging.ts'
 
 /**
  * A client more than this many blocks behind the highest head does not count as serving. With short block
@@ -43,7 +43,7 @@ interface Master {
   phase: Phase | undefined
   head: number
   lastPosition: number
-  lastBeats: number[]
+  lastHeartbeats: number[]
 }
 
 /** The whole state, as plain data. */
@@ -86,7 +86,7 @@ export class Leases {
    *
    * @param highest number of the cluster's head
    */
-  take(position: number, record: FeedRecord, highest: number): LeaseEffect[] {
+  step(position: number, record: FeedRecord, highest: number): LeaseEffect[] {
     const { producer: id, body } = record
     const master = this.#master(id)
     master.lastPosition = position
@@ -95,7 +95,7 @@ export class Leases {
         master.phase = body.phase
         master.client = body.client.id
         master.head = body.head.number
-        master.lastBeats = [...master.lastBeats.slice(1 - GONE_AFTER_BEATS), position]
+        master.lastHeartbeats = [...master.lastHeartbeats.slice(1 - DOWN_AFTER_HEARTBEATS), position]
         break
       case 'headEvent':
         master.head = body.head.number
@@ -104,7 +104,7 @@ export class Leases {
         master.client = body.client
         break
     }
-    return [...this.#effectsOf(position, record, highest), ...this.#lonely(highest)]
+    return [...this.#effectsOf(position, record, highest), ...this.#checkRedundancy(highest)]
   }
 
   open(): readonly OpenLease[] {
@@ -114,7 +114,7 @@ export class Leases {
   /**
    * Returns, for each master, why its client is not serving at the head. `why` is undefined if it is serving.
    */
-  standing(
+  clientStatuses(
     highest: number,
   ): { readonly master: string; readonly client: string; readonly why: string | undefined }[] {
     return [...this.#masters].map(([id, master]) => ({
@@ -125,12 +125,12 @@ export class Leases {
   }
 
   /** Returns the reason why the client of `holder` may not stall now, or undefined if it may. */
-  whyNot(holder: string, client: string, others: number, highest: number): string | undefined {
+  rejectionReason(holder: string, client: string, others: number, highest: number): string | undefined {
     const [open] = this.open()
     if (open !== undefined)
       return `${open.holder} is under maintenance since position ${open.position} (${open.reason}): try again when it serves`
-    if (this.#servingBeside(client, highest).size >= others) return undefined
-    const absent = this.standing(highest)
+    if (this.#otherServingClients(client, highest).size >= others) return undefined
+    const absent = this.clientStatuses(highest)
       .filter((one) => one.master !== holder && one.client !== client && one.why !== undefined)
       .map(({ master, why }) => `${master} ${why}`)
     return absent.length === 0
@@ -141,7 +141,7 @@ export class Leases {
   #effectsOf(position: number, { producer, body }: FeedRecord, highest: number): LeaseEffect[] {
     switch (body.kind) {
       case 'maintenanceLease':
-        return this.#judge(position, producer, body, highest)
+        return this.#decide(position, producer, body, highest)
       case 'maintenanceRelease': {
         const lease = this.#open.get(body.lease)
         return lease === undefined
@@ -159,13 +159,13 @@ export class Leases {
     }
   }
 
-  #judge(position: number, holder: string, asked: MaintenanceLease, highest: number): LeaseEffect[] {
-    const { lease: id, client, reason, others, alarmAfterMs, override } = asked
+  #decide(position: number, holder: string, request: MaintenanceLease, highest: number): LeaseEffect[] {
+    const { lease: id, client, reason, others, alarmAfterMs, override } = request
     // A master retries an append whose outcome is unknown. Only the first record counts.
     if (this.#judged.includes(id)) return []
     this.#judged.push(id)
     if (this.#judged.length > KEPT_MAX) this.#judged.shift()
-    const why = override ? undefined : this.whyNot(holder, client, others, highest)
+    const why = override ? undefined : this.rejectionReason(holder, client, others, highest)
     if (why !== undefined) return [{ kind: 'refused', id, holder, why }]
     const lease = { id, holder, client, reason, position, others, alarmAfterMs }
     this.#open.set(id, lease)
@@ -173,7 +173,7 @@ export class Leases {
   }
 
   /** Returns the other clients that are serving at the head and are not under maintenance. */
-  #servingBeside(client: string, highest: number): Set<string> {
+  #otherServingClients(client: string, highest: number): Set<string> {
     const stalled = new Set([client, ...this.open().map((lease) => lease.client)])
     const serving = [...this.#masters].filter(
       ([id, master]) => this.#whyNotServing(id, master, highest) === undefined && !stalled.has(master.client),
@@ -192,15 +192,17 @@ export class Leases {
   /** Checks whether another master has sent three heartbeats since this master's latest record. */
   #isSilent(id: string, { lastPosition }: Master): boolean {
     return [...this.#masters].some(
-      ([other, { lastBeats }]) =>
-        other !== id && lastBeats.length === GONE_AFTER_BEATS && (lastBeats[0] as number) > lastPosition,
+      ([other, { lastHeartbeats }]) =>
+        other !== id &&
+        lastHeartbeats.length === DOWN_AFTER_HEARTBEATS &&
+        (lastHeartbeats[0] as number) > lastPosition,
     )
   }
 
-  #lonely(highest: number): LeaseEffect[] {
+  #checkRedundancy(highest: number): LeaseEffect[] {
     const effects: LeaseEffect[] = []
     for (const lease of this.#open.values()) {
-      const serving = this.#servingBeside(lease.client, highest).size
+      const serving = this.#otherServingClients(lease.client, highest).size
       if (serving >= lease.others) this.#alone.delete(lease.id)
       else if (!this.#alone.has(lease.id)) {
         this.#alone.add(lease.id)
@@ -225,7 +227,7 @@ export class Leases {
       ]
       this.#masters.delete(oldest)
     }
-    const master: Master = { client: id, phase: undefined, head: 0, lastPosition: 0, lastBeats: [] }
+    const master: Master = { client: id, phase: undefined, head: 0, lastPosition: 0, lastHeartbeats: [] }
     this.#masters.set(id, master)
     return master
   }

@@ -14,7 +14,7 @@ import type { SideBlock } from './tree.ts'
 const VERSION = 1
 
 /** The fields of a head event that fork choice needs. */
-export type KeptEvent = Omit<HeadEvent, 'kind' | 'checked' | 'client'>
+export type StoredHeadEvent = Omit<HeadEvent, 'kind' | 'checked' | 'client'>
 
 export interface ProducerState {
   epoch: number
@@ -24,18 +24,18 @@ export interface ProducerState {
   /** Position of its newest record. */
   lastPosition: number
   /** Positions of its last three heartbeats, ascending. They determine whether other masters are down. */
-  lastBeats: number[]
+  lastHeartbeats: number[]
   /** The phase in its latest heartbeat. */
   phase: Phase | undefined
   /** Its newest head event, with the position of its record. */
-  event: { readonly position: number; readonly event: KeptEvent; judged: boolean } | undefined
+  event: { readonly position: number; readonly event: StoredHeadEvent; judged: boolean } | undefined
   unfinished: (Omit<FramePart, 'kind' | 'index' | 'bytes'> & { received: number }) | undefined
   /** Its latest rebase, on a feed whose masters must agree. It counts as a vote while `after` is the head. */
   proposal?: { readonly after: BlockHash; readonly base: BlockHash; readonly client: string }
 }
 
 /** The delta hash in a block's first complete frame, with its producer and level. */
-export interface FirstWord {
+export interface FirstFrame {
   readonly hash: BlockHash
   readonly producer: string
   readonly deltaHash: Hex
@@ -47,7 +47,7 @@ export interface FirstWord {
 export interface FeedState {
   readonly cluster: string
   /** Number of an attached feed's start block. Null if the feed began at a genesis. */
-  livingFrom: number | null
+  startBlockNumber: number | null
   /** True if the head may be rewound, as configured in the feed's settings. */
   goesBack: boolean
   readonly agree: number
@@ -66,7 +66,7 @@ export interface FeedState {
   /**
    * The delta hashes of the latest complete frames, oldest first, for comparison with other masters' reports.
    */
-  firstWords: FirstWord[]
+  firstFrames: FirstFrame[]
   /** While this is set, no frame is accepted and no head event is evaluated. */
   dispute: Dispute | undefined
   /** The fenced masters, oldest first. */
@@ -88,16 +88,28 @@ export interface StoredState {
 export function encodeState({ state, side }: StoredState): Uint8Array {
   // Written field by field, because the order of an object's keys must not depend on its history.
   const producers = [...state.producers].map(([id, producer]) => {
-    const { epoch, incarnation, twinReported, lastPosition, lastBeats, phase, event, unfinished } = producer
-    const written = { epoch, incarnation: String(incarnation), twinReported, lastPosition, lastBeats }
+    const { epoch, incarnation, twinReported, lastPosition, lastHeartbeats, phase, event, unfinished } =
+      producer
+    const written = { epoch, incarnation: String(incarnation), twinReported, lastPosition, lastHeartbeats }
     return [id, { ...written, phase, event, unfinished, proposal: producer.proposal }]
   })
-  const { cluster, livingFrom, goesBack, schema, head, safe, finalized, floor, leader, highest, firstWords } =
-    state
-  const marks = {
+  const {
+    cluster,
+    startBlockNumber,
+    goesBack,
+    schema,
+    head,
+    safe,
+    finalized,
+    floor,
+    leader,
+    highest,
+    firstFrames,
+  } = state
+  const heads = {
     version: VERSION,
     cluster,
-    livingFrom,
+    startBlockNumber,
     goesBack,
     schema,
     head,
@@ -109,7 +121,7 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
   }
   const { agree, dispute, fenced, voidFrom, revision } = state
   const trust = { agree, dispute, fenced, voidFrom, revision }
-  return utf8(JSON.stringify({ ...marks, ...trust, producers, firstWords, side }))
+  return utf8(JSON.stringify({ ...heads, ...trust, producers, firstFrames, side }))
 }
 
 /**

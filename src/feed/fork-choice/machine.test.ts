@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { FeedEffect } from './effects.ts'
 import { createFeedMachine, restoreFeedMachine } from './machine.ts'
-import { converse, History, refNamed } from './testing/history.ts'
+import { runHistory, History, refNamed } from './testing/history.ts'
 import { decideSlowly } from './testing/judging-twin.ts'
 
 /**
@@ -18,10 +18,10 @@ for (const file of globSync(`${import.meta.dirname}/testdata/*.txt`).toSorted())
   test(`${basename(file, '.txt')}: ${title.replace(/^# /, '')}`, () => {
     const [input = '', expected = ''] = rest.join('\n').split('\n----\n')
     const commands = input.split('\n').filter((line) => line !== '' && !line.startsWith('#'))
-    const output = converse(commands)
+    const output = runHistory(commands)
     if (process.env['UPDATE'] === '1') writeFileSync(file, `${title}\n${input}\n----\n${output}\n`)
     else assert.equal(output, expected.trimEnd())
-    if (!output.includes('REFUSED')) sameFromEverywhere(commands)
+    if (!output.includes('REFUSED')) assertRestorable(commands)
   })
 }
 
@@ -29,7 +29,7 @@ for (const file of globSync(`${import.meta.dirname}/testdata/*.txt`).toSorted())
  * Asserts that a machine restored at any position handles the remaining records like one that has read them
  * all.
  */
-function sameFromEverywhere(commands: readonly string[]): void {
+function assertRestorable(commands: readonly string[]): void {
   const { records, states } = run(commands)
   const stride = states.length > 100 ? Math.ceil(states.length / 10) : 1
   for (let at = 0; at < states.length; at += stride) {
@@ -107,10 +107,10 @@ const head = fc
     ([p, name, safe, final]) =>
       `head ${p} ${name}${safe ? ` safe=${safe}` : ''}${final ? ` final=${final}` : ''}`,
   )
-const beat = fc
+const heartbeat = fc
   .tuple(producer, fc.constantFrom('serving', 'serving', 'serving', 'syncing'))
   .map(([p, phase]) => `beat ${p} ${phase}`)
-const life = fc
+const restart = fc
   .tuple(producer, fc.integer({ min: 1, max: 3 }), fc.integer({ min: 1, max: 2 }))
   .map(([p, epoch, incarnation]) => `life ${p} ${epoch} ${incarnation}`)
 /**
@@ -120,13 +120,13 @@ const life = fc
 const rebase = fc
   .tuple(producer, block, fc.constantFrom('7', '7 final=6', '8 safe=8 final=3'))
   .map(([p, after, base]) => `rebase ${p} after=${after} base=${base}`)
-const anything = fc.oneof(
+const anyCommand = fc.oneof(
   { weight: 6, arbitrary: rebase },
   { weight: 12, arbitrary: head },
-  { weight: 12, arbitrary: beat },
+  { weight: 12, arbitrary: heartbeat },
   { weight: 4, arbitrary: frame },
   { weight: 2, arbitrary: part },
-  { weight: 1, arbitrary: life },
+  { weight: 1, arbitrary: restart },
   { weight: 1, arbitrary: fc.constantFrom('raise operator 1', 'raise operator 2', 'raise operator 3') },
 )
 /**
@@ -144,7 +144,7 @@ const generation = fc.constantFrom(
 /** Random records, mixed with most of the tree's frames, so that most heads have complete frames. */
 const plainHistories = fc
   .tuple(
-    fc.array(fc.tuple(fc.nat(100), anything), { minLength: 10, maxLength: 40 }),
+    fc.array(fc.tuple(fc.nat(100), anyCommand), { minLength: 10, maxLength: 40 }),
     fc.array(fc.tuple(fc.nat(60), frame), { minLength: 15, maxLength: 25 }),
   )
   .map(([all, frames]) => [...all, ...frames].toSorted(([a], [b]) => a - b).map(([, command]) => command))
@@ -176,20 +176,20 @@ const fence = fc
 const vote = fc
   .tuple(producer, fc.constantFrom('2', '3'), client)
   .map(([p, after, c]) => [`rebase ${p} after=${after} base=7 client=${c}`])
-const distrustful = fc
+const disputeHistories = fc
   .tuple(
     generation,
     fc.constantFrom(1, 2),
-    fc.array(fc.oneof({ weight: 4, arbitrary: derived }, fence, vote, fc.tuple(anything)), {
+    fc.array(fc.oneof({ weight: 4, arbitrary: derived }, fence, vote, fc.tuple(anyCommand)), {
       minLength: 3,
       maxLength: 14,
     }),
   )
   .map(([first, agree, steps]) => [`${first} agree=${agree}`, ...steps.flat()])
-const histories = fc.oneof(plainHistories, distrustful)
+const histories = fc.oneof(plainHistories, disputeHistories)
 
 test('restoreFeedMachine yields the same decisions from every position of any history', () => {
-  fc.assert(fc.property(histories, sameFromEverywhere), { numRuns: 150 })
+  fc.assert(fc.property(histories, assertRestorable), { numRuns: 150 })
 })
 
 test('FeedMachine applies only complete frames, never reverts finality, and keeps safe and finalized canonical', () => {
@@ -244,8 +244,8 @@ test('FeedMachine tracks the highest schema and does not rank the operator who r
 test('validateFence explains why a fence would not help', () => {
   const why = (master: string, from: number): string => {
     const machine = createFeedMachine()
-    converse(['generation m1', 'chain m1 1 4', 'head m1 4 final=1', 'frame m2 3 2 delta=x'], machine)
-    return machine.whyNotFence({ kind: 'fence', master, from }) ?? 'it helps'
+    runHistory(['generation m1', 'chain m1 1 4', 'head m1 4 final=1', 'frame m2 3 2 delta=x'], machine)
+    return machine.validateFence({ kind: 'fence', master, from }) ?? 'it helps'
   }
   assert.match(why('m9', 3), /no master m9, only m1, m2/)
   assert.match(why('m1', 1), /below 2 cannot be undone/)

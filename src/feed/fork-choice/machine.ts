@@ -7,17 +7,17 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
-import { dropUnfinished, takePart } from '#feed/records/assembly.ts'
-import { type Born, beginAgain, bornAt, mayRebase } from './base.ts'
+import { dropUnfinished, addPart } from '#feed/records/assembly.ts'
+import { type MachineState, applyRebase, initialState, mayRebase } from './base.ts'
 import type { Alarm, Dispute, FeedEffect } from './effects.ts'
-import { GONE_AFTER_BEATS, judge, parked } from './judging.ts'
+import { DOWN_AFTER_HEARTBEATS, evaluateHeadEvent, parkedEvents } from './judging.ts'
 import { decodeState, encodeState, type FeedState, type ProducerState } from './machine-state.ts'
 import { ranking } from './ranking.ts'
 import type { FeedRecord, Fence } from '#feed/records/records.ts'
 import { BlockTree, type SideBlock } from './tree.ts'
 import { countVotes, type Proposal, proposals } from './disputes/agreement.ts'
-import { disputed, forgetWords } from './disputes/disputes.ts'
-import { isFenced, takeFence, whyNotFence } from './disputes/fence.ts'
+import { detectDispute, forgetFirstFrames } from './disputes/disputes.ts'
+import { isFenced, applyFence, validateFence } from './disputes/fence.ts'
 
 /**
  * A cluster has only a few masters. Above this limit, the producer that has been silent longest is evicted.
@@ -71,7 +71,7 @@ export interface FeedMachine {
   /**
    * The number of the start block, which each rebase raises. Undefined on a feed that began at the genesis.
    */
-  livingFrom(): number | undefined
+  startBlockNumber(): number | undefined
   /** True if the head may be rewound to an ancestor. */
   goesBack(): boolean
   /** The minimum number of masters, on different clients, that have derived each canonical block. */
@@ -86,7 +86,7 @@ export interface FeedMachine {
   revision(): number
   isFenced(id: string): boolean
   /** Returns the reason why a fence would not have the intended effect now, or undefined if it would. */
-  whyNotFence(fence: Fence): string | undefined
+  validateFence(fence: Fence): string | undefined
   /** Producers with an unfinished frame, and the number of parts received. */
   unfinished(): ReadonlyMap<string, number>
   /** The non-canonical blocks that have a complete frame. */
@@ -116,23 +116,23 @@ export function restoreFeedMachine(bytes: Uint8Array, canonical: readonly BlockR
     'the canonical chain must end at the head of the restored state',
   )
   const tree = new BlockTree(
-    canonical.filter(({ number }) => number >= (state.livingFrom ?? 0)),
+    canonical.filter(({ number }) => number >= (state.startBlockNumber ?? 0)),
     side,
   )
   tree.prune(state.floor.number, state.highest)
   return machine({ state, tree })
 }
 
-function machine(restored: Born | undefined): FeedMachine {
-  let born = restored
+function machine(restored: MachineState | undefined): FeedMachine {
+  let current = restored
   return {
     step(position, record) {
-      if (born === undefined) {
+      if (current === undefined) {
         const adopted = adopt(record)
-        born = adopted.born
-        return [adopted.effect, ...take(born, position, record)]
+        current = adopted.current
+        return [adopted.effect, ...applyRecord(current, position, record)]
       }
-      const { state, tree } = born
+      const { state, tree } = current
       if (record.cluster !== state.cluster) {
         // Only the first generation record counts. This one lost the race, and its cluster does not exist.
         if (record.body.kind === 'generation') return []
@@ -142,49 +142,50 @@ function machine(restored: Born | undefined): FeedMachine {
           { position },
         )
       }
-      return take(born, position, record).concat(prune(state, tree))
+      return applyRecord(current, position, record).concat(prune(state, tree))
     },
     heads() {
-      if (born === undefined) return undefined
-      const { head, safe, finalized, floor } = born.state
+      if (current === undefined) return undefined
+      const { head, safe, finalized, floor } = current.state
       return { head, safe, finalized, floor }
     },
-    leader: () => born?.state.leader,
-    schema: () => born?.state.schema,
+    leader: () => current?.state.leader,
+    schema: () => current?.state.schema,
     rank(id) {
-      const place = born === undefined ? -1 : ranking(born.state, id).indexOf(id)
-      return place === -1 ? undefined : place
+      const rank = current === undefined ? -1 : ranking(current.state, id).indexOf(id)
+      return rank === -1 ? undefined : rank
     },
-    first: (id) => (born === undefined ? undefined : ranking(born.state, id)[0]),
-    mayRebase: (id) => born !== undefined && mayRebase(born.state, id),
-    headOf: (id) => born?.state.producers.get(id)?.event?.event.head,
-    positionOf: (id) => born?.state.producers.get(id)?.lastPosition,
-    isServing: (id) => born?.state.producers.get(id)?.phase === 'serving',
-    livingFrom: () => born?.state.livingFrom ?? undefined,
-    goesBack: () => born?.state.goesBack === true,
-    agree: () => born?.state.agree ?? 1,
-    proposals: () => (born === undefined ? [] : proposals(born.state)),
-    dispute: () => born?.state.dispute,
-    revision: () => born?.state.revision ?? 0,
-    voidFrom: () => born?.state.voidFrom,
-    isFenced: (id) => born !== undefined && isFenced(born.state, id),
-    whyNotFence: (fence) => (born === undefined ? 'the feed is empty' : whyNotFence(born, fence)),
+    first: (id) => (current === undefined ? undefined : ranking(current.state, id)[0]),
+    mayRebase: (id) => current !== undefined && mayRebase(current.state, id),
+    headOf: (id) => current?.state.producers.get(id)?.event?.event.head,
+    positionOf: (id) => current?.state.producers.get(id)?.lastPosition,
+    isServing: (id) => current?.state.producers.get(id)?.phase === 'serving',
+    startBlockNumber: () => current?.state.startBlockNumber ?? undefined,
+    goesBack: () => current?.state.goesBack === true,
+    agree: () => current?.state.agree ?? 1,
+    proposals: () => (current === undefined ? [] : proposals(current.state)),
+    dispute: () => current?.state.dispute,
+    revision: () => current?.state.revision ?? 0,
+    voidFrom: () => current?.state.voidFrom,
+    isFenced: (id) => current !== undefined && isFenced(current.state, id),
+    validateFence: (fence) => (current === undefined ? 'the feed is empty' : validateFence(current, fence)),
     unfinished: () =>
       new Map(
-        [...(born?.state.producers ?? [])].flatMap(([id, { unfinished }]) =>
+        [...(current?.state.producers ?? [])].flatMap(([id, { unfinished }]) =>
           unfinished ? [[id, unfinished.received] as const] : [],
         ),
       ),
-    side: () => born?.tree.side() ?? [],
-    canonical: () => born?.tree.canonical() ?? [],
+    side: () => current?.tree.side() ?? [],
+    canonical: () => current?.tree.canonical() ?? [],
     encode: () => {
-      if (born === undefined) throw new Fault('feed/machine-state', 'the feed has no generation record yet')
-      return encodeState({ state: born.state, side: born.tree.side() })
+      if (current === undefined)
+        throw new Fault('feed/machine-state', 'the feed has no generation record yet')
+      return encodeState({ state: current.state, side: current.tree.side() })
     },
   }
 }
 
-function adopt(record: FeedRecord): { born: Born; effect: FeedEffect } {
+function adopt(record: FeedRecord): { current: MachineState; effect: FeedEffect } {
   const { body, cluster } = record
   if (body.kind !== 'generation') {
     throw new Fault(
@@ -192,38 +193,40 @@ function adopt(record: FeedRecord): { born: Born; effect: FeedEffect } {
       `the first record of a feed must be a generation, but this one is a ${body.kind}: the log is not a feed, or its beginning is lost`,
     )
   }
-  return { born: bornAt(record, body), effect: { kind: 'adopted', cluster, generation: body } }
+  return { current: initialState(record, body), effect: { kind: 'adopted', cluster, generation: body } }
 }
 
-function take({ state, tree }: Born, position: number, record: FeedRecord): FeedEffect[] {
+function applyRecord({ state, tree }: MachineState, position: number, record: FeedRecord): FeedEffect[] {
   const { producer: id, body } = record
   state.schema = Math.max(state.schema, record.schema)
   if (body.kind === 'schemaRaise' || isFenced(state, id)) return []
-  const { producer, effects } = place(state, record)
+  const { producer, effects } = resolveProducer(state, record)
   if (producer === undefined) return effects
   producer.lastPosition = position
   switch (body.kind) {
     case 'framePart': {
-      const assembled = takePart(state, tree, id, producer, body)
-      const whole = assembled.some(({ kind }) => kind === 'frameComplete')
-      return [...effects, ...assembled, ...(whole ? judgeParked(state, tree) : [])]
+      const assembled = addPart(state, tree, id, producer, body)
+      const isComplete = assembled.some(({ kind }) => kind === 'frameComplete')
+      return [...effects, ...assembled, ...(isComplete ? evaluateParked(state, tree) : [])]
     }
     case 'headEvent': {
       const { kind: _kind, client: _client, checked, ...event } = body
       producer.event = { position, event, judged: false }
-      const disputes = checked.flatMap((said) => disputed(state, id, said))
+      const disputes = checked.flatMap((reported) => detectDispute(state, id, reported))
       const isAnyAgreed = countVotes(state, id, body)
-      const judged = isAnyAgreed ? judgeParked(state, tree) : judgeNewest(state, tree, id, producer)
-      return [...effects, ...disputes, ...judged]
+      const headEffects = isAnyAgreed
+        ? evaluateParked(state, tree)
+        : evaluateLatest(state, tree, id, producer)
+      return [...effects, ...disputes, ...headEffects]
     }
     case 'beat':
       producer.phase = body.phase
-      producer.lastBeats = [...producer.lastBeats.slice(1 - GONE_AFTER_BEATS), position]
-      return [...effects, ...judgeNewest(state, tree, id, producer)]
+      producer.lastHeartbeats = [...producer.lastHeartbeats.slice(1 - DOWN_AFTER_HEARTBEATS), position]
+      return [...effects, ...evaluateLatest(state, tree, id, producer)]
     case 'rebase':
-      return [...effects, ...beginAgain({ state, tree }, id, body)]
+      return [...effects, ...applyRebase({ state, tree }, id, body)]
     case 'fence':
-      return [...effects, ...shutOut({ state, tree }, body)]
+      return [...effects, ...onFence({ state, tree }, body)]
     case 'generation':
     case 'maintenanceLease':
     case 'maintenanceRelease':
@@ -231,10 +234,10 @@ function take({ state, tree }: Born, position: number, record: FeedRecord): Feed
   }
 }
 
-function shutOut(born: Born, fence: Fence): FeedEffect[] {
-  const fenced = takeFence(born, fence)
+function onFence(current: MachineState, fence: Fence): FeedEffect[] {
+  const fenced = applyFence(current, fence)
   if (fenced === undefined) return []
-  const { producers } = born.state
+  const { producers } = current.state
   const dropped = [...producers].flatMap(([id, producer]) => dropUnfinished(id, producer))
   producers.delete(fence.master)
   return [...dropped, fenced]
@@ -244,10 +247,13 @@ function shutOut(born: Born, fence: Fence): FeedEffect[] {
  * Finds or adds the producer of a record. `producer` is undefined if the record is from an older epoch or
  * from a second process with the same id.
  */
-function place(state: FeedState, record: FeedRecord): { producer?: ProducerState; effects: FeedEffect[] } {
+function resolveProducer(
+  state: FeedState,
+  record: FeedRecord,
+): { producer?: ProducerState; effects: FeedEffect[] } {
   const { producer: id, epoch, incarnation } = record
   const known = state.producers.get(id)
-  if (known === undefined) return welcome(state, record)
+  if (known === undefined) return addProducer(state, record)
   if (epoch < known.epoch) return { effects: [] }
   if (epoch > known.epoch) {
     Object.assign(known, { epoch, incarnation, twinReported: false })
@@ -260,7 +266,7 @@ function place(state: FeedState, record: FeedRecord): { producer?: ProducerState
 }
 
 /** Adds a new producer. Above the limit, the producer that has been silent longest is evicted. */
-function welcome(
+function addProducer(
   state: FeedState,
   { producer: id, epoch, incarnation }: FeedRecord,
 ): { producer: ProducerState; effects: FeedEffect[] } {
@@ -278,7 +284,7 @@ function welcome(
     incarnation,
     twinReported: false,
     lastPosition: 0,
-    lastBeats: [],
+    lastHeartbeats: [],
     phase: undefined,
     event: undefined,
     unfinished: undefined,
@@ -291,20 +297,25 @@ function alarm(what: Alarm): FeedEffect {
   return { kind: 'alarm', alarm: what }
 }
 
-function judgeNewest(state: FeedState, tree: BlockTree, id: string, producer: ProducerState): FeedEffect[] {
+function evaluateLatest(
+  state: FeedState,
+  tree: BlockTree,
+  id: string,
+  producer: ProducerState,
+): FeedEffect[] {
   const { event } = producer
   if (event === undefined) return []
   const again = event.judged
-  const effects = judge(state, tree, id, event.event)
+  const effects = evaluateHeadEvent(state, tree, id, event.event)
   if (effects === undefined) return []
   event.judged = true
   // An alarm is raised only when the event is first evaluated, not at each heartbeat.
   return again ? effects.filter(({ kind }) => kind !== 'alarm') : effects
 }
 
-function judgeParked(state: FeedState, tree: BlockTree): FeedEffect[] {
-  return parked(state).flatMap(([id, event]) => {
-    const effects = judge(state, tree, id, event.event)
+function evaluateParked(state: FeedState, tree: BlockTree): FeedEffect[] {
+  return parkedEvents(state).flatMap(([id, event]) => {
+    const effects = evaluateHeadEvent(state, tree, id, event.event)
     if (effects !== undefined) event.judged = true
     return effects ?? []
   })
@@ -319,6 +330,6 @@ function prune(state: FeedState, tree: BlockTree): FeedEffect[] {
   }
   const blocks = tree.prune(state.floor.number, state.highest)
   if (blocks.length === 0) return effects
-  forgetWords(state, blocks)
+  forgetFirstFrames(state, blocks)
   return [...effects, { kind: 'sideDropped', blocks }]
 }

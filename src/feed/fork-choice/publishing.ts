@@ -11,7 +11,7 @@ import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import { assert } from '#lib/assert.ts'
 import type { Hex } from '#lib/bytes.ts'
-import type { Checked, HeadEvent } from '#feed/records/records.ts'
+import type { CheckedBlock, HeadEvent } from '#feed/records/records.ts'
 
 /** Maximum number of proven frames that are not on the feed yet. At the limit the master stops proving. */
 export const FRAMES_MAX = 64
@@ -23,34 +23,34 @@ export const APPEND_BYTES_MAX = 8 * 1024 * 1024
  * Maximum number of appended frames that are tracked until they are read back. An evicted frame may be
  * published twice.
  */
-const ANSWERED_MAX = 1_024
+const UNCONFIRMED_MAX = 1_024
 /**
  * A master sends heartbeats more often than this. A longer pause between two decisions means that the process
  * was suspended and its view of the feed is stale.
  */
-export const ASLEEP_MS = 1_500
+export const SUSPENDED_AFTER_MS = 1_500
 /**
  * After this many consecutive reads that each took `SUSPENDED_AFTER_MS`, the feed counts as slow: another
  * read would be no fresher.
  */
-const SLOW_LOOKS_MAX = 2
+const SLOW_READS_MAX = 2
 
-type Named = Pick<Proven, 'block' | 'deltaHash'>
+type FrameKey = Pick<ProvenFrame, 'block' | 'deltaHash'>
 
 /** A proven frame, ready for the feed. */
-export interface Proven {
+export interface ProvenFrame {
   readonly block: BlockRef
   readonly deltaHash: Hex
   readonly level: Level
   readonly bytes: Uint8Array
 }
 
-export type Item<F extends Proven> =
+export type QueueItem<F extends ProvenFrame> =
   | { readonly kind: 'frame'; readonly frame: F; readonly provenMs: number }
   | { readonly kind: 'head'; readonly event: HeadEvent }
 
 /** The inputs to a publishing decision. */
-export interface Situation {
+export interface PublishContext {
   readonly nowMs: number
   /**
    * The master's publishing rank. Undefined while the feed has no record from this master, because the other
@@ -67,7 +67,7 @@ export interface Situation {
   readonly needs: (block: BlockRef, deltaHash: Hex) => boolean
 }
 
-export type Next<F extends Proven> =
+export type PublishAction<F extends ProvenFrame> =
   | { readonly kind: 'nothing' }
   /** Wait until this time. Infinity: wait until a record is read back. */
   | { readonly kind: 'wait'; readonly untilMs: number }
@@ -77,90 +77,90 @@ export type Next<F extends Proven> =
    */
   | { readonly kind: 'catchUp' }
   /** Append these items together and in this order, then call `appended` or `lost`. */
-  | { readonly kind: 'append'; readonly items: readonly Item<F>[] }
+  | { readonly kind: 'append'; readonly items: readonly QueueItem<F>[] }
 
 /**
  * Queues a master's proven frames and head events, and decides when to append them to the feed. It performs
  * no I/O: the caller executes the action that `next` returns.
  */
-export class Publishing<F extends Proven> {
-  #items: Item<F>[] = []
+export class PublishQueue<F extends ProvenFrame> {
+  #items: QueueItem<F>[] = []
   /** The number of items, from the first on, that are being appended. */
   #appending = 0
   /** Frames that were appended but not read back yet. */
-  #answered: Named[] = []
-  #checked: Checked[] = []
-  #named: BlockRef | undefined
+  #unconfirmed: FrameKey[] = []
+  #checked: CheckedBlock[] = []
+  #head: BlockRef | undefined
   #safe: BlockRef | undefined
   #finalized: BlockRef | undefined
-  #lookedMs = Number.NEGATIVE_INFINITY
+  #caughtUpMs = Number.NEGATIVE_INFINITY
   /** Time of the last call to `next`, and time of the last call that came after a long pause. */
-  #askedMs: number | undefined
-  #wokeMs = Number.NEGATIVE_INFINITY
-  #slowLooks = 0
+  #polledMs: number | undefined
+  #resumedMs = Number.NEGATIVE_INFINITY
+  #slowReads = 0
 
   /** Adds a proven block. Parents must come before children. */
-  proven(frame: F, nowMs: number): void {
+  addFrame(frame: F, nowMs: number): void {
     const { block, deltaHash, level } = frame
     this.#checked.push({ block, deltaHash, level })
     const known = this.#items.some((item) => item.kind === 'frame' && sameFrame(item.frame, frame))
-    if (!known && !this.#answered.some((answered) => sameFrame(answered, frame)))
+    if (!known && !this.#unconfirmed.some((unconfirmed) => sameFrame(unconfirmed, frame)))
       this.#items.push({ kind: 'frame', frame, provenMs: nowMs })
   }
 
   /**
    * Reports a new head of the client. Its block must already be proven, by this process or an earlier one.
    */
-  named(head: BlockRef): void {
-    this.#named = head
-    const marks = {
+  addHead(head: BlockRef): void {
+    this.#head = head
+    const finality = {
       ...(this.#safe && { safe: this.#safe }),
       ...(this.#finalized && { finalized: this.#finalized }),
     }
     const last = this.#items.at(-1)
-    const replaced = last?.kind === 'head' && this.#isFree(last) && sameBlock(last.event.head, head)
+    const replaced = last?.kind === 'head' && this.#isUnsent(last) && sameBlock(last.event.head, head)
     const checked = replaced ? [...last.event.checked, ...this.#checked] : this.#checked
     if (replaced) this.#items.pop()
-    this.#items.push({ kind: 'head', event: { kind: 'headEvent', head, ...marks, checked } })
+    this.#items.push({ kind: 'head', event: { kind: 'headEvent', head, ...finality, checked } })
     this.#checked = []
   }
 
   /** Updates the client's safe and finalized blocks. A change is published with the last head. */
-  marks(safe: BlockRef | undefined, finalized: BlockRef | undefined): void {
+  setFinality(safe: BlockRef | undefined, finalized: BlockRef | undefined): void {
     const [newSafe, newFinalized] = [safe ?? this.#safe, finalized ?? this.#finalized]
     if (newSafe?.hash === this.#safe?.hash && newFinalized?.hash === this.#finalized?.hash) return
     this.#safe = newSafe
     this.#finalized = newFinalized
-    if (this.#named !== undefined) this.named(this.#named)
+    if (this.#head !== undefined) this.addHead(this.#head)
   }
 
   /**
    * Drops frames that were read back. Returns the number of queued frames that were dropped because the feed
    * already has them.
    */
-  settle({ needs }: Situation): number {
+  dropPublished({ needs }: PublishContext): number {
     assert(this.#appending === 0, 'frames must not be dropped during an append')
     const before = this.#items.length
     this.#items = this.#items.filter(
       (item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),
     )
-    this.#answered = this.#answered.filter(({ block, deltaHash }) => needs(block, deltaHash))
+    this.#unconfirmed = this.#unconfirmed.filter(({ block, deltaHash }) => needs(block, deltaHash))
     return before - this.#items.length
   }
 
   /** Decides the next action. Call `dropPublished` first. */
-  next(standing: Situation): Next<F> {
+  next(context: PublishContext): PublishAction<F> {
     assert(this.#appending === 0, 'only one append may be in flight')
-    const { nowMs, openSinceMs } = standing
-    const isLate = nowMs - (this.#askedMs ?? openSinceMs) > ASLEEP_MS
-    this.#slowLooks = isLate && this.#lookedMs === this.#askedMs ? this.#slowLooks + 1 : 0
-    if (isLate && this.#slowLooks < SLOW_LOOKS_MAX) this.#wokeMs = nowMs
-    this.#askedMs = nowMs
-    const items: Item<F>[] = []
+    const { nowMs, openSinceMs } = context
+    const isLate = nowMs - (this.#polledMs ?? openSinceMs) > SUSPENDED_AFTER_MS
+    this.#slowReads = isLate && this.#caughtUpMs === this.#polledMs ? this.#slowReads + 1 : 0
+    if (isLate && this.#slowReads < SLOW_READS_MAX) this.#resumedMs = nowMs
+    this.#polledMs = nowMs
+    const items: QueueItem<F>[] = []
     let bytes = 0
     for (const item of this.#items) {
       if (item.kind === 'frame') {
-        const hold = this.#hold(item.provenMs, standing)
+        const hold = this.#hold(item.provenMs, context)
         if (hold !== undefined && items.length === 0) return hold
         bytes += item.frame.bytes.length
         if (hold !== undefined || (bytes > APPEND_BYTES_MAX && items.length > 0)) break
@@ -172,12 +172,12 @@ export class Publishing<F extends Proven> {
   }
 
   appended(): void {
-    const said = this.#items.splice(0, this.#appending)
+    const sent = this.#items.splice(0, this.#appending)
     this.#appending = 0
-    for (const item of said) {
+    for (const item of sent) {
       if (item.kind !== 'frame') continue
       const { block, deltaHash } = item.frame
-      this.#answered = [...this.#answered.slice(1 - ANSWERED_MAX), { block, deltaHash }]
+      this.#unconfirmed = [...this.#unconfirmed.slice(1 - UNCONFIRMED_MAX), { block, deltaHash }]
     }
   }
   /**
@@ -186,11 +186,11 @@ export class Publishing<F extends Proven> {
    */
   lost(): void {
     this.#appending = 0
-    this.#answered = []
+    this.#unconfirmed = []
   }
   /** Reports that the feed was read to its end, in a read that began at `startedMs`. */
-  looked(startedMs: number): void {
-    this.#lookedMs = startedMs
+  caughtUp(startedMs: number): void {
+    this.#caughtUpMs = startedMs
   }
 
   isEmpty(): boolean {
@@ -203,21 +203,24 @@ export class Publishing<F extends Proven> {
   }
 
   /** Returns the action that must precede publishing a frame, or undefined if it may be published now. */
-  #hold(provenMs: number, { nowMs, rank, graceMs, openSinceMs }: Situation): Next<F> | undefined {
+  #hold(
+    provenMs: number,
+    { nowMs, rank, graceMs, openSinceMs }: PublishContext,
+  ): PublishAction<F> | undefined {
     if (rank === undefined) return { kind: 'wait', untilMs: Number.POSITIVE_INFINITY }
     const graceOverMs =
       rank === 0 ? Number.NEGATIVE_INFINITY : Math.max(provenMs, openSinceMs) + rank * graceMs
     // A process that was suspended still has its old rank, but other masters may have published the blocks
     // since.
-    const dueMs = Math.max(graceOverMs, this.#wokeMs)
+    const dueMs = Math.max(graceOverMs, this.#resumedMs)
     if (nowMs < dueMs) return { kind: 'wait', untilMs: dueMs }
-    return this.#lookedMs < dueMs ? { kind: 'catchUp' } : undefined
+    return this.#caughtUpMs < dueMs ? { kind: 'catchUp' } : undefined
   }
-  #isFree(item: Item<F>): boolean {
+  #isUnsent(item: QueueItem<F>): boolean {
     return this.#items.indexOf(item) >= this.#appending
   }
 }
 
-function sameFrame(a: Named, b: Named): boolean {
+function sameFrame(a: FrameKey, b: FrameKey): boolean {
   return sameBlock(a.block, b.block) && a.deltaHash === b.deltaHash
 }

@@ -4,14 +4,14 @@
  * both may publish; readers then use the first frame.
  */
 import type { FeedState, ProducerState } from './machine-state.ts'
-import { GONE_AFTER_BEATS, isGone } from './judging.ts'
+import { DOWN_AFTER_HEARTBEATS, isLeaderDown } from './judging.ts'
 
 /**
  * Returns the masters in publishing order: the leader unless it is down, then the masters that are not
  * silent, `serving` ones first and then by id. `self` never counts as silent.
  */
 export function ranking(state: FeedState, self: string): string[] {
-  const leader = isGone(state) ? undefined : state.leader
+  const leader = isLeaderDown(state) ? undefined : state.leader
   const others = [...state.producers]
     .filter(([id, producer]) => id !== leader && (id === self || !isSilent(state, id, producer)))
     .toSorted(([a, { phase: phaseOfA }], [b, { phase: phaseOfB }]) => {
@@ -35,7 +35,9 @@ export function othersServe(state: FeedState, self: string): boolean {
 /** Checks whether another master has sent three heartbeats since this master's latest record. */
 function isSilent({ producers }: FeedState, id: string, { lastPosition }: ProducerState): boolean {
   return [...producers].some(
-    ([other, { lastBeats }]) =>
-      other !== id && lastBeats.length === GONE_AFTER_BEATS && (lastBeats[0] as number) > lastPosition,
+    ([other, { lastHeartbeats }]) =>
+      other !== id &&
+      lastHeartbeats.length === DOWN_AFTER_HEARTBEATS &&
+      (lastHeartbeats[0] as number) > lastPosition,
   )
 }

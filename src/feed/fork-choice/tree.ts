@@ -66,7 +66,7 @@ export class BlockTree {
   hasForgotten(number: number): boolean {
     return !this.#canonical.has(number)
   }
-  isWhole(block: BlockRef, voidFrom?: number): boolean {
+  hasCompleteFrame(block: BlockRef, voidFrom?: number): boolean {
     return this.#side.has(block.hash) || this.isCanonical(block, voidFrom)
   }
   /** Returns the retained part of the canonical chain, ascending, the head last. */

@@ -29,11 +29,11 @@ test('parseKafkaAddress rejects a malformed address and shows the expected form'
   ])
     assert.throws(
       () => parseKafkaAddress(address),
-      (thrown) => faultCode(thrown) === 'options/feed' && (thrown as Error).message.includes('kafka'),
+      (error) => faultCode(error) === 'options/feed' && (error as Error).message.includes('kafka'),
       address,
     )
   assert.throws(
     () => topicOf({ brokers: [], cluster: 'x'.repeat(240), generation: 1 }, 1),
-    (thrown) => faultCode(thrown) === 'options/feed',
+    (error) => faultCode(error) === 'options/feed',
   )
 })

@@ -43,11 +43,11 @@ export function isKafkaAddress(address: string): boolean {
 export function parseKafkaAddress(address: string): KafkaAddress {
   const [, brokers, cluster, generation] = FORM.exec(address) ?? []
   if (brokers === undefined || cluster === undefined)
-    throw wrong(address, 'expected kafka://HOST:PORT[,HOST:PORT…]/CLUSTER[?generation=N]')
+    throw invalidAddress(address, 'expected kafka://HOST:PORT[,HOST:PORT…]/CLUSTER[?generation=N]')
   const list = brokers.split(',')
   for (const broker of list) {
     const port = Number(BROKER.exec(broker)?.[1] ?? 0)
-    if (port < 1 || port > PORT_MAX) throw wrong(address, `${broker} is not HOST:PORT`)
+    if (port < 1 || port > PORT_MAX) throw invalidAddress(address, `${broker} is not HOST:PORT`)
   }
   return { brokers: list, cluster, generation: Number(generation ?? 1) }
 }
@@ -61,10 +61,10 @@ export function parseKafkaAddress(address: string): KafkaAddress {
 export function topicOf({ cluster, generation }: KafkaAddress, chainId: bigint | number): string {
   const topic = `drover.${cluster}.${chainId}.${generation}`
   if (topic.length > TOPIC_CHARACTERS_MAX)
-    throw wrong(cluster, `the topic's name would be longer than ${TOPIC_CHARACTERS_MAX} characters`)
+    throw invalidAddress(cluster, `the topic's name would be longer than ${TOPIC_CHARACTERS_MAX} characters`)
   return topic
 }
 
-function wrong(address: string, why: string): Fault {
-  return new Fault('options/feed', `${address} is not a valid Kafka feed address: ${why}`, { address })
+function invalidAddress(address: string, reason: string): Fault {
+  return new Fault('options/feed', `${address} is not a valid Kafka feed address: ${reason}`, { address })
 }

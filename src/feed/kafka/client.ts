@@ -43,7 +43,7 @@ export interface KafkaClient {
   offsets(topic: string): Promise<{ readonly first: number; readonly next: number }>
   /** Appends records and returns the position of the first. */
   append(topic: string, values: readonly KafkaValue[]): Promise<number>
-  reader(topic: string, facts: KafkaTopic): KafkaReader
+  reader(topic: string, metadata: KafkaTopic): KafkaReader
   close(): Promise<void>
 }
 
@@ -89,12 +89,12 @@ const CERTIFICATE = /^ERR_TLS_CERT_|^CERT_|SELF_SIGNED_CERT|^UNABLE_TO_(?:GET_IS
 export function openKafkaClient(
   brokers: readonly string[],
   security: KafkaSecurity,
-  firstAsked = 0,
+  firstBroker = 0,
 ): KafkaClient {
   const { tlsAuthorities, sasl } = security
   const base = {
     clientId: 'drover',
-    bootstrapBrokers: [...brokers.slice(firstAsked), ...brokers.slice(0, firstAsked)],
+    bootstrapBrokers: [...brokers.slice(firstBroker), ...brokers.slice(0, firstBroker)],
     connectTimeout: CONNECT_TIMEOUT_MS,
     requestTimeout: REQUEST_MS,
     timeout: REQUEST_MS,
@@ -114,62 +114,62 @@ export function openKafkaClient(
   const readers = new Set<KafkaReader>()
   const where = brokers.join(',')
 
-  const asked = async <T>(what: string, ask: () => Promise<T>): Promise<T> => {
+  const request = async <T>(what: string, send: () => Promise<T>): Promise<T> => {
     try {
-      return await ask()
-    } catch (thrown) {
-      throw faultOf(thrown, where, what)
+      return await send()
+    } catch (error) {
+      throw faultOf(error, where, what)
     }
   }
   return {
     topic: (name) =>
-      asked(`get metadata of topic ${name}`, async () => {
+      request(`get metadata of topic ${name}`, async () => {
         try {
           const found = (await admin.metadata({ topics: [name], forceUpdate: true })).topics.get(name)
           const [first] = found?.partitions ?? []
           if (found === undefined || first === undefined) return undefined
           const { id, partitionsCount: partitions } = found
           return { id, partitions, leader: first.leader, replicas: first.replicas.length }
-        } catch (thrown) {
-          if (isUnknownTopic(thrown)) return undefined
-          throw thrown
+        } catch (error) {
+          if (isUnknownTopic(error)) return undefined
+          throw error
         }
       }),
     brokers: () =>
-      asked(
+      request(
         'list brokers',
         async () => (await admin.metadata({ topics: [], forceUpdate: true })).brokers.size,
       ),
     settings: (topic) =>
-      asked(`get settings of topic ${topic}`, async () => {
+      request(`get settings of topic ${topic}`, async () => {
         const resources = [{ resourceType: TOPIC_RESOURCE, resourceName: topic }] as const
         const [found] = await admin.describeConfigs({ resources: [...resources] })
         return new Map((found?.configs ?? []).map(({ name, value }) => [name, value ?? '']))
       }),
     create: (topic, replicas, settings) =>
-      asked(`create topic ${topic}`, async () => {
+      request(`create topic ${topic}`, async () => {
         const configs = Object.entries(settings).map(([name, value]) => ({ name, value }))
         try {
           await admin.createTopics({ topics: [topic], partitions: 1, replicas, configs })
-        } catch (thrown) {
-          if (!kafkaCodes(thrown).includes('TOPIC_ALREADY_EXISTS')) throw thrown
+        } catch (error) {
+          if (!kafkaCodes(error).includes('TOPIC_ALREADY_EXISTS')) throw error
         }
       }),
-    remove: (topic) => asked(`delete topic ${topic}`, () => admin.deleteTopics({ topics: [topic] })),
+    remove: (topic) => request(`delete topic ${topic}`, () => admin.deleteTopics({ topics: [topic] })),
     trim: (name, first) =>
-      asked(`trim topic ${name}`, async () => {
+      request(`trim topic ${name}`, async () => {
         const partitions = [{ partition: PARTITION, offset: BigInt(first) }]
         await admin.deleteRecords({ topics: [{ name, partitions }] })
       }),
     bytes: (topic, leader) =>
-      asked(`get size of topic ${topic}`, async () => {
+      request(`get size of topic ${topic}`, async () => {
         const found = await admin.describeLogDirs({ topics: [{ name: topic, partitions: [PARTITION] }] })
         const dirs = found.filter(({ broker }) => broker === leader).flatMap(({ results }) => results)
         const partitions = dirs.flatMap(({ topics }) => topics.flatMap((one) => one.partitions))
         return partitions.reduce((sum, { partitionSize }) => sum + Number(partitionSize), 0)
       }),
     offsets: (name) =>
-      asked(`get offsets of topic ${name}`, async () => {
+      request(`get offsets of topic ${name}`, async () => {
         const at = async (timestamp: bigint): Promise<number> => {
           const partitions = [{ partitionIndex: PARTITION, timestamp }]
           const [topic] = await admin.listOffsets({ topics: [{ name, partitions }] })
@@ -187,22 +187,22 @@ export function openKafkaClient(
         headers: new Map(headers),
       }))
       let timer: NodeJS.Timeout | undefined
-      const tooLate = new Promise<never>((_, reject) => {
+      const timeout = new Promise<never>((_, reject) => {
         timer = setTimeout(() => reject(new Error(`no response within ${APPEND_MS} ms`)), APPEND_MS)
       })
       try {
-        const { offsets } = await Promise.race([producer.send({ messages }), tooLate])
+        const { offsets } = await Promise.race([producer.send({ messages }), timeout])
         const [first] = offsets ?? []
         if (first === undefined) throw new Error('the broker returned no offset')
         return Number(first.offset)
-      } catch (thrown) {
-        throw appendFault(thrown, where)
+      } catch (error) {
+        throw appendFault(error, where)
       } finally {
         clearTimeout(timer)
       }
     },
-    reader(topic, facts) {
-      const reader = openReader(topic, facts, base, where)
+    reader(topic, metadata) {
+      const reader = openReader(topic, metadata, base, where)
       readers.add(reader)
       return { ...reader, close: () => reader.close().finally(() => readers.delete(reader)) }
     },
@@ -253,18 +253,18 @@ function openReader(
           }
         }
         return out
-      } catch (thrown) {
-        throw faultOf(thrown, where, `read from position ${from}`)
+      } catch (error) {
+        throw faultOf(error, where, `read from position ${from}`)
       }
     },
     close: () => consumer.close(true),
   }
 }
 
-function faultOf(thrown: unknown, where: string, what: string): Fault {
-  const codes = kafkaCodes(thrown)
+function faultOf(error: unknown, where: string, what: string): Fault {
+  const codes = kafkaCodes(error)
   const detail = { brokers: where, codes }
-  const cause = { cause: thrown }
+  const cause = { cause: error }
   if (codes.includes('OFFSET_OUT_OF_RANGE')) {
     const message = `the feed at ${where} does not have the requested position: ${what}`
     return new Fault('feed/too-old', message, detail, cause)
@@ -278,30 +278,30 @@ function faultOf(thrown: unknown, where: string, what: string): Fault {
     return new Fault('feed/rejected', message, detail, cause)
   }
   if (codes.some((code) => CERTIFICATE.test(code))) {
-    const message = `the certificate of the brokers at ${where} is not accepted: ${reasonOf(thrown)}: check --kafka-ca and the names in the certificate`
+    const message = `the certificate of the brokers at ${where} is not accepted: ${reasonOf(error)}: check --kafka-ca and the names in the certificate`
     return new Fault('feed/rejected', message, detail, cause)
   }
-  const message = `the feed at ${where} cannot be reached: ${what}: ${reasonOf(thrown)}`
+  const message = `the feed at ${where} cannot be reached: ${what}: ${reasonOf(error)}`
   return new Fault('feed/lost', message, detail, cause)
 }
 
-function appendFault(thrown: unknown, where: string): Fault {
-  const codes = kafkaCodes(thrown)
+function appendFault(error: unknown, where: string): Fault {
+  const codes = kafkaCodes(error)
   if (codes.includes('MESSAGE_TOO_LARGE') || codes.includes('RECORD_LIST_TOO_LARGE'))
     return new Fault(
       'feed/record-too-large',
       `record is too large for the topic at ${where}: its max.message.bytes was changed`,
       { brokers: where },
-      { cause: thrown },
+      { cause: error },
     )
-  const fault = faultOf(thrown, where, 'append')
+  const fault = faultOf(error, where, 'append')
   return fault.code === 'feed/rejected'
     ? fault
     : new Fault(
         'feed/append-unknown',
-        `an append to the feed at ${where} may or may not have been written: ${reasonOf(thrown)}`,
+        `an append to the feed at ${where} may or may not have been written: ${reasonOf(error)}`,
         { brokers: where, codes },
-        { cause: thrown },
+        { cause: error },
       )
 }
 
@@ -309,23 +309,23 @@ function appendFault(thrown: unknown, where: string): Fault {
  * Detects a missing topic. The client library sometimes reports it with its own error, which lacks Kafka's
  * code.
  */
-function isUnknownTopic(thrown: unknown): boolean {
+function isUnknownTopic(error: unknown): boolean {
   return (
-    kafkaCodes(thrown).includes('UNKNOWN_TOPIC_OR_PARTITION') || reasonOf(thrown).startsWith('Unknown topic')
+    kafkaCodes(error).includes('UNKNOWN_TOPIC_OR_PARTITION') || reasonOf(error).startsWith('Unknown topic')
   )
 }
 
 /** Collects the Kafka and client library error codes from an error and all errors nested in it. */
-function kafkaCodes(thrown: unknown): string[] {
-  const { apiId, code, errors, cause } = (thrown ?? {}) as Partial<ResponseError> & { apiId?: unknown }
+function kafkaCodes(error: unknown): string[] {
+  const { apiId, code, errors, cause } = (error ?? {}) as Partial<ResponseError> & { apiId?: unknown }
   const own = [apiId, code].filter((one): one is string => typeof one === 'string')
   const inner = [...(Array.isArray(errors) ? errors : []), ...(cause === undefined ? [] : [cause])]
   return [...own, ...inner.flatMap(kafkaCodes)]
 }
 
 /** Returns the innermost error messages. The outer ones only report that something failed. */
-function reasonOf(thrown: unknown): string {
-  const { errors, cause } = (thrown ?? {}) as { errors?: unknown[]; cause?: unknown }
+function reasonOf(error: unknown): string {
+  const { errors, cause } = (error ?? {}) as { errors?: unknown[]; cause?: unknown }
   if (Array.isArray(errors) && errors.length > 0) return [...new Set(errors.map(reasonOf))].join('; ')
-  return cause instanceof Error ? reasonOf(cause) : messageOf(thrown)
+  return cause instanceof Error ? reasonOf(cause) : messageOf(error)
 }

@@ -33,12 +33,12 @@ const NO_WAIT_MS = 0
 export interface KafkaLogOptions extends KafkaSecurity {
   readonly brokers: readonly string[]
   /** Index of the broker to contact first. Default 0. */
-  readonly firstAsked?: number
+  readonly firstBroker?: number
   readonly topic: string
   /** Create the topic if it does not exist. */
   readonly mayCreate: boolean
   /** Accept a topic whose retention deletes old records. */
-  readonly mayForget?: boolean
+  readonly allowRetention?: boolean
   /** Receives warnings that are not errors but need an operator's attention. */
   readonly warn?: ((message: string) => void) | undefined
 }
@@ -49,18 +49,18 @@ export interface KafkaLogOptions extends KafkaSecurity {
  * @throws Fault feed/lost, feed/rejected, feed/topic-missing, feed/topic-settings
  */
 export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<TrimmableLog> {
-  const client = openKafkaClient(options.brokers, options, options.firstAsked)
+  const client = openKafkaClient(options.brokers, options, options.firstBroker)
   try {
     const where = options.brokers.join(',')
     const topic = await openTopic(client, {
-      ...{ topic: options.topic, where, brokersNamed: options.brokers.length },
-      ...{ mayCreate: options.mayCreate, mayForget: options.mayForget ?? false },
+      ...{ topic: options.topic, where, brokersInAddress: options.brokers.length },
+      ...{ mayCreate: options.mayCreate, allowRetention: options.allowRetention ?? false },
       warn: options.warn,
     })
     return new KafkaLog(options.topic, topic, client)
-  } catch (thrown) {
+  } catch (error) {
     await client.close()
-    throw thrown
+    throw error
   }
 }
 
@@ -81,7 +81,7 @@ class KafkaLog implements TrimmableLog {
     for (const batch of batchesOf(records)) {
       const first = await this.#client.append(
         this.#name,
-        batch.map((value) => ({ value, headers: new Map([[CHECKSUM, sum(value)]]) })),
+        batch.map((value) => ({ value, headers: new Map([[CHECKSUM, encodeChecksum(value)]]) })),
       )
       for (let i = 0; i < batch.length; i++) positions.push(first + i)
     }
@@ -91,7 +91,7 @@ class KafkaLog implements TrimmableLog {
   async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
     this.#reader ??= this.#client.reader(this.#name, this.#topic)
     const reader = this.#reader
-    const fetched = await this.#orNothingYet(from, true, () =>
+    const fetched = await this.#fetchInRange(from, true, () =>
       reader.fetch(from, { maxBytes: Math.min(maxBytes, FETCH_BYTES_MAX), waitMs: NO_WAIT_MS }),
     )
     const out: LogRecord[] = []
@@ -100,7 +100,7 @@ class KafkaLog implements TrimmableLog {
     for (const record of fetched) {
       bytes += record.value.length
       if (bytes > maxBytes && out.length > 0) break
-      out.push(checked(record))
+      out.push(verifyChecksum(record))
     }
     return out
   }
@@ -110,13 +110,13 @@ class KafkaLog implements TrimmableLog {
     let next = from
     try {
       while (!signal.aborted) {
-        const fetching = this.#orNothingYet(next, false, () =>
+        const fetching = this.#fetchInRange(next, false, () =>
           reader.fetch(next, { maxBytes: FETCH_BYTES_MAX, waitMs: FETCH_WAIT_MS }),
         )
         const fetched = (await orAborted(fetching, signal)) ?? []
         if (fetched.length === 0) continue
         next = (fetched.at(-1) as KafkaRecord).position + 1
-        yield fetched.map(checked)
+        yield fetched.map(verifyChecksum)
       }
     } finally {
       await reader.close().catch(() => {}) // it may be broken already
@@ -156,15 +156,15 @@ class KafkaLog implements TrimmableLog {
    * Runs a fetch and classifies an "out of range" error, which Kafka reports both past the end and before the
    * first retained record.
    */
-  async #orNothingYet(
+  async #fetchInRange(
     from: number,
     mayBeBeyond: boolean,
     fetch: () => Promise<KafkaRecord[]>,
   ): Promise<KafkaRecord[]> {
     try {
       return await fetch()
-    } catch (thrown) {
-      if (!(thrown instanceof Fault) || thrown.code !== 'feed/too-old') throw thrown
+    } catch (error) {
+      if (!(error instanceof Fault) || error.code !== 'feed/too-old') throw error
       const bounds = await this.bounds()
       if (from > bounds.next && mayBeBeyond) return []
       throw whyOutOfRange(from, bounds)
@@ -215,14 +215,14 @@ function batchesOf(records: readonly Uint8Array[]): Uint8Array[][] {
   return out
 }
 
-function sum(value: Uint8Array): Buffer {
+function encodeChecksum(value: Uint8Array): Buffer {
   const out = Buffer.alloc(CHECKSUM_BYTES)
   out.writeUInt32BE(checksum(value))
   return out
 }
 
 /** Verifies a record's checksum. @throws Fault feed/damaged */
-function checked({ position, value, headers }: KafkaRecord): LogRecord {
+function verifyChecksum({ position, value, headers }: KafkaRecord): LogRecord {
   const found = headers.find(([name]) => name?.equals(CHECKSUM))?.[1]
   if (found === undefined || found === null || found.length !== CHECKSUM_BYTES)
     throw new Fault('feed/damaged', `the record at position ${position} was not written by a master`, {

@@ -11,15 +11,15 @@ import { BATCH_BYTES_MAX } from './limits.ts'
 const MESSAGE_BYTES = 8 << 20
 const REPLICAS_WANTED = 3
 /** How many times to poll for a topic that was just created. */
-const LOOKS_MAX = 50
-const LOOK_EVERY_MS = 100
+const POLLS_MAX = 50
+const POLL_INTERVAL_MS = 100
 
 interface Rule {
   readonly setting: string
   readonly wanted: string
   readonly holds: (value: string) => boolean
   /** Ignored for a topic that may delete old records. */
-  readonly forgets?: true
+  readonly isRetention?: true
 }
 
 /**
@@ -28,8 +28,8 @@ interface Rule {
  */
 const ALWAYS: readonly Rule[] = [
   { setting: 'cleanup.policy', wanted: 'delete', holds: (value) => value === 'delete' },
-  { setting: 'retention.ms', wanted: '-1', holds: (value) => value === '-1', forgets: true },
-  { setting: 'retention.bytes', wanted: '-1', holds: (value) => value === '-1', forgets: true },
+  { setting: 'retention.ms', wanted: '-1', holds: (value) => value === '-1', isRetention: true },
+  { setting: 'retention.bytes', wanted: '-1', holds: (value) => value === '-1', isRetention: true },
   // Brokers reject records whose timestamp is an hour ahead. With LogAppendTime a master's wrong clock does
   // no harm.
   {
@@ -44,16 +44,16 @@ const ALWAYS: readonly Rule[] = [
   },
 ]
 /** Ensures that a broker that missed an acknowledged record never becomes the leader. */
-const COPIED: readonly Rule[] = [
+const TWO_REPLICAS: readonly Rule[] = [
   { setting: 'unclean.leader.election.enable', wanted: 'false', holds: (value) => value === 'false' },
 ]
 /**
  * With three replicas, an acknowledged record also survives the loss of one broker. With two, this setting
  * would require both brokers to be up at all times.
  */
-const REPLICATED: readonly Rule[] = [
+const THREE_REPLICAS: readonly Rule[] = [
   { setting: 'min.insync.replicas', wanted: '2', holds: (value) => Number(value) >= 2 },
-  ...COPIED,
+  ...TWO_REPLICAS,
 ]
 
 /**
@@ -73,28 +73,28 @@ export async function openTopic(
   {
     topic,
     where,
-    brokersNamed,
+    brokersInAddress,
     mayCreate,
-    mayForget,
+    allowRetention,
     warn,
   }: {
     readonly topic: string
     readonly where: string
-    readonly brokersNamed: number
+    readonly brokersInAddress: number
     readonly mayCreate: boolean
-    readonly mayForget: boolean
+    readonly allowRetention: boolean
     readonly warn?: ((message: string) => void) | undefined
   },
 ): Promise<KafkaTopic> {
   let found = await client.topic(topic)
   const isNew = found === undefined
   if (isNew && mayCreate) {
-    const brokers = Math.max(await client.brokers(), brokersNamed)
+    const brokers = Math.max(await client.brokers(), brokersInAddress)
     const replicas = brokers >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
     await client.create(topic, replicas, wantedOf(rulesFor(replicas, false)))
     // The brokers learn of a new topic one after another.
-    for (let looks = 0; found === undefined && looks < LOOKS_MAX; looks++) {
-      await sleep(LOOK_EVERY_MS)
+    for (let polls = 0; found === undefined && polls < POLLS_MAX; polls++) {
+      await sleep(POLL_INTERVAL_MS)
       found = await client.topic(topic)
     }
   }
@@ -106,33 +106,35 @@ export async function openTopic(
         : `the topic ${topic} at ${where} has no leader: its brokers are down`,
       { topic },
     )
-  const wrong = await whatIsWrong(client, topic, found)
-  if (wrong !== undefined) throw new Fault('feed/topic-settings', wrong, { topic })
+  const problem = await validateTopic(client, topic, found)
+  if (problem !== undefined) throw new Fault('feed/topic-settings', problem, { topic })
   if (isNew) await untilReadable(client, topic)
   if (warn !== undefined && found.replicas < REPLICAS_WANTED) {
     const brokers = await client.brokers()
-    if (brokers >= REPLICAS_WANTED) warn(fewCopies(topic, found.replicas, brokers))
+    if (brokers >= REPLICAS_WANTED) warn(lowReplicationWarning(topic, found.replicas, brokers))
   }
   return found
 
-  async function whatIsWrong(
+  async function validateTopic(
     from: KafkaClient,
     name: string,
-    facts: KafkaTopic,
+    metadata: KafkaTopic,
   ): Promise<string | undefined> {
-    if (facts.partitions !== 1)
-      return `the topic ${name} has ${facts.partitions} partitions, but a feed needs exactly one: delete the topic, and a master creates it again`
+    if (metadata.partitions !== 1)
+      return `the topic ${name} has ${metadata.partitions} partitions, but a feed needs exactly one: delete the topic, and a master creates it again`
     const settings = await from.settings(name)
-    const broken = rulesFor(facts.replicas, mayForget).filter(
+    const broken = rulesFor(metadata.replicas, allowRetention).filter(
       ({ setting, holds }) => !holds(settings.get(setting) ?? ''),
     )
     if (broken.length === 0) return undefined
-    const said = broken.map(({ setting, wanted }) => `${setting} is ${settings.get(setting)}, not ${wanted}`)
-    const mended = broken.map(({ setting, wanted }) => `${setting}=${wanted}`).join(',')
-    const hint = broken.some(({ forgets }) => forgets)
+    const mismatches = broken.map(
+      ({ setting, wanted }) => `${setting} is ${settings.get(setting)}, not ${wanted}`,
+    )
+    const corrections = broken.map(({ setting, wanted }) => `${setting}=${wanted}`).join(',')
+    const hint = broken.some(({ isRetention }) => isRetention)
       ? ' (or accept the loss of old records with --kafka-allow-retention)'
       : ''
-    return `the topic ${name} cannot hold a feed (${said.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${where} --alter --entity-type topics --entity-name ${name} --add-config ${mended}${hint}`
+    return `the topic ${name} cannot hold a feed (${mismatches.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${where} --alter --entity-type topics --entity-name ${name} --add-config ${corrections}${hint}`
   }
 }
 
@@ -141,24 +143,24 @@ export async function openTopic(
  * reads until then.
  */
 async function untilReadable(client: KafkaClient, topic: string): Promise<void> {
-  for (const endMs = performance.now() + LOOKS_MAX * LOOK_EVERY_MS; ; await sleep(LOOK_EVERY_MS))
+  for (const endMs = performance.now() + POLLS_MAX * POLL_INTERVAL_MS; ; await sleep(POLL_INTERVAL_MS))
     try {
       return void (await client.offsets(topic))
-    } catch (thrown) {
-      if (faultCode(thrown) !== 'feed/lost' || performance.now() > endMs) throw thrown
+    } catch (error) {
+      if (faultCode(error) !== 'feed/lost' || performance.now() > endMs) throw error
     }
 }
 
-function rulesFor(replicas: number, mayForget: boolean): readonly Rule[] {
-  const more = replicas >= REPLICAS_WANTED ? REPLICATED : replicas > 1 ? COPIED : []
-  return [...ALWAYS, ...more].filter(({ forgets }) => !(mayForget && forgets))
+function rulesFor(replicas: number, allowRetention: boolean): readonly Rule[] {
+  const more = replicas >= REPLICAS_WANTED ? THREE_REPLICAS : replicas > 1 ? TWO_REPLICAS : []
+  return [...ALWAYS, ...more].filter(({ isRetention }) => !(allowRetention && isRetention))
 }
 
 function wantedOf(rules: readonly Rule[]): Record<string, string> {
   return Object.fromEntries(rules.map(({ setting, wanted }) => [setting, wanted]))
 }
 
-function fewCopies(topic: string, replicas: number, brokers: number): string {
+function lowReplicationWarning(topic: string, replicas: number, brokers: number): string {
   const copies = replicas === 1 ? '1 copy' : `${replicas} copies`
   return `the topic ${topic} has ${copies} on ${brokers} brokers, so one failed disk can lose acknowledged records; give it ${REPLICAS_WANTED} copies with kafka-reassign-partitions.sh, then set min.insync.replicas=2`
 }

@@ -3,14 +3,14 @@
  * frame of a block wins.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
-import { disputed, firstWord } from '#feed/fork-choice/disputes/disputes.ts'
-import type { FeedEffect, WholeFrame } from '#feed/fork-choice/effects.ts'
+import { detectDispute, recordFirstFrame } from '#feed/fork-choice/disputes/disputes.ts'
+import type { FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { FeedState, ProducerState } from '#feed/fork-choice/machine-state.ts'
 import type { FramePart } from './records.ts'
 import { type BlockTree, keptAbove } from '#feed/fork-choice/tree.ts'
 
 /** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
-export function takePart(
+export function addPart(
   state: FeedState,
   tree: BlockTree,
   id: string,
@@ -23,7 +23,7 @@ export function takePart(
     // The frame's first part is missing, or the block does not need a frame. All parts of this frame are
     // ignored.
     if (part.index !== 0) return effects
-    effects.push(...disputed(state, id, part))
+    effects.push(...detectDispute(state, id, part))
     if (!isWanted(state, tree, part)) return effects
     const { kind: _kind, index: _index, bytes: _bytes, ...frame } = part
     producer.unfinished = { ...frame, received: 0 }
@@ -51,9 +51,12 @@ function continues({ unfinished }: ProducerState, part: FramePart): boolean {
   )
 }
 
-function isWanted(state: FeedState, tree: BlockTree, { block }: { block: WholeFrame['block'] }): boolean {
+function isWanted(state: FeedState, tree: BlockTree, { block }: { block: CompleteFrame['block'] }): boolean {
   if (state.dispute !== undefined) return false // the fence that ends it would make the frame void
-  return block.number > keptAbove(state.floor.number, state.highest) && !tree.isWhole(block, state.voidFrom)
+  return (
+    block.number > keptAbove(state.floor.number, state.highest) &&
+    !tree.hasCompleteFrame(block, state.voidFrom)
+  )
 }
 
 function complete(
@@ -61,15 +64,16 @@ function complete(
   tree: BlockTree,
   id: string,
   producer: ProducerState,
-  named: NonNullable<ProducerState['unfinished']>,
+  unfinished: NonNullable<ProducerState['unfinished']>,
 ): FeedEffect[] {
   // Since the first part, another producer may have completed its frame, or the block may have been
   // finalized.
-  if (!isWanted(state, tree, named)) return [...disputed(state, id, named), ...dropUnfinished(id, producer)]
+  if (!isWanted(state, tree, unfinished))
+    return [...detectDispute(state, id, unfinished), ...dropUnfinished(id, producer)]
   producer.unfinished = undefined
-  const { received: _received, count: _count, ...rest } = named
-  const frame: WholeFrame = { ...rest, producer: id }
+  const { received: _received, count: _count, ...rest } = unfinished
+  const frame: CompleteFrame = { ...rest, producer: id }
   tree.add({ block: frame.block, parent: frame.parent })
-  firstWord(state, frame)
+  recordFirstFrame(state, frame)
   return [{ kind: 'frameComplete', frame }]
 }

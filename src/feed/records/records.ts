@@ -5,7 +5,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Hex } from '#lib/bytes.ts'
-import type { ToldFork } from '#chain/fork/rules.ts'
+import type { AnnouncedFork } from '#chain/fork/rules.ts'
 
 export type FeedRecord = Envelope & { readonly body: RecordBody }
 
@@ -32,7 +32,7 @@ export type RecordBody =
   | Generation
   | FramePart
   | HeadEvent
-  | Beat
+  | Heartbeat
   | MaintenanceLease
   | MaintenanceRelease
   | SchemaRaise
@@ -67,11 +67,11 @@ export interface Generation {
    * Present on an attached feed, which begins at a block of a running node. Replicas then do not receive the
    * state of the base.
    */
-  readonly living?: LivingBase
+  readonly startBlock?: StartBlock
 }
 
 /** The extra data that a replica needs if the base does not come from a genesis file. */
-export interface LivingBase {
+export interface StartBlock {
   /** `config` of the chain's genesis in geth's format, as JSON text. */
   readonly chainConfig: string
   /** Hashes of the blocks below the base in ascending order, n × 32, for BLOCKHASH; at most 256. */
@@ -95,7 +95,7 @@ export interface Rebase {
   /** As in {@link Generation}. */
   readonly base: BlockRef
   readonly baseHeader: Uint8Array
-  readonly living: LivingBase
+  readonly startBlock: StartBlock
   /** As in {@link HeadEvent}. */
   readonly client?: string
 }
@@ -129,16 +129,16 @@ export interface HeadEvent {
   readonly safe?: BlockRef
   readonly finalized?: BlockRef
   /** Blocks whose deltas this producer derived since its last event. */
-  readonly checked: readonly Checked[]
+  readonly checked: readonly CheckedBlock[]
   /**
    * Id of the client that these blocks came from, as in heartbeats. Only on feeds whose masters must agree.
    */
   readonly client?: string
   /** When the producer received the head, by its own clock. No decision depends on it. */
-  readonly heardAtMs?: number
+  readonly receivedAtMs?: number
 }
 
-export interface Checked {
+export interface CheckedBlock {
   readonly block: BlockRef
   readonly deltaHash: Hex
   readonly level: Level
@@ -147,7 +147,7 @@ export interface Checked {
 export const PHASES = ['syncing', 'serving', 'maintaining', 'draining'] as const
 export type Phase = (typeof PHASES)[number]
 
-export interface Beat {
+export interface Heartbeat {
   readonly kind: 'beat'
   readonly phase: Phase
   /** The client's head as this master last saw it. */
@@ -160,9 +160,9 @@ export interface Beat {
     readonly enode?: string
   }
   /** The forks that the client has scheduled after the feed's first block. Never empty. */
-  readonly forks?: readonly ToldFork[]
+  readonly forks?: readonly AnnouncedFork[]
   /** The number of the feed's living base, as far as this master has read. Absent on a feed from genesis. */
-  readonly livingFrom?: number
+  readonly startBlockNumber?: number
   /** Accompanies `startBlockNumber`, which reflects all records below this position. */
   readonly readTo?: number
 }
@@ -184,7 +184,7 @@ export interface MaintenanceLease {
 }
 
 /** Formats a lease id as 16 hex digits, for commands and logs. */
-export function leaseText(lease: bigint): string {
+export function formatLeaseId(lease: bigint): string {
   return lease.toString(16).padStart(16, '0')
 }
 

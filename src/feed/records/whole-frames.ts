@@ -15,7 +15,7 @@ import type { FeedRecord, FramePart } from './records.ts'
 const REMEMBERED_BLOCKS = 1_024
 
 /** The latest incarnation (process run) of a producer. */
-export interface Life {
+export interface ProducerIncarnation {
   readonly epoch: number
   readonly incarnation: bigint
   /** The sequence number of its newest record. */
@@ -24,8 +24,8 @@ export interface Life {
 }
 
 /** The whole state, as plain data. */
-export interface WholeFramesState {
-  readonly lives: readonly (readonly [string, Readonly<Life>])[]
+export interface CompleteFramesState {
+  readonly lives: readonly (readonly [string, Readonly<ProducerIncarnation>])[]
   readonly whole: readonly {
     readonly hash: BlockHash
     readonly number: number
@@ -38,23 +38,23 @@ export interface WholeFramesState {
  * Indexes the complete frames on a feed by block and delta hash, and tracks each producer's latest
  * incarnation.
  */
-export class WholeFrames {
-  readonly #lives = new Map<string, Life>()
-  readonly #whole = new Map<BlockHash, { readonly number: number; readonly deltas: Set<Hex> }>()
+export class CompleteFrames {
+  readonly #incarnations = new Map<string, ProducerIncarnation>()
+  readonly #complete = new Map<BlockHash, { readonly number: number; readonly deltas: Set<Hex> }>()
   #settledNumber = 0
 
   /** @param state the state of an earlier instance; undefined at the beginning of a feed */
-  constructor(state?: WholeFramesState) {
-    for (const [producer, life] of state?.lives ?? []) this.#lives.set(producer, { ...life })
+  constructor(state?: CompleteFramesState) {
+    for (const [producer, current] of state?.lives ?? []) this.#incarnations.set(producer, { ...current })
     for (const { hash, number, deltas } of state?.whole ?? [])
-      this.#whole.set(hash, { number, deltas: new Set(deltas) })
+      this.#complete.set(hash, { number, deltas: new Set(deltas) })
     this.#settledNumber = state?.settledNumber ?? 0
   }
 
-  state(): WholeFramesState {
+  state(): CompleteFramesState {
     return {
-      lives: [...this.#lives].map(([producer, life]) => [producer, { ...life }]),
-      whole: [...this.#whole].map(([hash, { number, deltas }]) => ({ hash, number, deltas: [...deltas] })),
+      lives: [...this.#incarnations].map(([producer, current]) => [producer, { ...current }]),
+      whole: [...this.#complete].map(([hash, { number, deltas }]) => ({ hash, number, deltas: [...deltas] })),
       settledNumber: this.#settledNumber,
     }
   }
@@ -63,11 +63,11 @@ export class WholeFrames {
    * Processes a record. Returns false, and ignores the record, if it is from an older epoch or from a second
    * process with the same id.
    */
-  take(record: FeedRecord): boolean {
-    const life = this.#lifeOf(record)
-    if (life === undefined) return false
+  step(record: FeedRecord): boolean {
+    const current = this.#resolveIncarnation(record)
+    if (current === undefined) return false
     const { body } = record
-    if (body.kind === 'framePart' && completes(life, body)) this.#add(body)
+    if (body.kind === 'framePart' && completes(current, body)) this.#add(body)
     return true
   }
   /** Forgets all frames, complete or not, because the feed continues at a newer base. */
@@ -77,39 +77,45 @@ export class WholeFrames {
   /** Forgets all frames except those of `blocks`, after a fence. */
   keepOnly(blocks: readonly BlockRef[]): void {
     const kept = new Set(blocks.map(({ hash }) => hash))
-    for (const hash of this.#whole.keys()) if (!kept.has(hash)) this.#whole.delete(hash)
-    for (const life of this.#lives.values()) life.unfinished = undefined
+    for (const hash of this.#complete.keys()) if (!kept.has(hash)) this.#complete.delete(hash)
+    for (const current of this.#incarnations.values()) current.unfinished = undefined
   }
   /** Updates the cluster's head and the block below which nothing is undone, as decided by fork choice. */
-  judged(heads: { readonly head: BlockRef; readonly floor: BlockRef }): void {
+  setHeads(heads: { readonly head: BlockRef; readonly floor: BlockRef }): void {
     this.#settledNumber = Math.max(heads.floor.number, heads.head.number - REMEMBERED_BLOCKS)
     // Only occasionally, because this walks over all remembered blocks.
-    if (this.#whole.size <= 2 * REMEMBERED_BLOCKS) return
-    for (const [hash, { number }] of this.#whole) if (number < this.#settledNumber) this.#whole.delete(hash)
+    if (this.#complete.size <= 2 * REMEMBERED_BLOCKS) return
+    for (const [hash, { number }] of this.#complete)
+      if (number < this.#settledNumber) this.#complete.delete(hash)
   }
 
   /**
    * Checks whether the feed lacks a complete frame of the block with this delta, and would still accept one.
    */
   needs({ number, hash }: BlockRef, deltaHash: Hex): boolean {
-    return number > this.#settledNumber && this.#whole.get(hash)?.deltas.has(deltaHash) !== true
+    return number > this.#settledNumber && this.#complete.get(hash)?.deltas.has(deltaHash) !== true
   }
   has(hash: BlockHash): boolean {
-    return this.#whole.has(hash)
+    return this.#complete.has(hash)
   }
   /** Returns the number up to which all canonical blocks have a complete frame. */
   settledNumber(): number {
     return this.#settledNumber
   }
-  life(producer: string): Readonly<Life> | undefined {
-    return this.#lives.get(producer)
+  incarnationOf(producer: string): Readonly<ProducerIncarnation> | undefined {
+    return this.#incarnations.get(producer)
   }
 
-  #lifeOf({ producer, epoch, incarnation, sequence }: FeedRecord): Life | undefined {
-    const known = this.#lives.get(producer)
+  #resolveIncarnation({
+    producer,
+    epoch,
+    incarnation,
+    sequence,
+  }: FeedRecord): ProducerIncarnation | undefined {
+    const known = this.#incarnations.get(producer)
     if (known === undefined || epoch > known.epoch) {
-      const fresh: Life = { epoch, incarnation, sequence, unfinished: undefined }
-      this.#lives.set(producer, fresh)
+      const fresh: ProducerIncarnation = { epoch, incarnation, sequence, unfinished: undefined }
+      this.#incarnations.set(producer, fresh)
       return fresh
     }
     if (epoch < known.epoch || incarnation !== known.incarnation) return undefined
@@ -117,9 +123,9 @@ export class WholeFrames {
     return known
   }
   #add({ block, deltaHash }: FramePart): void {
-    const known = this.#whole.get(block.hash)
+    const known = this.#complete.get(block.hash)
     if (known === undefined)
-      this.#whole.set(block.hash, { number: block.number, deltas: new Set([deltaHash]) })
+      this.#complete.set(block.hash, { number: block.number, deltas: new Set([deltaHash]) })
     else known.deltas.add(deltaHash)
   }
 }
@@ -128,10 +134,10 @@ export class WholeFrames {
  * Tracks a part and returns true if it completes its frame. Parts arrive in order; any other part resets the
  * frame.
  */
-function completes(life: Life, part: FramePart): boolean {
-  const { unfinished } = life
+function completes(current: ProducerIncarnation, part: FramePart): boolean {
+  const { unfinished } = current
   const continues = unfinished?.digest === part.frameDigest && unfinished.parts === part.index
-  life.unfinished =
+  current.unfinished =
     continues || part.index === 0 ? { digest: part.frameDigest, parts: part.index + 1 } : undefined
-  return life.unfinished?.parts === part.count
+  return current.unfinished?.parts === part.count
 }

@@ -22,21 +22,21 @@ const open = (dir: string, segmentBytesMax = 1_000_000): Promise<SegmentedLog> =
     { segmentBytesMax },
     { disk: createDisk(dir), random: createRandom(), checksum, clock: createClock(), log: silent },
   )
-const parts = { transport: createTransport(), clock: createClock(), random: createRandom() }
+const deps = { transport: createTransport(), clock: createClock(), random: createRandom() }
 const host = (listen: string, log: SegmentedLog) =>
   startFeedHost(
     { listen, secret: undefined, trimSecret: 'secret to trim' },
-    { ...parts, log, logger: silent, meter: createMeterRegistry() },
+    { ...deps, log, logger: silent, meter: createMeterRegistry() },
   )
-const operator = { role: 'operator', name: 'test', door: 'trim', secret: 'secret to trim' } as const
-const folder = (): string => mkdtempSync(join(tmpdir(), 'drover-log-'))
+const operator = { role: 'operator', name: 'test', service: 'trim', secret: 'secret to trim' } as const
+const tempDir = (): string => mkdtempSync(join(tmpdir(), 'drover-log-'))
 
 for (const kind of ['tcp', 'unix'] as const) {
   recordLogContract(`segmented log and host over ${kind}`, async () => {
-    const dir = folder()
+    const dir = tempDir()
     const log = await open(dir, 100_000)
     const hosting = await host(kind === 'tcp' ? '127.0.0.1:0' : `unix:${join(dir, 'sock')}`, log)
-    const again = () => openRemoteRecordLog(hosting.address, operator, parts)
+    const again = () => openRemoteRecordLog(hosting.address, operator, deps)
     const first = await again()
     return {
       log: first,
@@ -63,7 +63,7 @@ const texts = async (log: SegmentedLog): Promise<string[]> => {
 }
 
 test('SegmentedLog keeps its records and identity across a reopen, over many segments', async () => {
-  const dir = folder()
+  const dir = tempDir()
   const log = await open(dir, 300)
   for (let i = 0; i < 50; i++) await log.append([utf8(`record ${i}`), utf8(`and ${i}`)])
   const before = await texts(log)
@@ -82,7 +82,7 @@ test('SegmentedLog keeps its records and identity across a reopen, over many seg
 })
 
 test('SegmentedLog truncated at any byte opens with a prefix of complete appends and accepts more', async () => {
-  const dir = folder()
+  const dir = tempDir()
   const log = await open(dir)
   const appends = [['a'], ['b', 'c'], ['d', 'e', 'f'], ['g']]
   for (const texts_ of appends) await log.append(texts_.map((text) => utf8(text.repeat(20))))
@@ -109,7 +109,7 @@ test('SegmentedLog truncated at any byte opens with a prefix of complete appends
 })
 
 test('SegmentedLog reports a flipped bit or drops an unsynced tail, and never returns a wrong record', async () => {
-  const dir = folder()
+  const dir = tempDir()
   const log = await open(dir)
   const all: string[] = []
   for (let i = 0; i < 6; i++) {
@@ -121,9 +121,9 @@ test('SegmentedLog reports a flipped bit or drops an unsynced tail, and never re
   const bytes = readFileSync(file)
   let named = 0
   for (let at = 64; at < bytes.length; at++) {
-    const flipped = Buffer.from(bytes)
-    flipped[at] = (flipped[at] as number) ^ (1 << (at % 8))
-    writeFileSync(file, flipped)
+    const corrupted = Buffer.from(bytes)
+    corrupted[at] = (corrupted[at] as number) ^ (1 << (at % 8))
+    writeFileSync(file, corrupted)
     try {
       const read = await open(dir)
       const found = await texts(read)
@@ -132,9 +132,9 @@ test('SegmentedLog reports a flipped bit or drops an unsynced tail, and never re
       // synced.
       assert.ok(found.length >= all.length - 1, `byte ${at} lost ${all.length - found.length}`)
       await read.close()
-    } catch (thrown) {
+    } catch (error) {
       named++
-      assert.equal((thrown as { code?: string }).code, 'feed/damaged', `byte ${at}: ${String(thrown)}`)
+      assert.equal((error as { code?: string }).code, 'feed/damaged', `byte ${at}: ${String(error)}`)
     }
   }
   assert.ok(named > 100)
@@ -142,12 +142,12 @@ test('SegmentedLog reports a flipped bit or drops an unsynced tail, and never re
 })
 
 test('a lost connection fails an append with feed/append-unknown and a read with feed/lost', async () => {
-  const dir = folder()
+  const dir = tempDir()
   const log = await open(dir)
   const never = new Promise<readonly number[]>(() => {})
   const slow = { ...bind(log), append: () => never }
   const hosting = await host('127.0.0.1:0', slow)
-  const remote = await openRemoteRecordLog(hosting.address, operator, parts)
+  const remote = await openRemoteRecordLog(hosting.address, operator, deps)
   const append = remote.append([utf8('x')])
   await remote.bounds()
   await hosting.close()

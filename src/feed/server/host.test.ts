@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { encodeToHost, type ToHost } from '#feed/client/feed-host-protocol.ts'
-import { FEED_HOST_TIMEOUT_MS, type FeedCall, openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
+import {
+  FEED_HOST_TIMEOUT_MS,
+  type FeedCredentials,
+  openRemoteRecordLog,
+} from '#feed/client/remote-record-log.ts'
 import { faultCode } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
@@ -15,8 +19,13 @@ import { QUEUED_BYTES_MAX, READ_BYTES_MAX, startFeedHost } from './host.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 
 const SECRETS = { secret: 'of all processes', trimSecret: 'of operators alone' }
-const REPLICA: FeedCall = { role: 'replica', name: 'r1', door: 'feed', secret: SECRETS.secret }
-const OPERATOR: FeedCall = { role: 'operator', name: 'ops', door: 'trim', secret: SECRETS.trimSecret }
+const REPLICA: FeedCredentials = { role: 'replica', name: 'r1', service: 'feed', secret: SECRETS.secret }
+const OPERATOR: FeedCredentials = {
+  role: 'operator',
+  name: 'ops',
+  service: 'trim',
+  secret: SECRETS.trimSecret,
+}
 const MIB = 1024 * 1024
 
 /** A log that implements only the given members. */
@@ -26,23 +35,23 @@ const logWith = (members: Partial<SegmentedLog>): SegmentedLog =>
 async function rig(log: SegmentedLog, { trimSecret }: { trimSecret: string | undefined } = SECRETS) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
-  const parts = { clock, random: createPrng(1), transport }
+  const deps = { clock, random: createPrng(1), transport }
   const start = (over: Transport = transport) =>
     startFeedHost(
       { listen: 'feed:1', secret: SECRETS.secret, trimSecret },
-      { ...parts, transport: over, log, logger: silent, meter: createMeterRegistry() },
+      { ...deps, transport: over, log, logger: silent, meter: createMeterRegistry() },
     )
-  const open = async (call: FeedCall) => {
-    const opening = openRemoteRecordLog('feed:1', call, parts)
+  const open = async (call: FeedCredentials) => {
+    const opening = openRemoteRecordLog('feed:1', call, deps)
     opening.catch(() => {})
     await clock.advance(10)
     return opening
   }
   /** Advances the time and returns the promise's result. */
-  const settled = async <T>(asked: Promise<T>): Promise<T> => {
-    asked.catch(() => {})
+  const settled = async <T>(pending: Promise<T>): Promise<T> => {
+    pending.catch(() => {})
     await clock.advance(10)
-    return asked
+    return pending
   }
   return { clock, transport, start, open, settled }
 }
@@ -178,8 +187,8 @@ test('a silent feed host counts as lost while a request is pending, but not whil
   const [writer, idle, trimmer] = [await open(REPLICA), await open(REPLICA), await open(OPERATOR)]
   const silentMs = FEED_HOST_TIMEOUT_MS
   const ended: unknown[] = []
-  for (const asked of [writer.append([new Uint8Array(1)]), trimmer.trim(0), idle.bounds()])
-    asked.catch((thrown: unknown) => ended.push(faultCode(thrown)))
+  for (const pending of [writer.append([new Uint8Array(1)]), trimmer.trim(0), idle.bounds()])
+    pending.catch((error: unknown) => ended.push(faultCode(error)))
   await clock.advance(silentMs - 1)
   assert.deepEqual(ended, [])
   await clock.advance(2 * silentMs)

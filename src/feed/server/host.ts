@@ -13,9 +13,9 @@ import {
   TAIL_WINDOW_BYTES,
   type ToHost,
 } from '#feed/client/feed-host-protocol.ts'
-import type { GreetParts } from '#net/handshake.ts'
-import type { Caller, House } from '#net/handshake-machine.ts'
-import { listenAtDoor } from '#net/listen.ts'
+import type { HandshakeDeps } from '#net/handshake.ts'
+import type { Caller, ServerIdentity } from '#net/handshake-machine.ts'
+import { listenForServices } from '#net/listen.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import type { Connection, Listener, Transport } from '#io/net/transport.ts'
@@ -43,7 +43,7 @@ export interface FeedHostOptions {
   readonly trimSecret: string | undefined
 }
 
-export interface FeedHostParts extends GreetParts {
+export interface FeedHostDeps extends HandshakeDeps {
   readonly log: SegmentedLog
   readonly transport: Transport
   readonly logger: Logger
@@ -58,24 +58,24 @@ export interface FeedHostParts extends GreetParts {
  */
 export async function startFeedHost(
   options: FeedHostOptions,
-  parts: FeedHostParts,
+  deps: FeedHostDeps,
 ): Promise<Omit<Listener, 'stopListening'>> {
   const metrics = {
-    appended: parts.meter.counter('drover_feed_host_records_appended_total', 'Records appended to the log.'),
-    bytes: parts.meter.counter('drover_feed_host_appended_bytes_total', 'Bytes appended to the log.'),
-    connections: parts.meter.gauge('drover_feed_host_connections', 'Open client connections.'),
+    appended: deps.meter.counter('drover_feed_host_records_appended_total', 'Records appended to the log.'),
+    bytes: deps.meter.counter('drover_feed_host_appended_bytes_total', 'Bytes appended to the log.'),
+    connections: deps.meter.gauge('drover_feed_host_connections', 'Open client connections.'),
   }
   const clients = new Set<Client>()
   const take = (connection: Connection, caller: Caller): void => {
     if (clients.size >= CLIENTS_MAX) {
-      parts.logger.warn('rejected feed client: too many connections', {
+      deps.logger.warn('rejected feed client: too many connections', {
         peer: connection.peer,
         max: CLIENTS_MAX,
       })
       connection.close()
       return
     }
-    const client = new Client(connection, caller, parts, (records, bytes) => {
+    const client = new Client(connection, caller, deps, (records, bytes) => {
       metrics.appended.add(records)
       metrics.bytes.add(bytes)
     })
@@ -86,10 +86,13 @@ export async function startFeedHost(
       clients.delete(client)
       metrics.connections.set(clients.size)
     })
-    connection.onMessage((bytes) => client.take(bytes))
+    connection.onMessage((bytes) => client.onMessage(bytes))
   }
-  const listener = await listenAtDoor(options.listen, houseOf(options, parts.log), { ...parts, take })
-  const stopPushing = parts.log.onAppend(() => {
+  const listener = await listenForServices(options.listen, serverIdentityOf(options, deps.log), {
+    ...deps,
+    take,
+  })
+  const stopPushing = deps.log.onAppend(() => {
     for (const client of clients) client.push()
   })
   return {
@@ -101,11 +104,11 @@ export async function startFeedHost(
   }
 }
 
-function houseOf({ secret, trimSecret }: FeedHostOptions, log: SegmentedLog): House {
+function serverIdentityOf({ secret, trimSecret }: FeedHostOptions, log: SegmentedLog): ServerIdentity {
   const trim = trimSecret === undefined ? undefined : { versions: FEED_HOST_VERSIONS, secret: trimSecret }
   return {
     name: 'the feed host',
-    doors: { feed: { versions: FEED_HOST_VERSIONS, secret }, ...(trim && { trim }) },
+    services: { feed: { versions: FEED_HOST_VERSIONS, secret }, ...(trim && { trim }) },
     about: () => utf8(log.identity()),
   }
 }
@@ -113,31 +116,31 @@ function houseOf({ secret, trimSecret }: FeedHostOptions, log: SegmentedLog): Ho
 interface Tail {
   next: number
   /** Bytes sent and not acknowledged. */
-  onTheWay: number
-  feeding: boolean
+  inFlightBytes: number
+  isPushing: boolean
   /** Set if, since the last read, the log may have grown or the window may have opened. */
-  mayGoOn: boolean
+  mayHaveMore: boolean
 }
 
 class Client {
   readonly #connection: Connection
   readonly #caller: Caller
-  readonly #parts: FeedHostParts
+  readonly #deps: FeedHostDeps
   readonly #tails = new Map<number, Tail>()
   readonly #appended: (records: number, bytes: number) => void
   #requests = 0
-  #turns: Promise<void> = Promise.resolve()
+  #sendQueue: Promise<void> = Promise.resolve()
   #ended = false
 
   constructor(
     connection: Connection,
     caller: Caller,
-    parts: FeedHostParts,
+    deps: FeedHostDeps,
     appended: (records: number, bytes: number) => void,
   ) {
     this.#connection = connection
     this.#caller = caller
-    this.#parts = parts
+    this.#deps = deps
     this.#appended = appended
   }
 
@@ -146,11 +149,11 @@ class Client {
    *
    * @throws Fault feed/protocol, feed/overloaded, both of which close the connection
    */
-  take(bytes: Uint8Array): void {
+  onMessage(bytes: Uint8Array): void {
     const message = decodeToHost(bytes)
     if (message.kind === 'stopTail') this.#tails.delete(message.id)
     else if (message.kind === 'acknowledge') this.#acknowledge(message.id, message.bytes)
-    else if (this.#requests < REQUESTS_MAX) void this.#answer(message)
+    else if (this.#requests < REQUESTS_MAX) void this.#handle(message)
     else
       throw new Fault(
         'feed/overloaded',
@@ -163,7 +166,7 @@ class Client {
     this.#tails.clear()
     const { role, name } = this.#caller
     if (faultCode(cause)?.startsWith('feed/') === true)
-      this.#parts.logger.warn('disconnected feed client after an error', {
+      this.#deps.logger.warn('disconnected feed client after an error', {
         role,
         name,
         error: messageOf(cause),
@@ -172,33 +175,33 @@ class Client {
 
   /** Pushes new records to every tail whose window is open. */
   push(): void {
-    for (const [id, tail] of this.#tails) void this.#feed(id, tail)
+    for (const [id, tail] of this.#tails) void this.#pushTail(id, tail)
   }
 
-  async #answer(message: Request): Promise<void> {
+  async #handle(message: HostRequest): Promise<void> {
     const { id } = message
     this.#requests++
     try {
       if (message.kind === 'tail') await this.#startTail(id, message.from)
       else if (message.kind === 'read')
-        await this.#inTurn(async () => {
+        await this.#enqueue(async () => {
           const maxBytes = Math.min(message.maxBytes, READ_BYTES_MAX)
-          this.#send({ kind: 'records', id, records: await this.#parts.log.read(message.from, { maxBytes }) })
+          this.#send({ kind: 'records', id, records: await this.#deps.log.read(message.from, { maxBytes }) })
         })
       else {
-        const answer = await this.#answerTo(message)
-        await this.#inTurn(async () => this.#send(answer))
+        const response = await this.#responseTo(message)
+        await this.#enqueue(async () => this.#send(response))
       }
-    } catch (thrown) {
-      await this.#fail(id, thrown)
+    } catch (error) {
+      await this.#fail(id, error)
     } finally {
       this.#requests--
     }
   }
 
-  async #answerTo(message: Exclude<Request, { kind: 'tail' | 'read' }>): Promise<FromHost> {
+  async #responseTo(message: Exclude<HostRequest, { kind: 'tail' | 'read' }>): Promise<FromHost> {
     const { id } = message
-    const { log, logger } = this.#parts
+    const { log, logger } = this.#deps
     switch (message.kind) {
       case 'append': {
         const positions = await log.append(message.records)
@@ -211,8 +214,8 @@ class Client {
       case 'bounds':
         return { kind: 'bounds', id, ...log.bounds() }
       case 'trim': {
-        const { door, role, name } = this.#caller
-        if (door !== 'trim')
+        const { service, role, name } = this.#caller
+        if (service !== 'trim')
           throw new Fault(
             'feed/trim',
             'this connection may only append and read: connect to the "trim" service to trim',
@@ -232,42 +235,42 @@ class Client {
         'feed/overloaded',
         `too many tails: the limit is ${TAILS_PER_CONNECTION_MAX} per connection`,
       )
-    const tail = { next: from, onTheWay: 0, feeding: false, mayGoOn: true }
+    const tail = { next: from, inFlightBytes: 0, isPushing: false, mayHaveMore: true }
     this.#tails.set(id, tail)
-    await this.#feed(id, tail)
+    await this.#pushTail(id, tail)
   }
 
   #acknowledge(id: number, bytes: number): void {
     const tail = this.#tails.get(id)
     if (tail === undefined) return
-    tail.onTheWay = Math.max(0, tail.onTheWay - bytes)
-    void this.#feed(id, tail)
+    tail.inFlightBytes = Math.max(0, tail.inFlightBytes - bytes)
+    void this.#pushTail(id, tail)
   }
 
   /** Pushes records until the log ends or the window is full. Only one such loop runs per tail. */
-  async #feed(id: number, tail: Tail): Promise<void> {
-    tail.mayGoOn = true
-    if (tail.feeding) return
-    tail.feeding = true
+  async #pushTail(id: number, tail: Tail): Promise<void> {
+    tail.mayHaveMore = true
+    if (tail.isPushing) return
+    tail.isPushing = true
     const isOpen = (): boolean => this.#tails.get(id) === tail
     try {
       // A push during a read that finds nothing sets the flag again, so no wakeup is lost.
-      while (tail.mayGoOn && isOpen() && tail.onTheWay < TAIL_WINDOW_BYTES)
-        await this.#inTurn(async () => {
-          tail.mayGoOn = false
-          const records = await this.#parts.log.read(tail.next, { maxBytes: PUSH_BYTES_MAX })
+      while (tail.mayHaveMore && isOpen() && tail.inFlightBytes < TAIL_WINDOW_BYTES)
+        await this.#enqueue(async () => {
+          tail.mayHaveMore = false
+          const records = await this.#deps.log.read(tail.next, { maxBytes: PUSH_BYTES_MAX })
           if (records.length === 0 || !isOpen()) return
           assert(records[0]?.position === tail.next, 'a tail must not have gaps')
           tail.next += records.length
-          tail.onTheWay += records.reduce((sum, { bytes }) => sum + bytes.length, 0)
-          tail.mayGoOn = true
+          tail.inFlightBytes += records.reduce((sum, { bytes }) => sum + bytes.length, 0)
+          tail.mayHaveMore = true
           this.#send({ kind: 'records', id, records })
         })
-    } catch (thrown) {
+    } catch (error) {
       this.#tails.delete(id)
-      await this.#fail(id, thrown)
+      await this.#fail(id, error)
     } finally {
-      tail.feeding = false
+      tail.isPushing = false
     }
   }
 
@@ -275,18 +278,18 @@ class Client {
    * Runs sends one at a time, each after the socket has drained most of the earlier ones. At most one window
    * and one response are buffered.
    */
-  #inTurn(send: () => Promise<void>): Promise<void> {
-    const turn = this.#turns.then(async () => {
+  #enqueue(send: () => Promise<void>): Promise<void> {
+    const queued = this.#sendQueue.then(async () => {
       if (this.#connection.queuedBytes() > QUEUED_BYTES_MAX) await this.#connection.drained()
       if (!this.#ended) await send()
     })
-    this.#turns = turn.catch(() => {}) // the failed request reports the error
-    return turn
+    this.#sendQueue = queued.catch(() => {}) // the failed request reports the error
+    return queued
   }
 
-  #fail(id: number, thrown: unknown): Promise<void> {
-    const code = faultCode(thrown) ?? 'feed/failed'
-    return this.#inTurn(async () => this.#send({ kind: 'failed', id, code, message: messageOf(thrown) }))
+  #fail(id: number, error: unknown): Promise<void> {
+    const code = faultCode(error) ?? 'feed/failed'
+    return this.#enqueue(async () => this.#send({ kind: 'failed', id, code, message: messageOf(error) }))
   }
 
   #send(message: FromHost): void {
@@ -294,4 +297,4 @@ class Client {
   }
 }
 
-type Request = Exclude<ToHost, { kind: 'acknowledge' | 'stopTail' }>
+type HostRequest = Exclude<ToHost, { kind: 'acknowledge' | 'stopTail' }>

@@ -8,7 +8,7 @@ import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
  * Creates the handler for /live and /metrics. The log's bounds, size and segment count are sampled at each
  * scrape.
  */
-export function createFeedHostPages(log: SegmentedLog, meter: ScrapableMeter): HttpHandler {
+export function createFeedHostEndpoints(log: SegmentedLog, meter: ScrapableMeter): HttpHandler {
   const first = meter.gauge('drover_feed_host_first_position', 'Oldest retained position.')
   const next = meter.gauge('drover_feed_host_next_position', 'Next append position.')
   const bytes = meter.gauge('drover_feed_host_log_size_bytes', 'Log size, across all segments.')

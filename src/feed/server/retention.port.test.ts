@@ -11,15 +11,15 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { LogSegment } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { checkRetention, keepRetention, type RetentionOptions, whyDropped } from './retention.ts'
+import { checkRetention, runRetention, type RetentionOptions, whyDropped } from './retention.ts'
 import { openSegmentedLog, type SegmentedLog } from '#io/record-log/segmented-log.ts'
 
 const WAIT_MS = 30_000
 const HOUR_MS = 3_600_000
-const LOOK_MS = 60_000
+const CHECK_MS = 60_000
 const YEAR_MS = 365 * 24 * HOUR_MS
 /** Opening a log reads the wall clock twice: for its first segment, and for itself. */
-const WALL_LOOKS = 2
+const WALL_CLOCK_READS = 2
 const SEGMENT_BYTES = 2_000
 const NEITHER = { retainBytes: undefined, retainAgeMs: undefined, segmentBytesMax: SEGMENT_BYTES }
 
@@ -55,38 +55,41 @@ test('whyDropped drops the oldest segment by log size or by age, but never the a
   assert.equal(whyDropped(log(undefined, undefined), age, 151), undefined)
 })
 
-interface Kept {
+interface RetentionFixture {
   readonly log: SegmentedLog
   readonly clock: ReturnType<typeof createVirtualClock>
   /** Counts the completed retention checks. The disk takes real time. */
-  readonly rests: () => number
+  readonly completedChecks: () => number
 }
 
-async function withLog(retain: Partial<RetentionOptions>, run: (kept: Kept) => Promise<void>): Promise<void> {
+async function withLog(
+  retain: Partial<RetentionOptions>,
+  run: (fixture: RetentionFixture) => Promise<void>,
+): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-retention-'))
   const clock = createVirtualClock()
   // From its second reading on, the clock is a year ahead.
-  let looks = 0
-  const jumping = { ...clock, wallMs: () => clock.wallMs() + (looks++ < WALL_LOOKS ? 0 : YEAR_MS) }
-  const parts = {
+  let reads = 0
+  const jumping = { ...clock, wallMs: () => clock.wallMs() + (reads++ < WALL_CLOCK_READS ? 0 : YEAR_MS) }
+  const deps = {
     ...{ disk: createDisk(dir), random: createRandom(), checksum },
     ...{ clock: jumping, log: silent },
   }
-  const log = await openSegmentedLog({ segmentBytesMax: SEGMENT_BYTES }, parts)
+  const log = await openSegmentedLog({ segmentBytesMax: SEGMENT_BYTES }, deps)
   const stop = new AbortController()
   const meter = createMeterRegistry()
-  let rests = 0
+  let completedChecks = 0
   const sleep: typeof clock.sleep = (ms, signal) => {
-    rests++
+    completedChecks++
     return clock.sleep(ms, signal)
   }
   const counted = { log, clock: { ...clock, sleep }, logger: silent, meter }
-  const kept = keepRetention({ ...NEITHER, ...retain }, counted, stop.signal)
+  const fixture = runRetention({ ...NEITHER, ...retain }, counted, stop.signal)
   try {
-    await run({ log, clock, rests: () => rests })
+    await run({ log, clock, completedChecks: () => completedChecks })
   } finally {
     stop.abort()
-    await kept
+    await fixture
     await log.close()
     rmSync(dir, { recursive: true })
   }
@@ -107,16 +110,16 @@ test('runRetention keeps a growing log within its size limit', async () => {
 })
 
 test('runRetention drops one segment per check by age, and ignores wall clock jumps while running', async () => {
-  await withLog({ retainAgeMs: HOUR_MS }, async ({ log, clock, rests }) => {
+  await withLog({ retainAgeMs: HOUR_MS }, async ({ log, clock, completedChecks }) => {
     await append(log, 12)
     const begun = log.segments().length
     assert.ok(begun >= 3)
     await clock.advance(HOUR_MS)
     assert.equal(log.segments().length, begun)
     for (let left = begun - 1; left >= 1; left--) {
-      const before = rests()
-      await clock.advance(LOOK_MS)
-      await waitFor('the look to end', WAIT_MS, () => rests() > before || undefined)
+      const before = completedChecks()
+      await clock.advance(CHECK_MS)
+      await waitFor('the look to end', WAIT_MS, () => completedChecks() > before || undefined)
       assert.equal(log.segments().length, left)
     }
   })

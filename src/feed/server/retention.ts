@@ -59,8 +59,8 @@ export function whyDropped(
 ): 'bytes' | 'age' | undefined {
   const [oldest, second] = segments
   if (oldest === undefined || second === undefined) return undefined
-  const whole = segments.slice(0, -1).reduce((sum, { bytes }) => sum + bytes, segmentBytesMax)
-  if (retainBytes !== undefined && whole > retainBytes) return 'bytes'
+  const totalBytes = segments.slice(0, -1).reduce((sum, { bytes }) => sum + bytes, segmentBytesMax)
+  if (retainBytes !== undefined && totalBytes > retainBytes) return 'bytes'
   // Its newest record is no younger than the segment after it.
   const endedMs = second.begunMs
   const isOld = retainAgeMs !== undefined && endedMs !== undefined && nowMs - endedMs > retainAgeMs
@@ -71,9 +71,9 @@ export function whyDropped(
  * Enforces the retention limits every minute and at each new segment, until the signal is aborted. Disk
  * errors are logged, and the next check retries. Returns immediately if no limit is set.
  */
-export async function keepRetention(
+export async function runRetention(
   options: RetentionOptions,
-  parts: {
+  deps: {
     readonly log: SegmentedLog
     readonly clock: Clock
     readonly logger: Logger
@@ -81,8 +81,8 @@ export async function keepRetention(
   },
   signal: AbortSignal,
 ): Promise<void> {
-  const { log, clock, logger } = parts
-  const dropped = parts.meter.counter('drover_feed_host_pruned_bytes_total', 'Bytes pruned by retention.')
+  const { log, clock, logger } = deps
+  const dropped = deps.meter.counter('drover_feed_host_pruned_bytes_total', 'Bytes pruned by retention.')
   let count = log.segments().length
   let wake = (): void => {}
   const stop = log.onAppend(() => {
@@ -93,9 +93,9 @@ export async function keepRetention(
   try {
     while (isOn(options) && !signal.aborted) {
       try {
-        await look()
-      } catch (thrown) {
-        logger.error('cannot drop oldest feed segment', { error: messageOf(thrown) })
+        await check()
+      } catch (error) {
+        logger.error('cannot drop oldest feed segment', { error: messageOf(error) })
       }
       count = log.segments().length
       const rolled = new Promise<void>((resolve) => (wake = resolve))
@@ -105,7 +105,7 @@ export async function keepRetention(
     stop()
   }
 
-  async function look(): Promise<void> {
+  async function check(): Promise<void> {
     for (;;) {
       const [oldest, second] = log.segments()
       const why = whyDropped(log.segments(), options, log.nowMs())

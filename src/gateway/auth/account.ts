@@ -2,7 +2,7 @@
  * The token bucket of one API key at this gateway, with the key's allowed methods and usage counters. Tokens
  * are cost units (`costs.ts`).
  */
-import type { KeyTerms } from '#control/client/api-keys.ts'
+import type { KeyPolicy } from '#control/client/api-keys.ts'
 import { matches } from './costs.ts'
 
 const BURST_SECONDS = 2
@@ -19,11 +19,11 @@ export class Account {
   readonly usage: Usage
   /** One callback for each open WebSocket of this account, which closes that socket. */
   readonly sockets = new Set<() => void>()
-  terms: KeyTerms
+  terms: KeyPolicy
   #units = Number.POSITIVE_INFINITY
   #filledMs = 0
 
-  constructor(name: string, terms: KeyTerms, usage: Usage = { calls: 0, units: 0, refusals: 0 }) {
+  constructor(name: string, terms: KeyPolicy, usage: Usage = { calls: 0, units: 0, refusals: 0 }) {
     this.name = name
     this.terms = terms
     this.usage = usage

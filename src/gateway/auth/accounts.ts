@@ -3,7 +3,7 @@
  * time.
  */
 import { keccak256 } from '#wasm/keccak.ts'
-import { ANONYMOUS, type ApiKey, type ApiKeys, KEY_TEXT } from '#control/client/api-keys.ts'
+import { ANONYMOUS, type ApiKey, type ApiKeys, API_KEY_PATTERN } from '#control/client/api-keys.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { Account, type Usage } from './account.ts'
 
@@ -16,7 +16,7 @@ export interface KeyChange {
 }
 
 /** Hashes an API key with keccak256. The key table stores this hex digest instead of the key. */
-export function digestOf(key: string): string {
+export function hashApiKey(key: string): string {
   return toHex(keccak256(utf8(key)))
 }
 
@@ -47,10 +47,10 @@ export class Accounts {
    * Returns the account of a key. The lookup is by digest, so its timing does not reveal how close a guess
    * was.
    */
-  ofKey(key: string): Account | undefined {
+  findByKey(key: string): Account | undefined {
     const known = this.#byKey.get(key)
-    if (known !== undefined || !KEY_TEXT.test(key)) return known
-    const account = this.#byDigest.get(digestOf(key))
+    if (known !== undefined || !API_KEY_PATTERN.test(key)) return known
+    const account = this.#byDigest.get(hashApiKey(key))
     if (account !== undefined) this.#byKey.set(key, account)
     return account
   }
@@ -59,7 +59,7 @@ export class Accounts {
    * Returns the per-address account of a caller without a key, or undefined if the table allows no anonymous
    * access.
    */
-  ofAddress(address: string): Account | undefined {
+  findByAddress(address: string): Account | undefined {
     const all = this.#byName.get(ANONYMOUS)
     const known = this.#byAddress.get(address)
     if (all === undefined || known !== undefined) return known

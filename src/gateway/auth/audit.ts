@@ -8,9 +8,9 @@ import { transactionHash } from '#gateway/transactions/signed.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { KeyChange } from './accounts.ts'
 import type { Costs } from './costs.ts'
-import type { Bill } from './toll.ts'
+import type { RequestCost } from './toll.ts'
 
-export interface Visit {
+export interface AuditedRequest {
   readonly id: string | undefined
   readonly address: string
   /** The name of the API key, not its secret value. */
@@ -21,7 +21,7 @@ export interface Visit {
 }
 
 export interface Audit {
-  request(visit: Visit, bill: Bill): void
+  request(audited: AuditedRequest, cost: RequestCost): void
   keyChanged(change: KeyChange): void
 }
 
@@ -36,19 +36,19 @@ export function createAudit(
   const write = (fields: object): void => append(`${JSON.stringify({ timeMs: clock.wallMs(), ...fields })}\n`)
   return {
     keyChanged: write,
-    request(visit, { calls, units, refusal }) {
-      const sent = refusal === undefined ? calls.filter(({ method }) => isSubmission(method)) : []
-      if (level !== 'all' && refusal === undefined && sent.length === 0) return
+    request(audited, { calls, units, rejection }) {
+      const sent = rejection === undefined ? calls.filter(({ method }) => isSubmission(method)) : []
+      if (level !== 'all' && rejection === undefined && sent.length === 0) return
       const methods = [...new Set(calls.map(({ method }) => (costs.has(method) ? method : 'other')))]
       const transactions =
         sent.length === 0 ? undefined : sent.flatMap(({ params }) => transactionHash(params) ?? [])
       write({
         event: 'request',
-        ...visit,
+        ...audited,
         methods,
         calls: calls.length,
         units,
-        refused: refusal?.reason,
+        refused: rejection?.reason,
         transactions,
       })
     },

@@ -2,13 +2,13 @@
  * Extracts the API key and the request id from an HTTP request, and wraps an admitted request for the rest of
  * the gateway.
  */
-import { ANONYMOUS, KEY_TEXT } from '#control/client/api-keys.ts'
+import { ANONYMOUS, API_KEY_PATTERN } from '#control/client/api-keys.ts'
 import type { HttpHead, HttpRequest } from '#io/net/http.ts'
 import type { Account } from './account.ts'
 
 const REQUEST_ID = /^[\w.:=/+-]{1,128}$/
 
-export interface Caller {
+export interface CallerIdentity {
   /** The caller's address, resolved through trusted proxies. */
   readonly address: string
   /** Undefined if the key is unknown, or if the gateway uses no API keys. */
@@ -21,13 +21,13 @@ export interface Caller {
  * Finds the API key of a request. The path takes precedence, then `X-Api-Key`, then a bearer token, because a
  * proxy may use `Authorization` for its own login.
  */
-export function keyIn({ target, headers }: HttpHead): {
+export function extractApiKey({ target, headers }: HttpHead): {
   readonly key: string | undefined
   readonly path: string
 } {
   const path = pathOf(target)
-  const word = path.slice(1, path.endsWith('/') ? -1 : undefined)
-  if (KEY_TEXT.test(word)) return { key: word, path: '/' }
+  const segment = path.slice(1, path.endsWith('/') ? -1 : undefined)
+  if (API_KEY_PATTERN.test(segment)) return { key: segment, path: '/' }
   return { key: headers['x-api-key'] ?? /^bearer +(\S+)$/i.exec(headers['authorization'] ?? '')?.[1], path }
 }
 
@@ -35,7 +35,7 @@ export function pathOf(target: string): string {
   return target.includes('?') ? target.slice(0, target.indexOf('?')) : target
 }
 
-export function requestIdIn({ headers }: HttpHead): string | undefined {
+export function extractRequestId({ headers }: HttpHead): string | undefined {
   const id = headers['x-request-id']
   return id !== undefined && REQUEST_ID.test(id) ? id : undefined
 }
@@ -48,17 +48,17 @@ export function remoteOf({ remote }: HttpHead, account: Account | undefined): st
   return account === undefined || account.name === ANONYMOUS ? remote : `key ${account.name}`
 }
 
-export class Admitted implements HttpRequest {
+export class AdmittedRequest implements HttpRequest {
   readonly method: string
   readonly target = '/'
   readonly headers: HttpRequest['headers']
   readonly body: Uint8Array
   readonly remote: string
-  readonly caller: Caller
+  readonly caller: CallerIdentity
   readonly id: string | undefined
   readonly #request: HttpRequest
 
-  constructor(request: HttpRequest, caller: Caller, id: string | undefined) {
+  constructor(request: HttpRequest, caller: CallerIdentity, id: string | undefined) {
     this.method = request.method
     this.headers = request.headers
     this.body = request.body

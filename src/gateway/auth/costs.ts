@@ -2,12 +2,13 @@
 import { Fault } from '#lib/fault.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 
-const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['lane'], number>
+const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
 /** Cost of a call that is forwarded to an execution client. */
-const AT_MASTERS = 10
+const FORWARDED_COST = 10
 const DEFAULTS: ReadonlyMap<string, number> = new Map([
   ...Object.entries(METHODS).map(
-    ([name, { where, lane }]) => [name, where === 'master' ? AT_MASTERS : BY_LANE[lane]] as const,
+    ([name, { where, costClass }]) =>
+      [name, where === 'master' ? FORWARDED_COST : BY_LANE[costClass]] as const,
   ),
   ...Object.entries({
     ...{ eth_getLogs: 20, drover_getLogs: 20, eth_getFilterLogs: 20, eth_getFilterChanges: 5 },
@@ -25,15 +26,15 @@ export type Costs = ReadonlyMap<string, number>
  * @param entries `PATTERN=UNITS`; later entries override earlier ones
  * @throws Fault options/invalid if an entry is malformed or matches no method
  */
-export function costsIn(words: readonly string[]): Costs {
+export function parseCosts(entries: readonly string[]): Costs {
   const costs = new Map(DEFAULTS)
-  for (const word of words) {
-    const [, pattern = '', units] = /^(.+)=([1-9]\d{0,8})$/.exec(word) ?? []
-    const names = methodsLike(pattern)
+  for (const entry of entries) {
+    const [, pattern = '', units] = /^(.+)=([1-9]\d{0,8})$/.exec(entry) ?? []
+    const names = methodsMatching(pattern)
     if (names.length === 0)
       throw new Fault(
         'options/invalid',
-        `invalid --costs entry "${word}": expected a known method and a cost of at least 1, as in eth_call=10,trace_*=200`,
+        `invalid --costs entry "${entry}": expected a known method and a cost of at least 1, as in eth_call=10,trace_*=200`,
       )
     for (const name of names) costs.set(name, Number(units))
   }
@@ -41,7 +42,7 @@ export function costsIn(words: readonly string[]): Costs {
 }
 
 /** Lists the supported methods that match a pattern: an exact name, or a prefix followed by `*`. */
-export function methodsLike(pattern: string): string[] {
+export function methodsMatching(pattern: string): string[] {
   return [...DEFAULTS.keys()].filter((name) => matches(pattern, name))
 }
 

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
-import type { KeyTerms } from '#control/client/api-keys.ts'
+import type { KeyPolicy } from '#control/client/api-keys.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { createTestSocket } from '#rpc/subscriptions/testing/test-socket.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import type { WebSocketServer } from '#io/net/web-socket.ts'
-import { openStage, requestOf, rpc } from '#gateway/testing/stage.ts'
-import { Accounts, digestOf } from './accounts.ts'
+import { openHarness, requestOf, rpc } from '#gateway/testing/stage.ts'
+import { Accounts, hashApiKey } from './accounts.ts'
 import { createAudit } from './audit.ts'
-import { costsIn } from './costs.ts'
+import { parseCosts } from './costs.ts'
 import { Guard } from './guard.ts'
 
 const KEY = 'a-key-of-some-length'
@@ -19,16 +19,16 @@ const BALANCE = rpc('eth_getBalance')
 const KEYLESS = { target: '/' }
 const UPGRADE = { method: 'GET', headers: { connection: 'upgrade', upgrade: 'websocket' } }
 
-async function rig(terms: KeyTerms) {
-  const stage = await openStage({
-    replicas: [{ says: () => ({ result: 1 }) }],
+async function rig(terms: KeyPolicy) {
+  const stage = await openHarness({
+    replicas: [{ respond: () => ({ result: 1 }) }],
     masters: [() => ({ result: '0x1' })],
   })
   const { gateway, clock } = stage
   const accounts = new Accounts()
-  accounts.set(new Map([['shop', { ...terms, digest: digestOf(KEY) }]]))
+  accounts.set(new Map([['shop', { ...terms, digest: hashApiKey(KEY) }]]))
   const lines: string[] = []
-  const costs = costsIn(['eth_call=7'])
+  const costs = parseCosts(['eth_call=7'])
   const audit = createAudit({ level: 'events', costs }, { clock, append: (line) => lines.push(line) })
   const guard = new Guard(
     { costs, trustedProxies: ['10.0.0.1'], pages: 'public' },
@@ -36,7 +36,7 @@ async function rig(terms: KeyTerms) {
   )
   const socket = createTestSocket()
   const server: WebSocketServer = {
-    together: (run) => run(),
+    batchWrites: (run) => run(),
     accept(_, opened) {
       opened(socket)
       return { status: 101, headers: {}, body: '' }
@@ -59,20 +59,20 @@ async function rig(terms: KeyTerms) {
 
 test('Guard accepts a key in the path or in either header, and serves only health checks without one', async () => {
   await using edge = await rig({})
-  for (const place of [
+  for (const keyLocation of [
     { target: `/${KEY}/?a` },
     { headers: { 'x-api-key': KEY } },
     { headers: { authorization: `Bearer ${KEY}` } },
   ])
-    assert.equal(await edge.status(BALANCE, { ...KEYLESS, ...place }), 200)
-  for (const place of [
+    assert.equal(await edge.status(BALANCE, { ...KEYLESS, ...keyLocation }), 200)
+  for (const keyLocation of [
     {},
     { target: `/${KEY}x` },
     { target: '/?a' },
-    { headers: { 'x-api-key': digestOf(KEY) } },
+    { headers: { 'x-api-key': hashApiKey(KEY) } },
     UPGRADE,
   ])
-    assert.equal(await edge.status(BALANCE, { ...KEYLESS, ...place }), 401)
+    assert.equal(await edge.status(BALANCE, { ...KEYLESS, ...keyLocation }), 401)
   for (const [target, status] of Object.entries({ '/ready': 200, '/metrics': 404, '/status?a': 404 }))
     assert.equal(await edge.status('', { method: 'GET', target }), status)
   assert.equal(edge.gate.enter(requestOf('', { headers: { 'content-length': '5000' } }))?.status, 401)
@@ -88,7 +88,7 @@ test('Guard keeps a forbidden method from the replicas, however it is encoded', 
     logs.replace('{', '{"method":"eth_getBalance",'),
   ])
     assert.equal(await edge.status(body), 403)
-  assert.deepEqual(edge.replicas[0]?.asked, [])
+  assert.deepEqual(edge.replicas[0]?.received, [])
 })
 
 test('Guard charges each call its cost, and a batch above the burst size leaves a debt', async () => {
@@ -126,10 +126,10 @@ test('a WebSocket inherits the allowed methods, rate limit and lane of its key, 
   await using edge = await rig({ rate: 1, burst: 21, sockets: 1, deny: ['eth_subscribe'], lane: 'private' })
   assert.deepEqual([await edge.status('', UPGRADE), await edge.status('', UPGRADE)], [101, 429])
   for (const call of [rpc('eth_x_subscribe'), rpc('eth_sendRawTransaction', ['0x01']), BALANCE, BALANCE]) {
-    edge.socket.say(call)
+    edge.socket.emitMessage(call)
     await edge.clock.advance(1)
   }
-  assert.match(JSON.stringify(edge.socket.got), /not allowed.*no private relay.*"result":1.*rate limit/)
+  assert.match(JSON.stringify(edge.socket.received), /not allowed.*no private relay.*"result":1.*rate limit/)
   edge.accounts.set(new Map())
   assert.equal(edge.socket.closed[0]?.[0], 1008)
 })
@@ -176,7 +176,7 @@ test('a request that was rate-limited at its headers stays rejected if its body 
 test('replacing a key under the same name closes its WebSockets', async () => {
   await using edge = await rig({})
   assert.equal(await edge.status('', UPGRADE), 101)
-  edge.accounts.set(new Map([['shop', { digest: digestOf(OTHER_KEY) }]]))
+  edge.accounts.set(new Map([['shop', { digest: hashApiKey(OTHER_KEY) }]]))
   assert.equal(edge.socket.closed[0]?.[0], 1008)
   assert.equal(await edge.status(BALANCE), 401)
 })
@@ -184,13 +184,13 @@ test('replacing a key under the same name closes its WebSockets', async () => {
 test('per-caller limits count by API key, not by address', async () => {
   await using edge = await rig({})
   edge.accounts.set(
-    new Map(Object.entries({ shop: { digest: digestOf(KEY) }, bank: { digest: digestOf(OTHER_KEY) } })),
+    new Map(Object.entries({ shop: { digest: hashApiKey(KEY) }, bank: { digest: hashApiKey(OTHER_KEY) } })),
   )
   const call = rpc('eth_sendRawTransaction', ['0x01'])
   for (const remote of ['192.0.2.1', '192.0.2.2']) await edge.send(call, { remote })
-  assert.equal(edge.masters[0]?.users.size, 1)
+  assert.equal(edge.masters[0]?.callers.size, 1)
   await edge.send(call, { remote: '192.0.2.1', target: `/${OTHER_KEY}` })
-  assert.equal(edge.masters[0]?.users.size, 2)
+  assert.equal(edge.masters[0]?.callers.size, 2)
 })
 
 test('Guard charges a rejected body for its size', async () => {

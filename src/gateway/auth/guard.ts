@@ -3,9 +3,9 @@
  * each request and WebSocket, charges that account, assigns a request id and writes the audit log. Without
  * API keys and an audit log it parses no body.
  */
-import type { SocketParts } from '#rpc/subscriptions/socket/socket-session.ts'
+import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
 import { toHex } from '#lib/bytes.ts'
-import { createClientFinder } from '#lib/fairness/client-of.ts'
+import { createCallerResolver } from '#lib/fairness/client-of.ts'
 import { assert } from '#lib/assert.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
@@ -23,16 +23,31 @@ import type { Random } from '#io/random.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { json, withHeader } from '#rpc/http.ts'
 import type { Accounts } from './accounts.ts'
-import type { Audit, Visit } from './audit.ts'
-import { Admitted, type Caller, keyIn, pathOf, remoteOf, requestIdIn } from './caller.ts'
+import type { Audit, AuditedRequest } from './audit.ts'
+import {
+  AdmittedRequest,
+  type CallerIdentity,
+  extractApiKey,
+  pathOf,
+  remoteOf,
+  extractRequestId,
+} from './caller.ts'
 import type { Costs } from './costs.ts'
 import { Tarpit } from './tarpit.ts'
-import { type Bill, charge, NO_KEY, NO_SOCKET, overRate, type Refusal, refusalText } from './toll.ts'
+import {
+  type RequestCost,
+  charge,
+  NO_KEY,
+  NO_SOCKET,
+  checkRateLimit,
+  type Rejection,
+  encodeRejection,
+} from './toll.ts'
 
 /** Largest body that is still read when its API key is unknown or out of quota. */
 const UNMETERED_BODY_BYTES_MAX = 4_096
 /** Health checks are never delayed, because a load balancer may share its address with a flooding caller. */
-const HEALTH_PAGES: readonly string[] = ['/', '/live', '/ready']
+const HEALTH_PATHS: readonly string[] = ['/', '/live', '/ready']
 const NOT_FOUND = {
   ...{ status: 404, headers: { 'content-type': 'text/plain' } },
   body: 'not found: operator endpoints are served on --admin-port',
@@ -41,7 +56,7 @@ const NOT_FOUND = {
 const POLICY_VIOLATION = 1008
 const SOCKET_UNITS = 10
 
-type Answer = HttpResponse | HttpUpgrade
+type HandlerResponse = HttpResponse | HttpUpgrade
 
 export interface GuardOptions {
   readonly costs: Costs
@@ -50,7 +65,7 @@ export interface GuardOptions {
   readonly pages: 'all' | 'public'
 }
 
-export interface GuardParts {
+export interface GuardDeps {
   /** Undefined if the gateway requires no API key. */
   readonly accounts: Accounts | undefined
   readonly audit: Audit | undefined
@@ -65,7 +80,7 @@ export interface GuardParts {
  */
 export class Guard {
   readonly #options: GuardOptions
-  readonly #parts: GuardParts
+  readonly #deps: GuardDeps
   readonly #addressOf: (head: HttpHead) => string
   readonly #tarpit: Tarpit
   readonly #idPrefix: string
@@ -73,17 +88,17 @@ export class Guard {
    * Requests that bypassed the inner gate because they could not pay. They stay rejected even if the bucket
    * has refilled when the body arrives.
    */
-  readonly #unpaid = new TransientMap<HttpHead, Refusal>()
+  readonly #unpaid = new TransientMap<HttpHead, Rejection>()
   #ids = 0
 
-  constructor(options: GuardOptions, parts: GuardParts) {
-    const addressOf = createClientFinder(options.trustedProxies)
+  constructor(options: GuardOptions, deps: GuardDeps) {
+    const addressOf = createCallerResolver(options.trustedProxies)
     assert(addressOf !== undefined, 'the gate has already validated the trusted proxies')
     this.#addressOf = addressOf
     this.#options = options
-    this.#parts = parts
-    this.#tarpit = new Tarpit(parts.clock)
-    this.#idPrefix = toHex(parts.random.bytes(6)).slice(2)
+    this.#deps = deps
+    this.#tarpit = new Tarpit(deps.clock)
+    this.#idPrefix = toHex(deps.random.bytes(6)).slice(2)
   }
 
   /**
@@ -91,17 +106,18 @@ export class Guard {
    * proceeds to the handler, which may delay the rejection.
    */
   gate(inner: HttpGate): HttpGate {
-    if (this.#parts.accounts === undefined) return inner
+    if (this.#deps.accounts === undefined) return inner
     const inside = new TransientMap<HttpHead, HttpHead>()
     return {
       enter: (head) => {
         const { method, headers } = head
         const caller = this.#callerOf(head)
         const account = isCall(head, caller) ? caller.account : undefined
-        const refusal = account === undefined ? NO_KEY : overRate(1, account, this.#parts.clock.nowMs())
-        if (refusal !== undefined) {
-          if (!isShort(head)) return this.#refuse(unread(refusal), { caller, id: this.#idOf(head) })
-          if (isCall(head, caller)) this.#unpaid.set(head, refusal)
+        const rejection =
+          account === undefined ? NO_KEY : checkRateLimit(1, account, this.#deps.clock.nowMs())
+        if (rejection !== undefined) {
+          if (!isShort(head)) return this.#reject(unread(rejection), { caller, id: this.#idOf(head) })
+          if (isCall(head, caller)) this.#unpaid.set(head, rejection)
           return undefined
         }
         const known = { method, target: '/', headers, remote: remoteOf(head, account) }
@@ -122,13 +138,13 @@ export class Guard {
     }
   }
 
-  handler(inner: HttpHandler<Answer>): HttpHandler<Answer> {
-    const { accounts, audit } = this.#parts
+  handler(inner: HttpHandler<HandlerResponse>): HttpHandler<HandlerResponse> {
+    const { accounts, audit } = this.#deps
     const isOpen = accounts === undefined && audit === undefined
     return (request) => {
       const id = this.#idOf(request)
-      const answer = isOpen && request.target === '/' ? inner(request) : this.#admit(request, id, inner)
-      return id === undefined ? answer : after(answer, (late) => withHeader(late, 'x-request-id', id))
+      const response = isOpen && request.target === '/' ? inner(request) : this.#admit(request, id, inner)
+      return id === undefined ? response : after(response, (late) => withHeader(late, 'x-request-id', id))
     }
   }
 
@@ -136,8 +152,8 @@ export class Guard {
    * Charges each message on a WebSocket that `handler` has admitted, and pauses reading from a flooding
    * caller.
    */
-  socket(request: HttpRequest, socket: ServedWebSocket, parts: SocketParts): [ServedWebSocket, SocketParts] {
-    if (!(request instanceof Admitted)) return [socket, parts]
+  socket(request: HttpRequest, socket: ServedWebSocket, deps: SocketDeps): [ServedWebSocket, SocketDeps] {
+    if (!(request instanceof AdmittedRequest)) return [socket, deps]
     const { account, address } = request.caller
     let isRevoked = false
     const revoke = (): void => {
@@ -145,13 +161,13 @@ export class Guard {
       socket.close(POLICY_VIOLATION, 'the API key was removed or changed')
     }
     const passes = (message: Uint8Array): boolean => {
-      const bill = this.#charge(message, request.caller)
-      this.#record(bill, request, { over: 'websocket' })
-      if (bill.refusal === undefined) return true
-      const text = refusalText(bill.refusal, bill.body)
+      const cost = this.#charge(message, request.caller)
+      this.#record(cost, request, { over: 'websocket' })
+      if (cost.rejection === undefined) return true
+      const text = encodeRejection(cost.rejection, cost.body)
       if (text !== '') socket.send([text])
       if (this.#tarpit.isFlooding(address) || message.length > UNMETERED_BODY_BYTES_MAX)
-        socket.rest?.(this.#tarpit.delayMs())
+        socket.pauseReads?.(this.#tarpit.delayMs())
       return false
     }
     account?.sockets.add(revoke)
@@ -164,80 +180,90 @@ export class Guard {
           lost()
         }),
     }
-    const answer: SocketParts['answer'] = (body, asker) =>
-      parts.answer(body, Object.assign(asker, { isPrivate: request.isPrivate }))
+    const answer: SocketDeps['handle'] = (body, caller) =>
+      deps.handle(body, Object.assign(caller, { isPrivate: request.isPrivate }))
     return [
       guarded,
-      { ...parts, answer, charge: (body) => this.#charge(body, request.caller).refusal?.error },
+      { ...deps, handle: answer, charge: (body) => this.#charge(body, request.caller).rejection?.error },
     ]
   }
 
-  #admit(request: HttpRequest, id: string | undefined, inner: HttpHandler<Answer>): Answer | Promise<Answer> {
-    const { accounts, audit, clock } = this.#parts
+  #admit(
+    request: HttpRequest,
+    id: string | undefined,
+    inner: HttpHandler<HandlerResponse>,
+  ): HandlerResponse | Promise<HandlerResponse> {
+    const { accounts, audit, clock } = this.#deps
     const caller = this.#callerOf(request)
     const isSocket = request.method === 'GET' && caller.path === '/' && offersUpgrade(request, 'websocket')
-    if (!isSocket && !isCall(request, caller)) return this.#page(request, caller, inner)
-    const admitted = new Admitted(request, caller, id)
-    const isStranger = accounts !== undefined && caller.account === undefined
-    const bill = isStranger
+    if (!isSocket && !isCall(request, caller)) return this.#serveEndpoint(request, caller, inner)
+    const admitted = new AdmittedRequest(request, caller, id)
+    const isUnauthenticated = accounts !== undefined && caller.account === undefined
+    const cost = isUnauthenticated
       ? unread(NO_KEY)
       : isSocket
         ? this.#chargeSocket(caller)
         : this.#charge(request.body, caller, this.#unpaid.size === 0 ? undefined : this.#unpaid.get(request))
-    const { refusal } = bill
-    if (refusal !== undefined)
-      return this.#tarpit.pass(caller.address, this.#refuse({ ...bill, refusal }, admitted))
+    const { rejection } = cost
+    if (rejection !== undefined)
+      return this.#tarpit.pass(caller.address, this.#reject({ ...cost, rejection }, admitted))
     if (audit === undefined) return inner(admitted)
     const startMs = clock.nowMs()
-    return after(inner(admitted), (answer) => {
-      this.#record(bill, admitted, {
+    return after(inner(admitted), (response) => {
+      this.#record(cost, admitted, {
         over: 'http',
-        status: answer.status,
+        status: response.status,
         ms: Math.round(clock.nowMs() - startMs),
       })
-      return answer
+      return response
     })
   }
 
-  #page(
+  #serveEndpoint(
     request: HttpRequest,
-    { path, address }: Caller,
-    inner: HttpHandler<Answer>,
-  ): Answer | Promise<Answer> {
-    if (HEALTH_PAGES.includes(path)) return inner(request)
-    const answer = this.#options.pages === 'all' ? inner(request) : NOT_FOUND
-    return this.#parts.accounts === undefined ? answer : this.#tarpit.pass(address, answer)
+    { path, address }: CallerIdentity,
+    inner: HttpHandler<HandlerResponse>,
+  ): HandlerResponse | Promise<HandlerResponse> {
+    if (HEALTH_PATHS.includes(path)) return inner(request)
+    const response = this.#options.pages === 'all' ? inner(request) : NOT_FOUND
+    return this.#deps.accounts === undefined ? response : this.#tarpit.pass(address, response)
   }
 
-  #callerOf(head: HttpHead): Caller {
-    const { accounts } = this.#parts
+  #callerOf(head: HttpHead): CallerIdentity {
+    const { accounts } = this.#deps
     const address = this.#addressOf(head)
     if (accounts === undefined) return { address, account: undefined, path: pathOf(head.target) }
-    const { key, path } = keyIn(head)
-    return { address, account: key === undefined ? accounts.ofAddress(address) : accounts.ofKey(key), path }
+    const { key, path } = extractApiKey(head)
+    return {
+      address,
+      account: key === undefined ? accounts.findByAddress(address) : accounts.findByKey(key),
+      path,
+    }
   }
 
   /** Returns the caller's request id. Generates one only if there is an audit log to record it. */
   #idOf(head: HttpHead): string | undefined {
-    return requestIdIn(head) ?? (this.#parts.audit && `${this.#idPrefix}-${++this.#ids}`)
+    return extractRequestId(head) ?? (this.#deps.audit && `${this.#idPrefix}-${++this.#ids}`)
   }
 
-  #charge(body: Uint8Array, { account }: Caller, refused?: Refusal): Bill {
-    return charge(body, account, { costs: this.#options.costs, nowMs: this.#parts.clock.nowMs(), refused })
+  #charge(body: Uint8Array, { account }: CallerIdentity, refused?: Rejection): RequestCost {
+    return charge(body, account, { costs: this.#options.costs, nowMs: this.#deps.clock.nowMs(), refused })
   }
 
-  #chargeSocket({ account }: Caller): Bill {
+  #chargeSocket({ account }: CallerIdentity): RequestCost {
     const isFull = account !== undefined && account.sockets.size >= (account.terms.sockets ?? Infinity)
-    const refusal = isFull ? NO_SOCKET : account && overRate(SOCKET_UNITS, account, this.#parts.clock.nowMs())
-    if (refusal !== undefined) return unread(refusal)
+    const rejection = isFull
+      ? NO_SOCKET
+      : account && checkRateLimit(SOCKET_UNITS, account, this.#deps.clock.nowMs())
+    if (rejection !== undefined) return unread(rejection)
     account?.pay(SOCKET_UNITS, 0)
     return { calls: [], units: SOCKET_UNITS }
   }
 
-  #refuse(bill: Refused, request: Pick<Admitted, 'caller' | 'id'>): HttpResponse<string> {
-    const { status, waitMs } = bill.refusal
-    this.#record(bill, request, { over: 'http', status })
-    return json(status, refusalText(bill.refusal, bill.body), {
+  #reject(cost: Rejected, request: Pick<AdmittedRequest, 'caller' | 'id'>): HttpResponse<string> {
+    const { status, waitMs } = cost.rejection
+    this.#record(cost, request, { over: 'http', status })
+    return json(status, encodeRejection(cost.rejection, cost.body), {
       // Without the leading zero, ethers 6.17 reads the seconds as milliseconds and uses up its retries at
       // once.
       ...(waitMs !== undefined && { 'retry-after': `0${Math.ceil(waitMs / 1_000)}` }),
@@ -247,24 +273,24 @@ export class Guard {
   }
 
   #record(
-    bill: Bill,
-    { id, caller: { account, address } }: Pick<Admitted, 'caller' | 'id'>,
-    outcome: Pick<Visit, 'over' | 'status' | 'ms'>,
+    cost: RequestCost,
+    { id, caller: { account, address } }: Pick<AdmittedRequest, 'caller' | 'id'>,
+    outcome: Pick<AuditedRequest, 'over' | 'status' | 'ms'>,
   ): void {
-    this.#parts.audit?.request({ id, address, key: account?.name, ...outcome }, bill)
-    if (bill.refusal === undefined) return
-    this.#parts.metrics.requestsDenied.add(1, { reason: bill.refusal.reason })
+    this.#deps.audit?.request({ id, address, key: account?.name, ...outcome }, cost)
+    if (cost.rejection === undefined) return
+    this.#deps.metrics.requestsDenied.add(1, { reason: cost.rejection.reason })
     if (account !== undefined) account.usage.refusals++
   }
 }
 
-type Refused = Bill & { readonly refusal: Refusal }
+type Rejected = RequestCost & { readonly rejection: Rejection }
 
-function unread(refusal: Refusal): Refused {
-  return { calls: [], units: 0, refusal }
+function unread(rejection: Rejection): Rejected {
+  return { calls: [], units: 0, rejection }
 }
 
-function isCall({ method }: HttpHead, { path }: Caller): boolean {
+function isCall({ method }: HttpHead, { path }: CallerIdentity): boolean {
   return method === 'POST' && path === '/'
 }
 
@@ -280,8 +306,8 @@ function isShort({ headers }: HttpHead): boolean {
  * checked.
  */
 function after(
-  answer: Answer | Promise<Answer>,
-  change: (answer: Answer) => Answer,
-): Answer | Promise<Answer> {
-  return answer instanceof Promise ? answer.then(change) : change(answer)
+  response: HandlerResponse | Promise<HandlerResponse>,
+  change: (response: HandlerResponse) => HandlerResponse,
+): HandlerResponse | Promise<HandlerResponse> {
+  return response instanceof Promise ? response.then(change) : change(response)
 }

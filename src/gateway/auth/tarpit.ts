@@ -50,12 +50,12 @@ export class Tarpit {
     return DELAY_MS + this.#turn
   }
 
-  pass<T>(address: string, answer: T | Promise<T>): T | Promise<T> {
-    if (!this.isFlooding(address) || this.#delayed >= DELAYED_MAX) return answer
+  pass<T>(address: string, response: T | Promise<T>): T | Promise<T> {
+    if (!this.isFlooding(address) || this.#delayed >= DELAYED_MAX) return response
     this.#delayed++
     return this.#clock.sleep(this.delayMs()).then(() => {
       this.#delayed--
-      return answer
+      return response
     })
   }
 }

@@ -3,7 +3,7 @@
  * cost. A body is accepted or rejected as a whole. It is fully parsed, as a replica would parse it, because a
  * crafted body can mislead the method scan.
  */
-import { asMessage, callsIn, refusalTexts } from '#rpc/subscriptions/answer-texts.ts'
+import { asMessage, callsIn, rejectionTexts } from '#rpc/subscriptions/answer-texts.ts'
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { Account } from './account.ts'
@@ -12,38 +12,38 @@ import type { Costs } from './costs.ts'
 /** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
 const UNIT_BYTES = 4_096
 
-export interface Refusal {
+export interface Rejection {
   readonly reason: 'key' | 'method' | 'rate' | 'sockets'
   readonly status: number
   readonly error: RpcError
   readonly waitMs?: number
 }
 
-export interface Bill {
+export interface RequestCost {
   /** Undefined if the body was not parsed. */
   readonly body?: Body | undefined
   readonly calls: readonly Call[]
   readonly units: number
-  readonly refusal?: Refusal | undefined
+  readonly rejection?: Rejection | undefined
 }
 
-export const NO_KEY: Refusal = {
+export const NO_KEY: Rejection = {
   ...{ reason: 'key', status: 401 },
   error: {
     code: CODE.invalidRequest,
     message: 'missing or invalid API key: send it as the path, in X-Api-Key, or as a bearer token',
   },
 }
-export const NO_SOCKET: Refusal = {
+export const NO_SOCKET: Rejection = {
   ...{ reason: 'sockets', status: 429, waitMs: 1_000 },
   error: { code: CODE.limit, message: 'too many WebSocket connections for this API key' },
 }
 
-interface Charging {
+interface ChargeOptions {
   readonly costs: Costs
   readonly nowMs: number
   /** Set if the request was already rejected before its body arrived. */
-  readonly refused?: Refusal | undefined
+  readonly refused?: Rejection | undefined
 }
 
 /**
@@ -55,36 +55,36 @@ interface Charging {
 export function charge(
   bytes: Uint8Array,
   account: Account | undefined,
-  { costs, nowMs, refused }: Charging,
-): Bill {
+  { costs, nowMs, refused }: ChargeOptions,
+): RequestCost {
   const body = readBody(bytes)
   const items = body.kind === 'calls' ? body.items : []
-  const calls = callsIn(items).map(withUsualName)
+  const calls = callsIn(items).map(withCanonicalName)
   const ofBytes = Math.floor(bytes.length / UNIT_BYTES)
   let units = ofBytes + Math.max(1, items.length)
   for (const { method } of calls) units += (costs.get(method) ?? 1) - 1
-  const refusal = account && (forbidden(calls, account) ?? overRate(units, account, nowMs) ?? refused)
+  const rejection = account && (forbidden(calls, account) ?? checkRateLimit(units, account, nowMs) ?? refused)
   // Parsing is always charged. Otherwise large refused bodies would cost nothing.
-  if (refusal !== undefined) units = ofBytes
-  account?.pay(units, refusal === undefined ? calls.length : 0)
-  return { body, calls, units, refusal }
+  if (rejection !== undefined) units = ofBytes
+  account?.pay(units, rejection === undefined ? calls.length : 0)
+  return { body, calls, units, rejection }
 }
 
 /** Normalizes a subscription method. As in geth, only the first and the last segment of its name count. */
-function withUsualName(call: Call): Call {
+function withCanonicalName(call: Call): Call {
   if (!call.method.endsWith('subscribe')) return call
-  const words = call.method.split('_')
-  return { ...call, method: `${words[0]}_${words.at(-1)}` }
+  const segments = call.method.split('_')
+  return { ...call, method: `${segments[0]}_${segments.at(-1)}` }
 }
 
-function forbidden(calls: readonly Call[], account: Account): Refusal | undefined {
+function forbidden(calls: readonly Call[], account: Account): Rejection | undefined {
   const method = calls.find((call) => !account.allows(call.method))?.method.slice(0, 64)
   if (method === undefined) return undefined
   const message = `the method ${method} is not allowed for this API key`
   return { reason: 'method', status: 403, error: { code: CODE.methodNotFound, message } }
 }
 
-export function overRate(units: number, account: Account, nowMs: number): Refusal | undefined {
+export function checkRateLimit(units: number, account: Account, nowMs: number): Rejection | undefined {
   const waitMs = account.waitMs(units, nowMs)
   if (waitMs === 0) return undefined
   const message = `rate limit exceeded: this API key is limited to ${account.terms.rate} units per second, try again`
@@ -92,7 +92,7 @@ export function overRate(units: number, account: Account, nowMs: number): Refusa
 }
 
 /** Encodes the error response for each call of a body, with the call's id. Notifications get none. */
-export function refusalText({ error }: Refusal, body: Body | undefined): string {
+export function encodeRejection({ error }: Rejection, body: Body | undefined): string {
   if (body?.kind !== 'calls') return errorText('null', error)
-  return (asMessage(refusalTexts(body.items, error), body.batch) as readonly string[]).join('')
+  return (asMessage(rejectionTexts(body.items, error), body.batch) as readonly string[]).join('')
 }

@@ -3,21 +3,21 @@ import { test } from 'node:test'
 import '#test/support/core.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
-import { openStage, requestOf, rpc, type Server } from '#gateway/testing/stage.ts'
+import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/stage.ts'
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
-import { joinForwards } from './forwards.ts'
+import { coalesceForwards } from './forwards.ts'
 
-async function rig(says: Server, cacheBytes = 1_000_000) {
-  const stage = await openStage({ replicas: [{ says }], cacheBytes })
+async function rig(respond: StubHandler, cacheBytes = 1_000_000) {
+  const stage = await openHarness({ replicas: [{ respond }], cacheBytes })
   const [replica] = stage.replicas
   assert.ok(replica)
   /** Sends the body several times, and returns how many requests reached the replica. */
-  const askedOf = async (body: unknown, times = 5): Promise<number> => {
-    replica.asked.length = 0
+  const countReplicaRequests = async (body: unknown, times = 5): Promise<number> => {
+    replica.received.length = 0
     for (let i = 0; i < times; i++) await stage.post(body)
-    return replica.asked.length
+    return replica.received.length
   }
-  return { ...stage, replica, askedOf }
+  return { ...stage, replica, askedOf: countReplicaRequests }
 }
 
 for (const result of ['short', 'long'.repeat(20_000)])
@@ -32,12 +32,12 @@ for (const result of ['short', 'long'.repeat(20_000)])
         ids.map((id) => ({ jsonrpc: '2.0', id, result })),
       )
     }
-    assert.equal(stage.replica.asked.length, 1)
+    assert.equal(stage.replica.received.length, 1)
   })
 
 test('ResponseCache serves no entry at another head, below X-Min-Block, or after its replica is lost', async () => {
   await using stage = await rig(() => undefined)
-  stage.replica.answer = (body, { head }) => echoHead(body, head)
+  stage.replica.respond = (body, { head }) => echoHead(body, head)
   const call = rpc('eth_getBalance')
   assert.equal(await stage.askedOf(call), 2)
   assert.equal((await stage.post(call, { headers: { 'x-min-block': '106' } })).status, 503)
@@ -51,7 +51,7 @@ test('ResponseCache serves no entry at another head, below X-Min-Block, or after
 test('a coalesced call is cancelled only when its last caller disconnects', async () => {
   await using stage = await rig(() => undefined)
   const cancelled: boolean[] = []
-  stage.replica.answer = async (body, { head, signal }) => {
+  stage.replica.respond = async (body, { head, signal }) => {
     await stage.clock.sleep(100)
     cancelled.push(signal.aborted)
     return echoHead(body, head)
@@ -83,7 +83,7 @@ test('ResponseCache does not mix up different calls with the same fingerprint', 
 })
 
 test('ResponseCache stores only responses that depend on the head alone', async () => {
-  await using stage = await rig((_, [said]) => said as ReturnType<Server>)
+  await using stage = await rig((_, [response]) => response as ReturnType<StubHandler>)
   assert.equal(await stage.askedOf(rpc('eth_call', [{ error: { code: 3, message: 'reverted' } }])), 2)
   assert.equal(await stage.askedOf(rpc('eth_getTransactionReceipt', [{ result: null }])), 2)
   assert.equal(await stage.askedOf(rpc('eth_call', [{ error: { code: -32002, message: 'timed out' } }])), 5)
@@ -103,9 +103,9 @@ test('ResponseCache evicts unused entries when it exceeds its size limit', async
 })
 
 test('identical forwarded calls reach the execution client once, unless they read its transaction pool', async () => {
-  const client: Server = () => stage.clock.sleep(50).then(() => ({ result: [] }))
-  await using stage = await openStage({
-    replicas: [{ says: () => undefined }],
+  const client: StubHandler = () => stage.clock.sleep(50).then(() => ({ result: [] }))
+  await using stage = await openHarness({
+    replicas: [{ respond: () => undefined }],
     masters: [client],
     cacheBytes: 1,
   })
@@ -114,12 +114,12 @@ test('identical forwarded calls reach the execution client once, unless they rea
   )
   await stage.clock.advance(100)
   for (const { json } of await answers) assert.deepEqual(json.result, [])
-  assert.deepEqual(stage.masters[0]?.asked.toSorted(), ['eth_getLogs', 'txpool_status', 'txpool_status'])
+  assert.deepEqual(stage.masters[0]?.received.toSorted(), ['eth_getLogs', 'txpool_status', 'txpool_status'])
 })
 
 test('ResponseCache does not store a response that arrives after the head has moved', async () => {
   await using stage = await rig(() => undefined)
-  stage.replica.answer = (body, { head }) => stage.clock.sleep(200).then(() => echoHead(body, head))
+  stage.replica.respond = (body, { head }) => stage.clock.sleep(200).then(() => echoHead(body, head))
   const call = rpc('eth_getBalance')
   await stage.post(call)
   const slow = stage.begin(call)
@@ -132,14 +132,14 @@ test('ResponseCache does not store a response that arrives after the head has mo
 
 test('identical forwarded calls are coalesced only if they are pinned to the same block', async () => {
   let asks = 0
-  const forward = joinForwards(
-    { ask: async () => ({ kind: 'result', json: String(++asks) }), askAll: async () => [] },
+  const forward = coalesceForwards(
+    { request: async () => ({ kind: 'result', json: String(++asks) }), requestAll: async () => [] },
     createGatewayMetrics(createMeterRegistry()),
   )
-  const limits = { untilMs: 1_000, asker: new AbortController() }
+  const limits = { untilMs: 1_000, caller: new AbortController() }
   const answers = await Promise.all(
     [block(105), block(105), block(105, 1), block(106)].map(({ number, hash }) =>
-      forward.ask(
+      forward.request(
         { method: 'eth_getLogs', params: [{}], at: { number: `0x${number.toString(16)}`, hash } },
         limits,
       ),
@@ -153,17 +153,17 @@ test('identical forwarded calls are coalesced only if they are pinned to the sam
 
 test('ResponseCache is cleared under memory pressure', async () => {
   let isShort = false
-  await using stage = await openStage({
-    replicas: [{ says: () => ({ result: 'some' }) }],
+  await using stage = await openHarness({
+    replicas: [{ respond: () => ({ result: 'some' }) }],
     cacheBytes: 100_000,
     isShort: () => isShort,
   })
   const call = rpc('eth_getBalance')
   for (let i = 0; i < 3; i++) await stage.post(call)
-  assert.equal(stage.replicas[0]?.asked.length, 2)
+  assert.equal(stage.replicas[0]?.received.length, 2)
   isShort = true
   assert.equal(stage.gateway.gate.enter(requestOf(call))?.status, 503)
   isShort = false
   await stage.post(call)
-  assert.equal(stage.replicas[0]?.asked.length, 3)
+  assert.equal(stage.replicas[0]?.received.length, 3)
 })

@@ -10,16 +10,16 @@
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Glance } from '#gateway/forward/glance.ts'
+import type { MethodScan } from '#gateway/forward/glance.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import type { Asking, Routed, Router } from '#gateway/routing/router.ts'
-import { Flight } from './flight.ts'
+import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
+import { SingleFlight } from './flight.ts'
 import {
-  answerFor,
+  responseFor,
   type KeyedCall,
   keyedCall,
-  type SharedAnswer,
-  share,
+  type SharedResponse,
+  toSharedResponse,
   verifiedAt,
 } from './shared-answer.ts'
 
@@ -31,41 +31,41 @@ const ENTRY_BYTES = 256
 const HIT = { source: 'cache' } as const
 const JOINED = { source: 'in_flight' } as const
 
-interface UnderWay {
+interface InFlightCall {
   readonly print: number
-  readonly flight: Flight<SharedAnswer>
+  readonly flight: SingleFlight<SharedResponse>
   readonly body: Uint8Array
   /** Present if the call is known to be repeated. */
   call: KeyedCall | undefined
 }
 
-export interface CacheParts {
-  readonly router: Pick<Router, 'ask' | 'boundNow'>
+export interface CacheDeps {
+  readonly router: Pick<Router, 'route' | 'boundNow'>
   readonly head: { holders(): readonly string[] }
   readonly metrics: GatewayMetrics
 }
 
-export class AnswerCache {
+export class ResponseCache {
   readonly #bytesMax: number
-  readonly #parts: CacheParts
+  readonly #deps: CacheDeps
   readonly #seen = new Int32Array(FINGERPRINTS)
   /**
    * In-flight calls, indexed by fingerprint like `#seen`. A Map with an insert and a delete per request is
    * slower.
    */
-  readonly #flights = Array<UnderWay | undefined>(FINGERPRINTS).fill(undefined)
+  readonly #flights = Array<InFlightCall | undefined>(FINGERPRINTS).fill(undefined)
   #head: HeadContext | undefined
   /**
    * Two generations, each with at most half of the bytes. When the young one is full, the old one is dropped.
    */
-  #young = new Map<string, SharedAnswer>()
-  #old = new Map<string, SharedAnswer>()
+  #young = new Map<string, SharedResponse>()
+  #old = new Map<string, SharedResponse>()
   #youngBytes = 0
 
   /** @param bytesMax 0 disables the cache */
-  constructor(bytesMax: number, parts: CacheParts) {
+  constructor(bytesMax: number, deps: CacheDeps) {
     this.#bytesMax = bytesMax
-    this.#parts = parts
+    this.#deps = deps
   }
 
   clear(): void {
@@ -77,75 +77,79 @@ export class AnswerCache {
    * Serves a call from the cache or from an identical call in flight, and otherwise passes it to
    * `Router.route`.
    */
-  ask(asked: Glance, asking: Asking): Routed | Promise<Routed> {
-    const { router } = this.#parts
-    const head = asked.batch || this.#bytesMax === 0 ? undefined : router.boundNow(asking)
-    if (head === undefined) return router.ask(asked.body, asking)
+  route(scan: MethodScan, options: RouteOptions): RouteResult | Promise<RouteResult> {
+    const { router } = this.#deps
+    const head = scan.batch || this.#bytesMax === 0 ? undefined : router.boundNow(options)
+    if (head === undefined) return router.route(scan.body, options)
     if (!isSameHead(head, this.#head)) this.#moveTo(head)
-    const print = fingerprint(asked, head)
-    const there = this.#flights[print % FINGERPRINTS]
-    const first = there?.print === print ? there : undefined
+    const print = fingerprint(scan, head)
+    const existing = this.#flights[print % FINGERPRINTS]
+    const first = existing?.print === print ? existing : undefined
     const isRepeated = first !== undefined || this.#seen[print % FINGERPRINTS] === print
     this.#seen[print % FINGERPRINTS] = print
-    if (!isRepeated) return this.#fly(print, { body: asked.body, call: undefined }, asking)
+    if (!isRepeated) return this.#startFlight(print, { body: scan.body, call: undefined }, options)
 
-    const call = keyedCall(asked.body)
-    if (call === undefined) return router.ask(asked.body, asking)
-    const kept = this.#find(call.key)
-    if (kept !== undefined) {
-      this.#parts.metrics.cacheHits.add(1, HIT)
-      asking.asker.explain?.(`from the cache, served by ${kept.from.member.name} at this head`)
-      return answerFor(call, kept, head)
+    const call = keyedCall(scan.body)
+    if (call === undefined) return router.route(scan.body, options)
+    const cached = this.#find(call.key)
+    if (cached !== undefined) {
+      this.#deps.metrics.cacheHits.add(1, HIT)
+      options.caller.explain?.(`from the cache, served by ${cached.from.member.name} at this head`)
+      return responseFor(call, cached, head)
     }
-    if (first === undefined) return this.#fly(print, { body: asked.body, call }, asking)
+    if (first === undefined) return this.#startFlight(print, { body: scan.body, call }, options)
     first.call ??= keyedCall(first.body)
-    if (first.call?.key !== call.key) return router.ask(asked.body, asking)
-    return this.#join(first.flight, { call, body: asked.body, head }, asking)
+    if (first.call?.key !== call.key) return router.route(scan.body, options)
+    return this.#join(first.flight, { call, body: scan.body, head }, options)
   }
 
-  #fly(print: number, known: Pick<UnderWay, 'body' | 'call'>, asking: Asking): Promise<Routed> {
-    const flight = new Flight<SharedAnswer>(asking.asker)
+  #startFlight(
+    print: number,
+    known: Pick<InFlightCall, 'body' | 'call'>,
+    options: RouteOptions,
+  ): Promise<RouteResult> {
+    const flight = new SingleFlight<SharedResponse>(options.caller)
     const own = { print, flight, body: known.body, call: known.call }
     this.#flights[print % FINGERPRINTS] ??= own
-    const { minBlock, untilMs, repeatable, needs, avoided } = asking
-    const forAll: Required<Asking> = { minBlock, untilMs, asker: flight, repeatable, needs, avoided }
-    return this.#parts.router.ask(own.body, forAll).then((routed) => {
+    const { minBlock, untilMs, repeatable, needs, avoided } = options
+    const forAll: Required<RouteOptions> = { minBlock, untilMs, caller: flight, repeatable, needs, avoided }
+    return this.#deps.router.route(own.body, forAll).then((routed) => {
       if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
       const { call } = own
-      const shared = call && share(call, routed)
-      if (call && shared?.isLasting && isSameHead(shared.head, this.#head)) this.#keep(call.key, shared)
-      flight.land(shared)
+      const shared = call && toSharedResponse(call, routed)
+      if (call && shared?.isCacheable && isSameHead(shared.head, this.#head)) this.#store(call.key, shared)
+      flight.complete(shared)
       return routed
     })
   }
 
   async #join(
-    flight: Flight<SharedAnswer>,
+    flight: SingleFlight<SharedResponse>,
     { call, body, head }: { call: KeyedCall; body: Uint8Array; head: HeadContext },
-    asking: Asking,
-  ): Promise<Routed> {
-    const shared = await flight.join(asking.asker)
+    options: RouteOptions,
+  ): Promise<RouteResult> {
+    const shared = await flight.join(options.caller)
     if (shared === 'left') return { kind: 'late' }
-    if (shared === undefined || !isSameHead(shared.head, head)) return this.#parts.router.ask(body, asking)
-    this.#parts.metrics.cacheHits.add(1, JOINED)
-    asking.asker.explain?.(`joined an identical call in flight at ${shared.from.member.name}`)
-    return answerFor(call, shared, head)
+    if (shared === undefined || !isSameHead(shared.head, head)) return this.#deps.router.route(body, options)
+    this.#deps.metrics.cacheHits.add(1, JOINED)
+    options.caller.explain?.(`joined an identical call in flight at ${shared.from.member.name}`)
+    return responseFor(call, shared, head)
   }
 
   /**
    * Returns a cached response, which is valid while its replica is routable and still reports the same
    * verified block.
    */
-  #find(key: string): SharedAnswer | undefined {
+  #find(key: string): SharedResponse | undefined {
     const young = this.#young.get(key)
-    const kept = young ?? this.#old.get(key)
-    if (kept === undefined || kept.verifiedThen !== verifiedAt(kept.from)) return undefined
-    if (!this.#parts.head.holders().includes(kept.from.address)) return undefined
-    if (young === undefined) this.#keep(key, kept)
-    return kept
+    const cached = young ?? this.#old.get(key)
+    if (cached === undefined || cached.verifiedThen !== verifiedAt(cached.from)) return undefined
+    if (!this.#deps.head.holders().includes(cached.from.address)) return undefined
+    if (young === undefined) this.#store(key, cached)
+    return cached
   }
 
-  #keep(key: string, shared: SharedAnswer): void {
+  #store(key: string, shared: SharedResponse): void {
     // A string may take two bytes per character.
     const bytes =
       ENTRY_BYTES + 2 * key.length + (typeof shared.rest === 'string' ? 2 : 1) * shared.rest.length
@@ -179,7 +183,7 @@ const CLOSE = ']'.charCodeAt(0)
 /**
  * Hashes the head, the method and the bytes between the outermost brackets, which exclude the id, to 30 bits.
  */
-function fingerprint({ body, nameHash }: Glance, { position }: HeadContext): number {
+function fingerprint({ body, nameHash }: MethodScan, { position }: HeadContext): number {
   let from = 0
   let to = body.length - 1
   while (to > 0 && body[to] !== CLOSE) to--

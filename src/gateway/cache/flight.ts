@@ -2,75 +2,75 @@
  * Request coalescing (single flight): one in-flight call that several callers wait for. It is cancelled only
  * when the last caller has disconnected.
  */
-import type { Asker } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
 
 /**
  * What a joined caller receives: the shared result, undefined if it must send its own request, or `left` if
  * it was aborted.
  */
-type Landing<T> = T | undefined | 'left'
+type FlightResult<T> = T | undefined | 'left'
 
-interface Caller<T> {
-  readonly asker: Asker
-  readonly settle?: (landing: Landing<T>) => void
+interface Waiter<T> {
+  readonly caller: Caller
+  readonly settle?: (result: FlightResult<T>) => void
 }
 
-export class Flight<T> implements Asker {
-  readonly #first: Asker
-  #joined: Set<Caller<T>> | undefined
+export class SingleFlight<T> implements Caller {
+  readonly #first: Caller
+  #joined: Set<Waiter<T>> | undefined
   /** Abort signals are expensive to create, so callers are watched only once the response is slow. */
-  #watched: { readonly all: AbortController; readonly listeners: Map<Caller<T>, () => void> } | undefined
+  #watched: { readonly all: AbortController; readonly listeners: Map<Waiter<T>, () => void> } | undefined
 
-  constructor(first: Asker) {
+  constructor(first: Caller) {
     this.#first = first
   }
 
-  get burst(): Asker['burst'] {
+  get burst(): Caller['burst'] {
     return this.#first.burst
   }
-  get client(): Asker['client'] {
+  get client(): Caller['client'] {
     return this.#first.client
   }
-  get traceparent(): Asker['traceparent'] {
+  get traceparent(): Caller['traceparent'] {
     return this.#first.traceparent
   }
-  get explain(): Asker['explain'] {
+  get explain(): Caller['explain'] {
     return this.#first.explain
   }
   get signal(): AbortSignal {
     if (this.#watched === undefined) {
       this.#watched = { all: new AbortController(), listeners: new Map() }
-      this.#watch([{ asker: this.#first }, ...(this.#joined ?? [])])
+      this.#watch([{ caller: this.#first }, ...(this.#joined ?? [])])
     }
     return this.#watched.all.signal
   }
 
-  join(asker: Asker): Promise<Landing<T>> {
-    const { promise, resolve } = Promise.withResolvers<Landing<T>>()
-    const caller = { asker, settle: resolve }
-    ;(this.#joined ??= new Set()).add(caller)
-    this.#watch([caller])
+  join(caller: Caller): Promise<FlightResult<T>> {
+    const { promise, resolve } = Promise.withResolvers<FlightResult<T>>()
+    const waiter = { caller, settle: resolve }
+    ;(this.#joined ??= new Set()).add(waiter)
+    this.#watch([waiter])
     return promise
   }
 
-  land(shared: T | undefined): void {
-    this.#watched?.listeners.forEach((leave, { asker }) => asker.signal.removeEventListener('abort', leave))
+  complete(shared: T | undefined): void {
+    this.#watched?.listeners.forEach((leave, { caller }) => caller.signal.removeEventListener('abort', leave))
     this.#joined?.forEach(({ settle }) => settle?.(shared))
   }
 
-  #watch(callers: readonly Caller<T>[]): void {
+  #watch(waiters: readonly Waiter<T>[]): void {
     if (this.#watched === undefined) return
     const { all, listeners } = this.#watched
-    for (const caller of callers) {
+    for (const waiter of waiters) {
       const leave = (): void => {
-        listeners.delete(caller)
-        this.#joined?.delete(caller)
-        caller.settle?.('left')
+        listeners.delete(waiter)
+        this.#joined?.delete(waiter)
+        waiter.settle?.('left')
         if (listeners.size === 0) all.abort('all callers have disconnected')
       }
-      listeners.set(caller, leave)
-      caller.asker.signal.addEventListener('abort', leave)
+      listeners.set(waiter, leave)
+      waiter.caller.signal.addEventListener('abort', leave)
     }
-    for (const caller of callers) if (caller.asker.signal.aborted) listeners.get(caller)?.()
+    for (const waiter of waiters) if (waiter.caller.signal.aborted) listeners.get(waiter)?.()
   }
 }

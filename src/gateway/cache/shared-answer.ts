@@ -5,8 +5,8 @@
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { joinParts, utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
-import type { Routed } from '#gateway/routing/router.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
+import type { RouteResult } from '#gateway/routing/router.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
 import { readBody } from '#rpc/envelope.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -19,11 +19,11 @@ export interface KeyedCall {
   readonly start: string
 }
 
-export interface SharedAnswer {
+export interface SharedResponse {
   /** The response object after its id. */
   readonly rest: string | Uint8Array
   /** True if the response depends on the head alone, so that later callers may receive it too. */
-  readonly isLasting: boolean
+  readonly isCacheable: boolean
   readonly head: HeadContext
   readonly verifiedNumber: number | undefined
   readonly from: Link
@@ -31,7 +31,7 @@ export interface SharedAnswer {
   readonly verifiedThen: number | undefined
 }
 
-const TELLING_CHARACTERS = 32
+const PREFIX_CHARACTERS = 32
 
 /**
  * Computes the cache key of a body, or returns undefined unless it is a single chain read. Methods that are
@@ -60,20 +60,23 @@ function isExact(value: unknown): boolean {
  * Copies a response for sharing, because its buffer is only borrowed. Returns undefined for a streamed
  * response, and for an error that a retry may avoid.
  */
-export function share({ method, start }: KeyedCall, routed: Routed): SharedAnswer | undefined {
+export function toSharedResponse(
+  { method, start }: KeyedCall,
+  routed: RouteResult,
+): SharedResponse | undefined {
   if (routed.kind !== 'answer' || routed.answer.block === undefined) return undefined
   const { answer, head, from } = routed
   const rest = restOf(answer.items[0], start)
   if (rest === undefined) return undefined
-  const told = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, TELLING_CHARACTERS))
-  const failsWith = (code: number): boolean => told.startsWith(`,"error":{"code":${code},`)
+  const text = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, PREFIX_CHARACTERS))
+  const failsWith = (code: number): boolean => text.startsWith(`,"error":{"code":${code},`)
   if ([CODE.limit, CODE.timeout, CODE.internal].some(failsWith)) return undefined
   // Do not cache a missing block: once a master announces it, requests for it wait instead.
-  const mayCome = told === ',"result":null}' && method !== 'eth_getTransactionReceipt'
-  const isLasting = told.startsWith(',"result":') ? !mayCome : failsWith(CODE.reverted)
+  const mayCome = text === ',"result":null}' && method !== 'eth_getTransactionReceipt'
+  const isCacheable = text.startsWith(',"result":') ? !mayCome : failsWith(CODE.reverted)
   return {
     rest,
-    isLasting,
+    isCacheable,
     head,
     from,
     verifiedNumber: answer.verifiedNumber,
@@ -81,18 +84,18 @@ export function share({ method, start }: KeyedCall, routed: Routed): SharedAnswe
   }
 }
 
-function restOf(item: AnswerItem | undefined, start: string): string | Uint8Array | undefined {
+function restOf(item: ResponseItem | undefined, start: string): string | Uint8Array | undefined {
   if (item?.kind === 'answered') return item.json.slice(start.length)
   // Copy the bytes, because a view would keep a long id in memory.
   return item?.kind === 'encoded' ? joinParts(item.parts).slice(utf8(start).length) : undefined
 }
 
-export function answerFor(
+export function responseFor(
   { start }: KeyedCall,
-  { rest, from, verifiedNumber }: SharedAnswer,
+  { rest, from, verifiedNumber }: SharedResponse,
   head: HeadContext,
-): Routed {
-  const items: AnswerItem[] = [
+): RouteResult {
+  const items: ResponseItem[] = [
     typeof rest === 'string'
       ? { kind: 'answered', json: start + rest }
       : { kind: 'encoded', parts: [start, rest] },
@@ -106,6 +109,6 @@ export function answerFor(
 }
 
 export function verifiedAt(link: Link): number | undefined {
-  const status = link.heard()?.status
+  const status = link.lastStatus()?.status
   return status?.kind === 'status' ? status.verifiedNumber : undefined
 }

@@ -4,49 +4,53 @@
  * Pending transactions come from one list that all filters share.
  */
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
-import type { AskBody } from '#rpc/subscriptions/read-block.ts'
-import type { Asker } from '#link/requests.ts'
-import { type BlockChange, type ServedPlace, toldOf } from '#rpc/subscriptions/machine/served-move.ts'
-import type { DeliveredLogs } from '#rpc/decode/subscription.ts'
+import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
+import type { Caller } from '#link/requests.ts'
+import {
+  type BlockChange,
+  type ServedPosition,
+  reportedBlocks,
+} from '#rpc/subscriptions/machine/served-move.ts'
+import type { NewLogsCriteria } from '#rpc/decode/subscription.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { type LogWishes, readLogs } from './read-logs.ts'
+import { type LogCriteria, readLogs } from './read-logs.ts'
 import type { ServedHeads } from './served-heads.ts'
 
-export const ANSWER_CHARACTERS_MAX = gatewayLimits.filterChangesBytesMax.value
+export const RESPONSE_CHARACTERS_MAX = gatewayLimits.filterChangesBytesMax.value
 /** Blocks whose logs are requested in one batch. */
-const BLOCKS_AT_ONCE = 64
+const BLOCKS_PER_BATCH = 64
 
 export interface Changes {
   /** JSON fragments, each with one element or with several comma-separated elements. */
   readonly texts: readonly string[]
   /** The position from which the next poll continues. */
-  readonly end: ServedPlace
+  readonly end: ServedPosition
   /** The pending transactions that remain for the next poll. */
   readonly left?: readonly { readonly atMs: number }[]
 }
 
 /** The range from the end of the last response to the head of this request. */
-type Stretch = Readonly<Record<'from' | 'until', ServedPlace>>
+type ChangeRange = Readonly<Record<'from' | 'until', ServedPosition>>
 
-export interface ChangesParts {
+export interface ChangesDeps {
   readonly heads: ServedHeads
-  readonly events: Pick<ChainEvents, 'way'>
-  readonly ask: AskBody
+  readonly events: Pick<ChainEvents, 'findMove'>
+  readonly ask: BodyRequester
 }
 
 /**
  * Returns the hashes of the blocks that became the head, or undefined if the path to a later head is unknown.
  */
 export async function blockChanges(
-  { from, until }: Stretch,
-  { heads, events }: ChangesParts,
+  { from, until }: ChangeRange,
+  { heads, events }: ChangesDeps,
 ): Promise<Changes | undefined> {
   const texts: string[] = []
   let end = from
   for (const next of heads.after(from, until)) {
-    const way = await events.way(end, next)
-    if (way === undefined) return undefined
-    texts.push(...toldOf(way).heads.map(({ hash }) => JSON.stringify(hash)))
+    const path = await events.findMove(end, next)
+    if (path === undefined) return undefined
+    texts.push(...reportedBlocks(path).heads.map(({ hash }) => JSON.stringify(hash)))
     end = next
   }
   return { texts, end }
@@ -59,10 +63,10 @@ export async function blockChanges(
  * @throws RpcFailure
  */
 export async function logChanges(
-  { from, until }: Stretch,
-  wanted: { readonly wishes: LogWishes; readonly bounds: Pick<DeliveredLogs, 'fromBlock' | 'toBlock'> },
-  { heads, events, ask }: ChangesParts,
-  { signal, client }: Asker,
+  { from, until }: ChangeRange,
+  wanted: { readonly criteria: LogCriteria; readonly bounds: Pick<NewLogsCriteria, 'fromBlock' | 'toBlock'> },
+  { heads, events, ask }: ChangesDeps,
+  { signal, client }: Caller,
 ): Promise<Changes | undefined> {
   const { fromBlock = 0, toBlock = Number.POSITIVE_INFINITY } = wanted.bounds
   const texts: string[] = []
@@ -71,19 +75,22 @@ export async function logChanges(
   let blocks: Step[] = []
   const route = heads.after(from, until)
   for (const next of route) {
-    const way = await events.way(end, next)
-    if (way === undefined) return undefined
-    const told = toldOf(way).blocks.filter(
+    const path = await events.findMove(end, next)
+    if (path === undefined) return undefined
+    const reported = reportedBlocks(path).blocks.filter(
       ({ block }) => block.number >= fromBlock && block.number <= toBlock,
     )
     const start = end
     blocks.push(
-      ...told.map((change) => ({ ...change, end: change === told.at(-1) ? next : within(start, change) })),
+      ...reported.map((change) => ({
+        ...change,
+        end: change === reported.at(-1) ? next : within(start, change),
+      })),
     )
     end = next
-    if (blocks.length < BLOCKS_AT_ONCE && next !== route.at(-1)) continue
-    for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_AT_ONCE)) {
-      const lists = await readLogs(blocks.slice(0, BLOCKS_AT_ONCE), wanted.wishes, {
+    if (blocks.length < BLOCKS_PER_BATCH && next !== route.at(-1)) continue
+    for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_PER_BATCH)) {
+      const lists = await readLogs(blocks.slice(0, BLOCKS_PER_BATCH), wanted.criteria, {
         ask: (body) => ask(body, signal, client),
         signal,
       })
@@ -92,7 +99,7 @@ export async function logChanges(
         if (list !== '') texts.push(list)
         characters += list.length
         const cut = blocks[i]?.end
-        if (characters > ANSWER_CHARACTERS_MAX && cut !== undefined) return { texts, end: cut }
+        if (characters > RESPONSE_CHARACTERS_MAX && cut !== undefined) return { texts, end: cut }
       }
     }
   }
@@ -103,13 +110,16 @@ export async function logChanges(
  * A block change with the cursor for the next poll if the response ends at this block. `end` is undefined if
  * it may not end here.
  */
-type Step = BlockChange & { readonly end: ServedPlace | undefined }
+type Step = BlockChange & { readonly end: ServedPosition | undefined }
 
 /**
  * Returns a cursor inside the path between two heads, which may span thousands of blocks, such as those from
  * before this gateway started. A response never ends at or below the path's starting height, because the next
  * one would go back along the old branch.
  */
-function within({ position, head }: ServedPlace, { block, isRemoved }: BlockChange): ServedPlace | undefined {
+function within(
+  { position, head }: ServedPosition,
+  { block, isRemoved }: BlockChange,
+): ServedPosition | undefined {
   return isRemoved || block.number <= head.number ? undefined : { position, head: block }
 }

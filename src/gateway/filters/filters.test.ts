@@ -7,12 +7,12 @@ import { fromUtf8, type Hex, utf8 } from '#lib/bytes.ts'
 import { createDirectory } from '#link/directory.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { wholeBody } from '#io/net/http.ts'
+import { bodyToBytes } from '#io/net/http.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
-import { createFilterKeeper } from '#replica/rpc/server/filter-keeper.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
+import { createFilterStore } from '#replica/rpc/server/filter-keeper.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createPendingSource } from '#master/pending/source.ts'
 import { startStubMaster } from '#gateway/testing/stub-master.ts'
@@ -42,14 +42,14 @@ async function rig() {
   let announced = (_hash: Hex): void => {}
   const pending = createPendingSource(
     async (events) => {
-      announced = events.announced
-      events.begun()
+      announced = events.onTransaction
+      events.onSubscribed()
     },
     { clock, metrics: createMasterMetrics(createMeterRegistry()) },
     (task) => void task(new AbortController().signal),
   )
   const master = await startStubMaster('master:1', { transport, clock, pending })
-  master.answer = (_, [hash]) => ({ result: { hash, blockHash: null, maxFeePerGas: '0x9' } })
+  master.respond = (_, [hash]) => ({ result: { hash, blockHash: null, maxFeePerGas: '0x9' } })
   const announce = async (n: number): Promise<void> => {
     announced(`0x${(n * 16).toString(16).padStart(64, '0')}`)
     await clock.advance(1_500)
@@ -75,10 +75,10 @@ async function rig() {
   async function startReplica(address: string): Promise<StubReplica> {
     const at = headAt(position, head)
     const replica = await startStubReplica(
-      { address, at, forward: createFilterKeeper(clock) },
+      { address, at, forward: createFilterStore(clock) },
       { transport, clock },
     )
-    replica.answer = async (body, { head: bound }) => {
+    replica.respond = async (body, { head: bound }) => {
       const calls = JSON.parse(fromUtf8(body)) as readonly Call[]
       const log = ({ params: [{ blockHash }] }: Call): string => `[{"block":"${blockHash}","removed":false}]`
       return {
@@ -137,7 +137,7 @@ class User {
     const response = await answer
     if (isSent) response.sent?.()
     await this.#clock.advance(5)
-    return JSON.parse(fromUtf8(wholeBody(response))) as R
+    return JSON.parse(fromUtf8(bodyToBytes(response))) as R
   }
   /** Returns the numbers of the blocks whose hashes or logs were reported, negative for removed blocks. */
   async poll(id: unknown, isSent = true): Promise<number[]> {
@@ -269,17 +269,17 @@ test('a filter for full pending transactions loses none while no master responds
   const user = await open()
   const id = (await user.call('eth_newPendingTransactionFilter', [true])).result
   await announce(1)
-  const { answer } = master
-  master.answer = () => undefined
+  const { respond } = master
+  master.respond = () => undefined
   assert.equal((await user.call('eth_getFilterChanges', [id])).error?.code, -32005)
-  master.answer = answer
+  master.respond = respond
   assert.equal(((await user.call('eth_getFilterChanges', [id])).result as []).length, 1)
   await user.close()
 })
 
 test('a long list of full pending transactions is returned in pages', async () => {
   const { open, announce, master } = await rig()
-  master.answer = (_, [hash]) => ({ result: { hash, input: 'f'.repeat(300_000) } })
+  master.respond = (_, [hash]) => ({ result: { hash, input: 'f'.repeat(300_000) } })
   const user = await open()
   const id = (await user.call('eth_newPendingTransactionFilter', [true])).result
   const numbers = Array.from({ length: 20 }, (_, i) => i + 1)
@@ -306,7 +306,7 @@ test('filter changes end at the head of their request, even if the head moves du
   assert.deepEqual([during, await user.poll(id)], [[], [106]])
 })
 
-const LACKING: Readonly<Record<string, AnswerItem>> = {
+const LACKING: Readonly<Record<string, ResponseItem>> = {
   'report a block as unknown': {
     kind: 'answered',
     json: '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"unknown block"}}',
@@ -315,11 +315,11 @@ const LACKING: Readonly<Record<string, AnswerItem>> = {
 }
 
 /** Makes the replicas respond to every body with this item, until the returned function is called. */
-function answerAll(replicas: readonly StubReplica[], item: AnswerItem): () => void {
-  const answers = replicas.map(({ answer }) => answer)
+function answerAll(replicas: readonly StubReplica[], item: ResponseItem): () => void {
+  const answers = replicas.map(({ respond }) => respond)
   for (const replica of replicas)
-    replica.answer = (_, { head }) => ({ batch: true, block: head.head, items: [item] })
-  return () => replicas.forEach((replica, i) => Object.assign(replica, { answer: answers[i] }))
+    replica.respond = (_, { head }) => ({ batch: true, block: head.head, items: [item] })
+  return () => replicas.forEach((replica, i) => Object.assign(replica, { respond: answers[i] }))
 }
 
 for (const [lack, item] of Object.entries(LACKING)) {

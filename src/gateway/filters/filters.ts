@@ -8,26 +8,26 @@
  */
 import { randomId } from '#rpc/subscriptions/socket/socket-subscriptions.ts'
 import type { FilterRecord } from '#link/filter-records.ts'
-import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
-import type { Asker } from '#link/requests.ts'
+import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
+import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
-import { bareFilter, logFilter } from '#rpc/decode/filter.ts'
+import { minimalFilter, logFilter } from '#rpc/decode/filter.ts'
 import { boolean, optional, readParams, required } from '#rpc/decode/params.ts'
-import { deliveredLogs, subscriptionId } from '#rpc/decode/subscription.ts'
+import { newLogsCriteria, subscriptionId } from '#rpc/decode/subscription.ts'
 import { failed } from '#rpc/errors.ts'
-import type { PendingObjects } from '#gateway/pending/objects.ts'
+import type { FetchPendingTransactions } from '#gateway/pending/objects.ts'
 import type { Pending } from '#gateway/pending/pending.ts'
 import {
-  ANSWER_CHARACTERS_MAX,
+  RESPONSE_CHARACTERS_MAX,
   blockChanges,
   type Changes,
-  type ChangesParts,
+  type ChangesDeps,
   logChanges,
 } from './changes.ts'
-import type { KnownFilter, KnownFilters, Place } from './known-filters.ts'
+import type { CachedFilter, FilterCache, FilterCursor } from './known-filters.ts'
 import type { FilterRecords } from './records.ts'
-import type { LogWishes } from './read-logs.ts'
+import type { LogCriteria } from './read-logs.ts'
 
 /** Margin for gateways that receive the same transaction at different times. */
 const LATE_MS_MAX = 1_000
@@ -37,60 +37,60 @@ const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
   /** Resolves to the head that the whole body is bound to, or to undefined if none is available in time. */
-  readonly bound: () => Promise<ServedPlace | undefined>
+  readonly bound: () => Promise<ServedPosition | undefined>
   readonly untilMs: number
-  readonly asker: Asker
+  readonly caller: Caller
 }
 
-export interface FiltersParts extends ChangesParts {
-  readonly known: KnownFilters
+export interface FiltersDeps extends ChangesDeps {
+  readonly known: FilterCache
   readonly records: FilterRecords
-  readonly pending: Pick<Pending, 'want' | 'begun' | 'from' | 'end'>
-  readonly pendingObjects: PendingObjects
+  readonly pending: Pick<Pending, 'subscribe' | 'whenStarted' | 'from' | 'end'>
+  readonly pendingObjects: FetchPendingTransactions
   readonly clock: Clock
   readonly random: Random
 }
 
 /** Installs, polls and uninstalls filters. Every method may throw RpcFailure. */
 export class Filters {
-  readonly #parts: FiltersParts
+  readonly #deps: FiltersDeps
 
-  constructor(parts: FiltersParts) {
-    this.#parts = parts
+  constructor(deps: FiltersDeps) {
+    this.#deps = deps
   }
 
   /** Installs a filter and returns its id. */
-  async make(method: string, params: unknown, { bound, asker }: FilterLimits): Promise<string> {
-    const { known, records, pending, random } = this.#parts
+  async install(method: string, params: unknown, { bound, caller }: FilterLimits): Promise<string> {
+    const { known, records, pending, random } = this.#deps
     const wanted = wantedBy(method, params)
-    const leave = wanted.kind === 'transactions' ? pending.want() : () => {}
+    const unsubscribe = wanted.kind === 'transactions' ? pending.subscribe() : () => {}
     try {
-      await pending.begun()
+      await pending.whenStarted()
       const at = await bound()
       if (at === undefined) throw tryAgain()
       const from = { position: at.position, head: at.head }
-      const filter = { ...wanted, reads: 0, place: this.#placeNow(from, this.#parts.clock.nowMs()) }
+      const filter = { ...wanted, reads: 0, cursor: this.#cursorNow(from, this.#deps.clock.nowMs()) }
       const id = randomId(random)
-      if (typeof (await records.keep(id, this.#record(filter), asker)) !== 'object') throw tryAgain()
+      if (typeof (await records.keep(id, this.#record(filter), caller)) !== 'object') throw tryAgain()
       known.put(id, filter)
       return id
     } finally {
-      leave()
+      unsubscribe()
     }
   }
 
   /** Uninstalls a filter and returns whether it existed. */
-  async end(params: unknown, { asker }: FilterLimits): Promise<boolean> {
+  async uninstall(params: unknown, { caller }: FilterLimits): Promise<boolean> {
     const [id] = readParams(params, subscriptionId)
-    this.#parts.known.drop(id)
-    const ended = ID.test(id) && (await this.#parts.records.end(id, asker))
+    this.#deps.known.drop(id)
+    const ended = ID.test(id) && (await this.#deps.records.end(id, caller))
     if (ended === 'unknown') throw tryAgain()
     return ended
   }
 
   /** Returns the criteria of a log filter, as its caller specified them. */
-  async criteria(params: unknown, { asker }: Pick<FilterLimits, 'asker'>): Promise<unknown> {
-    const { kind, param } = await this.#find(readParams(params, subscriptionId)[0], asker)
+  async criteria(params: unknown, { caller }: Pick<FilterLimits, 'caller'>): Promise<unknown> {
+    const { kind, param } = await this.#find(readParams(params, subscriptionId)[0], caller)
     if (kind !== 'logs') throw notFound()
     return param
   }
@@ -100,51 +100,51 @@ export class Filters {
    * connection.
    */
   async changes(params: unknown, limits: FilterLimits): Promise<{ json: string; sent: () => void }> {
-    const { known, records } = this.#parts
+    const { known, records } = this.#deps
     const [id] = readParams(params, subscriptionId)
-    const filter = await this.#find(id, limits.asker)
+    const filter = await this.#find(id, limits.caller)
     // Without a read lease, a gateway cannot be sure that nothing has changed.
     const at = await limits.bound()
     if (at === undefined) throw tryAgain()
-    const held = await records.keep(id, this.#record(filter), limits.asker)
+    const held = await records.keep(id, this.#record(filter), limits.caller)
     if (held === 'unknown') throw tryAgain()
     // Another gateway has served a poll in the meantime.
     if (held !== 'ended' && held.reads > filter.reads)
-      Object.assign(filter, { reads: held.reads, place: this.#placeOf(held) })
-    const place = this.#placeNow(filter.place.from, filter.place.sinceMs)
+      Object.assign(filter, { reads: held.reads, cursor: this.#cursorOf(held) })
+    const cursor = this.#cursorNow(filter.cursor.from, filter.cursor.sinceMs)
     if (held === 'ended') {
       known.drop(id)
       throw notFound()
     }
     const changes = await this.#read(filter, at, limits)
-    if (changes === undefined) throw await this.#unreadable(id, filter, limits.asker)
+    if (changes === undefined) throw await this.#unreadable(id, filter, limits.caller)
     const reads = filter.reads + 1
     return {
       json: `[${changes.texts.join(',')}]`,
       sent: () => {
         if (reads <= filter.reads) return // two concurrent polls returned the same changes
         const { left = [] } = changes
-        const transaction = place.transaction - left.length
+        const transaction = cursor.transaction - left.length
         // Other gateways can locate this cursor only by its time.
-        const atMs = left.reduce((first, each) => Math.min(first, each.atMs), place.atMs)
-        Object.assign(filter, { reads, place: { ...place, from: changes.end, transaction, atMs } })
+        const atMs = left.reduce((first, each) => Math.min(first, each.atMs), cursor.atMs)
+        Object.assign(filter, { reads, cursor: { ...cursor, from: changes.end, transaction, atMs } })
         // Use a fresh signal, so that the replicas are updated even if the caller has disconnected.
         void records.keep(id, this.#record(filter), new AbortController())
       },
     }
   }
 
-  async #find(id: string, asker: Asker): Promise<KnownFilter> {
-    const { known, records, pending } = this.#parts
+  async #find(id: string, caller: Caller): Promise<CachedFilter> {
+    const { known, records, pending } = this.#deps
     const own = known.get(id)
     if (own !== undefined) return own
-    const record = ID.test(id) ? await records.find(id, asker) : null
+    const record = ID.test(id) ? await records.find(id, caller) : null
     if (record === 'unknown') throw tryAgain()
     if (record === null || record === 'ended') throw notFound()
     const { kind, param, reads } = record
-    const found = known.get(id) ?? { kind, param, reads, place: this.#placeOf(record) }
+    const found = known.get(id) ?? { kind, param, reads, cursor: this.#cursorOf(record) }
     known.put(id, found)
-    await pending.begun() // masters replay what was announced in the meantime
+    await pending.whenStarted() // masters replay what was announced in the meantime
     return found
   }
 
@@ -153,55 +153,60 @@ export class Filters {
    * at first. But it may also be lost permanently, as after a rebase, and callers create a new filter only
    * after `filter not found`. The gateway cannot distinguish the two cases, so the grace period is short.
    */
-  async #unreadable(id: string, { place }: KnownFilter, asker: Asker): Promise<Error> {
-    const { known, records, clock } = this.#parts
-    place.stuckAtMs ??= clock.nowMs()
-    if (clock.nowMs() - place.stuckAtMs < STALLED_TIMEOUT_MS)
+  async #unreadable(id: string, { cursor }: CachedFilter, caller: Caller): Promise<Error> {
+    const { known, records, clock } = this.#deps
+    cursor.stuckAtMs ??= clock.nowMs()
+    if (clock.nowMs() - cursor.stuckAtMs < STALLED_TIMEOUT_MS)
       return failed('limit', 'a block that this filter needs is not available from any replica, try again')
     known.drop(id)
-    await records.end(id, asker)
+    await records.end(id, caller)
     return notFound()
   }
 
   /** Reads the changes up to `until`. Returns undefined if a block in that range could not be read. */
   async #read(
-    { kind, param, place }: KnownFilter,
-    until: ServedPlace,
+    { kind, param, cursor }: CachedFilter,
+    until: ServedPosition,
     limits: FilterLimits,
   ): Promise<Changes | undefined> {
-    const { pending, pendingObjects } = this.#parts
-    const { from, transaction, sinceMs } = place
-    if (kind === 'blocks') return blockChanges({ from, until }, this.#parts)
+    const { pending, pendingObjects } = this.#deps
+    const { from, transaction, sinceMs } = cursor
+    if (kind === 'blocks') return blockChanges({ from, until }, this.#deps)
     if (kind === 'logs') {
-      const bounds = deliveredLogs(logFilter(param, 0))
-      return logChanges({ from, until }, { wishes: param as LogWishes, bounds }, this.#parts, limits.asker)
+      const bounds = newLogsCriteria(logFilter(param, 0))
+      return logChanges(
+        { from, until },
+        { criteria: param as LogCriteria, bounds },
+        this.#deps,
+        limits.caller,
+      )
     }
     const all = pending.from(transaction)
-    const news = all.filter(({ atMs }) => atMs >= sinceMs)
+    const recent = all.filter(({ atMs }) => atMs >= sinceMs)
     const texts =
       param === true
-        ? await pendingObjects(news, limits, ANSWER_CHARACTERS_MAX)
-        : news.map(({ hash }) => JSON.stringify(hash))
+        ? await pendingObjects(recent, limits, RESPONSE_CHARACTERS_MAX)
+        : recent.map(({ hash }) => JSON.stringify(hash))
     if (texts.some((json) => json === null)) throw tryAgain()
-    const next = news[texts.length]
+    const next = recent[texts.length]
     const left = next === undefined ? [] : all.slice(all.indexOf(next))
     return { texts: texts.filter((json) => typeof json === 'string'), end: from, left }
   }
 
-  #placeNow(from: ServedPlace, sinceMs: number): Place {
-    const { pending, clock } = this.#parts
+  #cursorNow(from: ServedPosition, sinceMs: number): FilterCursor {
+    const { pending, clock } = this.#deps
     return { from, atMs: clock.nowMs(), transaction: pending.end(), sinceMs }
   }
 
   /** Restores the cursor from a record that another gateway has written. */
-  #placeOf({ from, ageMs }: FilterRecord): Place {
-    const atMs = this.#parts.clock.nowMs() - ageMs
+  #cursorOf({ from, ageMs }: FilterRecord): FilterCursor {
+    const atMs = this.#deps.clock.nowMs() - ageMs
     return { from, atMs, transaction: 0, sinceMs: atMs - LATE_MS_MAX }
   }
 
-  #record({ kind, param, reads, place }: KnownFilter): FilterRecord {
-    const ageMs = Math.ceil(this.#parts.clock.nowMs() - place.atMs)
-    return { kind, param, reads, from: place.from, ageMs }
+  #record({ kind, param, reads, cursor }: CachedFilter): FilterRecord {
+    const ageMs = Math.ceil(this.#deps.clock.nowMs() - cursor.atMs)
+    return { kind, param, reads, from: cursor.from, ageMs }
   }
 }
 
@@ -212,8 +217,8 @@ function wantedBy(method: string, params: unknown): Pick<FilterRecord, 'kind' | 
   }
   if (method === 'eth_newPendingTransactionFilter')
     return { kind: 'transactions', param: readParams(params, optional(boolean, false))[0] }
-  deliveredLogs(readParams(params, required(logFilter))[0])
-  return { kind: 'logs', param: bareFilter((params as readonly (object | null)[])[0] ?? {}) }
+  newLogsCriteria(readParams(params, required(logFilter))[0])
+  return { kind: 'logs', param: minimalFilter((params as readonly (object | null)[])[0] ?? {}) }
 }
 
 function notFound(): Error {

@@ -2,23 +2,23 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
-import { CHARACTERS_MAX, KNOWN_MAX, KnownFilters } from './known-filters.ts'
+import { CHARACTERS_MAX, KNOWN_MAX, FilterCache } from './known-filters.ts'
 
 /** The id of each filter is its index. */
-function knowing(params: readonly unknown[]): KnownFilters {
-  const known = new KnownFilters({ pending: { want: () => () => {} }, clock: createVirtualClock() })
-  const place = { from: headAt(5), atMs: 0, transaction: 0, sinceMs: 0 }
-  for (const [i, param] of params.entries()) known.put(`${i}`, { kind: 'logs', param, reads: 0, place })
+function cacheWith(params: readonly unknown[]): FilterCache {
+  const known = new FilterCache({ pending: { subscribe: () => () => {} }, clock: createVirtualClock() })
+  const cursor = { from: headAt(5), atMs: 0, transaction: 0, sinceMs: 0 }
+  for (const [i, param] of params.entries()) known.put(`${i}`, { kind: 'logs', param, reads: 0, cursor })
   return known
 }
 
 test('FilterCache evicts the oldest filter when it holds too many', () => {
-  const known = knowing(Array(KNOWN_MAX + 1).fill({}))
+  const known = cacheWith(Array(KNOWN_MAX + 1).fill({}))
   assert.deepEqual([known.get('0')?.kind, known.get('1')?.kind], [undefined, 'logs'])
 })
 
 test('FilterCache evicts the oldest filter when the criteria exceed their size limit', () => {
   const half = 'x'.repeat(CHARACTERS_MAX / 2)
-  const known = knowing([half, half])
+  const known = cacheWith([half, half])
   assert.deepEqual([known.get('0')?.kind, known.get('1')?.kind], [undefined, 'logs'])
 })

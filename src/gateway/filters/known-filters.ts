@@ -4,7 +4,7 @@
  */
 import { LRUCache } from 'lru-cache'
 import type { FilterRecord } from '#link/filter-records.ts'
-import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import type { Clock } from '#io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Pending } from '#gateway/pending/pending.ts'
@@ -14,8 +14,8 @@ export const KNOWN_MAX = 16_384
 /** Total length of the cached filters' criteria. */
 export const CHARACTERS_MAX = 32 * 1024 * 1024
 const UNREAD_MS_MAX = gatewayLimits.filterTimeoutMs.value
-export interface Place {
-  readonly from: ServedPlace
+export interface FilterCursor {
+  readonly from: ServedPosition
   /** When the response that ended at this cursor was built. */
   readonly atMs: number
   /** Index of the first pending transaction after this cursor. */
@@ -26,44 +26,44 @@ export interface Place {
   stuckAtMs?: number
 }
 
-export interface KnownFilter extends Pick<FilterRecord, 'kind' | 'param'> {
+export interface CachedFilter extends Pick<FilterRecord, 'kind' | 'param'> {
   reads: number
-  place: Place
+  cursor: FilterCursor
 }
 
-interface Kept {
-  readonly filter: KnownFilter
+interface CacheEntry {
+  readonly filter: CachedFilter
   readMs: number
   /** Unsubscribes from pending transactions. */
   readonly leave: () => void
 }
 
-export class KnownFilters {
-  readonly #pending: Pick<Pending, 'want'>
+export class FilterCache {
+  readonly #pending: Pick<Pending, 'subscribe'>
   readonly #clock: Clock
-  readonly #filters = new LRUCache<string, Kept>({
+  readonly #filters = new LRUCache<string, CacheEntry>({
     max: KNOWN_MAX,
     maxSize: CHARACTERS_MAX,
     sizeCalculation: ({ filter }) => JSON.stringify(filter.param).length,
     dispose: ({ leave }) => leave(),
   })
 
-  constructor(parts: { readonly pending: Pick<Pending, 'want'>; readonly clock: Clock }) {
-    this.#pending = parts.pending
-    this.#clock = parts.clock
+  constructor(deps: { readonly pending: Pick<Pending, 'subscribe'>; readonly clock: Clock }) {
+    this.#pending = deps.pending
+    this.#clock = deps.clock
   }
 
   /** Returns a filter and marks it as polled. Returns undefined if it is not cached or has expired. */
-  get(id: string): KnownFilter | undefined {
+  get(id: string): CachedFilter | undefined {
     this.sweep()
-    const kept = this.#filters.get(id)
-    if (kept === undefined) return undefined
-    kept.readMs = this.#clock.nowMs()
-    return kept.filter
+    const entry = this.#filters.get(id)
+    if (entry === undefined) return undefined
+    entry.readMs = this.#clock.nowMs()
+    return entry.filter
   }
 
-  put(id: string, filter: KnownFilter): void {
-    const leave = filter.kind === 'transactions' ? this.#pending.want() : () => {}
+  put(id: string, filter: CachedFilter): void {
+    const leave = filter.kind === 'transactions' ? this.#pending.subscribe() : () => {}
     this.#filters.set(id, { filter, readMs: this.#clock.nowMs(), leave })
     this.sweep()
   }

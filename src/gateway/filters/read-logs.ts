@@ -2,12 +2,12 @@
  * Reads the logs of added or removed blocks for a filter. Replicas apply the criteria, so only matching logs
  * are transferred.
  */
-import type { AskBody } from '#rpc/subscriptions/read-block.ts'
+import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { collectBody } from '#io/net/http.ts'
 import type { BlockChange } from '#rpc/subscriptions/machine/served-move.ts'
-import type { Answer, AnswerItem } from '#rpc/answer.ts'
-import { writtenFilter } from '#rpc/decode/filter.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/answer.ts'
+import { rawFilter } from '#rpc/decode/filter.ts'
 import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
 
 /** A replica that started after a reorg lacks the removed blocks, but another replica may have them. */
@@ -15,7 +15,7 @@ const ATTEMPTS_MAX = 4
 const UNKNOWN_BLOCK = 'unknown block'
 
 /** Addresses and topics as the caller specified them. */
-export type LogWishes = Readonly<Record<string, unknown>>
+export type LogCriteria = Readonly<Record<string, unknown>>
 
 /**
  * Returns the matching logs of each block as a JSON array without its brackets, or undefined if the queried
@@ -25,10 +25,10 @@ export type LogWishes = Readonly<Record<string, unknown>>
  */
 export async function readLogs(
   blocks: readonly BlockChange[],
-  wishes: LogWishes,
-  { ask, signal }: { readonly ask: AskBody; readonly signal: AbortSignal },
+  criteria: LogCriteria,
+  { ask, signal }: { readonly ask: BodyRequester; readonly signal: AbortSignal },
 ): Promise<readonly string[] | undefined> {
-  const { address, topics } = writtenFilter(wishes)
+  const { address, topics } = rawFilter(criteria)
   const calls = blocks.map(({ block }) => ({
     ...{ jsonrpc: '2.0', id: 1, method: 'eth_getLogs' },
     params: [{ blockHash: block.hash, address, topics }],
@@ -37,18 +37,18 @@ export async function readLogs(
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++)
     try {
       return await listsIn(await ask(body, signal), blocks)
-    } catch (thrown) {
-      if (!(thrown instanceof RpcFailure)) throw thrown
-      const { code, message } = thrown.error
-      if (code === CODE.tooLarge && blocks.length > 1) return readHalves(blocks, wishes, { ask, signal })
-      if (message !== UNKNOWN_BLOCK) throw thrown
+    } catch (error) {
+      if (!(error instanceof RpcFailure)) throw error
+      const { code, message } = error.error
+      if (code === CODE.tooLarge && blocks.length > 1) return readHalves(blocks, criteria, { ask, signal })
+      if (message !== UNKNOWN_BLOCK) throw error
     }
   return undefined
 }
 
 async function readHalves(
   blocks: readonly BlockChange[],
-  ...rest: [LogWishes, Parameters<typeof readLogs>[2]]
+  ...rest: [LogCriteria, Parameters<typeof readLogs>[2]]
 ): Promise<readonly string[] | undefined> {
   const half = Math.ceil(blocks.length / 2)
   const first = await readLogs(blocks.slice(0, half), ...rest)
@@ -57,28 +57,28 @@ async function readHalves(
 }
 
 async function listsIn(
-  answer: Answer | undefined,
+  response: RpcResponse | undefined,
   blocks: readonly BlockChange[],
 ): Promise<readonly string[]> {
-  if (answer === undefined) throw tryAgain()
+  if (response === undefined) throw tryAgain()
   try {
     // A single error for the whole batch means that it exceeded a limit, as with criteria of thousands of
     // values.
-    if (answer.items.length !== blocks.length) throw failed('tooLarge', 'too many blocks in one batch')
+    if (response.items.length !== blocks.length) throw failed('tooLarge', 'too many blocks in one batch')
     const lists = []
-    for (const [i, item] of answer.items.entries()) {
+    for (const [i, item] of response.items.entries()) {
       const text = (await listIn(item)).slice(1, -1)
       // All values in a log are hex, so this text can only be the `removed` field.
       lists.push(blocks[i]?.isRemoved ? text.replaceAll('"removed":false', '"removed":true') : text)
     }
     return lists
   } finally {
-    answer.free?.()
+    response.free?.()
   }
 }
 
 /** @throws RpcFailure */
-async function listIn(item: AnswerItem): Promise<string> {
+async function listIn(item: ResponseItem): Promise<string> {
   // A replica that lacks the oldest blocks refers an unknown hash to an execution client.
   if (item.kind === 'forward') throw failed('server', UNKNOWN_BLOCK)
   if (item.kind === 'retry' || item.kind === 'silent') throw tryAgain()

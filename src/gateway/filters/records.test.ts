@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { createTimes } from '#gateway/status/times.ts'
+import { createStatusTimestamps } from '#gateway/status/times.ts'
 import { createFilterRecords } from './records.ts'
 
 test('a filter lookup ignores replicas that have been down for longer than the filter timeout', async () => {
   const clock = createVirtualClock()
-  const times = createTimes(clock)
+  const times = createStatusTimestamps(clock)
   const ask = async () => ({
     kind: 'answer',
     answer: { items: [{ kind: 'answered', json: '{"result":null}' }] },
@@ -21,7 +21,7 @@ test('a filter lookup ignores replicas that have been down for longer than the f
   const find = () => records.find('0x1', { signal: AbortSignal.abort() })
   assert.equal(await find(), 'unknown')
   await clock.advance(gatewayLimits.filterTimeoutMs.value + 1_000)
-  times.memberIs('r3', 'ready')
+  times.recordMemberState('r3', 'ready')
   assert.equal(await find(), null)
 })
 
@@ -36,7 +36,7 @@ test('a filter lookup retries a replica whose response was late', async () => {
   const link = { group: 'r1', member: { streams: 1 }, heard: () => undefined, ask } as never
   const records = createFilterRecords({
     clock,
-    times: createTimes(clock),
+    times: createStatusTimestamps(clock),
     links: { all: () => [link], members: () => ['r1'] },
   })
   const finding = records.find('0x1', new AbortController())
@@ -54,7 +54,7 @@ test('a filter record is stored in each of two generations', async () => {
     ask: async () => (asked.push(generation), { kind: 'answer', answer: { items } }),
   }))
   const links = { all: () => replicas as never, members: () => [] }
-  const records = createFilterRecords({ clock, times: createTimes(clock), links })
+  const records = createFilterRecords({ clock, times: createStatusTimestamps(clock), links })
   for (let id = 0; id < 50; id++) {
     await records.keep(`0x${id}`, record, new AbortController())
     assert.deepEqual(new Set(asked.splice(0)), new Set([1, 2]))

@@ -4,13 +4,13 @@
  * gateway that has not cached a filter queries all replicas.
  */
 import { utf8 } from '#lib/bytes.ts'
-import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.ts'
+import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
 import type { Link } from '#link/client.ts'
-import type { Asker } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { Times } from '#gateway/status/times.ts'
+import type { StatusTimestamps } from '#gateway/status/times.ts'
 import { responseText } from '#link/codec/response.ts'
 
 const COPIES = 2
@@ -18,26 +18,26 @@ const COPIES = 2
 const RECORD_TIMEOUT_MS = 500
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Interval between retries while too few replicas are reachable. */
-const LOOK_MS = 20
+const RETRY_INTERVAL_MS = 20
 /**
  * Minimum number of attempts: a single pause of the gateway itself can make all requests of one attempt time
  * out.
  */
-const LOOKS_MIN = 3
+const ATTEMPTS_MIN = 3
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 
 export interface FilterRecords {
   /**
    * Returns the newest record, or `unknown` if too few replicas are reachable to rule out that one exists.
    */
-  find(id: string, asker: Asker): Promise<FilterWord | 'unknown'>
+  find(id: string, caller: Caller): Promise<FilterStatus | 'unknown'>
   /**
    * Stores the record on two replicas, or on one if there is no other. If they have a newer record, returns
    * that one.
    */
-  keep(id: string, record: FilterRecord, asker: Asker): Promise<FilterRecord | 'ended' | 'unknown'>
+  keep(id: string, record: FilterRecord, caller: Caller): Promise<FilterRecord | 'ended' | 'unknown'>
   /** Deletes a filter and returns whether it existed, or `unknown` as `find` does. */
-  end(id: string, asker: Asker): Promise<boolean | 'unknown'>
+  end(id: string, caller: Caller): Promise<boolean | 'unknown'>
 }
 
 export function createFilterRecords({
@@ -45,74 +45,78 @@ export function createFilterRecords({
   clock,
   times,
 }: {
-  readonly times: Times
+  readonly times: StatusTimestamps
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
 }): FilterRecords {
   /** Returns the responsive replicas, or all replicas if none is responsive. */
   const alive = (): Link[] => {
     const all = links.all('replica')
-    const heard = all.filter((link) => clock.nowMs() - (link.heard()?.atMs ?? 0) <= SILENT_MS)
-    return heard.length > 0 ? heard : all
+    const responsive = all.filter((link) => clock.nowMs() - (link.lastStatus()?.atMs ?? 0) <= SILENT_MS)
+    return responsive.length > 0 ? responsive : all
   }
   /**
    * Retries while the result is `unknown`: a gateway that has just started is not yet connected to all
    * replicas.
    */
-  const patiently = async <T>(look: () => Promise<T>, { signal }: Asker): Promise<T> => {
+  const withRetries = async <T>(attempt: () => Promise<T>, { signal }: Caller): Promise<T> => {
     const untilMs = clock.nowMs() + WAIT_MS
-    for (let looks = 1; ; looks++) {
-      const word = await look()
-      if (word !== 'unknown' || (looks >= LOOKS_MIN && clock.nowMs() >= untilMs) || signal.aborted)
-        return word
-      await clock.sleep(LOOK_MS)
+    for (let attempts = 1; ; attempts++) {
+      const reply = await attempt()
+      if (reply !== 'unknown' || (attempts >= ATTEMPTS_MIN && clock.nowMs() >= untilMs) || signal.aborted)
+        return reply
+      await clock.sleep(RETRY_INTERVAL_MS)
     }
   }
   /** Sends one request to a replica. Returns undefined if it does not respond. */
-  const ask = async (link: Link, asked: FilterAsk, asker: Asker): Promise<FilterWord | undefined> => {
-    const outcome = await link.ask(
-      { body: utf8(JSON.stringify(asked)), deadlineMs: RECORD_TIMEOUT_MS },
-      asker,
+  const query = async (
+    link: Link,
+    request: FilterRequest,
+    caller: Caller,
+  ): Promise<FilterStatus | undefined> => {
+    const outcome = await link.request(
+      { body: utf8(JSON.stringify(request)), deadlineMs: RECORD_TIMEOUT_MS },
+      caller,
     )
-    const text = outcome.kind === 'answer' ? responseText(outcome.answer) : undefined
-    return text === undefined ? undefined : (JSON.parse(text) as { readonly result: FilterWord }).result
+    const text = outcome.kind === 'answer' ? responseText(outcome.response) : undefined
+    return text === undefined ? undefined : (JSON.parse(text) as { readonly result: FilterStatus }).result
   }
   /** A replica that has been down for longer than the filter timeout holds no records. */
   const mayHoldRecords = (group: string): boolean =>
-    times.isHeard(group) ||
+    times.isResponsive(group) ||
     1_000 * (times.stateSeconds(group) ?? times.upSeconds()) <= gatewayLimits.filterTimeoutMs.value
-  const askAll = async (asked: FilterAsk, asker: Asker): Promise<FilterWord | 'unknown'> => {
+  const queryAll = async (request: FilterRequest, caller: Caller): Promise<FilterStatus | 'unknown'> => {
     const streams = alive()
-    const words = await Promise.all(streams.map((link) => ask(link, asked, asker)))
-    const word = newestOf(words)
-    if (word !== null) return word
+    const replies = await Promise.all(streams.map((link) => query(link, request, caller)))
+    const reply = newestOf(replies)
+    if (reply !== null) return reply
     const holders = links.members('replica').filter(mayHoldRecords)
     const silent = holders.filter((group) => {
-      const own = streams.filter((link, i) => link.group === group && words[i] !== undefined)
+      const own = streams.filter((link, i) => link.group === group && replies[i] !== undefined)
       return own.length === 0 || own.length < (own[0]?.member.streams ?? 1)
     })
     return silent.length < Math.min(COPIES, holders.length) ? null : 'unknown'
   }
-  const keep: FilterRecords['keep'] = async (id, record, asker) => {
+  const keep: FilterRecords['keep'] = async (id, record, caller) => {
     const rest = holdersOf(id, alive())
-    const words: FilterWord[] = []
-    while (words.length < COPIES && rest.length > 0) {
-      const asked = rest.splice(0, COPIES - words.length)
-      const some = await Promise.all(asked.map((link) => ask(link, { ask: 'keep', id, record }, asker)))
-      words.push(...some.filter((word) => word !== undefined))
+    const replies: FilterStatus[] = []
+    while (replies.length < COPIES && rest.length > 0) {
+      const asked = rest.splice(0, COPIES - replies.length)
+      const some = await Promise.all(asked.map((link) => query(link, { ask: 'keep', id, record }, caller)))
+      replies.push(...some.filter((reply) => reply !== undefined))
     }
-    const newest = newestOf(words)
+    const newest = newestOf(replies)
     if (newest === null) return 'unknown'
     // Write again if one of the replicas lacks the newest record.
-    const isSame = newest === 'ended' || words.every((word) => readsOf(word) === newest.reads)
-    return isSame ? newest : keep(id, newest, asker)
+    const isSame = newest === 'ended' || replies.every((reply) => readsOf(reply) === newest.reads)
+    return isSame ? newest : keep(id, newest, caller)
   }
   return {
-    keep: (id, record, asker) => patiently(() => keep(id, record, asker), asker),
-    find: (id, asker) => patiently(() => askAll({ ask: 'find', id }, asker), asker),
-    async end(id, asker) {
-      const word = await patiently(() => askAll({ ask: 'end', id }, asker), asker)
-      return word === 'unknown' ? word : word !== null && word !== 'ended'
+    keep: (id, record, caller) => withRetries(() => keep(id, record, caller), caller),
+    find: (id, caller) => withRetries(() => queryAll({ ask: 'find', id }, caller), caller),
+    async end(id, caller) {
+      const reply = await withRetries(() => queryAll({ ask: 'end', id }, caller), caller)
+      return reply === 'unknown' ? reply : reply !== null && reply !== 'ended'
     },
   }
 }
@@ -140,14 +144,14 @@ function rankOf(text: string): number {
   return hash >>> 0
 }
 
-function newestOf(words: readonly (FilterWord | undefined)[]): FilterWord {
-  if (words.includes('ended')) return 'ended'
-  return words.reduce<FilterWord>(
-    (newest, word) => (readsOf(word) > readsOf(newest) ? (word ?? null) : newest),
+function newestOf(replies: readonly (FilterStatus | undefined)[]): FilterStatus {
+  if (replies.includes('ended')) return 'ended'
+  return replies.reduce<FilterStatus>(
+    (newest, reply) => (readsOf(reply) > readsOf(newest) ? (reply ?? null) : newest),
     null,
   )
 }
 
-function readsOf(word: FilterWord | undefined): number {
-  return typeof word === 'object' && word !== null ? word.reads : -1
+function readsOf(reply: FilterStatus | undefined): number {
+  return typeof reply === 'object' && reply !== null ? reply.reads : -1
 }

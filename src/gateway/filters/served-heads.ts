@@ -3,7 +3,7 @@
  * caller had polled continuously. So a log that was added and removed between two polls is reported twice.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 
 /** Recent served heads kept for filters. A filter that is further behind gets only the net change. */
 const KEPT_MAX = 4_096
@@ -11,20 +11,20 @@ const KEPT_MAX = 4_096
 export interface ServedHeads {
   served(head: HeadContext): void
   /** Returns the heads that were served after `from`, up to and including `until`, oldest first. */
-  after(place: ServedPlace, until: ServedPlace): readonly ServedPlace[]
+  after(from: ServedPosition, until: ServedPosition): readonly ServedPosition[]
 }
 
 export function createServedHeads(): ServedHeads {
-  let heads: ServedPlace[] = []
-  const behind = ({ position }: ServedPlace): number =>
+  let heads: ServedPosition[] = []
+  const behind = ({ position }: ServedPosition): number =>
     heads.findLastIndex((one) => one.position <= position) + 1
   /**
    * Finds the first head after a cursor. The cursor may come from another gateway group, which counts its own
    * feed switches and may serve another feed, so its position may be meaningless here.
    */
-  const firstAfter = (place: ServedPlace): number => {
-    const { number, hash } = place.head
-    const at = behind(place)
+  const firstAfter = (from: ServedPosition): number => {
+    const { number, hash } = from.head
+    const at = behind(from)
     const [before, next] = [heads[at - 1]?.head, heads[at]?.head]
     const fits =
       before?.hash === hash || ((before?.number ?? 0) <= number && number <= (next?.number ?? number))
@@ -35,6 +35,6 @@ export function createServedHeads(): ServedHeads {
       heads.push({ position, head })
       if (heads.length > 2 * KEPT_MAX) heads = heads.slice(-KEPT_MAX) // trim rarely, because it copies the array
     },
-    after: (place, until) => heads.slice(firstAfter(place), behind(until)),
+    after: (from, until) => heads.slice(firstAfter(from), behind(until)),
   }
 }

@@ -14,7 +14,7 @@ const TOO_LARGE = {
   message: 'the filters in this batch have too many criteria: split the batch',
 }
 
-type Parts = FilterLimits & { readonly filters: Filters }
+type Deps = FilterLimits & { readonly filters: Filters }
 
 export function readsFilterLogs(item: Call | Settled): item is Call {
   return !isSettled(item) && item.method === 'eth_getFilterLogs'
@@ -24,10 +24,10 @@ export function readsFilterLogs(item: Call | Settled): item is Call {
  * Returns a function that rewrites each `eth_getFilterLogs` of one body as an `eth_getLogs` with the filter's
  * criteria, so that these calls share the body's head and limits.
  */
-export function createLogCallMaker({
+export function createFilterLogsRewriter({
   filters,
   ...limits
-}: Omit<Parts, 'bound'>): (call: Call) => Promise<Call | Settled> {
+}: Omit<Deps, 'bound'>): (call: Call) => Promise<Call | Settled> {
   let characters = 0
   return async (call) => {
     if (call.notification) return {}
@@ -37,9 +37,9 @@ export function createLogCallMaker({
       const requestText = `{"jsonrpc":"2.0","id":${call.idText},"method":"eth_getLogs","params":${JSON.stringify(params)}}`
       characters += requestText.length
       return { ...call, method: 'eth_getLogs', params, requestText, where: 'replica', repeatable: true }
-    } catch (thrown) {
-      if (thrown instanceof RpcFailure) return failure(call, thrown.error)
-      throw thrown
+    } catch (error) {
+      if (error instanceof RpcFailure) return failure(call, error.error)
+      throw error
     }
   }
 }
@@ -48,22 +48,22 @@ export function createLogCallMaker({
  * Returns the handler for the other filter calls of one body. Their responses stay in memory until the last
  * one is ready, and a filter's cursor advances only when they are sent.
  */
-export function settleFilterCalls(parts: Parts): (call: Call) => Promise<Settled> {
-  const asked = new Map<string, Promise<Settled>>()
+export function createFilterCallHandler(deps: Deps): (call: Call) => Promise<Settled> {
+  const polls = new Map<string, Promise<Settled>>()
   let bytes = 0
   const changes = async (call: Call): Promise<Settled> => {
-    const settled = bytes > BODY_BYTES_MAX ? undefined : await settleOne(call, parts)
+    const settled = bytes > BODY_BYTES_MAX ? undefined : await handleCall(call, deps)
     if (settled === undefined || bytes > BODY_BYTES_MAX) return failure(call, TOO_MANY_CHANGES)
     bytes += typeof settled.json === 'string' ? settled.json.length : 0
     return settled
   }
   return (call) => {
-    if (call.method !== 'eth_getFilterChanges') return settleOne(call, parts)
+    if (call.method !== 'eth_getFilterChanges') return handleCall(call, deps)
     const id = JSON.stringify(call.params ?? null)
     const settled =
-      asked.get(id)?.then((first) => (first.sent ? { ...success(call, '[]'), sent() {} } : changes(call))) ??
+      polls.get(id)?.then((first) => (first.sent ? { ...success(call, '[]'), sent() {} } : changes(call))) ??
       changes(call)
-    asked.set(id, settled)
+    polls.set(id, settled)
     return settled
   }
 }
@@ -75,7 +75,7 @@ function success({ notification, idText }: Call, result: string): Settled {
   return notification ? {} : { json: resultText(idText, result) }
 }
 
-async function settleOne(call: Call, { filters, ...limits }: Parts): Promise<Settled> {
+async function handleCall(call: Call, { filters, ...limits }: Deps): Promise<Settled> {
   const { method, params } = call
   try {
     switch (method) {
@@ -84,12 +84,12 @@ async function settleOne(call: Call, { filters, ...limits }: Parts): Promise<Set
         return { ...success(call, json), sent }
       }
       case 'eth_uninstallFilter':
-        return success(call, String(await filters.end(params, limits)))
+        return success(call, String(await filters.uninstall(params, limits)))
       default:
-        return success(call, JSON.stringify(await filters.make(method, params, limits)))
+        return success(call, JSON.stringify(await filters.install(method, params, limits)))
     }
-  } catch (thrown) {
-    if (thrown instanceof RpcFailure) return failure(call, thrown.error)
-    throw thrown
+  } catch (error) {
+    if (error instanceof RpcFailure) return failure(call, error.error)
+    throw error
   }
 }

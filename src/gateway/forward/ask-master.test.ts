@@ -3,7 +3,7 @@ import test from 'node:test'
 import fc from 'fast-check'
 import type { Link } from '#link/client.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { askMaster, bodyOf, wellFormed } from './ask-master.ts'
+import { requestMaster, encodeCall, wellFormed } from './ask-master.ts'
 
 test('a lone surrogate is forwarded as U+FFFD, as geth reads it, and all other text unchanged', () => {
   const text = fc.string({ unit: 'binary', maxLength: 20 })
@@ -22,8 +22,8 @@ test("requestMaster passes a master's result through as text without parsing it"
   const items = [{ kind: 'answered', json: '{"jsonrpc":"2.0","id":1,"result":{"a": 1.0}}' }]
   const link = { ask: async () => ({ kind: 'answer', answer: { items } }) } as unknown as Link
   const clock = createVirtualClock()
-  const limits = { untilMs: clock.nowMs() + 1, asker: new AbortController(), clock }
-  assert.deepEqual(await askMaster(link, bodyOf('txpool_content', []), limits), {
+  const limits = { untilMs: clock.nowMs() + 1, caller: new AbortController(), clock }
+  assert.deepEqual(await requestMaster(link, encodeCall('txpool_content', []), limits), {
     kind: 'result',
     json: '{"a": 1.0}',
   })

@@ -5,12 +5,12 @@
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
-import type { Asker } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
-import { type LinkAnswer, responseText } from '#link/codec/response.ts'
-import { BEFORE_RESULT } from '#link/codec/master-status.ts'
+import { type LinkResponse, responseText } from '#link/codec/response.ts'
+import { RESULT_PREFIX } from '#link/codec/master-status.ts'
 
-export interface ToForward {
+export interface ForwardRequest {
   readonly method: string
   readonly params?: unknown
   /**
@@ -33,13 +33,13 @@ export interface ToForward {
 /**
  * The response to a forwarded call. `json` is the text of the result or of the error object, without the id.
  */
-export interface Forwarded {
+export interface ForwardResponse {
   readonly kind: 'result' | 'error'
   readonly json: string
   /** The execution client lacks the block or its state. Another one may have it. */
-  readonly isElsewhere?: true
+  readonly isDataMissing?: true
   /** The execution client does not support the method. Replicas may. */
-  readonly isUnknown?: true
+  readonly isUnsupported?: true
   /** The response comes from outside the cluster. */
   readonly isUpstream?: true
   /** The gateway generated the response itself. */
@@ -50,15 +50,15 @@ export interface Forwarded {
  * Sends a body to one master. Returns undefined after a timeout, or after a failure that another master may
  * not have.
  */
-export async function askMaster(
+export async function requestMaster(
   link: Link,
   body: Uint8Array,
-  { untilMs, asker, clock }: { readonly untilMs: number; readonly asker: Asker; readonly clock: Clock },
-): Promise<Forwarded | undefined> {
+  { untilMs, caller, clock }: { readonly untilMs: number; readonly caller: Caller; readonly clock: Clock },
+): Promise<ForwardResponse | undefined> {
   const deadlineMs = untilMs - clock.nowMs()
   if (deadlineMs <= 0) return undefined
-  const outcome = await link.ask({ body, deadlineMs }, asker)
-  return outcome.kind === 'answer' ? readAnswer(outcome.answer) : undefined
+  const outcome = await link.request({ body, deadlineMs }, caller)
+  return outcome.kind === 'answer' ? readResponse(outcome.response) : undefined
 }
 
 /**
@@ -66,7 +66,7 @@ export async function askMaster(
  *
  * @param at see `ForwardRequest.at`
  */
-export function bodyOf(method: string, params: unknown, at?: unknown): Uint8Array {
+export function encodeCall(method: string, params: unknown, at?: unknown): Uint8Array {
   return utf8(wellFormed(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, at })))
 }
 
@@ -81,23 +81,23 @@ export function wellFormed(json: string): string {
 }
 
 /** geth's messages for a missing block, state or index. */
-const NOT_THERE =
+const MISSING_DATA =
   /^(header (for hash )?not found$|unknown block$|missing trie node|(required )?historical state|pruned history|state .* is not available|transaction indexing is in progress)/
 
 /**
  * Decodes a master's response. Returns undefined for `retry`: its execution client is down, slow or under
  * maintenance.
  */
-function readAnswer(response: LinkAnswer): Forwarded | undefined {
+function readResponse(response: LinkResponse): ForwardResponse | undefined {
   const text = responseText(response)
   if (text === undefined) return undefined
-  if (text.startsWith(BEFORE_RESULT)) return { kind: 'result', json: text.slice(BEFORE_RESULT.length, -1) }
-  return forwardedOf(JSON.parse(text))
+  if (text.startsWith(RESULT_PREFIX)) return { kind: 'result', json: text.slice(RESULT_PREFIX.length, -1) }
+  return toForwardResponse(JSON.parse(text))
 }
 
-export const TOO_LARGE = forwardedOf({ error: { code: CODE.tooLarge, message: 'response too large' } })
+export const TOO_LARGE = toForwardResponse({ error: { code: CODE.tooLarge, message: 'response too large' } })
 
-export function ownRefusal(error: RpcError): Forwarded {
+export function gatewayError(error: RpcError): ForwardResponse {
   return { kind: 'error', json: JSON.stringify(error), isOwn: true }
 }
 
@@ -106,12 +106,12 @@ export interface ClientResponse {
   readonly error?: { readonly code?: number; readonly message?: string; readonly data?: unknown }
 }
 
-export function forwardedOf(answer: ClientResponse): Forwarded {
-  return answer.error === undefined
-    ? { kind: 'result', json: JSON.stringify(answer.result ?? null) }
+export function toForwardResponse(response: ClientResponse): ForwardResponse {
+  return response.error === undefined
+    ? { kind: 'result', json: JSON.stringify(response.result ?? null) }
     : {
-        ...{ kind: 'error', json: JSON.stringify(answer.error) },
-        ...(NOT_THERE.test(answer.error.message ?? '') && { isElsewhere: true }),
-        ...(answer.error.code === CODE.methodNotFound && { isUnknown: true }),
+        ...{ kind: 'error', json: JSON.stringify(response.error) },
+        ...(MISSING_DATA.test(response.error.message ?? '') && { isDataMissing: true }),
+        ...(response.error.code === CODE.methodNotFound && { isUnsupported: true }),
       }
 }

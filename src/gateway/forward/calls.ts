@@ -7,7 +7,7 @@ import { errorText, type RpcError } from '#rpc/errors.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import type { ResponseText } from '#rpc/answer.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
-import type { Forwarded } from './ask-master.ts'
+import type { ForwardResponse } from './ask-master.ts'
 
 export type Call = RpcCall & Pick<Method, 'where' | 'repeatable'>
 
@@ -43,7 +43,7 @@ export function isSettled(item: Call | Settled): item is Settled {
 }
 
 /** Builds the response to a forwarded call from the master's result and the caller's id. */
-export function success(call: RpcCall, { kind, json }: Forwarded): Settled {
+export function success(call: RpcCall, { kind, json }: ForwardResponse): Settled {
   return call.notification ? {} : { json: `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${json}}` }
 }
 

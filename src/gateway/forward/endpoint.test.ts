@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { utf8 } from '#lib/bytes.ts'
-import { HIDDEN } from '#lib/shown-url.ts'
+import { REDACTED } from '#lib/shown-url.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -10,7 +10,7 @@ import { Endpoint } from './endpoint.ts'
 
 const KEY = 'n0t-a-real-key'
 
-function answerTo(body: string) {
+function responseTo(body: string) {
   const endpoint = new Endpoint(
     `https://relay.example/${KEY}`,
     { kind: 'relay', index: 0 },
@@ -19,7 +19,7 @@ function answerTo(body: string) {
       ...{ clock: createVirtualClock(), log: silent, metrics: createGatewayMetrics(createMeterRegistry()) },
     },
   )
-  return endpoint.ask('eth_chainId', [], { untilMs: 1_000, asker: new AbortController() })
+  return endpoint.request('eth_chainId', [], { untilMs: 1_000, caller: new AbortController() })
 }
 
 test('Endpoint redacts the key of its URL from values and property names of an error, and keeps the JSON valid', async () => {
@@ -27,10 +27,10 @@ test('Endpoint redacts the key of its URL from values and property names of an e
     ...{ code: 1, message: `no "${key}"` },
     data: { [key]: `\n${KEY.slice(1)}` }, // as JSON, the escape and the rest spell the key
   })
-  const answer = await answerTo(JSON.stringify({ error: errorWith(KEY) }))
-  assert.deepEqual(JSON.parse(answer?.json ?? ''), errorWith(HIDDEN))
+  const answer = await responseTo(JSON.stringify({ error: errorWith(KEY) }))
+  assert.deepEqual(JSON.parse(answer?.json ?? ''), errorWith(REDACTED))
 })
 
 test('Endpoint treats a result that is nested too deeply as a failure', async () => {
-  assert.equal(await answerTo(`{"result":${'['.repeat(100_000)}${']'.repeat(100_000)}}`), undefined)
+  assert.equal(await responseTo(`{"result":${'['.repeat(100_000)}${']'.repeat(100_000)}}`), undefined)
 })

@@ -2,24 +2,30 @@
  * HTTP client for a JSON-RPC server outside the cluster: an upstream or a private relay. Its URL may contain
  * an API key, so callers see only the endpoint's number, and logs only its host.
  */
-import { Room } from '#lib/fairness/room.ts'
+import { FairShareQuota } from '#lib/fairness/room.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { goText } from '#lib/go-text.ts'
-import { HIDDEN, withoutSecrets } from '#lib/shown-url.ts'
-import type { Asker } from '#link/requests.ts'
+import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { REDACTED, redactUrl } from '#lib/shown-url.ts'
+import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
-import { type Logger, logTrouble, type Trouble } from '#io/logger.ts'
+import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
 import { CODE } from '#rpc/errors.ts'
-import { bodyOf, type ClientResponse, type Forwarded, forwardedOf, TOO_LARGE } from './ask-master.ts'
+import {
+  encodeCall,
+  type ClientResponse,
+  type ForwardResponse,
+  toForwardResponse,
+  TOO_LARGE,
+} from './ask-master.ts'
 
 const TIME_MAX_MS = routingLimits.upstreamTimeoutMs.value
 /** Providers use these codes when their quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
 
-export interface EndpointParts {
+export interface EndpointDeps {
   readonly http: HttpClient
   readonly clock: Clock
   readonly log: Logger
@@ -28,7 +34,7 @@ export interface EndpointParts {
 
 export interface CallLimits {
   readonly untilMs: number
-  readonly asker: Asker
+  readonly caller: Caller
 }
 
 type Kind = 'upstream' | 'relay'
@@ -37,49 +43,59 @@ export class Endpoint {
   readonly name: string
   readonly #url: string
   readonly #kind: Kind
-  readonly #parts: EndpointParts
-  readonly #room = new Room(routingLimits.upstreamCallsMax.value)
-  readonly #trouble: Trouble
+  readonly #deps: EndpointDeps
+  readonly #quota = new FairShareQuota(routingLimits.upstreamCallsMax.value)
+  readonly #problem: ProblemLog
 
-  constructor(url: string, { kind, index }: { kind: Kind; index: number }, parts: EndpointParts) {
+  constructor(url: string, { kind, index }: { kind: Kind; index: number }, deps: EndpointDeps) {
     this.name = `${kind} ${index + 1}`
     this.#url = url
     this.#kind = kind
-    this.#parts = parts
-    this.#trouble = logTrouble(parts.log.with({ [kind]: withoutSecrets(url) }), {
-      says: 'requests to external endpoint are failing',
-      over: 'external endpoint has recovered',
+    this.#deps = deps
+    this.#problem = createProblemLog(deps.log.with({ [kind]: redactUrl(url) }), {
+      message: 'requests to external endpoint are failing',
+      resolved: 'external endpoint has recovered',
     })
   }
 
-  hasRoomFor({ client }: Asker): boolean {
-    return this.#room.admits(client)
+  hasCapacityFor({ client }: Caller): boolean {
+    return this.#quota.admits(client)
   }
 
   /** Sends one call. Returns undefined if the server fails or the limit of concurrent calls is reached. */
-  async ask(method: string, params: unknown, { untilMs, asker }: CallLimits): Promise<Forwarded | undefined> {
-    const { http, clock, metrics } = this.#parts
-    const { client, signal } = asker
+  async request(
+    method: string,
+    params: unknown,
+    { untilMs, caller }: CallLimits,
+  ): Promise<ForwardResponse | undefined> {
+    const { http, clock, metrics } = this.#deps
+    const { client, signal } = caller
     const timeoutMs = Math.min(TIME_MAX_MS, untilMs - clock.nowMs())
-    if (timeoutMs <= 0 || !this.hasRoomFor(asker)) return undefined
-    this.#room.enter(client)
+    if (timeoutMs <= 0 || !this.hasCapacityFor(caller)) return undefined
+    this.#quota.acquire(client)
     metrics.externalCalls.add(1, { target: this.#kind })
     try {
       const response = await http.request(this.#url, {
-        ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: bodyOf(method, params) },
+        ...{
+          method: 'POST',
+          headers: { 'content-type': 'application/json' },
+          body: encodeCall(method, params),
+        },
         ...{ timeoutMs, signal, responseBytesMax: routingLimits.upstreamResponseBytesMax.value },
       })
-      const answer = writtenAgain(responseIn(response))
-      this.#trouble.over()
-      return answer.kind === 'error' ? { ...answer, json: this.#withoutKeys(answer.json) } : answer
-    } catch (thrown) {
+      const forwarded = reencode(parseResponse(response))
+      this.#problem.resolved()
+      return forwarded.kind === 'error'
+        ? { ...forwarded, json: this.#withoutKeys(forwarded.json) }
+        : forwarded
+    } catch (error) {
       if (signal.aborted) return undefined
-      if (faultCode(thrown) === undefined) throw thrown
-      if (faultCode(thrown) === 'net/response-too-large') return TOO_LARGE
-      this.#trouble.met({ error: messageOf(thrown) })
+      if (faultCode(error) === undefined) throw error
+      if (faultCode(error) === 'net/response-too-large') return TOO_LARGE
+      this.#problem.report({ error: messageOf(error) })
       return undefined
     } finally {
-      this.#room.leave(client)
+      this.#quota.release(client)
     }
   }
 
@@ -90,7 +106,7 @@ export class Endpoint {
   #withoutKeys(json: string): string {
     const keys: readonly string[] = this.#url.match(/[\w-]{12,}/g) ?? []
     return json.replace(/\\(?:u[\da-f]{4}|.)|[\w-]+/g, (found) =>
-      keys.reduce((text, key) => text.replaceAll(key, HIDDEN), found),
+      keys.reduce((text, key) => text.replaceAll(key, REDACTED), found),
     )
   }
 }
@@ -100,9 +116,9 @@ export class Endpoint {
  *
  * @throws Fault gateway/endpoint if it is nested too deeply
  */
-function writtenAgain(response: ClientResponse): Forwarded {
+function reencode(response: ClientResponse): ForwardResponse {
   try {
-    return forwardedOf(response)
+    return toForwardResponse(response)
   } catch (cause) {
     throw new Fault('gateway/endpoint', 'endpoint returned JSON that is nested too deeply', {}, { cause })
   }
@@ -113,7 +129,7 @@ function writtenAgain(response: ClientResponse): Forwarded {
  *
  * @throws Fault gateway/endpoint if it is malformed or reports rate limiting
  */
-function responseIn({
+function parseResponse({
   status,
   body,
 }: {
@@ -125,7 +141,7 @@ function responseIn({
   if (status !== 200 && status !== 400) throw wrong(`with HTTP ${status}`)
   let parsed: ClientResponse | null
   try {
-    parsed = JSON.parse(goText(body))
+    parsed = JSON.parse(decodeUtf8Lossy(body))
   } catch {
     throw wrong('with a body that is not JSON')
   }

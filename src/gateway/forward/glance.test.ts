@@ -4,11 +4,11 @@ import fc from 'fast-check'
 import { utf8 } from '#lib/bytes.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { isSettled, readCalls } from './calls.ts'
-import { glanceAt } from './glance.ts'
+import { scanMethods } from './glance.ts'
 
 const seen = (body: string) => {
-  const glance = glanceAt(utf8(body))
-  return glance && { batch: glance.batch, count: glance.count }
+  const scan = scanMethods(utf8(body))
+  return scan && { batch: scan.batch, count: scan.count }
 }
 
 test('scanMethods recognizes replica calls as common libraries encode them', () => {

@@ -8,18 +8,18 @@
  */
 import { utf8 } from '#lib/bytes.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import { joinNeeds, type Needs, needsOf } from '#gateway/routing/needs.ts'
+import { mergeRequirements, type Requirements, requirementsOf } from '#gateway/routing/needs.ts'
 
 /** A longer body is parsed first, so that an invalid one is not sent to a replica. */
 const BODY_BYTES_MAX = 64 * 1024
 
 /** A body whose method names are all idempotent replica reads. */
-export interface Glance {
+export interface MethodScan {
   readonly kind: 'scan'
   readonly body: Uint8Array
   readonly batch: boolean
   readonly count: number
-  readonly needs: Needs
+  readonly needs: Requirements
   /** Hash of the last method's name. */
   readonly nameHash: number
 }
@@ -30,19 +30,19 @@ export interface Glance {
  * @returns what routing needs, or undefined unless every method is an idempotent replica read. The caller
  *   then parses the body.
  */
-export function glanceAt(body: Uint8Array): Glance | undefined {
+export function scanMethods(body: Uint8Array): MethodScan | undefined {
   if (body.length > BODY_BYTES_MAX) return undefined
   const first = body[0]
   const batch = first === BRACKET
   if (!batch && first !== BRACE) return undefined
   let count = 0
   let hash = 0
-  let needs: Needs | undefined
+  let needs: Requirements | undefined
   for (let at = nextName(body, 0); at < body.length; at = nextName(body, at)) {
     for (hash = 0; at < body.length && body[at] !== QUOTE; at++) hash = hashWith(hash, body[at] as number)
     const own = REPLICA_METHODS.get(hash)
     if (own === undefined) return undefined
-    needs = joinNeeds(needs ?? own, own)
+    needs = mergeRequirements(needs ?? own, own)
     count++
     if (!batch) break // the replica checks the rest
   }
@@ -56,13 +56,13 @@ const BRACE = '{'.charCodeAt(0)
 const BRACKET = '['.charCodeAt(0)
 const KEY = utf8('"method"')
 /** Boyer-Moore-Horspool shift table for `KEY` (Horspool 1980). */
-const MOVES = new Uint8Array(256).fill(KEY.length)
-KEY.subarray(0, -1).forEach((byte, i) => (MOVES[byte] = KEY.length - 1 - i))
+const SHIFTS = new Uint8Array(256).fill(KEY.length)
+KEY.subarray(0, -1).forEach((byte, i) => (SHIFTS[byte] = KEY.length - 1 - i))
 
 /** Returns the offset of the next method name, or the length of the body if there is none. */
 function nextName(body: Uint8Array, from: number): number {
   const last = KEY.length - 1
-  for (let end = from + last; end < body.length; end += MOVES[body[end] as number] as number) {
+  for (let end = from + last; end < body.length; end += SHIFTS[body[end] as number] as number) {
     if (body[end] !== QUOTE || !isKey(body, end - last)) continue
     let next = end + 1
     if (body[next++] !== COLON) continue
@@ -78,9 +78,11 @@ function isKey(body: Uint8Array, at: number): boolean {
 }
 
 /** Replica methods by name hash. A collision only sends a body to a replica unnecessarily. */
-const REPLICA_METHODS: ReadonlyMap<number, Needs> = new Map(
+const REPLICA_METHODS: ReadonlyMap<number, Requirements> = new Map(
   Object.entries(METHODS).flatMap(([name, { where, repeatable }]) =>
-    where === 'replica' && repeatable ? [[utf8(name).reduce(hashWith, 0), needsOf(name)] as const] : [],
+    where === 'replica' && repeatable
+      ? [[utf8(name).reduce(hashWith, 0), requirementsOf(name)] as const]
+      : [],
   ),
 )
 

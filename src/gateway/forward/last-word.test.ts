@@ -5,37 +5,37 @@ import { createConditions } from '#telemetry/conditions.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
-import { createWaits } from '#gateway/head/waits.ts'
+import { createWaitQueue } from '#gateway/head/waits.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
-import type { Forwarded, ToForward } from './ask-master.ts'
+import type { ForwardResponse, ForwardRequest } from './ask-master.ts'
 import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import type { Call } from './calls.ts'
-import { createLastWord } from './last-word.ts'
+import { createDevNodeOverride } from './last-word.ts'
 
 const HEAD = headAt(5)
 const AT_HEAD = { blockHash: HEAD.head.hash }
-const NOT_THERE: Forwarded = { kind: 'error', json: '{"code":-32000}', isElsewhere: true }
+const MISSING_DATA: ForwardResponse = { kind: 'error', json: '{"code":-32000}', isDataMissing: true }
 
-function beside(
-  client: (asked: ToForward) => Forwarded | undefined,
+function withDevNode(
+  client: (asked: ForwardRequest) => ForwardResponse | undefined,
   headOptions = { client: 'development' },
 ) {
   const conditions = createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: { set() {} } })
-  const forward = { ask: async (asked: ToForward) => client(asked) }
+  const forward = { request: async (asked: ForwardRequest) => client(asked) }
   const clock = createVirtualClock()
-  const waits = createWaits(clock)
+  const waits = createWaitQueue(clock)
   let served = HEAD
   const head = { wait: waits.wait, served: () => served as never }
-  const lastWord = createLastWord({ forward, head, conditions, clock })
+  const devNodeOverride = createDevNodeOverride({ forward, head, conditions, clock })
   /** Measures how long a read waits if this block is served 100 ms after the read arrives. */
   const waitedMs = async (
     number = served.head.number,
     { tag = 'latest', leftMs = 30_000 } = {},
   ): Promise<number> => {
     const startMs = clock.nowMs()
-    const limits = { untilMs: startMs + leftMs, asker: new AbortController() }
+    const limits = { untilMs: startMs + leftMs, caller: new AbortController() }
     const calls = [{ method: 'eth_getBalance', params: ['0xaa', tag] } as Call]
-    const waited = lastWord.caughtUp(calls, limits).then(() => clock.nowMs() - startMs)
+    const waited = devNodeOverride.waitForDevNodeHead(calls, limits).then(() => clock.nowMs() - startMs)
     await clock.advance(100)
     served = headAt(number - 100)
     waits.wake()
@@ -43,21 +43,21 @@ function beside(
     return waited
   }
   const link = { address: 'm1:1', member: { headOptions } } as unknown as Link
-  const hear = (state: string): void =>
-    lastWord.heard(link, { kind: 'masterStatus', phase: 'ready', client: { state } } as Status)
-  hear('there')
+  const reportClientState = (state: string): void =>
+    devNodeOverride.onStatus(link, { kind: 'masterStatus', phase: 'ready', client: { state } } as Status)
+  reportClientState('there')
   const read = async (own: string, method: string, ...params: unknown[]): Promise<string | undefined> => {
     const { where, repeatable } = methodOf(method) as Method
     const call = { idText: '7', method, params, requestText: '', notification: false, where, repeatable }
-    const at = { head: HEAD, untilMs: 1_000, asker: new AbortController() }
-    return (await lastWord.against(`{"jsonrpc":"2.0","id":7,${own}}`, call, at))?.json
+    const at = { head: HEAD, untilMs: 1_000, caller: new AbortController() }
+    return (await devNodeOverride.compare(`{"jsonrpc":"2.0","id":7,${own}}`, call, at))?.json
   }
-  return { lastWord, link, hear, read, waitedMs, conditions }
+  return { devNodeOverride, link, reportClientState, read, waitedMs, conditions }
 }
 
 test("the dev node's response overrides a different replica response, and raises a condition until they agree", async () => {
   let balance = '"0x5"'
-  const { read, conditions } = beside(() => ({ kind: 'result', json: balance }))
+  const { read, conditions } = withDevNode(() => ({ kind: 'result', json: balance }))
   assert.equal(await read('"result":"0x5"', 'eth_getBalance', '0xaa'), undefined)
   assert.deepEqual(conditions.all(), [])
   balance = '"0x6"'
@@ -69,9 +69,9 @@ test("the dev node's response overrides a different replica response, and raises
 
 test("the dev node is queried at the replica's block, or at its own head if it has reverted that block", async () => {
   const asked: unknown[] = []
-  const { read } = beside(({ params }) => {
+  const { read } = withDevNode(({ params }) => {
     asked.push(params)
-    return JSON.stringify(params).includes('blockHash') ? NOT_THERE : { kind: 'result', json: '"0x1"' }
+    return JSON.stringify(params).includes('blockHash') ? MISSING_DATA : { kind: 'result', json: '"0x1"' }
   })
   assert.equal(await read('"result":"0x2"', 'eth_getBalance', '0xaa', 'latest'), '"0x1"')
   assert.equal(await read('"result":"0x2"', 'eth_getStorageAt', '0xaa', '0x0'), '"0x1"')
@@ -92,12 +92,12 @@ test("the dev node is queried at the replica's block, or at its own head if it h
 
 test('a difference is ignored if the dev node does not repeat it', async () => {
   const balances = ['"0x6"', '"0x5"']
-  const { read } = beside(() => ({ kind: 'result', json: balances.shift() as string }))
+  const { read } = withDevNode(() => ({ kind: 'result', json: balances.shift() as string }))
   assert.equal(await read('"result":"0x5"', 'eth_getBalance', '0xaa'), undefined)
 })
 
 test('a revert at the dev node overrides the replica, but other errors and timeouts do not', async () => {
-  const error = (code: number) => beside(() => ({ kind: 'error', json: `{"code":${code}}` }))
+  const error = (code: number) => withDevNode(() => ({ kind: 'error', json: `{"code":${code}}` }))
   const own = '"result":"0x5"'
   assert.equal(await error(3).read(own, 'eth_call', {}), '{"code":3}')
   assert.equal(
@@ -105,12 +105,12 @@ test('a revert at the dev node overrides the replica, but other errors and timeo
     undefined,
   )
   assert.equal(await error(-32601).read(own, 'eth_getStorageValues', {}), undefined)
-  assert.equal(await beside(() => undefined).read(own, 'eth_call', {}), undefined)
+  assert.equal(await withDevNode(() => undefined).read(own, 'eth_call', {}), undefined)
 })
 
 test("a read waits for the dev node's newest block, but only once while the cluster stays behind", async () => {
   let newest: number | undefined = 105
-  const { waitedMs } = beside(() => ({
+  const { waitedMs } = withDevNode(() => ({
     kind: 'result',
     json: newest === undefined ? 'null' : `{"number":"0x${newest.toString(16)}"}`,
   }))
@@ -132,9 +132,15 @@ test("a read waits for the dev node's newest block, but only once while the clus
 
 test("a read is bound to the dev node's newest block only if that block is served", async () => {
   const boundTo = (newest: number): Promise<number> => {
-    const { lastWord } = beside(() => ({ kind: 'result', json: `{"number":"0x${newest.toString(16)}"}` }))
+    const { devNodeOverride } = withDevNode(() => ({
+      kind: 'result',
+      json: `{"number":"0x${newest.toString(16)}"}`,
+    }))
     const calls = [{ method: 'eth_getBalance', params: ['0xaa'] } as Call]
-    return lastWord.caughtUp(calls, { untilMs: Number.MIN_SAFE_INTEGER, asker: new AbortController() })
+    return devNodeOverride.waitForDevNodeHead(calls, {
+      untilMs: Number.MIN_SAFE_INTEGER,
+      caller: new AbortController(),
+    })
   }
   assert.deepEqual(
     [await boundTo(HEAD.head.number), await boundTo(HEAD.head.number + 1)],
@@ -143,13 +149,13 @@ test("a read is bound to the dev node's newest block only if that block is serve
 })
 
 test('the override applies only to state reads, and only while a dev node is connected', () => {
-  const { lastWord, link, hear } = beside(() => undefined)
-  const isWanted = (method: string): boolean => lastWord.isWanted({ method })
+  const { devNodeOverride, link, reportClientState } = withDevNode(() => undefined)
+  const isWanted = (method: string): boolean => devNodeOverride.isActive({ method })
   assert.deepEqual(['eth_call', 'eth_getLogs', 'eth_getProof'].map(isWanted), [true, false, false])
-  hear('away')
-  assert.equal(lastWord.isWanted(), false)
-  hear('there')
-  lastWord.lost(link)
-  assert.equal(lastWord.isWanted(), false)
-  assert.equal(beside(() => undefined, {} as never).lastWord.isWanted(), false)
+  reportClientState('away')
+  assert.equal(devNodeOverride.isActive(), false)
+  reportClientState('there')
+  devNodeOverride.lost(link)
+  assert.equal(devNodeOverride.isActive(), false)
+  assert.equal(withDevNode(() => undefined, {} as never).devNodeOverride.isActive(), false)
 })

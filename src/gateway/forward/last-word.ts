@@ -10,17 +10,17 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Link, Status } from '#link/client.ts'
-import type { Asker } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import { FOR_DEVELOPMENT } from '#link/codec/hello.ts'
+import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
 import type { Head } from '#gateway/head/head.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
-import type { Forwarded } from './ask-master.ts'
+import type { ForwardResponse } from './ask-master.ts'
 import { type Call, success } from './calls.ts'
 import type { CallLimits } from './endpoint.ts'
-import type { Forward } from './forward.ts'
+import type { Forwarder } from './forward.ts'
 
 /** Timeout for a dev node to report its head or confirm a state read; then the replica's result is used. */
 const DEV_NODE_TIMEOUT_MS = 1_000
@@ -40,41 +40,41 @@ const READS: ReadonlySet<string> = new Set([
   'eth_estimateGas',
 ] satisfies readonly (keyof typeof METHODS)[])
 
-export interface LastWord {
+export interface DevNodeOverride {
   /** Tracks from each master status whether a dev node is reachable. */
-  heard(link: Link, status: Status): void
+  onStatus(link: Link, status: Status): void
   lost(link: Link): void
   /** Returns whether a call must be checked against a dev node. Always false on a real chain. */
-  isWanted(call?: Pick<Call, 'method'>): boolean
+  isActive(call?: Pick<Call, 'method'>): boolean
   /**
    * If a call reads `latest`, waits for a limited time until the dev node's current head is served.
    *
    * @returns the number of that block if it is now served, otherwise 0
    */
-  caughtUp(calls: readonly Call[], limits: CallLimits): Promise<number>
+  waitForDevNodeHead(calls: readonly Call[], limits: CallLimits): Promise<number>
   /** Returns the dev node's response if it differs from `own`, the replica's response at this head. */
-  against(
+  compare(
     own: string,
     call: Call,
-    at: { readonly head: HeadContext; readonly untilMs: number; readonly asker: Asker },
-  ): Promise<Forwarded | undefined>
+    at: { readonly head: HeadContext; readonly untilMs: number; readonly caller: Caller },
+  ): Promise<ForwardResponse | undefined>
 }
 
-export function createLastWord(parts: {
-  readonly forward: Pick<Forward, 'ask'>
+export function createDevNodeOverride(deps: {
+  readonly forward: Pick<Forwarder, 'request'>
   readonly head: Pick<Head, 'served' | 'wait'>
   readonly clock: Clock
   readonly conditions: GatewayConditions
-}): LastWord {
-  const { forward, clock, conditions } = parts
+}): DevNodeOverride {
+  const { forward, clock, conditions } = deps
   /** Addresses of the masters whose dev node is connected. */
-  const there = new Set<string>()
+  const connected = new Set<string>()
   /** The value reads whose last results differed. */
   const differences = new Set<string>()
   /** The last block whose wait timed out. Reads do not wait again while the cluster is behind it. */
   let missed = 0
 
-  const served = (): number => parts.head.served()?.head.number ?? 0
+  const served = (): number => deps.head.served()?.head.number ?? 0
   const within = (ms: number, untilMs: number): number => Math.min(untilMs, clock.nowMs() + ms)
   const note = (call: Call, differs: boolean): void => {
     if (!(VALUES as readonly string[]).includes(call.method)) return // other reads may differ legitimately, such as gas estimates
@@ -84,40 +84,44 @@ export function createLastWord(parts: {
     conditions.set('client/state-changed', differences.size > 0, { method: call.method })
   }
   return {
-    heard(link, status) {
-      if (status.kind !== 'masterStatus' || link.member.headOptions['client'] !== FOR_DEVELOPMENT.client)
+    onStatus(link, status) {
+      if (status.kind !== 'masterStatus' || link.member.headOptions['client'] !== DEV_NODE_OPTIONS.client)
         return
-      if (status.phase === 'ready' && status.client.state === 'there') there.add(link.address)
-      else there.delete(link.address)
+      if (status.phase === 'ready' && status.client.state === 'there') connected.add(link.address)
+      else connected.delete(link.address)
     },
-    lost: ({ address }) => void there.delete(address),
-    isWanted: (call) => there.size > 0 && (call === undefined || READS.has(call.method)),
-    async caughtUp(calls, { untilMs: endMs, asker }) {
+    lost: ({ address }) => void connected.delete(address),
+    isActive: (call) => connected.size > 0 && (call === undefined || READS.has(call.method)),
+    async waitForDevNodeHead(calls, { untilMs: endMs, caller }) {
       if (!calls.some(readsLatest)) return 0
       const untilMs = (clock.nowMs() + endMs) / 2 // the other half is for the read itself
-      const said = await forward.ask(NEWEST, { untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs), asker })
-      if (said?.kind !== 'result') return 0
-      const newest = Number((JSON.parse(said.json) as { readonly number?: unknown } | null)?.number)
+      const response = await forward.request(NEWEST, {
+        untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs),
+        caller,
+      })
+      if (response?.kind !== 'result') return 0
+      const newest = Number((JSON.parse(response.json) as { readonly number?: unknown } | null)?.number)
       if (!Number.isSafeInteger(newest) || (served() < missed && missed <= newest)) return 0
       const isServed = () => served() >= newest || undefined
-      const isInTime = await parts.head.wait(isServed, within(CATCH_UP_TIMEOUT_MS, untilMs), asker.signal)
-      if (!asker.signal.aborted) missed = isInTime ? 0 : newest
+      const isInTime = await deps.head.wait(isServed, within(CATCH_UP_TIMEOUT_MS, untilMs), caller.signal)
+      if (!caller.signal.aborted) missed = isInTime ? 0 : newest
       return isInTime ? newest : 0
     },
-    async against(own, call, { head, untilMs, asker }) {
-      const limits = { untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs), asker }
+    async compare(own, call, { head, untilMs, caller }) {
+      const limits = { untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs), caller }
       const { method, params } = call
       const pinned = pinnedTo(head, call)
-      let said = await forward.ask({ method, params: pinned }, limits)
+      let response = await forward.request({ method, params: pinned }, limits)
       // While anvil is mining, it may serve the next block's state for its newest block (see findings/).
-      if (said !== undefined && isWord(said, own, call) && success(call, said).json !== own)
-        said = await forward.ask({ method, params: pinned }, limits)
+      if (response !== undefined && mayOverride(response, own, call) && success(call, response).json !== own)
+        response = await forward.request({ method, params: pinned }, limits)
       // The dev node may have reverted to a block before this head (`evm_revert`).
-      if (said?.isElsewhere && pinned !== params) said = await forward.ask({ method, params }, limits)
-      if (said === undefined || !isWord(said, own, call)) return undefined
-      const differs = success(call, said).json !== own
+      if (response?.isDataMissing && pinned !== params)
+        response = await forward.request({ method, params }, limits)
+      if (response === undefined || !mayOverride(response, own, call)) return undefined
+      const differs = success(call, response).json !== own
       note(call, differs)
-      return differs ? said : undefined
+      return differs ? response : undefined
     },
   }
 }
@@ -127,7 +131,7 @@ export function createLastWord(parts: {
  * evidence of different state, but a call that reverts only at the dev node is. Dev nodes also accept
  * parameters that geth rejects.
  */
-function isWord({ kind, json }: Forwarded, own: string, { idText }: Call): boolean {
+function mayOverride({ kind, json }: ForwardResponse, own: string, { idText }: Call): boolean {
   const error = `{"jsonrpc":"2.0","id":${idText},"error":`
   if (kind === 'result') return !own.startsWith(`${error}{"code":${CODE.invalidParams},`)
   const failedHere = own.startsWith(error)

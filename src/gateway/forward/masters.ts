@@ -13,9 +13,9 @@ import type { Links } from '#gateway/routing/links.ts'
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Polling interval while waiting for an eligible master. */
-const LOOK_MS = 20
+const POLL_INTERVAL_MS = 20
 
-export interface Masters {
+export interface MasterSelector {
   /** Returns the number of masters in the directory, connected or not. */
   count(): number
   /** Returns the masters that sent a status recently, whatever the state of their execution clients. */
@@ -35,19 +35,19 @@ export interface Masters {
   wait(choose: () => readonly Link[], untilMs: number, signal?: AbortSignal): Promise<readonly Link[]>
 }
 
-export function createMasters(parts: {
+export function createMasterSelector(deps: {
   readonly links: Pick<Links, 'all' | 'members'>
   /** Number of the served head. */
   readonly served: () => number
   readonly clock: Clock
-}): Masters {
-  const { links, served, clock } = parts
+}): MasterSelector {
+  const { links, served, clock } = deps
   const alive = (): Link[] =>
     links.all('master').filter((link) => {
-      const heard = link.heard()
-      return heard !== undefined && clock.nowMs() - heard.atMs <= SILENT_MS
+      const last = link.lastStatus()
+      return last !== undefined && clock.nowMs() - last.atMs <= SILENT_MS
     })
-  const able = (): Link[] =>
+  const eligible = (): Link[] =>
     alive().filter((link) => {
       const status = statusOf(link)
       return status?.phase === 'ready' && status.client.state === 'there'
@@ -59,10 +59,10 @@ export function createMasters(parts: {
   const isFirst = (link: Link): boolean => link.address === first
 
   const atHead = (): readonly Link[] => {
-    const there = able()
-    const found = there.filter(isAtHead)
+    const available = eligible()
+    const found = available.filter(isAtHead)
     if (found.some(isFirst)) lagsSinceMs = undefined
-    else if (there.some(isFirst) && clock.nowMs() - (lagsSinceMs ??= clock.nowMs()) < FORWARD_HEDGE_MS)
+    else if (available.some(isFirst) && clock.nowMs() - (lagsSinceMs ??= clock.nowMs()) < FORWARD_HEDGE_MS)
       return []
     else if (found.length > 0) {
       first = found[0]?.address
@@ -74,21 +74,21 @@ export function createMasters(parts: {
     count: () => links.members('master').length,
     alive,
     atHead,
-    ordered: () => able().toSorted((a, b) => Number(isAtHead(b)) - Number(isAtHead(a))),
+    ordered: () => eligible().toSorted((a, b) => Number(isAtHead(b)) - Number(isAtHead(a))),
     async wait(choose, untilMs, signal) {
       const giveUpMs = Math.min(untilMs, clock.nowMs() + WAIT_MS)
       for (;;) {
         const chosen = choose()
         const isOver = clock.nowMs() >= giveUpMs || signal?.aborted === true
         if (chosen.length > 0 || isOver || links.members('master').length === 0) return chosen
-        await clock.sleep(LOOK_MS)
+        await clock.sleep(POLL_INTERVAL_MS)
       }
     },
   }
 }
 
 function statusOf(link: Link): MasterStatus | undefined {
-  return masterStatus(link.heard()?.status)
+  return masterStatus(link.lastStatus()?.status)
 }
 
 export function masterStatus(status: Status | undefined): MasterStatus | undefined {

@@ -17,7 +17,7 @@ test("atServedHead keeps a receipt only if its block is older than the replica's
 })
 
 test("atServedHead keeps a transaction's block position only if it is older than the replica's first block", () => {
-  const place = (number: number): unknown =>
+  const position = (number: number): unknown =>
     (JSON.parse(at('eth_getTransactionByHash', number, 50).json) as { blockHash: unknown }).blockHash
-  assert.deepEqual([49, 50, 106].map(place), ['0x1', null, null])
+  assert.deepEqual([49, 50, 106].map(position), ['0x1', null, null])
 })

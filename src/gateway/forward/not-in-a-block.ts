@@ -5,19 +5,19 @@
  * transaction is pending and has no receipt.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Forwarded, ToForward } from './ask-master.ts'
+import type { ForwardResponse, ForwardRequest } from './ask-master.ts'
 
 /**
  * Returns true for lookups of a transaction that may be pending, or older than the replica's first block. A
  * replica searches only its own blocks, so it cannot confirm absence without a master. A replica that has all
  * blocks does not forward receipt lookups.
  */
-export function isUnknowable(method: string): boolean {
-  return looksInPool(method) || method === 'eth_getTransactionReceipt'
+export function needsMasterToConfirmAbsence(method: string): boolean {
+  return searchesPool(method) || method === 'eth_getTransactionReceipt'
 }
 
 /** Returns true for methods that an execution client also serves from its transaction pool. */
-export function looksInPool(method: string): boolean {
+export function searchesPool(method: string): boolean {
   return POOL_LOOKUPS.has(method)
 }
 const POOL_LOOKUPS: ReadonlySet<string> = new Set([
@@ -27,7 +27,7 @@ const POOL_LOOKUPS: ReadonlySet<string> = new Set([
 ])
 
 /** Returns true if the response to a lookup means that the transaction was not found. */
-export function isAbsent({ json }: Forwarded): boolean {
+export function isAbsent({ json }: ForwardResponse): boolean {
   return json === 'null' || json === '"0x"'
 }
 
@@ -35,8 +35,11 @@ export function isAbsent({ json }: Forwarded): boolean {
  * Returns true if a "not found" may be wrong: geth reports it for transactions older than its index, and a
  * replica that is currently unreachable may have them.
  */
-export function mayHide({ method, isAtReplica }: ToForward, answer: Forwarded): boolean {
-  return isAtReplica === true && isUnknowable(method) && isAbsent(answer)
+export function mayBeFalseNegative(
+  { method, isAtReplica }: ForwardRequest,
+  response: ForwardResponse,
+): boolean {
+  return isAtReplica === true && needsMasterToConfirmAbsence(method) && isAbsent(response)
 }
 
 /**
@@ -45,19 +48,22 @@ export function mayHide({ method, isAtReplica }: ToForward, answer: Forwarded): 
  */
 export function atServedHead(
   method: string,
-  answer: Forwarded,
+  response: ForwardResponse,
   { head, chainFrom }: { readonly head: HeadContext; readonly chainFrom: number },
-): Forwarded {
-  if (answer.kind === 'error' || !PLACED.has(method)) return answer
-  const found = JSON.parse(answer.json) as Record<string, unknown> | null
+): ForwardResponse {
+  if (response.kind === 'error' || !WITH_BLOCK_POSITION.has(method)) return response
+  const found = JSON.parse(response.json) as Record<string, unknown> | null
   const { blockNumber } = found ?? {}
-  if (found === null || typeof blockNumber !== 'string') return answer
-  if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return answer
+  if (found === null || typeof blockNumber !== 'string') return response
+  if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return response
   if (method === 'eth_getTransactionReceipt') return { kind: 'result', json: 'null' }
   return { kind: 'result', json: JSON.stringify(pendingObject(found)) }
 }
 /** Methods whose result includes the block of a transaction. */
-const PLACED: ReadonlySet<string> = new Set(['eth_getTransactionReceipt', 'eth_getTransactionByHash'])
+const WITH_BLOCK_POSITION: ReadonlySet<string> = new Set([
+  'eth_getTransactionReceipt',
+  'eth_getTransactionByHash',
+])
 
 /**
  * Formats a transaction as geth formats a pending one: without a block position, and with the gas price that
@@ -65,6 +71,6 @@ const PLACED: ReadonlySet<string> = new Set(['eth_getTransactionReceipt', 'eth_g
  */
 export function pendingObject(transaction: Record<string, unknown>): Record<string, unknown> {
   const gasPrice = transaction['maxFeePerGas'] ?? transaction['gasPrice']
-  const nowhere = { blockHash: null, blockNumber: null, blockTimestamp: null, transactionIndex: null }
-  return { ...transaction, ...nowhere, gasPrice }
+  const noBlock = { blockHash: null, blockNumber: null, blockTimestamp: null, transactionIndex: null }
+  return { ...transaction, ...noBlock, gasPrice }
 }

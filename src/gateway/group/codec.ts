@@ -9,7 +9,7 @@ import type { Term } from '#gateway/head/leases/coordinator.ts'
 import type { ToCoordinator, ToHolder } from '#gateway/head/leases/messages.ts'
 import { boundedString, integer, matching, parse, type Schema, strictVariants } from '#lib/schema.ts'
 
-export const FLIP_MESSAGE_BYTES_MAX = 8_192
+export const HEAD_SWITCH_MESSAGE_BYTES_MAX = 8_192
 
 export interface FromGateway {
   readonly message: ToCoordinator
@@ -19,10 +19,10 @@ export interface FromGateway {
    */
   readonly ready: number | undefined
   /** The feeds that the sender could serve. An operator's feed switch waits for all gateways. */
-  readonly feeds: readonly WholeFeed[]
+  readonly feeds: readonly ServableFeed[]
 }
 
-export interface WholeFeed {
+export interface ServableFeed {
   readonly feed: string
   /** Block number of the feed's head. */
   readonly head: number
@@ -54,7 +54,7 @@ export const headRecordShape = v.strictObject({
   term: integer(1),
   holder: v.optional(v.strictObject({ id, address: boundedString(1, 512) })),
   isDoubted: v.boolean(),
-  grantMsMax: integer(1),
+  leaseMsMax: integer(1),
   members: v.array(id),
   floor: head,
 })
@@ -74,7 +74,7 @@ const toHolder = strictVariants<ToHolder['kind']>({
   take: { round },
 })
 
-export function encodeFlip(message: FromGateway | ToHolder): Uint8Array {
+export function encodeHeadSwitch(message: FromGateway | ToHolder): Uint8Array {
   return utf8(JSON.stringify(message))
 }
 

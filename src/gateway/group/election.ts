@@ -9,12 +9,12 @@
  *
  * Invariant: every write is a compare-and-set, so two terms never have authority at the same time.
  */
-import { type FrontStore, readFront, type StoredFront } from './store.ts'
+import { type GroupStore, readGroup, type StoredGroup } from './store.ts'
 import type { Clock } from '#io/clock.ts'
-import { outlast } from '#gateway/head/leases/coordinator.ts'
-import { type FrontHead, latest } from '#gateway/head/leases/messages.ts'
+import { withClockDrift } from '#gateway/head/leases/coordinator.ts'
+import { type GroupHead, latest } from '#gateway/head/leases/messages.ts'
 import type { HeadRecord } from './codec.ts'
-import type { Lead } from './lead.ts'
+import type { CoordinatorTerm } from './lead.ts'
 import { type FrontSettings, timesOf } from './options.ts'
 
 /**
@@ -23,8 +23,8 @@ import { type FrontSettings, timesOf } from './options.ts'
  */
 const UNKNOWN_MEMBER = '?'
 
-export interface ElectionParts {
-  readonly control: FrontStore
+export interface LeaderElectionDeps {
+  readonly control: GroupStore
   readonly clock: Clock
   /** Since when this gateway has waited for a message from the coordinator; Infinity if it is not waiting. */
   readonly silentSinceMs: () => number
@@ -32,26 +32,26 @@ export interface ElectionParts {
    * Returns the floor (the lowest allowed head) for a new term, or undefined while this gateway is not fit to
    * lead.
    */
-  readonly floorAfter: (floor: FrontHead | undefined) => FrontHead | undefined
+  readonly floorAfter: (floor: GroupHead | undefined) => GroupHead | undefined
   readonly follow: (holder: HeadRecord['holder']) => void
-  readonly begin: (record: HeadRecord) => Lead
+  readonly begin: (record: HeadRecord) => CoordinatorTerm
 }
 
-export class Election {
+export class LeaderElection {
   /** The newest head record that was read or written. */
   record: HeadRecord | undefined
-  lead: Lead | undefined
+  lead: CoordinatorTerm | undefined
   readonly #settings: FrontSettings
-  readonly #parts: ElectionParts
+  readonly #deps: LeaderElectionDeps
   #seen = { revision: -1, sinceMs: 0 }
   #termMax = 0
   #doubtFromMs = -Infinity
-  #standFromMs = -Infinity
+  #campaignFromMs = -Infinity
   #hasLeft = false
 
-  constructor(settings: FrontSettings, parts: ElectionParts) {
+  constructor(settings: FrontSettings, deps: LeaderElectionDeps) {
     this.#settings = settings
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /**
@@ -60,27 +60,27 @@ export class Election {
    * @param address where this gateway listens for other gateways
    * @throws Fault control/*
    */
-  async turn(address: string): Promise<void> {
-    const { control, clock, follow } = this.#parts
+  async step(address: string): Promise<void> {
+    const { control, clock, follow } = this.#deps
     const { id, group, leaseDurationMs } = this.#settings
-    if (this.lead === undefined && !this.#missesCoordinator()) {
+    if (this.lead === undefined && !this.#isCoordinatorSilent()) {
       this.#doubtFromMs = -Infinity
       return
     }
     const sentMs = clock.nowMs()
-    const stored = await readFront(control, group)
+    const stored = await readGroup(control, group)
     if (this.#hasLeft) return
     const { record } = stored
-    this.#see(stored)
+    this.#observe(stored)
     if (record?.holder?.id === id && this.lead?.state.round.term === record.term) {
-      if (this.lead.isFit()) return this.#keep(this.lead, { ...stored, record }, sentMs)
-      this.#standFromMs = clock.nowMs() + leaseDurationMs
+      if (this.lead.isFit()) return this.#renewTerm(this.lead, { ...stored, record }, sentMs)
+      this.#campaignFromMs = clock.nowMs() + leaseDurationMs
     }
     this.#endTerm()
     // This gateway has resigned, or never received the confirmation that it had won.
     if (record?.holder?.id === id) return void (await stored.writeRecord({ ...record, holder: undefined }))
     follow(record?.holder)
-    await this.#stand(stored, address)
+    await this.#campaign(stored, address)
   }
 
   /**
@@ -89,26 +89,26 @@ export class Election {
    * @param high the latest head that this gateway held a lease on
    * @throws Fault control/*
    */
-  async leave(high: FrontHead | undefined): Promise<void> {
+  async leave(high: GroupHead | undefined): Promise<void> {
     const { id, group } = this.#settings
     this.#hasLeft = true
     if (this.lead === undefined) return
     this.lead = undefined
-    const { record, writeRecord } = await readFront(this.#parts.control, group)
+    const { record, writeRecord } = await readGroup(this.#deps.control, group)
     if (record?.holder?.id !== id) return
     const members = record.members.filter((member) => member !== id)
     await writeRecord({ ...record, holder: undefined, members, floor: latest(record.floor, high) })
   }
 
-  #missesCoordinator(): boolean {
+  #isCoordinatorSilent(): boolean {
     return (
-      this.#parts.clock.nowMs() >=
-      this.#parts.silentSinceMs() + timesOf(this.#settings.leaseDurationMs).silenceMs
+      this.#deps.clock.nowMs() >=
+      this.#deps.silentSinceMs() + timesOf(this.#settings.leaseDurationMs).silenceMs
     )
   }
 
-  #see({ record, revision }: StoredFront): void {
-    const nowMs = this.#parts.clock.nowMs()
+  #observe({ record, revision }: StoredGroup): void {
+    const nowMs = this.#deps.clock.nowMs()
     if (revision !== this.#seen.revision) this.#seen = { revision, sinceMs: nowMs }
     if (record === undefined) return
     if (record.term !== this.record?.term)
@@ -122,42 +122,46 @@ export class Election {
     this.lead = undefined
   }
 
-  async #keep(lead: Lead, stored: StoredFront & { record: HeadRecord }, sentMs: number): Promise<void> {
+  async #renewTerm(
+    lead: CoordinatorTerm,
+    stored: StoredGroup & { record: HeadRecord },
+    sentMs: number,
+  ): Promise<void> {
     const { record, order } = stored
     const { leaseDurationMs } = this.#settings
     const { writing, inheritedUntilMs } = lead.state
-    const grantMsMax = sentMs < inheritedUntilMs ? record.grantMsMax : leaseDurationMs
+    const leaseMsMax = sentMs < inheritedUntilMs ? record.leaseMsMax : leaseDurationMs
     const authority = { kind: 'authority', untilMs: sentMs + timesOf(leaseDurationMs).authorityMs } as const
     // Renew authority before the write, so that leases are still issued while the control store is full.
-    if (!record.isDoubted) lead.take(authority)
-    if (record.isDoubted || writing !== undefined || grantMsMax !== record.grantMsMax) {
-      if (!(await stored.writeRecord({ ...record, ...writing, grantMsMax, isDoubted: false }))) return
+    if (!record.isDoubted) lead.step(authority)
+    if (record.isDoubted || writing !== undefined || leaseMsMax !== record.leaseMsMax) {
+      if (!(await stored.writeRecord({ ...record, ...writing, leaseMsMax, isDoubted: false }))) return
       if (this.#hasLeft) return
-      if (writing !== undefined) lead.take({ kind: 'recorded' })
-      lead.take(authority)
+      if (writing !== undefined) lead.step({ kind: 'recorded' })
+      lead.step(authority)
     }
-    const answer = lead.steer(order)
+    const answer = lead.stepFeedSwitch(order)
     if (order !== undefined && answer !== undefined && answer !== order.answer)
       await stored.writeOrder({ ...order, answer })
   }
 
-  async #stand(stored: StoredFront, address: string): Promise<void> {
-    const { clock, floorAfter, begin, follow } = this.#parts
+  async #campaign(stored: StoredGroup, address: string): Promise<void> {
+    const { clock, floorAfter, begin, follow } = this.#deps
     const { id, leaseDurationMs } = this.#settings
     const nowMs = clock.nowMs()
     const old =
       stored.record ?? (this.record && { ...this.record, isDoubted: true, members: [UNKNOWN_MEMBER] })
     if (old?.holder !== undefined) {
       if (!old.isDoubted) return this.#doubt(stored, old)
-      if (nowMs < this.#seen.sinceMs + outlast(timesOf(old.grantMsMax).authorityMs)) return
+      if (nowMs < this.#seen.sinceMs + withClockDrift(timesOf(old.leaseMsMax).authorityMs)) return
     }
     const floor = floorAfter(old?.floor)
-    if (floor === undefined || nowMs < this.#standFromMs) return
+    if (floor === undefined || nowMs < this.#campaignFromMs) return
     const record: HeadRecord = {
       term: this.#termMax + 1,
       holder: { id, address },
       isDoubted: false,
-      grantMsMax: Math.max(old?.grantMsMax ?? 0, leaseDurationMs),
+      leaseMsMax: Math.max(old?.leaseMsMax ?? 0, leaseDurationMs),
       members: old?.members ?? [id],
       floor,
     }
@@ -165,7 +169,7 @@ export class Election {
     this.record = record
     this.#termMax = record.term
     this.lead = begin(record)
-    this.lead.take({ kind: 'authority', untilMs: nowMs + timesOf(leaseDurationMs).authorityMs })
+    this.lead.step({ kind: 'authority', untilMs: nowMs + timesOf(leaseDurationMs).authorityMs })
     follow(record.holder)
   }
 
@@ -173,11 +177,11 @@ export class Election {
    * Marks the record as doubted. A gateway that cannot reach a live coordinator does so once per lease
    * duration.
    */
-  async #doubt({ writeRecord }: StoredFront, record: HeadRecord): Promise<void> {
-    const { clock, control } = this.#parts
-    if (clock.nowMs() < this.#doubtFromMs || !this.#missesCoordinator()) return
+  async #doubt({ writeRecord }: StoredGroup, record: HeadRecord): Promise<void> {
+    const { clock, control } = this.#deps
+    if (clock.nowMs() < this.#doubtFromMs || !this.#isCoordinatorSilent()) return
     if (!(await writeRecord({ ...record, isDoubted: true }))) return
     this.#doubtFromMs = clock.nowMs() + this.#settings.leaseDurationMs
-    this.#see(await readFront(control, this.#settings.group)) // the timeout starts with this read
+    this.#observe(await readGroup(control, this.#settings.group)) // the timeout starts with this read
   }
 }

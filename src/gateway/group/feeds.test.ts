@@ -17,24 +17,24 @@ test('Feeds raises the head-held condition only for a dispute in the served feed
     {
       ...{ clock, log: silent, metrics: createGatewayMetrics(createMeterRegistry()), random: createPrng(1) },
       conditions,
-      askFeedEnd: (_, nonce) => nonces.push(nonce),
+      requestFeedEnd: (_, nonce) => nonces.push(nonce),
       giveUp() {},
     },
     () => {},
   )
-  const say = (feed: string, id: string, position: number, branch = 0): void => {
+  const report = (feed: string, id: string, position: number, branch = 0): void => {
     const head = headAt(position, block(100 + position, branch))
     const facts = { role: 'replica', servesProven: false, holds: undefined, routable: true } as const
     feeds.take({ kind: 'status', id, group: id, applied: position + 1, passed: [], head, ...facts }, feed)
     for (const nonce of nonces.splice(0)) feeds.take({ kind: 'feedEnd', nonce, next: 0 }, feed)
   }
   for (let position = 1; position < 50; position++) {
-    for (const id of ['a', 'b']) say('c/1', id, position, Number(id === 'b' && position > 5))
-    for (const id of ['c', 'd']) say('c/2', id, position)
+    for (const id of ['a', 'b']) report('c/1', id, position, Number(id === 'b' && position > 5))
+    for (const id of ['c', 'd']) report('c/2', id, position)
     await clock.advance(100)
   }
   const shown = ['c/2', 'c/1', undefined].map((served) => {
-    feeds.showHeld(served)
+    feeds.reportStall(served)
     return conditions.has('gateway/head-stalled')
   })
   assert.deepEqual(shown, [false, true, true])

@@ -6,22 +6,22 @@ import type { HeadMove } from '#chain/block/head-move.ts'
 import { covers, type NeededPart, unionOf } from '#chain/part.ts'
 import type { Random } from '#io/random.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
-import { feedPositionOf, type FrontHead, indexOf } from '#gateway/head/leases/messages.ts'
+import { feedPositionOf, type GroupHead, indexOf } from '#gateway/head/leases/messages.ts'
 import { countHoldingReplicas, hasReachedEnd, servedHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, holdersOf, partOf } from '#gateway/head/machine/streams.ts'
 import {
   createFeedView,
   type FeedInput,
   type FeedView,
-  type FeedViewParts,
-  showHeld,
+  type FeedViewDeps,
+  reportStall,
 } from '#gateway/head/feed-view.ts'
-import type { WholeFeed } from './codec.ts'
+import type { ServableFeed } from './codec.ts'
 
 /** Recent heads kept per standby feed, so that subscribers can be notified after a failover. */
 const STANDBY_HEADS_MAX = 256
 
-export interface FeedLine {
+export interface FeedSummary {
   readonly feed: string
   /** Number of the block that could be served from this feed. */
   readonly head: number | null
@@ -29,21 +29,21 @@ export interface FeedLine {
   readonly replicas: number
 }
 
-export function partsOfFeed(feed: string): { readonly cluster: string; readonly generation: number } {
+export function parseFeedName(feed: string): { readonly cluster: string; readonly generation: number } {
   const slash = feed.lastIndexOf('/')
   return { cluster: feed.slice(0, slash), generation: Number(feed.slice(slash + 1)) }
 }
 
-type Parts = FeedViewParts & { readonly random: Random }
+type Deps = FeedViewDeps & { readonly random: Random }
 
 export class Feeds {
   readonly #feeds = new Map<string, { readonly view: FeedView; readonly moves: HeadMove[] }>()
-  readonly #parts: Parts
+  readonly #deps: Deps
   readonly #changed: () => void
   #servedPart: NeededPart = 'headers'
 
-  constructor(parts: Parts, changed: () => void) {
-    this.#parts = parts
+  constructor(deps: Deps, changed: () => void) {
+    this.#deps = deps
     this.#changed = changed
   }
 
@@ -72,13 +72,13 @@ export class Feeds {
   /**
    * Returns the head that enough replicas of the feed have, indexed for the given number of feed switches.
    */
-  ready(feed: string, switches: number): FrontHead | undefined {
+  ready(feed: string, switches: number): GroupHead | undefined {
     const state = this.#feeds.get(feed)?.view.state
     const head = state && servedHead(state)
     return head && { ...head, feed, position: indexOf(switches, head.position) }
   }
 
-  holders(head: FrontHead): readonly Entry[] {
+  holders(head: GroupHead): readonly Entry[] {
     const state = this.#feeds.get(head.feed)?.view.state
     const decided: DecidedHead = { ...head, position: feedPositionOf(head) }
     return state === undefined ? [] : holdersOf(state, decided)
@@ -94,10 +94,10 @@ export class Feeds {
    *
    * @param served the served feed; undefined before the first head, when any feed counts
    */
-  showHeld(served: string | undefined): void {
+  reportStall(served: string | undefined): void {
     const feeds = served === undefined ? [...this.#feeds.keys()] : [served]
     const [held] = feeds.flatMap((feed) => this.#feeds.get(feed)?.view.held() ?? [])
-    showHeld(this.#parts, held)
+    reportStall(this.#deps, held)
   }
 
   hasReachedEnd(feed: string): boolean {
@@ -106,12 +106,12 @@ export class Feeds {
   }
 
   /** Summarizes each feed, oldest generation first. */
-  lines(): FeedLine[] {
+  summaries(): FeedSummary[] {
     return Array.from(this.#feeds, ([feed, { view }]) => ({
       feed,
       head: servedHead(view.state)?.head.number ?? null,
       replicas: countHoldingReplicas(view.state),
-    })).sort((a, b) => partsOfFeed(a.feed).generation - partsOfFeed(b.feed).generation)
+    })).sort((a, b) => parseFeedName(a.feed).generation - parseFeedName(b.feed).generation)
   }
 
   /**
@@ -123,7 +123,7 @@ export class Feeds {
   }
 
   /** Returns the feeds whose head is on replicas for every part of the chain that this gateway has served. */
-  whole(): WholeFeed[] {
+  servable(): ServableFeed[] {
     return [...this.#feeds].flatMap(([feed, { view }]) => {
       const head = servedHead(view.state)
       const holders = head === undefined ? [] : holdersOf(view.state, head)
@@ -139,7 +139,7 @@ export class Feeds {
 
   #open(feed: string) {
     const known = this.#feeds.get(feed) ?? {
-      view: createFeedView(this.#nonce(), this.#parts, this.#changed),
+      view: createFeedView(this.#nonce(), this.#deps, this.#changed),
       moves: [],
     }
     this.#feeds.set(feed, known)
@@ -147,6 +147,6 @@ export class Feeds {
   }
 
   #nonce(): number {
-    return Math.floor(this.#parts.random.unit() * 2 ** 32)
+    return Math.floor(this.#deps.random.unit() * 2 ** 32)
   }
 }

@@ -9,38 +9,38 @@ import type { Burst } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { FrontStore } from './store.ts'
+import type { GroupStore } from './store.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
 import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
 import {
   feedPositionOf,
-  type FrontHead,
+  type GroupHead,
   indexOf,
   isLater,
   latest,
   switchesOf,
 } from '#gateway/head/leases/messages.ts'
 import type { FeedInput } from '#gateway/head/feed-view.ts'
-import { bindTo, type Head, type HeadParts, Shown } from '#gateway/head/head.ts'
-import { createWaits, type Waits } from '#gateway/head/waits.ts'
-import { Election } from './election.ts'
-import { type FeedLine, Feeds } from './feeds.ts'
-import { Lead } from './lead.ts'
-import { type LineEvents, Lines, type LinesParts } from './lines.ts'
+import { bindTo, type Head, type HeadDeps, CurrentHead } from '#gateway/head/head.ts'
+import { createWaitQueue, type WaitQueue } from '#gateway/head/waits.ts'
+import { LeaderElection } from './election.ts'
+import { type FeedSummary, Feeds } from './feeds.ts'
+import { CoordinatorTerm } from './lead.ts'
+import { type ConnectionEvents, GroupConnections, type GroupConnectionsDeps } from './lines.ts'
 import { type FrontSettings, timesOf } from './options.ts'
-import { ReadGrant } from './read-grant.ts'
-import type { SwitcherParts } from './switcher.ts'
+import { ReadLease } from './read-grant.ts'
+import type { FeedSwitcherDeps } from './switcher.ts'
 
-const LIFE_ID_BYTES = 8
+const INCARNATION_ID_BYTES = 8
 const NAME_CHARACTERS_MAX = 48
 
-export interface FrontParts extends HeadParts, LinesParts, Pick<SwitcherParts, 'hashAt'> {
-  readonly control: FrontStore
+export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps, Pick<FeedSwitcherDeps, 'hashAt'> {
+  readonly control: GroupStore
 }
 
-export interface FrontStatus {
+export interface GroupStatus {
   readonly name: string
   /** The coordinator's `--id` and incarnation id, as last read from the control store. */
   readonly coordinator: string | null
@@ -48,27 +48,27 @@ export interface FrontStatus {
   readonly term: number | null
   /** The feed of the served head. */
   readonly feed: string | null
-  readonly feeds: readonly FeedLine[]
+  readonly feeds: readonly FeedSummary[]
 }
 
 /** `isOwn` marks a head that is served without a lease, under `--consistency session`. */
-type MarkedHead = FrontHead & { readonly isOwn?: true }
+type MarkedHead = GroupHead & { readonly isOwn?: true }
 
 /**
  * Implements `Head` for a member of a gateway group: takes part in leader election, holds a read lease, and
  * binds requests to the leased head.
  */
-export class Front implements Head {
-  readonly wait: Waits['wait']
+export class GatewayGroup implements Head {
+  readonly wait: WaitQueue['wait']
   readonly #settings: FrontSettings
   readonly #times: ReturnType<typeof timesOf>
-  readonly #parts: FrontParts
-  readonly #waits: Waits
-  readonly #shown: Shown<MarkedHead>
+  readonly #deps: GatewayGroupDeps
+  readonly #waits: WaitQueue
+  readonly #current: CurrentHead<MarkedHead>
   readonly #feeds: Feeds
-  readonly #lines: Lines
-  readonly #grant: ReadGrant
-  readonly #election: Election
+  readonly #connections: GroupConnections
+  readonly #lease: ReadLease
+  readonly #election: LeaderElection
   /** When this gateway could first have served a head. */
   #fitMs = Infinity
   /** When a replica last had the served head. */
@@ -76,60 +76,64 @@ export class Front implements Head {
   /**
    * Time without a lease. Counted in ticks, so that a gateway that was paused first gets a chance to renew.
    */
-  #ungrantedMs = 0
+  #withoutLeaseMs = 0
   /** True if no lease has arrived for longer than it takes to replace a coordinator. */
   #isCutOff = false
   #failure: Fault | undefined
 
   /** Joins the group, and leaves it when the scope is closed. */
-  constructor(given: FrontSettings, parts: FrontParts, scope: Scope) {
+  constructor(given: FrontSettings, deps: GatewayGroupDeps, scope: Scope) {
     // Each incarnation gets a new id, because a restarted gateway cannot report on the leases of its previous
     // run.
-    const life = toHex(parts.random.bytes(LIFE_ID_BYTES)).slice(2)
-    const settings = { ...given, id: `${given.id.slice(0, NAME_CHARACTERS_MAX)}/${life}` }
+    const incarnation = toHex(deps.random.bytes(INCARNATION_ID_BYTES)).slice(2)
+    const settings = { ...given, id: `${given.id.slice(0, NAME_CHARACTERS_MAX)}/${incarnation}` }
     this.#settings = settings
     this.#times = timesOf(settings.leaseDurationMs)
-    this.#parts = parts
-    this.#waits = createWaits(parts.clock, (untilMs) => this.#graceMs(untilMs))
+    this.#deps = deps
+    this.#waits = createWaitQueue(deps.clock, (untilMs) => this.#graceMs(untilMs))
     this.wait = this.#waits.wait
-    this.#shown = new Shown(parts)
-    const feeds = (this.#feeds = new Feeds(parts, () => this.#refresh()))
-    const lines = (this.#lines = new Lines(settings, { ...parts, ...this.#lineEvents() }, scope))
-    this.#grant = new ReadGrant(settings.leaseDurationMs, {
-      ...parts,
+    this.#current = new CurrentHead(deps)
+    const feeds = (this.#feeds = new Feeds(deps, () => this.#refresh()))
+    const connections = (this.#connections = new GroupConnections(
+      settings,
+      { ...deps, ...this.#connectionEvents() },
+      scope,
+    ))
+    this.#lease = new ReadLease(settings.leaseDurationMs, {
+      ...deps,
       send: (message) =>
-        lines.toCoordinator({ message, ready: this.#proposal()?.position, feeds: feeds.whole() }),
-      suspended: () => this.#election.lead?.take({ kind: 'authority', untilMs: -Infinity }),
+        connections.toCoordinator({ message, ready: this.#proposal()?.position, feeds: feeds.servable() }),
+      suspended: () => this.#election.lead?.step({ kind: 'authority', untilMs: -Infinity }),
     })
-    this.#election = new Election(settings, {
-      ...parts,
-      silentSinceMs: () => this.#grant.silentSinceMs,
+    this.#election = new LeaderElection(settings, {
+      ...deps,
+      silentSinceMs: () => this.#lease.silentSinceMs,
       floorAfter: (floor) => this.#floorAfter(floor),
-      follow: (holder) => lines.follow(holder),
-      begin: (record) => new Lead(record, settings, { ...parts, feeds, lines, scope }),
+      follow: (holder) => connections.follow(holder),
+      begin: (record) => new CoordinatorTerm(record, settings, { ...deps, feeds, lines: connections, scope }),
     })
     scope.spawn('take part in the gateway group', () => this.#run(scope))
   }
 
   bind(arrivedMs: number, minBlock: number, burst?: Burst): DecidedHead | undefined {
-    const { head } = this.#shown
-    return bindTo(head?.isOwn ? head : this.#grant.bind(arrivedMs), minBlock, burst)
+    const { head } = this.#current
+    return bindTo(head?.isOwn ? head : this.#lease.bind(arrivedMs), minBlock, burst)
   }
 
-  served(): FrontHead | undefined {
-    return this.#shown.head
+  served(): GroupHead | undefined {
+    return this.#current.head
   }
 
   holders(): readonly string[] {
-    return this.#shown.holders
+    return this.#current.holders
   }
 
   isReady(): boolean {
-    const { head, holders } = this.#shown
+    const { head, holders } = this.#current
     if (head === undefined || (this.#isCutOff && !head.isOwn)) return false
     // A lease may arrive just before the statuses of the replicas that have its head.
     const own = this.#own()
-    const isNew = this.#parts.clock.nowMs() < this.#heldMs + this.#settings.leaseDurationMs
+    const isNew = this.#deps.clock.nowMs() < this.#heldMs + this.#settings.leaseDurationMs
     return holders.length > 0 || (isNew && own !== undefined && this.#feeds.holders(own).length > 0)
   }
 
@@ -139,7 +143,7 @@ export class Front implements Head {
 
   takeMove(move: HeadMove, feed: string): void {
     this.#feeds.keepMove(move, feed)
-    if (this.#shown.head?.feed === feed) this.#learn(move, this.#shown.head)
+    if (this.#current.head?.feed === feed) this.#learn(move, this.#current.head)
   }
 
   /**
@@ -148,18 +152,18 @@ export class Front implements Head {
    */
   hasAuthority(): boolean {
     const { lead } = this.#election
-    return lead !== undefined && this.#parts.clock.nowMs() < lead.state.authorityUntilMs
+    return lead !== undefined && this.#deps.clock.nowMs() < lead.state.authorityUntilMs
   }
 
-  status(): FrontStatus {
+  status(): GroupStatus {
     const { record } = this.#election
     return {
       name: this.#settings.group,
       coordinator: record?.holder?.id ?? null,
       isCoordinator: this.hasAuthority(),
       term: record?.term ?? null,
-      feed: this.#shown.head?.feed ?? null,
-      feeds: this.#feeds.lines(),
+      feed: this.#current.head?.feed ?? null,
+      feeds: this.#feeds.summaries(),
     }
   }
 
@@ -168,23 +172,23 @@ export class Front implements Head {
   }
 
   async #run({ signal }: Scope): Promise<void> {
-    const { clock } = this.#parts
-    const listener = await this.#lines.listen()
+    const { clock } = this.#deps
+    const listener = await this.#connections.listen()
     // Neither ticks nor shutdown wait for the control store.
     let turn: Promise<void> | undefined
     try {
       for (; ; await clock.sleep(this.#times.tickMs, signal)) {
         this.#tick()
-        turn ??= this.#tolerate(this.#election.turn(listener.address)).then(() => (turn = undefined))
+        turn ??= this.#tolerate(this.#election.step(listener.address)).then(() => (turn = undefined))
       }
     } finally {
-      this.#grant.leave()
+      this.#lease.leave()
       const late = Promise.withResolvers<void>()
       const timer = clock.after(this.#settings.leaseDurationMs, late.resolve)
-      await Promise.race([this.#tolerate(this.#election.leave(this.#grant.head())), late.promise])
+      await Promise.race([this.#tolerate(this.#election.leave(this.#lease.head())), late.promise])
       timer.cancel()
       await clock.sleep(this.#times.tickMs) // allows the last message to be sent
-      this.#lines.follow(undefined)
+      this.#connections.follow(undefined)
       await listener.close()
     }
   }
@@ -192,57 +196,57 @@ export class Front implements Head {
   async #tolerate(work: Promise<void>): Promise<void> {
     try {
       await work
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      this.#failure = thrown
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      this.#failure = error
     }
   }
 
-  #lineEvents(): LineEvents {
+  #connectionEvents(): ConnectionEvents {
     return {
       fromGateway: (id, sent) => {
-        this.#grant.checkClock()
-        this.#election.lead?.hear(id, sent)
+        this.#lease.checkClock()
+        this.#election.lead?.receive(id, sent)
       },
-      gatewayLost: (from) => this.#election.lead?.take({ kind: 'lost', from }),
+      gatewayLost: (from) => this.#election.lead?.step({ kind: 'lost', from }),
       fromCoordinator: (message) => {
-        if (this.#grant.hear(message)) this.#ungrantedMs = 0
+        if (this.#lease.receive(message)) this.#withoutLeaseMs = 0
         if (message.kind !== 'grant') return
         this.#failure = undefined
-        if (this.#isCutOff) this.#judgeCutOff()
-        this.#show()
+        if (this.#isCutOff) this.#updateCutOff()
+        this.#updateHead()
         this.#waits.wake()
       },
-      coordinatorLinked: () => this.#grant.ask(),
-      coordinatorLost: () => (this.#grant.silentSinceMs = -Infinity),
+      coordinatorLinked: () => this.#lease.request(),
+      coordinatorLost: () => (this.#lease.silentSinceMs = -Infinity),
       failed: (fault) => (this.#failure = fault),
     }
   }
 
   #tick(): void {
-    if (this.#fitMs === Infinity && this.#feeds.lines().some(({ head }) => head !== null))
-      this.#fitMs = this.#parts.clock.nowMs()
-    if (this.#fitMs < Infinity) this.#ungrantedMs += this.#times.tickMs
-    this.#grant.tick()
-    this.#election.lead?.take({ kind: 'tick' })
-    this.#judgeCutOff()
+    if (this.#fitMs === Infinity && this.#feeds.summaries().some(({ head }) => head !== null))
+      this.#fitMs = this.#deps.clock.nowMs()
+    if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#times.tickMs
+    this.#lease.tick()
+    this.#election.lead?.step({ kind: 'tick' })
+    this.#updateCutOff()
     this.#refresh()
-    const { head } = this.#shown
-    this.#feeds.showHeld(head?.feed)
-    const unheldMs = this.#parts.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
+    const { head } = this.#current
+    this.#feeds.reportStall(head?.feed)
+    const unheldMs = this.#deps.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
     const isMissing =
       head !== undefined &&
       unheldMs > this.#times.recoveryMs &&
-      this.#feeds.lines().some(({ replicas }) => replicas > 0)
-    this.#parts.conditions.set('gateway/feed-missing', isMissing, {
+      this.#feeds.summaries().some(({ replicas }) => replicas > 0)
+    this.#deps.conditions.set('gateway/feed-missing', isMissing, {
       feed: head?.feed,
       block: head?.head.number,
     })
   }
 
-  #judgeCutOff(): void {
-    const { conditions } = this.#parts
-    this.#isCutOff = this.#ungrantedMs >= this.#times.recoveryMs
+  #updateCutOff(): void {
+    const { conditions } = this.#deps
+    this.#isCutOff = this.#withoutLeaseMs >= this.#times.recoveryMs
     const { holder, floor } = this.#election.record ?? {}
     conditions.set('gateway/no-lease', this.#isCutOff, {
       coordinator: holder?.address,
@@ -253,20 +257,20 @@ export class Front implements Head {
 
   #refresh(): void {
     this.#election.lead?.propose()
-    if (this.#show()) this.#waits.wake()
+    if (this.#updateHead()) this.#waits.wake()
   }
 
   /** Updates the served head and its holders, and returns whether either has changed. */
-  #show(): boolean {
-    const before = this.#shown.head
-    const head = this.#settings.consistency === 'session' ? this.#headOfSession() : this.#grant.head()
+  #updateHead(): boolean {
+    const before = this.#current.head
+    const head = this.#settings.consistency === 'session' ? this.#headOfSession() : this.#lease.head()
     if (head === undefined) return false
     if (before === undefined || switchesOf(before) !== switchesOf(head))
       for (const move of this.#feeds.moves(head.feed)) this.#learn(move, head)
     const holders = this.#feeds.holders(head)
-    if (holders.length > 0) this.#heldMs = this.#parts.clock.nowMs()
+    if (holders.length > 0) this.#heldMs = this.#deps.clock.nowMs()
     this.#feeds.noteServed(holders)
-    return this.#shown.set(head, holders)
+    return this.#current.set(head, holders)
   }
 
   /**
@@ -274,9 +278,9 @@ export class Front implements Head {
    * the group catches up.
    */
   #headOfSession(): MarkedHead | undefined {
-    const before = this.#shown.head
-    const granted = this.#grant.head()
-    if (!this.#isCutOff) return before?.isOwn && !(granted && hasReached(granted, before)) ? before : granted
+    const before = this.#current.head
+    const leased = this.#lease.head()
+    if (!this.#isCutOff) return before?.isOwn && !(leased && hasReached(leased, before)) ? before : leased
     const own = this.#own()
     const head: MarkedHead | undefined =
       own && (before === undefined || (hasReached(own, before) && isLater(own, before))) ? own : before
@@ -284,29 +288,29 @@ export class Front implements Head {
   }
 
   /** Returns the head that this gateway would serve if it were standalone. */
-  #own(): FrontHead | undefined {
+  #own(): GroupHead | undefined {
     const floor = this.#election.record?.floor
-    const known = floor === undefined ? this.#shown.head : latest(floor, this.#grant.head())
+    const known = floor === undefined ? this.#current.head : latest(floor, this.#lease.head())
     if (known !== undefined) return this.#feeds.ready(known.feed, switchesOf(known))
-    const first = this.#feeds.lines().find(({ head }) => head !== null)
+    const first = this.#feeds.summaries().find(({ head }) => head !== null)
     return first && this.#feeds.ready(first.feed, 0)
   }
 
   /** Like `#own`, but undefined if no coordinator would move to that head. */
-  #proposal(): FrontHead | undefined {
-    const [own, granted] = [this.#own(), this.#grant.head()]
-    return own && granted && nextAfter(granted, own) !== own ? undefined : own
+  #proposal(): GroupHead | undefined {
+    const [own, leased] = [this.#own(), this.#lease.head()]
+    return own && leased && nextAfter(leased, own) !== own ? undefined : own
   }
 
   /**
    * Returns the floor for a new term. A starting gateway first allows time for the replicas of the recorded
    * feed, or of the oldest generation, to connect.
    */
-  #floorAfter(floor: FrontHead | undefined): FrontHead | undefined {
+  #floorAfter(floor: GroupHead | undefined): GroupHead | undefined {
     const own = this.#own()
-    const isBest = own !== undefined && own.feed === (floor ?? this.#feeds.lines()[0])?.feed
-    const hasWaited = this.#parts.clock.nowMs() >= this.#fitMs + this.#settings.leaseDurationMs
-    return isBest || hasWaited || this.#grant.head() !== undefined ? (floor ?? own) : undefined
+    const isBest = own !== undefined && own.feed === (floor ?? this.#feeds.summaries()[0])?.feed
+    const hasWaited = this.#deps.clock.nowMs() >= this.#fitMs + this.#settings.leaseDurationMs
+    return isBest || hasWaited || this.#lease.head() !== undefined ? (floor ?? own) : undefined
   }
 
   /**
@@ -315,14 +319,14 @@ export class Front implements Head {
    */
   #graceMs(untilMs: number): number {
     const { tickMs, recoveryMs } = this.#times
-    const nowMs = this.#parts.clock.nowMs()
-    const [own, served] = [this.#own(), this.#shown.head]
+    const nowMs = this.#deps.clock.nowMs()
+    const [own, served] = [this.#own(), this.#current.head]
     if (this.#isCutOff || own === undefined || nowMs >= untilMs + recoveryMs) return 0
-    return served === undefined || this.#grant.isAsking() || isLater(own, served) ? tickMs : 0
+    return served === undefined || this.#lease.isRequesting() || isLater(own, served) ? tickMs : 0
   }
 
-  #learn(move: HeadMove, served: FrontHead): void {
-    this.#parts.learn?.({ ...move, position: indexOf(switchesOf(served), move.position) })
+  #learn(move: HeadMove, served: GroupHead): void {
+    this.#deps.learn?.({ ...move, position: indexOf(switchesOf(served), move.position) })
   }
 }
 
@@ -330,7 +334,7 @@ export class Front implements Head {
  * Returns whether `head` is at or after `own`. Indexes order the heads of two feeds only if the coordinator
  * has compared them.
  */
-function hasReached(head: FrontHead, own: FrontHead): boolean {
+function hasReached(head: GroupHead, own: GroupHead): boolean {
   if (head.feed === own.feed)
     return !isLater({ ...own, position: feedPositionOf(own) }, { ...head, position: feedPositionOf(head) })
   return objectionByNumbers(own, head) === undefined

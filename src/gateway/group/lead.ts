@@ -13,55 +13,55 @@ import {
 import { sameHead } from '#chain/block/decided-head.ts'
 import { switchesOf } from '#gateway/head/leases/messages.ts'
 import type { FromGateway } from './codec.ts'
-import type { Lines } from './lines.ts'
+import type { GroupConnections } from './lines.ts'
 import { type FrontSettings, timesOf } from './options.ts'
-import { Switcher, type SwitcherParts } from './switcher.ts'
+import { FeedSwitcher, type FeedSwitcherDeps } from './switcher.ts'
 
-export interface LeadParts extends SwitcherParts {
-  readonly lines: Lines
+export interface CoordinatorTermDeps extends FeedSwitcherDeps {
+  readonly lines: GroupConnections
 }
 
-export class Lead {
+export class CoordinatorTerm {
   /** Read-only outside this class. */
   readonly state: Coordinator
-  readonly #parts: LeadParts
-  readonly #switcher: Switcher
+  readonly #deps: CoordinatorTermDeps
+  readonly #switcher: FeedSwitcher
   /** A head index that another gateway could serve but this one cannot, and since when. */
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
   #isOutranked = false
 
-  constructor(term: Term, settings: FrontSettings, parts: LeadParts) {
-    this.state = createCoordinator(term, settings.leaseDurationMs, parts.clock.nowMs())
-    this.#parts = parts
-    this.#switcher = new Switcher(this.state, settings, parts)
-    parts.feeds.readEndsAgain()
-    parts.log.info('became coordinator of the gateway group', { term: term.term })
-    parts.metrics.isCoordinator.set(1)
+  constructor(term: Term, settings: FrontSettings, deps: CoordinatorTermDeps) {
+    this.state = createCoordinator(term, settings.leaseDurationMs, deps.clock.nowMs())
+    this.#deps = deps
+    this.#switcher = new FeedSwitcher(this.state, settings, deps)
+    deps.feeds.readEndsAgain()
+    deps.log.info('became coordinator of the gateway group', { term: term.term })
+    deps.metrics.isCoordinator.set(1)
   }
 
-  take(input: CoordinatorInput): void {
-    const { clock, lines } = this.#parts
+  step(input: CoordinatorInput): void {
+    const { clock, lines } = this.#deps
     for (const { to, message } of stepCoordinator(this.state, input, clock.nowMs()))
       lines.toGateway(to, message)
   }
 
-  hear(from: string, { message, ready = -1, feeds }: FromGateway): void {
-    if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#parts.clock.nowMs() }
+  receive(from: string, { message, ready = -1, feeds }: FromGateway): void {
+    if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#deps.clock.nowMs() }
     // If the head record is lost, term numbers restart, and gateways ignore terms below their own.
     if (message.kind !== 'leave' && message.round.term > this.state.round.term) this.#isOutranked = true
-    this.take({ kind: 'message', from, message })
-    this.#switcher.hear(from, feeds)
+    this.step({ kind: 'message', from, message })
+    this.#switcher.recordFeeds(from, feeds)
   }
 
   /** Proposes the newest head to the state machine. Call it whenever a feed may have a new head. */
   propose(): void {
-    const { feeds } = this.#parts
+    const { feeds } = this.#deps
     const { ledger, ready, end } = this.state
     const head = feeds.ready(ledger.floor.feed, switchesOf(ledger.floor))
-    if (head === undefined || this.#switcher.holdsHead()) return
+    if (head === undefined || this.#switcher.isPausingHead()) return
     const isEnd = feeds.hasReachedEnd(head.feed)
-    const told = isEnd ? end : ready
-    if (told === undefined || !sameHead(head, told)) this.take({ kind: 'ready', head, isEnd })
+    const proposed = isEnd ? end : ready
+    if (proposed === undefined || !sameHead(head, proposed)) this.step({ kind: 'ready', head, isEnd })
   }
 
   /**
@@ -69,8 +69,8 @@ export class Lead {
    *
    * @returns the new response to the operator's order, if there is one
    */
-  steer(order: SwitchOrder | undefined): string | undefined {
-    return this.#switcher.steer(order, (input) => this.take(input))
+  stepFeedSwitch(order: SwitchOrder | undefined): string | undefined {
+    return this.#switcher.step(order, (input) => this.step(input))
   }
 
   /**
@@ -79,7 +79,7 @@ export class Lead {
    */
   isFit(): boolean {
     if (this.#missed !== undefined && this.#missed.index <= this.#ownIndex()) this.#missed = undefined
-    const behindMs = this.#parts.clock.nowMs() - (this.#missed?.sinceMs ?? Infinity)
+    const behindMs = this.#deps.clock.nowMs() - (this.#missed?.sinceMs ?? Infinity)
     return (
       !this.#isOutranked &&
       !this.#switcher.lacksFeed &&
@@ -88,10 +88,10 @@ export class Lead {
   }
 
   end(): void {
-    const { log, metrics, lines } = this.#parts
+    const { log, metrics, lines } = this.#deps
     log.info('stepped down as coordinator of the gateway group', { term: this.state.round.term })
     metrics.isCoordinator.set(0)
-    lines.dropCallers()
+    lines.closeInbound()
   }
 
   #ownIndex(): number {

@@ -2,9 +2,9 @@
  * Connections within a gateway group. Each gateway listens for the others and dials the coordinator. A
  * message that cannot be sent immediately is dropped.
  */
-import { greetHost, type GreetParts } from '#net/handshake.ts'
-import type { Host } from '#net/handshake-machine.ts'
-import { listenAtDoor } from '#net/listen.ts'
+import { initiateHandshake, type HandshakeDeps } from '#net/handshake.ts'
+import type { ServerInfo } from '#net/handshake-machine.ts'
+import { listenForServices } from '#net/listen.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
@@ -13,23 +13,23 @@ import type { ToHolder } from '#gateway/head/leases/messages.ts'
 import {
   decodeFromGateway,
   decodeToHolder,
-  encodeFlip,
-  FLIP_MESSAGE_BYTES_MAX,
+  encodeHeadSwitch,
+  HEAD_SWITCH_MESSAGE_BYTES_MAX,
   type FromGateway,
   type HeadRecord,
 } from './codec.ts'
-import { FLIP_VERSIONS } from '#net/versions.ts'
+import { HEAD_SWITCH_VERSIONS } from '#net/versions.ts'
 import type { FrontSettings } from './options.ts'
 
 /** Send queue to another gateway; further messages are dropped. */
 const PEER_QUEUE_BYTES_MAX = 64 * 1024
 
-export interface LinesParts extends GreetParts {
+export interface GroupConnectionsDeps extends HandshakeDeps {
   readonly transport: Transport
   readonly log: Logger
 }
 
-export interface LineEvents {
+export interface ConnectionEvents {
   fromGateway(id: string, sent: FromGateway): void
   gatewayLost(id: string): void
   fromCoordinator(message: ToHolder): void
@@ -38,23 +38,23 @@ export interface LineEvents {
   failed(fault: Fault): void
 }
 
-interface Line {
+interface Outbound {
   readonly id: string
   connection?: Connection
-  isGreeted?: true
-  heardMs: number
+  isHandshakeDone?: true
+  lastMessageMs: number
 }
 
-export class Lines {
+export class GroupConnections {
   readonly #settings: FrontSettings
-  readonly #parts: LinesParts & LineEvents
+  readonly #deps: GroupConnectionsDeps & ConnectionEvents
   readonly #scope: Scope
-  readonly #callers = new Map<string, Connection>()
-  #line: Line | undefined
+  readonly #inbound = new Map<string, Connection>()
+  #outbound: Outbound | undefined
 
-  constructor(settings: FrontSettings, parts: LinesParts & LineEvents, scope: Scope) {
+  constructor(settings: FrontSettings, deps: GroupConnectionsDeps & ConnectionEvents, scope: Scope) {
     this.#settings = settings
-    this.#parts = parts
+    this.#deps = deps
     this.#scope = scope
   }
 
@@ -63,29 +63,29 @@ export class Lines {
    *
    * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
    */
-  listen(): ReturnType<typeof listenAtDoor> {
+  listen(): ReturnType<typeof listenForServices> {
     const { id, groupListen, secret } = this.#settings
-    const parts = this.#parts
-    const house = {
+    const deps = this.#deps
+    const identity = {
       name: id,
-      doors: { flip: { versions: FLIP_VERSIONS, secret } },
+      services: { flip: { versions: HEAD_SWITCH_VERSIONS, secret } },
       about: () => new Uint8Array(),
     }
-    return listenAtDoor(groupListen, house, {
-      ...parts,
-      logger: parts.log,
+    return listenForServices(groupListen, identity, {
+      ...deps,
+      logger: deps.log,
       take: (connection, { name }) => {
-        this.#callers.get(name)?.close()
-        this.#callers.set(name, connection)
+        this.#inbound.get(name)?.close()
+        this.#inbound.set(name, connection)
         connection.onMessage(
-          (bytes) => parts.fromGateway(name, decodeFromGateway(bytes)),
+          (bytes) => deps.fromGateway(name, decodeFromGateway(bytes)),
           'lent',
-          FLIP_MESSAGE_BYTES_MAX,
+          HEAD_SWITCH_MESSAGE_BYTES_MAX,
         )
         connection.onLost(() => {
-          if (this.#callers.get(name) !== connection) return
-          this.#callers.delete(name)
-          parts.gatewayLost(name)
+          if (this.#inbound.get(name) !== connection) return
+          this.#inbound.delete(name)
+          deps.gatewayLost(name)
         })
       },
     })
@@ -97,83 +97,92 @@ export class Lines {
    */
   follow(holder: HeadRecord['holder']): void {
     const { id, leaseDurationMs } = this.#settings
-    const nowMs = this.#parts.clock.nowMs()
-    const old = this.#line
+    const nowMs = this.#deps.clock.nowMs()
+    const old = this.#outbound
     if (
       old !== undefined &&
       old.id === holder?.id &&
-      (old.id === id || nowMs < old.heardMs + leaseDurationMs)
+      (old.id === id || nowMs < old.lastMessageMs + leaseDurationMs)
     )
       return
-    const line = holder && { id: holder.id, heardMs: nowMs }
-    this.#line = line
+    const outbound = holder && { id: holder.id, lastMessageMs: nowMs }
+    this.#outbound = outbound
     old?.connection?.close()
-    if (line === undefined || holder === undefined) return
-    if (line.id === id) this.#parts.coordinatorLinked()
-    else this.#scope.spawn('dial the coordinator', () => this.#dial(line, holder.address))
+    if (outbound === undefined || holder === undefined) return
+    if (outbound.id === id) this.#deps.coordinatorLinked()
+    else this.#scope.spawn('dial the coordinator', () => this.#dial(outbound, holder.address))
   }
 
   toCoordinator(sent: FromGateway): void {
-    const line = this.#line
-    if (line?.id === this.#settings.id) soon(() => this.#parts.fromGateway(line.id, sent))
-    else if (line?.isGreeted) send(line.connection, sent)
+    const outbound = this.#outbound
+    if (outbound?.id === this.#settings.id) soon(() => this.#deps.fromGateway(outbound.id, sent))
+    else if (outbound?.isHandshakeDone) send(outbound.connection, sent)
   }
 
   toGateway(id: string, message: ToHolder): void {
-    if (id === this.#settings.id) soon(() => this.#parts.fromCoordinator(message))
-    else send(this.#callers.get(id), message)
+    if (id === this.#settings.id) soon(() => this.#deps.fromCoordinator(message))
+    else send(this.#inbound.get(id), message)
   }
 
   /**
    * Closes all inbound connections at the end of a term, so that the other gateways look for the next
    * coordinator at once.
    */
-  dropCallers(): void {
-    for (const connection of this.#callers.values()) connection.close()
+  closeInbound(): void {
+    for (const connection of this.#inbound.values()) connection.close()
   }
 
-  async #dial(line: Line, address: string): Promise<void> {
+  async #dial(outbound: Outbound, address: string): Promise<void> {
     const { id, secret, leaseDurationMs } = this.#settings
-    const parts = this.#parts
+    const deps = this.#deps
     try {
-      const connection = await parts.transport.connect(address, { timeoutMs: leaseDurationMs })
-      if (this.#line !== line) return connection.close()
-      line.connection = connection
-      const call = { role: 'gateway', door: 'flip', versions: FLIP_VERSIONS, name: id, secret } as const
-      await greetHost(connection, call, { ...parts, take: (host) => this.#begin(line, connection, host) })
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      if (this.#line !== line) return
-      this.#line = undefined
-      parts.failed(thrown)
+      const connection = await deps.transport.connect(address, { timeoutMs: leaseDurationMs })
+      if (this.#outbound !== outbound) return connection.close()
+      outbound.connection = connection
+      const call = {
+        role: 'gateway',
+        service: 'flip',
+        versions: HEAD_SWITCH_VERSIONS,
+        name: id,
+        secret,
+      } as const
+      await initiateHandshake(connection, call, {
+        ...deps,
+        take: (host) => this.#begin(outbound, connection, host),
+      })
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      if (this.#outbound !== outbound) return
+      this.#outbound = undefined
+      deps.failed(error)
     }
   }
 
-  #begin(line: Line, connection: Connection, host: Host): void {
-    const parts = this.#parts
-    if (host.name !== line.id)
+  #begin(outbound: Outbound, connection: Connection, host: ServerInfo): void {
+    const deps = this.#deps
+    if (host.name !== outbound.id)
       throw new Fault(
         'net/unreachable',
-        `expected coordinator ${line.id} at this address, but found ${host.name}`,
+        `expected coordinator ${outbound.id} at this address, but found ${host.name}`,
       )
-    const hear = (bytes: Uint8Array): void => {
-      line.heardMs = parts.clock.nowMs()
-      parts.fromCoordinator(decodeToHolder(bytes))
+    const receive = (bytes: Uint8Array): void => {
+      outbound.lastMessageMs = deps.clock.nowMs()
+      deps.fromCoordinator(decodeToHolder(bytes))
     }
-    connection.onMessage(hear, 'lent', FLIP_MESSAGE_BYTES_MAX)
+    connection.onMessage(receive, 'lent', HEAD_SWITCH_MESSAGE_BYTES_MAX)
     connection.onLost(() => {
-      if (this.#line !== line) return
-      this.#line = undefined
-      parts.coordinatorLost()
+      if (this.#outbound !== outbound) return
+      this.#outbound = undefined
+      deps.coordinatorLost()
     })
-    line.isGreeted = true
-    parts.coordinatorLinked()
+    outbound.isHandshakeDone = true
+    deps.coordinatorLinked()
   }
 }
 
 function send(connection: Connection | undefined, message: FromGateway | ToHolder): void {
   if (connection !== undefined && connection.queuedBytes() < PEER_QUEUE_BYTES_MAX)
-    connection.send(encodeFlip(message))
+    connection.send(encodeHeadSwitch(message))
 }
 
 /** Defers a message to this process itself until the step that sent it has finished. */

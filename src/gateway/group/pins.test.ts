@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
-import { sessionParts, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
+import { sessionDeps, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
@@ -12,7 +12,7 @@ import { openScope } from '#lib/scope.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { startGateway } from '#gateway/gateway.ts'
-import { openStage, rpc } from '#gateway/testing/stage.ts'
+import { openHarness, rpc } from '#gateway/testing/stage.ts'
 import { startStubMaster } from '#gateway/testing/stub-master.ts'
 import {
   block,
@@ -39,7 +39,7 @@ async function rig(anvilAt?: number) {
   const limits = { bodyBytesMax: 10_000, requestTimeMaxMs: 5_000, callerRequestsMax: 9, requestsQueuedMax: 9 }
   if (anvilAt !== undefined) {
     const master = await startStubMaster('m:1', { transport, clock, headOptions: { client: 'development' } })
-    master.answer = (method) =>
+    master.respond = (method) =>
       method === 'eth_getBlockByNumber' ? { result: { number: `0x${anvilAt.toString(16)}` } } : undefined
   }
   const directory = createDirectory({ replica: addresses, master: anvilAt === undefined ? [] : ['m:1'] })
@@ -64,21 +64,21 @@ async function rig(anvilAt?: number) {
     return response
   }
   const apply: StubReplica['apply'] = (head) => replicas.forEach((replica) => replica.apply(head))
-  const answerBy = (answer: StubReplica['answer']): void =>
-    replicas.forEach((replica) => (replica.answer = answer))
+  const answerBy = (answer: StubReplica['respond']): void =>
+    replicas.forEach((replica) => (replica.respond = answer))
   /** Sends two messages at once, and returns the blocks of their responses. */
   const burst = async (tags: readonly unknown[] = ['latest', 'latest']): Promise<unknown[]> => {
     const socket = createTestSocket()
     new SocketSession(
       socket,
       gateway.sockets.gate.messagesOf(UPGRADE),
-      sessionParts(gateway.sockets),
+      sessionDeps(gateway.sockets),
       () => {},
     )
     for (const [id, tag] of tags.entries())
-      socket.say({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: ['0xaa', tag] })
+      socket.emitMessage({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: ['0xaa', tag] })
     await clock.advance(200)
-    return socket.got.map((one) => (one as { result: unknown }).result)
+    return socket.received.map((one) => (one as { result: unknown }).result)
   }
   return { clock, replicas, post, apply, answerBy, burst }
 }
@@ -166,13 +166,13 @@ test('with anvil, a read of latest moves from the block of its burst to the newe
 })
 
 test('freshness headers do not delay pool calls, but a batch that includes a read is rejected as a whole', async () => {
-  const says = () => ({ result: 'ok' })
-  await using stage = await openStage({ replicas: [{ says }], masters: [says] })
+  const respond = () => ({ result: 'ok' })
+  await using stage = await openHarness({ replicas: [{ respond }], masters: [respond] })
   for (const headers of [{ 'x-min-block': '999' }, { 'x-max-lag': '2' }, { 'x-session': '999-999-far/1' }]) {
     const alone = await stage.post(rpc('txpool_status'), { headers })
     assert.deepEqual([alone.json.result, alone.ms, alone.headers['x-session']], ['ok', 0, undefined])
   }
   const batch = [rpc('txpool_content'), rpc('eth_blockNumber')]
   assert.equal((await stage.post(batch, { headers: { 'x-max-lag': '2' } })).status, 503)
-  assert.ok(!stage.masters[0]?.asked.includes('txpool_content'))
+  assert.ok(!stage.masters[0]?.received.includes('txpool_content'))
 })

@@ -4,7 +4,7 @@
  * such a head and is then served like any other.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { type AskBody, resultOf } from '#rpc/subscriptions/read-block.ts'
+import { type BodyRequester, resultOf } from '#rpc/subscriptions/read-block.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
@@ -26,7 +26,7 @@ export interface Pin {
  *
  * @returns undefined if both are absent, or an error message if one is invalid
  */
-export function pinIn(session: string | undefined, lag: string | undefined): Pin | string | undefined {
+export function parsePin(session: string | undefined, lag: string | undefined): Pin | string | undefined {
   if (session === undefined && lag === undefined) return undefined
   const [isSession, number, position, feed] = SESSION.exec(session ?? 'new') ?? []
   const [isLag, amount, unit] = LAG.exec(lag ?? '') ?? []
@@ -40,26 +40,26 @@ export function pinIn(session: string | undefined, lag: string | undefined): Pin
   }
 }
 
-export interface PinsParts {
+export interface FreshnessCheckerDeps {
   readonly head: Head
   /** Returns all connected replicas and masters. */
   readonly members: () => readonly Link[]
   readonly feedOf: (head: HeadContext) => string
-  readonly ask: AskBody
+  readonly ask: BodyRequester
   readonly clock: Clock
 }
 
-export class Pins {
-  readonly #parts: PinsParts
+export class FreshnessChecker {
+  readonly #deps: FreshnessCheckerDeps
   #stamp: { readonly hash: string; readonly seconds: Promise<number | undefined> } | undefined
 
-  constructor(parts: PinsParts) {
-    this.#parts = parts
+  constructor(deps: FreshnessCheckerDeps) {
+    this.#deps = deps
   }
 
   /** Waits until the served head satisfies the pin. Returns false on timeout. */
-  async reach({ session, lagBlocks, lagSeconds }: Pin, signal: AbortSignal): Promise<boolean> {
-    const { head, clock } = this.#parts
+  async waitFor({ session, lagBlocks, lagSeconds }: Pin, signal: AbortSignal): Promise<boolean> {
+    const { head, clock } = this.#deps
     const untilMs = clock.nowMs() + gatewayLimits.headWaitMaxMs.value
     let minBlock = lagBlocks === Infinity ? 0 : this.#highest() - lagBlocks
     const accepted = (): HeadContext | undefined => {
@@ -79,7 +79,7 @@ export class Pins {
 
   /** Returns the `X-Session` header for a response at this head. */
   sessionAt(at: HeadContext): string {
-    return `${at.head.number}-${feedPositionOf(at)}-${encodeURI(this.#parts.feedOf(at))}`
+    return `${at.head.number}-${feedPositionOf(at)}-${encodeURI(this.#deps.feedOf(at))}`
   }
 
   /**
@@ -89,7 +89,7 @@ export class Pins {
    */
   #continues(at: HeadContext, session: Pin['session']): boolean {
     if (session === undefined || at.finalized.number > session.number) return true
-    const isSameFeed = encodeURI(this.#parts.feedOf(at)) === session.feed
+    const isSameFeed = encodeURI(this.#deps.feedOf(at)) === session.feed
     return ((isSameFeed && feedPositionOf(at) - session.position) || at.head.number - session.number) >= 0
   }
 
@@ -98,7 +98,7 @@ export class Pins {
    * replica may be wrong.
    */
   #highest(): number {
-    const statuses = this.#parts.members().flatMap((link) => link.heard()?.status ?? [])
+    const statuses = this.#deps.members().flatMap((link) => link.lastStatus()?.status ?? [])
     const clients = statuses.flatMap((one) => (one.kind === 'masterStatus' ? one.client.number : []))
     const replicas = statuses.flatMap((one) => (one.kind === 'masterStatus' ? [] : one.head.head.number))
     return Math.max(0, ...(clients.length > 0 ? clients : replicas))
@@ -110,7 +110,7 @@ export class Pins {
       const body = utf8(
         JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByHash', params: [hash] }),
       )
-      const json = await resultOf(await this.#parts.ask(body, new AbortController().signal))
+      const json = await resultOf(await this.#deps.ask(body, new AbortController().signal))
       const timestamp = (JSON.parse(json ?? 'null') as { readonly timestamp?: string } | null)?.timestamp
       if (timestamp !== undefined) return Number(timestamp)
       this.#stamp = undefined

@@ -3,10 +3,10 @@
  * machine (`head/leases/holder.ts`), renews the lease in time, and detects an unresponsive coordinator.
  */
 import type { Clock } from '#io/clock.ts'
-import { ask, bind, createHolder, renounce, stepHolder } from '#gateway/head/leases/holder.ts'
+import { requestLease, bind, createHolder, renounce, stepHolder } from '#gateway/head/leases/holder.ts'
 import {
   compareRounds,
-  type FrontHead,
+  type GroupHead,
   type ToCoordinator,
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
@@ -16,7 +16,7 @@ import { timesOf } from './options.ts'
 /** A wall clock jump of this size may mean that the machine, and its monotonic clock, was suspended. */
 const JUMP_MS = 50
 
-export interface ReadGrantParts {
+export interface ReadLeaseDeps {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly send: (message: ToCoordinator) => void
@@ -24,7 +24,7 @@ export interface ReadGrantParts {
   readonly suspended: () => void
 }
 
-export class ReadGrant {
+export class ReadLease {
   /**
    * Since when a lease request has been waiting for any message from the coordinator; Infinity if none is
    * waiting.
@@ -32,20 +32,20 @@ export class ReadGrant {
   silentSinceMs = -Infinity
   readonly #holder = createHolder()
   readonly #times: ReturnType<typeof timesOf>
-  readonly #parts: ReadGrantParts
-  #askedMs = -Infinity
-  #isAsking = false
+  readonly #deps: ReadLeaseDeps
+  #requestedMs = -Infinity
+  #isRequesting = false
   #closedMs: number | undefined
   #wallAheadMs = Infinity
   #hasLeft = false
 
-  constructor(leaseDurationMs: number, parts: ReadGrantParts) {
+  constructor(leaseDurationMs: number, deps: ReadLeaseDeps) {
     this.#times = timesOf(leaseDurationMs)
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /** Returns the head of the newest lease, even if that lease has expired. */
-  head(): FrontHead | undefined {
+  head(): GroupHead | undefined {
     return this.#holder.head
   }
 
@@ -53,26 +53,26 @@ export class ReadGrant {
    * Returns the leased head, or requests a lease and returns undefined. Requests that arrive in the meantime
    * share the next lease request.
    */
-  bind(arrivedMs: number): FrontHead | undefined {
-    if (this.#parts.clock.wallMs() - arrivedMs > this.#wallAheadMs + JUMP_MS) this.checkClock()
+  bind(arrivedMs: number): GroupHead | undefined {
+    if (this.#deps.clock.wallMs() - arrivedMs > this.#wallAheadMs + JUMP_MS) this.checkClock()
     const head = bind(this.#holder, arrivedMs)
-    if (head !== undefined || this.#isAsking) return head
-    this.#isAsking = true
-    void Promise.resolve().then(() => this.ask()) // after the other requests of this event loop turn have read the clock
+    if (head !== undefined || this.#isRequesting) return head
+    this.#isRequesting = true
+    void Promise.resolve().then(() => this.request()) // after the other requests of this event loop turn have read the clock
     return undefined
   }
 
-  isAsking(): boolean {
-    return this.#isAsking
+  isRequesting(): boolean {
+    return this.#isRequesting
   }
 
-  ask(): void {
-    if (!this.#hasLeft) this.#send(ask(this.#holder, this.#parts.clock.nowMs()))
+  request(): void {
+    if (!this.#hasLeft) this.#send(requestLease(this.#holder, this.#deps.clock.nowMs()))
   }
 
   /** Handles a message from the coordinator, and returns whether it fulfilled a lease request. */
-  hear(message: ToHolder): boolean {
-    const { clock, metrics } = this.#parts
+  receive(message: ToHolder): boolean {
+    const { clock, metrics } = this.#deps
     if (this.#hasLeft || compareRounds(message.round, this.#holder.round) < 0) return false
     this.checkClock()
     const nowMs = clock.nowMs()
@@ -82,7 +82,7 @@ export class ReadGrant {
     if (message.kind === 'close') this.#closedMs ??= nowMs
     if (message.kind !== 'grant' || message.nonce === 0) return false
     // Otherwise each late lease would trigger another request, and a backlog would never shrink.
-    this.#isAsking = message.nonce < this.#holder.nonce
+    this.#isRequesting = message.nonce < this.#holder.nonce
     if (message.forMs === 0) metrics.zeroLengthLeases.add(1)
     if (this.#closedMs !== undefined) metrics.headSwitchDuration.observe((nowMs - this.#closedMs) / 1_000)
     this.#closedMs = undefined
@@ -92,7 +92,8 @@ export class ReadGrant {
   tick(): void {
     const { tickMs, renewMs } = this.#times
     this.checkClock()
-    if (this.#parts.clock.nowMs() >= this.#askedMs + (this.#isAsking ? tickMs / 2 : renewMs)) this.ask()
+    if (this.#deps.clock.nowMs() >= this.#requestedMs + (this.#isRequesting ? tickMs / 2 : renewMs))
+      this.request()
   }
 
   /**
@@ -100,7 +101,7 @@ export class ReadGrant {
    * a resumed machine may be corrected late.
    */
   checkClock(): void {
-    const { clock, suspended } = this.#parts
+    const { clock, suspended } = this.#deps
     const aheadMs = clock.wallMs() - clock.nowMs()
     const hasJumped = aheadMs > this.#wallAheadMs + JUMP_MS
     this.#wallAheadMs = aheadMs
@@ -113,13 +114,13 @@ export class ReadGrant {
   leave(): void {
     this.#hasLeft = true
     renounce(this.#holder)
-    this.#parts.send({ kind: 'leave' })
+    this.#deps.send({ kind: 'leave' })
   }
 
   #send(message: ToCoordinator): void {
-    this.#askedMs = this.#parts.clock.nowMs()
-    this.#isAsking = true
-    this.silentSinceMs = Math.min(this.silentSinceMs, this.#askedMs)
-    this.#parts.send(message)
+    this.#requestedMs = this.#deps.clock.nowMs()
+    this.#isRequesting = true
+    this.silentSinceMs = Math.min(this.silentSinceMs, this.#requestedMs)
+    this.#deps.send(message)
   }
 }

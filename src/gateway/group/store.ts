@@ -9,20 +9,20 @@ import type { Clock } from '#io/clock.ts'
 import type { Control, Item } from '#control/control.ts'
 import { boundedString, integer, type Schema } from '#lib/schema.ts'
 import { type HeadRecord, headRecordShape } from './codec.ts'
-import { CONFIG, generationsIn, useGeneration } from '#control/client/tables.ts'
+import { CONFIG, parseGenerations, useGeneration } from '#control/client/tables.ts'
 
-const LOOK_MS = 100
+const POLL_INTERVAL_MS = 100
 /** TTL of an order, so that it expires if its command is killed. */
-const ORDER_MS = 5_000
+const ORDER_TTL_MS = 5_000
 
-export interface WantedFeed {
+export interface TargetFeed {
   readonly cluster?: string | undefined
   readonly generation?: number | undefined
   /** Skips the comparison of the feed with the served head. */
   readonly isForced?: boolean | undefined
 }
 
-export interface SwitchOrder extends WantedFeed {
+export interface SwitchOrder extends TargetFeed {
   readonly lease: string
   /** The coordinator's response: `SWITCHED`, or the reason why it is waiting. */
   readonly answer?: string | undefined
@@ -39,9 +39,9 @@ const orderShape = v.strictObject({
 })
 
 /** The subset of the control store that gateways use. They need neither its leases nor its watches. */
-export type FrontStore = Pick<Control, 'list' | 'write'>
+export type GroupStore = Pick<Control, 'list' | 'write'>
 
-export interface StoredFront {
+export interface StoredGroup {
   readonly record: HeadRecord | undefined
   /** Revision of the head record, or 0 if there is none. */
   readonly revision: number
@@ -61,7 +61,7 @@ export interface StoredFront {
  *
  * @throws Fault control/invalid if the record cannot be decoded, or another control/* if the read fails
  */
-export async function readFront(control: FrontStore, group: string): Promise<StoredFront> {
+export async function readGroup(control: GroupStore, group: string): Promise<StoredGroup> {
   const prefix = `fronts/${group}/`
   const { items } = await control.list(prefix)
   const itemAt = (key: string): Item =>
@@ -89,17 +89,17 @@ function valueOf<T>({ value }: Item, shape: Schema): T | undefined {
   try {
     const parsed: unknown = JSON.parse(value)
     return v.is(shape, parsed) ? (parsed as T) : undefined
-  } catch (thrown) {
-    if (thrown instanceof SyntaxError) return undefined
-    throw thrown
+  } catch (error) {
+    if (error instanceof SyntaxError) return undefined
+    throw error
   }
 }
 
-export interface SwitchParts {
+export interface SwitchDeps {
   readonly control: Control
   readonly clock: Clock
   /** Called with each new reason why the switch is waiting. */
-  readonly waits?: (why: string) => void
+  readonly onWaiting?: (why: string) => void
 }
 
 /**
@@ -117,16 +117,16 @@ export async function switchFeed(
     cluster,
     generation,
     isForced,
-  }: WantedFeed & { readonly group: string; readonly timeoutMs: number },
-  { control, clock, waits }: SwitchParts,
+  }: TargetFeed & { readonly group: string; readonly timeoutMs: number },
+  { control, clock, onWaiting }: SwitchDeps,
 ): Promise<HeadRecord['floor']> {
   const untilMs = clock.nowMs() + timeoutMs
-  let lease = (await control.grant(ORDER_MS)).id
+  let lease = (await control.grant(ORDER_TTL_MS)).id
   let why = 'no gateway has responded'
   try {
-    for (; clock.nowMs() < untilMs; await clock.sleep(LOOK_MS)) {
-      if (!(await control.renew(lease))) lease = (await control.grant(ORDER_MS)).id
-      const { record: found, order, writeOrder } = await readFront(control, group)
+    for (; clock.nowMs() < untilMs; await clock.sleep(POLL_INTERVAL_MS)) {
+      if (!(await control.renew(lease))) lease = (await control.grant(ORDER_TTL_MS)).id
+      const { record: found, order, writeOrder } = await readGroup(control, group)
       if (found === undefined)
         throw new Fault(
           'switch/no-group',
@@ -138,7 +138,7 @@ export async function switchFeed(
         await makeCurrent(control, generation)
         return found.floor
       }
-      if (answer !== undefined && answer !== why) waits?.(answer)
+      if (answer !== undefined && answer !== why) onWaiting?.(answer)
       why = answer ?? why
     }
     throw new Fault('switch/timeout', `the gateways have not switched within ${timeoutMs} ms: ${why}`)
@@ -148,6 +148,6 @@ export async function switchFeed(
 }
 
 async function makeCurrent(control: Control, generation: number | undefined): Promise<void> {
-  if (generation !== undefined && generationsIn((await control.list(CONFIG)).items).plans.has(generation))
+  if (generation !== undefined && parseGenerations((await control.list(CONFIG)).items).plans.has(generation))
     await useGeneration(control, generation)
 }

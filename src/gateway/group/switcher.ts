@@ -10,11 +10,11 @@ import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
 import { type Coordinator, type CoordinatorInput, lastKnown } from '#gateway/head/leases/coordinator.ts'
-import { type FrontHead, switchesOf } from '#gateway/head/leases/messages.ts'
+import { type GroupHead, switchesOf } from '#gateway/head/leases/messages.ts'
 import { type Objection, objectionByNumbers, objectionTo } from '#gateway/head/leases/succession.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import type { WholeFeed } from './codec.ts'
-import { type Feeds, partsOfFeed } from './feeds.ts'
+import type { ServableFeed } from './codec.ts'
+import { type Feeds, parseFeedName } from './feeds.ts'
 import type { FrontSettings } from './options.ts'
 
 /**
@@ -23,23 +23,23 @@ import type { FrontSettings } from './options.ts'
  */
 const NEAR_BLOCKS = 4
 /** The head pauses for one lease duration, at most once in this many lease durations. */
-const WAIT_EVERY_GRANTS = 10
+const PAUSE_EVERY_LEASES = 10
 
-const WHY = {
+const OBJECTION_MESSAGES = {
   behind: 'has not reached the served block',
   lessFinal: 'has not reached the served safe and finalized blocks',
   unknown: 'could not be checked for the served blocks',
-  beside: 'has a different block at the served height',
+  sibling: 'has a different block at the served height',
   conflict: 'does not have the served finalized block: it follows another chain',
 } satisfies Record<Objection, string>
 
-export interface SwitcherParts {
+export interface FeedSwitcherDeps {
   readonly feeds: Feeds
   /**
    * Reads a block hash on the chain of `at` from the replica at `address`. Resolves to undefined if it is not
    * returned in time.
    */
-  readonly hashAt: (address: string, at: FrontHead, number: number) => Promise<BlockHash | undefined>
+  readonly hashAt: (address: string, at: GroupHead, number: number) => Promise<BlockHash | undefined>
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -49,16 +49,16 @@ export interface SwitcherParts {
 
 type Switch = CoordinatorInput & { kind: 'switch' }
 
-export class Switcher {
+export class FeedSwitcher {
   /** True if the feed that should be served is reachable only by other gateways. */
   lacksFeed = false
   readonly #state: Coordinator
   readonly #settings: FrontSettings
-  readonly #parts: SwitcherParts
+  readonly #deps: FeedSwitcherDeps
   /** A comparison in progress, or the switch that it has approved. */
   #attempt: 'comparing' | Switch | undefined
   #refused: { readonly why: string; readonly untilMs: number } | undefined
-  readonly #linked = new Map<string, readonly WholeFeed[]>()
+  readonly #linked = new Map<string, readonly ServableFeed[]>()
   /**
    * The control store lease of the last forced order. A forced switch also applies to the served feed, which
    * may have been recreated.
@@ -68,16 +68,16 @@ export class Switcher {
   /** A block number that another feed had at `sinceMs`, and that the served feed has not reached yet. */
   #behind: { readonly number: number; readonly sinceMs: number } | undefined
 
-  constructor(state: Coordinator, settings: FrontSettings, parts: SwitcherParts) {
+  constructor(state: Coordinator, settings: FrontSettings, deps: FeedSwitcherDeps) {
     this.#state = state
     this.#settings = settings
-    this.#parts = parts
+    this.#deps = deps
   }
 
-  holdsHead(): boolean {
+  isPausingHead(): boolean {
     return (
       this.#attempt !== undefined ||
-      this.#parts.clock.nowMs() < this.#waitsSinceMs + this.#settings.leaseDurationMs
+      this.#deps.clock.nowMs() < this.#waitsSinceMs + this.#settings.leaseDurationMs
     )
   }
 
@@ -86,29 +86,30 @@ export class Switcher {
    *
    * @returns the new response to the operator's order, if there is one
    */
-  steer(order: SwitchOrder | undefined, take: (input: Switch) => void): string | undefined {
+  step(order: SwitchOrder | undefined, take: (input: Switch) => void): string | undefined {
     const { phase, ledger, writing } = this.#state
     if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
     if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
     const mayGuess =
-      this.#settings.failoverMode === 'unclean' && this.#parts.clock.nowMs() >= this.#state.inheritedUntilMs
+      this.#settings.failoverMode === 'unclean' && this.#deps.clock.nowMs() >= this.#state.inheritedUntilMs
     const served = phase.kind !== 'takeover' || mayGuess ? lastKnown(this.#state) : undefined
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
-    const answer = order === undefined || order.answer === SWITCHED ? undefined : this.#obey(order, served)
+    const answer =
+      order === undefined || order.answer === SWITCHED ? undefined : this.#executeOrder(order, served)
     if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
     return answer
   }
 
   /** Records the feeds for which a gateway has ready replicas. */
-  hear(gateway: string, feeds: readonly WholeFeed[]): void {
+  recordFeeds(gateway: string, feeds: readonly ServableFeed[]): void {
     this.#linked.set(gateway, feeds)
-    for (const id of this.#linked.keys()) if (!this.#state.seats.has(id)) this.#linked.delete(id)
+    for (const id of this.#linked.keys()) if (!this.#state.gateways.has(id)) this.#linked.delete(id)
   }
 
-  #obey(order: SwitchOrder, served: FrontHead | undefined): string | undefined {
-    const { clock } = this.#parts
-    const isWanted = ({ feed }: FrontHead): boolean => {
-      const { cluster, generation } = partsOfFeed(feed)
+  #executeOrder(order: SwitchOrder, served: GroupHead | undefined): string | undefined {
+    const { clock } = this.#deps
+    const isWanted = ({ feed }: GroupHead): boolean => {
+      const { cluster, generation } = parseFeedName(feed)
       return cluster === (order.cluster ?? cluster) && generation === (order.generation ?? generation)
     }
     const isForced = order.isForced === true && order.lease !== this.#forced
@@ -130,24 +131,24 @@ export class Switcher {
       return 'the served head is unknown while the old feed cannot be read: see --failover-mode'
     const early = objectionByNumbers(served, to)
     if (early === undefined) return this.#compare(served, to)
-    const isDue = clock.nowMs() >= this.#waitsSinceMs + WAIT_EVERY_GRANTS * this.#settings.leaseDurationMs
+    const isDue = clock.nowMs() >= this.#waitsSinceMs + PAUSE_EVERY_LEASES * this.#settings.leaseDurationMs
     if (isDue && served.head.number - to.head.number <= NEAR_BLOCKS) this.#waitsSinceMs = clock.nowMs()
-    return `${to.feed} ${WHY[early]}`
+    return `${to.feed} ${OBJECTION_MESSAGES[early]}`
   }
 
-  #failOver(served: FrontHead): void {
-    const { feeds, clock, random } = this.#parts
+  #failOver(served: GroupHead): void {
+    const { feeds, clock, random } = this.#deps
     const { failoverMs } = this.#settings
     // Compare with the feed's own head, because a dead gateway also stalls the served head.
     const own = feeds.ready(served.feed, switchesOf(served)) ?? served
-    const mine = new Set(feeds.whole().map(({ feed }) => feed))
+    const mine = new Set(feeds.servable().map(({ feed }) => feed))
     const isBetter = (number: number): boolean => number > own.head.number || !mine.has(served.feed)
     const better = this.#candidates().filter(
       (to) => mine.has(to.feed) && isBetter(to.head.number) && objectionByNumbers(served, to) === undefined,
     )
     const elsewhere = [...this.#linked.values()].flat().filter(({ feed, head }) => {
-      const beatsOwn = better.every((to) => feed === served.feed && head >= to.head.number)
-      return !mine.has(feed) && head >= served.head.number && isBetter(head) && beatsOwn
+      const isBetterThanOwn = better.every((to) => feed === served.feed && head >= to.head.number)
+      return !mine.has(feed) && head >= served.head.number && isBetter(head) && isBetterThanOwn
     })
     // A feed that has lost a part of the chain may still advance, and briefly be ahead of the others.
     const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
@@ -163,11 +164,11 @@ export class Switcher {
   /**
    * Returns the heads of the feeds that have a replica, each with the index that it would get from a switch.
    */
-  #candidates(): FrontHead[] {
-    const { feeds } = this.#parts
+  #candidates(): GroupHead[] {
+    const { feeds } = this.#deps
     const { floor } = this.#state.ledger
     return feeds
-      .lines()
+      .summaries()
       .filter(({ replicas }) => replicas > 0)
       .flatMap(({ feed }) => feeds.ready(feed, switchesOf(floor) + 1) ?? [])
   }
@@ -176,8 +177,8 @@ export class Switcher {
    * Starts comparing the chains of two feeds. If the last comparison failed recently, returns its reason
    * instead.
    */
-  #compare(from: FrontHead, to: FrontHead): string | undefined {
-    const { feeds, hashAt, clock, random, log, scope } = this.#parts
+  #compare(from: GroupHead, to: GroupHead): string | undefined {
+    const { feeds, hashAt, clock, random, log, scope } = this.#deps
     if (this.#refused !== undefined && clock.nowMs() < this.#refused.untilMs) return this.#refused.why
     const [address] = anyOf(feeds.holders(to), random)
     const known = [to.head, to.safe, to.finalized]
@@ -196,7 +197,7 @@ export class Switcher {
       )
       this.#attempt = objection === undefined ? { kind: 'switch', from, to } : undefined
       if (objection === undefined) return
-      const why = `${to.feed} ${WHY[objection]}`
+      const why = `${to.feed} ${OBJECTION_MESSAGES[objection]}`
       if (why !== this.#refused?.why) log.warn('cannot switch to another feed yet', { why })
       this.#refused = { why, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
     })
@@ -204,7 +205,7 @@ export class Switcher {
   }
 
   #finish(attempt: Switch, take: (input: Switch) => void): void {
-    const { log, metrics } = this.#parts
+    const { log, metrics } = this.#deps
     const { to } = attempt
     this.#attempt = undefined
     take(attempt)

@@ -10,7 +10,7 @@ import {
   createServedHead,
   type HeadEffect,
   type HeadInput,
-  type HeldWhy,
+  type StallReason,
   holders,
   type ServedHead,
   step,
@@ -21,41 +21,41 @@ export interface FeedView {
   /** Read-only for users of the view. */
   readonly state: ServedHead
   /** Returns why the head is stalled, or undefined if it is not. */
-  held(): Held | undefined
+  held(): Stall | undefined
   take(input: FeedInput): void
   close(): void
 }
 
-type Held = { readonly position: number; readonly why: string }
+type Stall = { readonly position: number; readonly why: string }
 
 export type FeedInput = Timeless<HeadInput>
 type Timeless<T> = T extends { readonly nowMs: number } ? Omit<T, 'nowMs'> : never
 
-export interface FeedViewParts {
+export interface FeedViewDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: GatewayMetrics
   readonly conditions: GatewayConditions
-  readonly askFeedEnd: (address: string, nonce: number) => void
+  readonly requestFeedEnd: (address: string, nonce: number) => void
   /** Abandons the requests in flight at this address, so that they are retried elsewhere. */
   readonly giveUp: (address: string) => void
 }
 
-const WHY_HELD = {
+const STALL_MESSAGES = {
   disputed:
     'replicas report different heads for the same feed position and no master confirms one: compare their releases and options',
   unconfirmed:
     'too few replicas have reached the newer head and no master confirms it: check why the others lag',
   refused: 'the newer head has a lower finalized block than the served one, or no trusted replica has it',
-} satisfies Record<HeldWhy, string>
+} satisfies Record<StallReason, string>
 
 /**
  * Creates the view of one feed.
  *
  * @param changed called after every input, even one that changed nothing
  */
-export function createFeedView(nonce: number, parts: FeedViewParts, changed: () => void): FeedView {
-  const { clock } = parts
+export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () => void): FeedView {
+  const { clock } = deps
   const state = createServedHead(nonce)
   /**
    * Unresponsive streams, which may only be slow. Their requests are not abandoned until another replica is
@@ -63,9 +63,9 @@ export function createFeedView(nonce: number, parts: FeedViewParts, changed: () 
    */
   const silent = new Set<string>()
   let timer: Timer | undefined
-  let held: Held | undefined
+  let held: Stall | undefined
 
-  const perform = createEffects(parts, {
+  const perform = createEffects(deps, {
     evicted: (address) => silent.add(address),
     held: (now) => (held = now),
     arm(atMs) {
@@ -73,15 +73,15 @@ export function createFeedView(nonce: number, parts: FeedViewParts, changed: () 
       timer = clock.after(atMs - clock.nowMs(), () => take({ kind: 'tick' }))
     },
   })
-  const leaveSilent = (): void => {
+  const abandonSilent = (): void => {
     const able = holders(state)
     if (able.length === 0) return
-    for (const address of silent) if (!able.includes(address)) parts.giveUp(address)
+    for (const address of silent) if (!able.includes(address)) deps.giveUp(address)
     silent.clear()
   }
   const take = (input: FeedInput): void => {
     for (const effect of step(state, { ...input, nowMs: clock.nowMs() })) perform(effect)
-    if (silent.size > 0) leaveSilent()
+    if (silent.size > 0) abandonSilent()
     changed()
   }
   return { state, take, held: () => held, close: () => timer?.cancel() }
@@ -92,7 +92,7 @@ export function createFeedView(nonce: number, parts: FeedViewParts, changed: () 
  *
  * @param held the stall of the served feed; a dispute in another feed raises no alert
  */
-export function showHeld({ conditions, metrics }: FeedViewParts, held: Held | undefined): void {
+export function reportStall({ conditions, metrics }: FeedViewDeps, held: Stall | undefined): void {
   const isHeld = held !== undefined
   if (conditions.has('gateway/head-stalled') === isHeld) return
   conditions.set('gateway/head-stalled', isHeld, held)
@@ -104,10 +104,10 @@ export function showHeld({ conditions, metrics }: FeedViewParts, held: Held | un
  * components.
  */
 function createEffects(
-  { log, metrics, ...parts }: FeedViewParts,
+  { log, metrics, ...deps }: FeedViewDeps,
   own: {
     readonly evicted: (address: string) => void
-    readonly held: (held: Held | undefined) => void
+    readonly held: (held: Stall | undefined) => void
     readonly arm: (atMs: number) => void
   },
 ): (effect: HeadEffect) => void {
@@ -116,7 +116,7 @@ function createEffects(
       case 'serve':
         return // `changed` follows, when the holders are known
       case 'askFeedEnd':
-        return parts.askFeedEnd(effect.id, effect.nonce)
+        return deps.requestFeedEnd(effect.id, effect.nonce)
       case 'evict':
         log.warn('replica is unresponsive, removed from routing', { address: effect.id })
         metrics.linkEvictions.add(1)
@@ -128,14 +128,14 @@ function createEffects(
           position: effect.position,
         })
         metrics.headMismatches.add(1)
-        return effect.streams.forEach(parts.giveUp)
+        return effect.streams.forEach(deps.giveUp)
       case 'trust':
         log.info('replica or master agrees with the majority again and is trusted', {
           address: effect.group,
         })
         return
       case 'held':
-        return own.held({ position: effect.position, why: WHY_HELD[effect.why] })
+        return own.held({ position: effect.position, why: STALL_MESSAGES[effect.why] })
       case 'released':
         return own.held(undefined)
       case 'arm':

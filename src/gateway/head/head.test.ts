@@ -16,28 +16,28 @@ function rig(clock: Clock, log: Logger = silent) {
   const head: Head = createHead(1, {
     ...{ clock, log, metrics },
     conditions: createConditions(GATEWAY_CONDITIONS, { log, gauge: metrics.condition }),
-    askFeedEnd: () => {},
+    requestFeedEnd: () => {},
     giveUp: (address) => givenUp.push(address),
     moved: () => {},
   })
   /** Reports this replica at a feed position, optionally on a branch of its own. */
-  const say = (id: string, position: number, branch = 0, group = id): void =>
+  const report = (id: string, position: number, branch = 0, group = id): void =>
     head.take({
       ...{ kind: 'status', id, group, role: 'replica', applied: position + 1, routable: true },
       head: headAt(position, block(100 + position, branch)),
     })
-  return { head, say, givenUp, meter }
+  return { head, report, givenUp, meter }
 }
 
 /** A manual clock for a process that can be paused: timers fire late, and only on demand. */
-function createHandClock() {
+function createManualClock() {
   let nowMs = 0
-  let timers: { readonly atMs: number; readonly fire: () => void }[] = []
+  let timers: { readonly atMs: number; readonly callback: () => void }[] = []
   const clock: Clock = {
     wallMs: () => nowMs,
     nowMs: () => nowMs,
-    after(delayMs, fire) {
-      const timer = { atMs: nowMs + delayMs, fire }
+    after(delayMs, callback) {
+      const timer = { atMs: nowMs + delayMs, callback }
       timers.push(timer)
       return { cancel: () => (timers = timers.filter((other) => other !== timer)) }
     },
@@ -50,23 +50,23 @@ function createHandClock() {
     fireDue() {
       const due = timers.filter(({ atMs }) => atMs <= nowMs)
       timers = timers.filter(({ atMs }) => atMs > nowMs)
-      for (const { fire } of due) fire()
+      for (const { callback } of due) callback()
     },
   }
 }
 
 test('a gateway that was paused does not evict a replica whose status is still unread in its socket', () => {
   for (const first of ['a timer', 'a status'] as const) {
-    const { clock, standStill, fireDue } = createHandClock()
-    const { head, say, givenUp } = rig(clock)
+    const { clock, standStill, fireDue } = createManualClock()
+    const { head, report, givenUp } = rig(clock)
     const replicas = ['r1', 'r2', 'r3']
-    for (const replica of replicas) say(replica, 5)
+    for (const replica of replicas) report(replica, 5)
     head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
     standStill(90)
-    for (const replica of replicas) say(replica, 5)
+    for (const replica of replicas) report(replica, 5)
     standStill(500)
     if (first === 'a timer') fireDue()
-    for (const replica of replicas) for (let i = 0; i < 4; i++) say(replica, 5)
+    for (const replica of replicas) for (let i = 0; i < 4; i++) report(replica, 5)
     fireDue()
     standStill(502)
     fireDue()
@@ -77,8 +77,8 @@ test('a gateway that was paused does not evict a replica whose status is still u
 
 test('a waiting request is re-evaluated when the served head or its holders change, not on every status', async () => {
   const clock = createVirtualClock()
-  const { head, say } = rig(clock)
-  for (const replica of ['r1', 'r2']) say(replica, 5)
+  const { head, report } = rig(clock)
+  for (const replica of ['r1', 'r2']) report(replica, 5)
   head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
   let asked = 0
   const waits = head.wait(
@@ -89,23 +89,23 @@ test('a waiting request is re-evaluated when the served head or its holders chan
     clock.nowMs() + 10_000,
     new AbortController().signal,
   )
-  for (let i = 0; i < 20; i++) for (const replica of ['r1', 'r2']) say(replica, 5)
+  for (let i = 0; i < 20; i++) for (const replica of ['r1', 'r2']) report(replica, 5)
   assert.equal(asked, 1, 'nothing has changed')
   head.take({ kind: 'lost', id: 'r2' })
   assert.equal(asked, 2, 'a holder less')
-  say('r1', 6)
+  report('r1', 6)
   assert.equal(await waits, 'served')
 })
 
 test('replicas that disagree stall the head, which is logged once', async () => {
   const clock = createVirtualClock()
   const errors: string[] = []
-  const { head, say } = rig(clock, { ...silent, error: (message) => errors.push(message) })
-  for (const replica of ['r1', 'r2']) say(replica, 5)
+  const { head, report } = rig(clock, { ...silent, error: (message) => errors.push(message) })
+  for (const replica of ['r1', 'r2']) report(replica, 5)
   head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
   for (let i = 0; i < 30; i++) {
-    say('r1', 6)
-    say('r2', 6, 1)
+    report('r1', 6)
+    report('r2', 6, 1)
     await clock.advance(100)
   }
   assert.equal(head.served()?.position, 5)
@@ -113,9 +113,9 @@ test('replicas that disagree stall the head, which is logged once', async () => 
 })
 
 test('a replica with several RPC threads counts once among the routable replicas', () => {
-  const { head, say, meter } = rig(createVirtualClock())
-  for (const thread of ['r1/1', 'r1/2', 'r1/3']) say(thread, 5, 0, 'r1')
-  say('r2/1', 5, 0, 'r2')
+  const { head, report, meter } = rig(createVirtualClock())
+  for (const thread of ['r1/1', 'r1/2', 'r1/3']) report(thread, 5, 0, 'r1')
+  report('r2/1', 5, 0, 'r2')
   head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
   assert.match(meter.render(), /^drover_gateway_routable_replicas 2$/m)
   head.take({ kind: 'lost', id: 'r2/1' })

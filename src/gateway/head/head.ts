@@ -9,9 +9,9 @@ import type { Logger } from '#io/logger.ts'
 import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
 import { servedHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#gateway/head/machine/streams.ts'
-import { createFeedView, showHeld, type FeedInput, type FeedViewParts } from './feed-view.ts'
+import { createFeedView, reportStall, type FeedInput, type FeedViewDeps } from './feed-view.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { createWaits, type Waits } from './waits.ts'
+import { createWaitQueue, type WaitQueue } from './waits.ts'
 
 export interface Head {
   /**
@@ -39,32 +39,32 @@ export interface Head {
    * Waits until `ready` returns a value. It is called again when a lease arrives, and when the served head or
    * its holders change.
    */
-  readonly wait: Waits['wait']
+  readonly wait: WaitQueue['wait']
   close(): void
 }
 
-export interface HeadParts extends FeedViewParts {
+export interface HeadDeps extends FeedViewDeps {
   readonly moved: (head: DecidedHead) => void
   /** Called with each head move of the served feed. */
   readonly learn?: (move: HeadMove) => void
 }
 
 /** Creates the `Head` of a standalone gateway. */
-export function createHead(nonce: number, parts: HeadParts): Head {
-  const waits = createWaits(parts.clock)
-  const shown = new Shown(parts)
-  const view = createFeedView(nonce, parts, () => {
-    showHeld(parts, view.held())
+export function createHead(nonce: number, deps: HeadDeps): Head {
+  const waits = createWaitQueue(deps.clock)
+  const current = new CurrentHead(deps)
+  const view = createFeedView(nonce, deps, () => {
+    reportStall(deps, view.held())
     const head = servedHead(view.state)
-    if (head !== undefined && shown.set(head, holdersOf(view.state, head))) waits.wake()
+    if (head !== undefined && current.set(head, holdersOf(view.state, head))) waits.wake()
   })
   return {
-    bind: (_arrivedMs, minBlock, burst) => bindTo(shown.head, minBlock, burst),
-    served: () => shown.head,
-    holders: () => shown.holders,
-    isReady: () => shown.holders.length > 0,
+    bind: (_arrivedMs, minBlock, burst) => bindTo(current.head, minBlock, burst),
+    served: () => current.head,
+    holders: () => current.holders,
+    isReady: () => current.holders.length > 0,
     take: view.take,
-    takeMove: (move) => parts.learn?.(move),
+    takeMove: (move) => deps.learn?.(move),
     wait: waits.wait,
     close: view.close,
   }
@@ -85,13 +85,13 @@ export function bindTo(
 }
 
 /** Holds the served head and its holders, and notifies the rest of the gateway when the head changes. */
-export class Shown<H extends DecidedHead = DecidedHead> {
+export class CurrentHead<H extends DecidedHead = DecidedHead> {
   head: H | undefined
   holders: readonly string[] = []
-  readonly #parts: HeadParts
+  readonly #deps: HeadDeps
 
-  constructor(parts: HeadParts) {
-    this.#parts = parts
+  constructor(deps: HeadDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -99,7 +99,7 @@ export class Shown<H extends DecidedHead = DecidedHead> {
    * second, and most change nothing.
    */
   set(head: H, streams: readonly Entry[]): boolean {
-    const { metrics, log, moved } = this.#parts
+    const { metrics, log, moved } = this.#deps
     const before = this.head
     const holders = streams.map(([address]) => address)
     if (head === before && areEqual(holders, this.holders)) return false

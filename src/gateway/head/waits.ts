@@ -1,7 +1,7 @@
 /** Wait queue for requests that need a served head, or a replica that has it. */
 import type { Clock } from '#io/clock.ts'
 
-export interface Waits {
+export interface WaitQueue {
   /**
    * Resolves to the first value that `ready` returns, immediately or on a `wake`. Resolves to undefined after
    * `untilMs`, or when the signal is aborted.
@@ -15,11 +15,11 @@ export interface Waits {
  *
  * @param graceMs returns the extra time for a wait that has expired, and is called again after that time
  */
-export function createWaits(clock: Clock, graceMs: (untilMs: number) => number = () => 0): Waits {
+export function createWaitQueue(clock: Clock, graceMs: (untilMs: number) => number = () => 0): WaitQueue {
   const waiting = new Set<() => void>()
   return {
     wake() {
-      for (const look of [...waiting]) look()
+      for (const check of [...waiting]) check()
     },
     async wait(ready, untilMs, signal) {
       const now = ready()
@@ -27,10 +27,10 @@ export function createWaits(clock: Clock, graceMs: (untilMs: number) => number =
       const leftMs = Math.max(0, untilMs - clock.nowMs()) || graceMs(untilMs)
       if (leftMs === 0) return undefined
       const found = Promise.withResolvers<ReturnType<typeof ready>>()
-      const look = (): void => {
+      const check = (): void => {
         const value = ready()
         if (value === undefined) return
-        waiting.delete(look) // `ready` may have side effects
+        waiting.delete(check) // `ready` may have side effects
         found.resolve(value)
       }
       const stop = (): void => found.resolve(undefined)
@@ -40,13 +40,13 @@ export function createWaits(clock: Clock, graceMs: (untilMs: number) => number =
         else deadline = clock.after(moreMs, expire)
       }
       let deadline = clock.after(leftMs, expire)
-      waiting.add(look)
+      waiting.add(check)
       signal.addEventListener('abort', stop)
       try {
         return await found.promise
       } finally {
         deadline.cancel()
-        waiting.delete(look)
+        waiting.delete(check)
         signal.removeEventListener('abort', stop)
       }
     },

@@ -8,7 +8,7 @@ import type { Hex } from '#lib/bytes.ts'
 
 export interface Announcements<Client> {
   /** Records an announcement, and returns whether subscribers should be notified of it. */
-  isNews(client: Client, hash: Hex, when: { readonly nowMs: number; readonly ageMs: number }): boolean
+  isNew(client: Client, hash: Hex, when: { readonly nowMs: number; readonly ageMs: number }): boolean
   /**
    * Forgets a client. If it reconnects and announces all its transactions again, they do not count as new.
    */
@@ -25,7 +25,7 @@ export function createAnnouncements<Client>(keptMax: number): Announcements<Clie
   let forgottenMs = Number.NEGATIVE_INFINITY
   // A size of 1 for each entry bounds the count, without the memory that `max` would preallocate.
   const bound = { maxSize: keptMax, sizeCalculation: () => 1 }
-  const heard = new LRUCache<Hex, { readonly times: number; readonly atMs: number }>({
+  const seen = new LRUCache<Hex, { readonly times: number; readonly atMs: number }>({
     ...bound,
     dispose({ atMs }, _hash, reason) {
       if (reason === 'evict') forgottenMs = Math.max(forgottenMs, atMs)
@@ -33,17 +33,17 @@ export function createAnnouncements<Client>(keptMax: number): Announcements<Clie
   })
   const byClient = new Map<Client, LRUCache<Hex, number>>()
   return {
-    isNews(client, hash, { nowMs, ageMs }) {
+    isNew(client, hash, { nowMs, ageMs }) {
       const own = byClient.get(client) ?? new LRUCache<Hex, number>(bound)
       byClient.set(client, own)
       const times = (own.peek(hash) ?? 0) + 1
       own.set(hash, times)
-      if (times <= (heard.peek(hash)?.times ?? 0)) return false
+      if (times <= (seen.peek(hash)?.times ?? 0)) return false
       // A reconnected client may replay more than is remembered. If those counted as new, each would evict
       // the next. Clients receive a transaction at different times, so the older half of the remembered
       // period is ignored too.
       if (ageMs > (nowMs - forgottenMs) / 2) return false
-      heard.set(hash, { times, atMs: nowMs - ageMs })
+      seen.set(hash, { times, atMs: nowMs - ageMs })
       return true
     },
     lost: (client) => void byClient.delete(client),

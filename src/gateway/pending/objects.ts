@@ -3,10 +3,10 @@
  * that announced each one, then from the others.
  */
 import type { Link } from '#link/client.ts'
-import type { Asker } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
-import { askMaster, bodyOf } from '#gateway/forward/ask-master.ts'
-import type { Masters } from '#gateway/forward/masters.ts'
+import { requestMaster, encodeCall } from '#gateway/forward/ask-master.ts'
+import type { MasterSelector } from '#gateway/forward/masters.ts'
 import { pendingObject } from '#gateway/forward/not-in-a-block.ts'
 import { FORWARD_CONCURRENCY } from '#gateway/limits.ts'
 import type { Announced } from './pending.ts'
@@ -17,28 +17,28 @@ import type { Announced } from './pending.ts'
  *
  * @param charactersMax if set, the list ends soon after this total length, or after a null
  */
-export type PendingObjects = (
+export type FetchPendingTransactions = (
   announced: readonly Announced[],
-  limits: { readonly untilMs: number; readonly asker: Asker },
+  limits: { readonly untilMs: number; readonly caller: Caller },
   charactersMax?: number,
 ) => Promise<readonly (string | null | undefined)[]>
 
-export function createPendingObjects(parts: {
-  readonly masters: Pick<Masters, 'ordered'>
+export function createPendingTransactionFetcher(deps: {
+  readonly masters: Pick<MasterSelector, 'ordered'>
   readonly clock: Clock
-}): PendingObjects {
-  const { masters, clock } = parts
+}): FetchPendingTransactions {
+  const { masters, clock } = deps
   return async (announced, limits, charactersMax) => {
     const lookUp = async ({ hash, by }: Announced): Promise<string | null | undefined> => {
-      let isAnswered = false
-      const body = bodyOf('eth_getTransactionByHash', [hash])
+      let hasResponse = false
+      const body = encodeCall('eth_getTransactionByHash', [hash])
       for (const link of new Set<Link>([by, ...masters.ordered()])) {
-        const answer = await askMaster(link, body, { ...limits, clock })
-        isAnswered ||= answer !== undefined
-        if (answer?.kind !== 'result' || answer.json === 'null') continue
-        return JSON.stringify(pendingObject(JSON.parse(answer.json) as Record<string, unknown>))
+        const response = await requestMaster(link, body, { ...limits, clock })
+        hasResponse ||= response !== undefined
+        if (response?.kind !== 'result' || response.json === 'null') continue
+        return JSON.stringify(pendingObject(JSON.parse(response.json) as Record<string, unknown>))
       }
-      return isAnswered ? undefined : null
+      return hasResponse ? undefined : null
     }
     const found: (string | null | undefined)[] = []
     let length = 0

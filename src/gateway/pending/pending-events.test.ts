@@ -16,14 +16,14 @@ async function rig() {
   const clock = createVirtualClock()
   await clock.advance(100)
   const meter = createMeterRegistry()
-  const wishes = new Set<(news: readonly Announced[]) => void>()
+  const listeners = new Set<(announced: readonly Announced[]) => void>()
   const events = createPendingEvents({
     pending: {
-      want(onNews = () => {}) {
-        wishes.add(onNews)
-        return () => wishes.delete(onNews)
+      subscribe(onAnnounced = () => {}) {
+        listeners.add(onAnnounced)
+        return () => listeners.delete(onAnnounced)
       },
-      begun: () => undefined,
+      whenStarted: () => undefined,
     },
     async objects(some) {
       await clock.sleep(1)
@@ -32,36 +32,36 @@ async function rig() {
     ...{ clock, metrics: createGatewayMetrics(meter) },
   })
   const open = (form: 'hash' | 'whole', owner = {}) => {
-    const told: string[] = []
-    const tell = (result: Uint8Array): void => void told.push(fromUtf8(result))
-    return { told, close: events.open(form, { tell, lost: assert.fail, owner }) }
+    const received: string[] = []
+    const notify = (result: Uint8Array): void => void received.push(fromUtf8(result))
+    return { received, close: events.open(form, { notify, onLost: assert.fail, owner }) }
   }
   const announce = async (hashes: readonly Hex[], atMs = clock.nowMs()): Promise<void> => {
-    for (const onNews of wishes) onNews(hashes.map((hash) => ({ hash, atMs, by })))
+    for (const onAnnounced of listeners) onAnnounced(hashes.map((hash) => ({ hash, atMs, by })))
     await clock.advance(5_000)
   }
-  return { open, announce, wishes, meter }
+  return { open, announce, listeners, meter }
 }
 
 test('subscriptions receive hashes or full transactions in order, from subscribe to unsubscribe', async () => {
-  const { open, announce, wishes } = await rig()
+  const { open, announce, listeners } = await rig()
   const [hashes, whole] = [open('hash'), open('whole')]
   await announce(['0x1'], 50)
   await announce(['0x2', '0x9', '0x3'])
-  assert.deepEqual(hashes.told, ['"0x2"', '"0x9"', '"0x3"'])
-  assert.deepEqual(whole.told, ['{"hash":"0x2"}', '{"hash":"0x3"}'])
+  assert.deepEqual(hashes.received, ['"0x2"', '"0x9"', '"0x3"'])
+  assert.deepEqual(whole.received, ['{"hash":"0x2"}', '{"hash":"0x3"}'])
   hashes.close()
   await announce(['0x4'])
   whole.close()
-  assert.deepEqual([hashes.told.length, whole.told.length, wishes.size], [3, 3, 0])
+  assert.deepEqual([hashes.received.length, whole.received.length, listeners.size], [3, 3, 0])
 })
 
 test('a flood of full transactions is dropped over the limit and counted', async () => {
   const { open, announce, meter } = await rig()
-  const { told } = open('whole')
+  const { received } = open('whole')
   const most = gatewayLimits.pendingLookupsMax.value
   await announce(Array.from({ length: most + 7 }, (_, n): Hex => `0x1${n.toString(16)}`))
-  assert.equal(told.length, most)
+  assert.equal(received.length, most)
   assert.match(meter.render(), /^drover_gateway_pending_transactions_dropped_total 7$/m)
 })
 
@@ -70,10 +70,10 @@ test('thousands of pending-transaction subscriptions are notified over several e
   const owner = {}
   const many = Array.from({ length: 4_000 }, () => open('hash', owner))
   const other = open('hash')
-  const heard = (): number => many.filter(({ told }) => told.length > 0).length
+  const notifiedCount = (): number => many.filter(({ received }) => received.length > 0).length
   const announced = announce(['0x1'])
-  assert.ok(heard() > 0 && heard() <= 250)
-  assert.deepEqual(other.told, ['"0x1"'])
+  assert.ok(notifiedCount() > 0 && notifiedCount() <= 250)
+  assert.deepEqual(other.received, ['"0x1"'])
   await announced
-  assert.equal(heard(), 4_000)
+  assert.equal(notifiedCount(), 4_000)
 })

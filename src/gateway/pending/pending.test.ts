@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
 import type { Hex } from '#lib/bytes.ts'
-import { createChunks } from '#lib/chunks.ts'
+import { createBufferPool } from '#lib/chunks.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createDirectory } from '#link/directory.ts'
 import { silent } from '#io/logger.ts'
@@ -13,7 +13,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createPendingSource } from '#master/pending/source.ts'
-import { PENDING_TOLD_MAX } from '#link/codec/master-status.ts'
+import { PENDING_BATCH_MAX } from '#link/codec/master-status.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { openLinks } from '#gateway/routing/links.ts'
 import { block, SECRET } from '#gateway/testing/stub-replica.ts'
@@ -38,9 +38,9 @@ async function rig() {
     const metrics = createMasterMetrics(meter)
     let onHash: ((hash: Hex) => void) | undefined
     const pending = createPendingSource(
-      async ({ begun, announced }, signal) => {
-        onHash = announced
-        begun()
+      async ({ onSubscribed, onTransaction }, signal) => {
+        onHash = onTransaction
+        onSubscribed()
         signal.addEventListener('abort', () => (onHash = undefined))
       },
       { clock, metrics },
@@ -48,15 +48,15 @@ async function rig() {
     )
     const identity = { cluster: 'test', chainId: 1337n, genesisHash: block(0).hash, generation: 1, feed: '' }
     const facts = {
-      ...{ isDraining: false, applied: 0, decided: [], isMaintained: false, isForDevelopment: false },
+      ...{ isDraining: false, applied: 0, decided: [], isMaintained: false, isDevNode: false },
       ...{ clientNumber: 100, behind: 0, leader: undefined, conditions: [] },
     }
     startMasterLink(
       { id: address, link: address, secret: SECRET },
       {
-        standing: { joined: Promise.resolve(identity), now: () => facts, onChange: () => () => {} },
+        statusSource: { joined: Promise.resolve(identity), now: () => facts, onChange: () => () => {} },
         client: {
-          ask: () => assert.fail('only announcements are tested'),
+          request: () => assert.fail('only announcements are tested'),
           call: () => assert.fail('only announcements are tested'),
           connected: () => true,
           run: async () => {},
@@ -81,27 +81,27 @@ async function rig() {
     openLinks(
       { gateway: 'g1', secret: SECRET },
       {
-        ...{ transport, clock, random: createPrng('g1'), log: silent, chunks: createChunks(1_024, 1) },
+        ...{ transport, clock, random: createPrng('g1'), log: silent, chunks: createBufferPool(1_024, 1) },
         directory: createDirectory({ replica: [], master: masters.map(({ address }) => address) }),
         onStatus: pending.linked,
-        onPending: pending.heard,
+        onPending: pending.receive,
         onFeedEnd: () => {},
         onLost: pending.lost,
       },
       life,
     )
     await clock.advance(150)
-    const news: number[] = []
+    const received: number[] = []
     const want = (): (() => void) =>
-      pending.want((some) => news.push(...some.map(({ hash }) => Number(hash))))
-    return { life, pending, news, want }
+      pending.subscribe((some) => received.push(...some.map(({ hash }) => Number(hash))))
+    return { life, pending, received, want }
   }
 }
 
 test('subscribers get a transaction once from two execution clients, again after a reorg, and only while subscribed', async () => {
   const { clock, scope, masters, startGateway } = await rig()
   const [one, other] = masters as [(typeof masters)[0], (typeof masters)[0]]
-  const { want, news } = await startGateway()
+  const { want, received } = await startGateway()
   assert.ok(!one.isListening())
   const leave = want()
   await clock.advance(20)
@@ -109,17 +109,17 @@ test('subscribers get a transaction once from two execution clients, again after
   await clock.advance(20)
   other.announce(2, 3, 1)
   await clock.advance(20)
-  assert.deepEqual(news, [1, 2, 3])
+  assert.deepEqual(received, [1, 2, 3])
   // A reorg removed transaction 2 from the chain.
   other.announce(2)
   one.announce(2)
   await clock.advance(20)
-  assert.deepEqual(news, [1, 2, 3, 2])
+  assert.deepEqual(received, [1, 2, 3, 2])
   leave()
   await clock.advance(20)
   one.announce(4)
   await clock.advance(20)
-  assert.deepEqual(news, [1, 2, 3, 2])
+  assert.deepEqual(received, [1, 2, 3, 2])
   await scope.close()
 })
 
@@ -131,10 +131,10 @@ test('a restarted gateway receives the transactions that it missed, with their a
   await killed.life.close()
   masters[1]?.announce(7)
   await clock.advance(5_000)
-  const { want, news, pending } = await startGateway()
+  const { want, received, pending } = await startGateway()
   want()
   await clock.advance(20)
-  assert.deepEqual(news, [7])
+  assert.deepEqual(received, [7])
   const ageMs = clock.nowMs() - (pending.from(0)[0]?.atMs ?? 0)
   assert.ok(ageMs > 5_000 && ageMs < 5_500, `${ageMs}`)
   await scope.close()
@@ -142,12 +142,12 @@ test('a restarted gateway receives the transactions that it missed, with their a
 
 test('a flood of announcements is dropped and counted, never queued', async () => {
   const { clock, scope, masters, startGateway } = await rig()
-  const { want, news } = await startGateway()
+  const { want, received } = await startGateway()
   want()
   await clock.advance(20)
-  masters[0]?.announce(...Array.from({ length: PENDING_TOLD_MAX + 500 }, (_, n) => n))
+  masters[0]?.announce(...Array.from({ length: PENDING_BATCH_MAX + 500 }, (_, n) => n))
   await clock.advance(20)
-  assert.equal(news.length, PENDING_TOLD_MAX)
+  assert.equal(received.length, PENDING_BATCH_MAX)
   assert.match(masters[0]?.meter.render() ?? '', /^drover_master_pending_transactions_dropped_total 500$/m)
   await scope.close()
 })

@@ -14,7 +14,7 @@ import { createAnnouncements } from './announcements.ts'
 const KEPT_MAX = gatewayLimits.pendingTransactionsMax.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Polling interval while waiting for the first message from each master. */
-const LOOK_MS = 5
+const POLL_INTERVAL_MS = 5
 
 export interface Announced {
   readonly hash: Hex
@@ -26,79 +26,79 @@ export interface Announced {
 
 export interface Pending {
   /** Subscribes to pending transactions until the returned function is called. */
-  want(onNews?: (news: readonly Announced[]) => void): () => void
+  subscribe(onAnnounced?: (announced: readonly Announced[]) => void): () => void
   /**
    * Resolves when every master has started reporting, or after half a second. Returns undefined if all have
    * started already, or if there are no subscribers.
    */
-  begun(): Promise<void> | undefined
+  whenStarted(): Promise<void> | undefined
   /**
    * Returns the number of transactions announced since the first subscription, which is the cursor after the
    * newest one.
    */
   end(): number
   /** Returns the buffered transactions from this cursor on. */
-  from(place: number): readonly Announced[]
+  from(cursor: number): readonly Announced[]
   /** Registers a connected master. Called at least once for each link. */
   linked(link: Link): void
-  heard(link: Link, transactions: readonly PendingTransaction[]): void
+  receive(link: Link, transactions: readonly PendingTransaction[]): void
   lost(link: Link): void
 }
 
-export function createPending(parts: { readonly clock: Clock; readonly metrics: GatewayMetrics }): Pending {
-  const { clock, metrics } = parts
+export function createPending(deps: { readonly clock: Clock; readonly metrics: GatewayMetrics }): Pending {
+  const { clock, metrics } = deps
   /** For each master, whether it has started reporting. */
   const masters = new Map<Link, boolean>()
-  const wanting = new Set<(news: readonly Announced[]) => void>()
+  const subscribers = new Set<(announced: readonly Announced[]) => void>()
   let announcements = createAnnouncements<Link>(KEPT_MAX)
   let kept: Announced[] = []
   let end = 0
 
-  const tellMasters = (isWanted: boolean): void => {
+  const setSubscribed = (isWanted: boolean): void => {
     for (const link of masters.keys()) {
       masters.set(link, false)
       link.wantPending(isWanted)
     }
   }
-  const isBeginning = (): boolean => wanting.size > 0 && [...masters.values()].includes(false)
+  const isBeginning = (): boolean => subscribers.size > 0 && [...masters.values()].includes(false)
   const begin = async (): Promise<void> => {
     const untilMs = clock.nowMs() + WAIT_MS
-    while (isBeginning() && clock.nowMs() < untilMs) await clock.sleep(LOOK_MS)
+    while (isBeginning() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS)
   }
   return {
-    want(onNews = () => {}) {
-      const one = (news: readonly Announced[]): void => onNews(news)
-      wanting.add(one)
-      if (wanting.size === 1) tellMasters(true)
+    subscribe(onAnnounced = () => {}) {
+      const one = (announced: readonly Announced[]): void => onAnnounced(announced)
+      subscribers.add(one)
+      if (subscribers.size === 1) setSubscribed(true)
       return () => {
-        if (!wanting.delete(one) || wanting.size > 0) return
-        tellMasters(false)
+        if (!subscribers.delete(one) || subscribers.size > 0) return
+        setSubscribed(false)
         // Masters replay the newest transactions on the next subscription.
         announcements = createAnnouncements(KEPT_MAX)
         kept = []
       }
     },
-    begun: () => (isBeginning() ? begin() : undefined),
+    whenStarted: () => (isBeginning() ? begin() : undefined),
     end: () => end,
-    from: (place) => kept.slice(Math.max(0, kept.length - (end - place))),
-    heard(by, transactions) {
-      if (wanting.size === 0) return // sent before the master received the unsubscribe
+    from: (cursor) => kept.slice(Math.max(0, kept.length - (end - cursor))),
+    receive(by, transactions) {
+      if (subscribers.size === 0) return // sent before the master received the unsubscribe
       masters.set(by, true)
       const nowMs = clock.nowMs()
-      const news = transactions
-        .filter(({ hash, ageMs }) => announcements.isNews(by, hash, { nowMs, ageMs }))
+      const announced = transactions
+        .filter(({ hash, ageMs }) => announcements.isNew(by, hash, { nowMs, ageMs }))
         .map(({ hash, ageMs }) => ({ hash, atMs: nowMs - ageMs, by }))
-      if (news.length === 0) return
-      metrics.pendingTransactions.add(news.length)
-      kept.push(...news)
-      end += news.length
+      if (announced.length === 0) return
+      metrics.pendingTransactions.add(announced.length)
+      kept.push(...announced)
+      end += announced.length
       if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // trim rarely, because it copies the array
-      for (const onNews of wanting) onNews(news)
+      for (const onAnnounced of subscribers) onAnnounced(announced)
     },
     linked(link) {
       if (masters.has(link)) return
       masters.set(link, false)
-      if (wanting.size > 0) link.wantPending(true)
+      if (subscribers.size > 0) link.wantPending(true)
     },
     lost(link) {
       masters.delete(link)

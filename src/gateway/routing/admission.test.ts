@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { type Admitted, BODY_BYTES_MAX, createAdmission } from './admission.ts'
+import { type AdmissionRequest, BODY_BYTES_MAX, createAdmission } from './admission.ts'
 
 function rig(inFlightMax: number, queuedMax: number) {
   const clock = createVirtualClock()
   const admission = createAdmission({ inFlightMax, queuedMax }, clock)
-  const running: Admitted[] = []
+  const running: AdmissionRequest[] = []
   const enter = (client: number, bodyBytes = 100) => {
     const request = {
       bodyBytes,
       untilMs: clock.nowMs() + 1_000,
-      asker: { client, signal: new AbortController().signal },
+      caller: { client, signal: new AbortController().signal },
     }
-    const entered = admission.enter(request)
+    const entered = admission.acquire(request)
     if (entered === true) running.push(request)
     if (typeof entered === 'boolean') return entered ? 'runs' : 'refused'
     void entered.then((hasEntered) => hasEntered && running.push(request))
@@ -40,11 +40,11 @@ test('a flooding caller neither fills the admission queue nor delays the next ca
   assert.equal(flood(1, 20).at(-1), 'refused')
   assert.equal(enter(2), 'waits')
   for (const turn of [0, 1]) {
-    admission.leave(running[turn] as Admitted)
+    admission.release(running[turn] as AdmissionRequest)
     await clock.advance(1)
   }
   assert.deepEqual(
-    running.map(({ asker }) => asker.client),
+    running.map(({ caller }) => caller.client),
     [1, 1, 2],
   )
 })
@@ -52,9 +52,9 @@ test('a flooding caller neither fills the admission queue nor delays the next ca
 test('admission releases all capacity of finished and abandoned requests', async () => {
   const { admission, clock, running, flood } = rig(20, 20)
   const first = flood(1, 50)
-  for (const request of running.splice(5)) admission.leave(request)
+  for (const request of running.splice(5)) admission.release(request)
   await clock.advance(2_000)
-  for (const request of running.splice(0)) admission.leave(request)
+  for (const request of running.splice(0)) admission.release(request)
   assert.deepEqual([admission.inFlight(), admission.queued()], [0, 0])
   assert.deepEqual(flood(1, 50), first)
 })

@@ -4,10 +4,10 @@
  * lightly loaded gateway does no per-caller accounting. The other half and the queue use a fair-share quota
  * per caller, and queued callers are served round-robin.
  */
-import { ClientQueue } from '#lib/fairness/client-queue.ts'
-import { type ClientKey, Room } from '#lib/fairness/room.ts'
+import { RoundRobinQueue } from '#lib/fairness/client-queue.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
 import { TransientMap } from '#lib/transient-map.ts'
-import type { Asker } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { largeBytes } from '#rpc/gate.ts'
 
@@ -22,21 +22,21 @@ export interface Admission {
    * Acquires a slot, waiting in the queue if necessary. Returns false if there is no capacity, or if the
    * caller disconnects or the request times out first.
    */
-  enter(request: Admitted): boolean | Promise<boolean>
+  acquire(request: AdmissionRequest): boolean | Promise<boolean>
   /** Releases a slot. Call it once for each admitted request. */
-  leave(request: Admitted): void
+  release(request: AdmissionRequest): void
   inFlight(): number
   queued(): number
 }
 
-export interface Admitted {
+export interface AdmissionRequest {
   readonly bodyBytes: number
   readonly untilMs: number
-  readonly asker: Asker
+  readonly caller: Caller
 }
 
-interface Waiting {
-  readonly request: Admitted
+interface QueuedRequest {
+  readonly request: AdmissionRequest
   readonly resolve: (hasEntered: boolean) => void
 }
 
@@ -45,32 +45,32 @@ export function createAdmission(
   clock: Clock,
 ): Admission {
   const openMax = Math.floor(limits.inFlightMax / 2)
-  const shares = new Room(limits.inFlightMax - openMax)
-  const queueShares = new Room(limits.queuedMax)
-  const queue = new ClientQueue<Waiting>()
+  const shares = new FairShareQuota(limits.inFlightMax - openMax)
+  const queueShares = new FairShareQuota(limits.queuedMax)
+  const queue = new RoundRobinQueue<QueuedRequest>()
   /** The requests that hold a slot of `shares`. */
-  const sharing = new TransientMap<Admitted, true>()
-  const hasShare = (client: ClientKey): boolean => shares.admits(client)
+  const sharing = new TransientMap<AdmissionRequest, true>()
+  const hasShare = (client: CallerKey): boolean => shares.admits(client)
   let open = 0
   let bytes = 0
 
-  const share = (request: Admitted): void => {
-    shares.enter(request.asker.client)
+  const share = (request: AdmissionRequest): void => {
+    shares.acquire(request.caller.client)
     sharing.set(request, true)
   }
 
-  const endWait = ({ request, resolve }: Waiting, hasEntered: boolean): void => {
-    queueShares.leave(request.asker.client)
+  const endWait = ({ request, resolve }: QueuedRequest, hasEntered: boolean): void => {
+    queueShares.release(request.caller.client)
     if (!hasEntered) bytes -= largeBytes(request.bodyBytes)
     resolve(hasEntered)
   }
 
-  const leave = (request: Admitted): void => {
+  const release = (request: AdmissionRequest): void => {
     bytes -= largeBytes(request.bodyBytes)
     const isShared = sharing.size > 0 && sharing.has(request)
     if (isShared) {
       sharing.delete(request)
-      shares.leave(request.asker.client)
+      shares.release(request.caller.client)
     } else open--
     const next = queue.size === 0 ? undefined : queue.take(isShared ? hasShare : undefined)
     if (next === undefined) return
@@ -80,14 +80,14 @@ export function createAdmission(
   }
 
   /** Queues a request. Resolves to true when it is admitted, and to false if it is aborted or times out. */
-  const turn = async (request: Admitted): Promise<boolean> => {
-    const { signal, client } = request.asker
+  const waitInQueue = async (request: AdmissionRequest): Promise<boolean> => {
+    const { signal, client } = request.caller
     const { promise, resolve } = Promise.withResolvers<boolean>()
     const waiting = { request, resolve }
     const stop = (): void => {
       if (queue.delete(client, waiting)) endWait(waiting, false)
     }
-    queueShares.enter(client)
+    queueShares.acquire(client)
     queue.add(client, waiting)
     const timer = clock.after(request.untilMs - clock.nowMs(), stop)
     signal.addEventListener('abort', stop)
@@ -103,15 +103,15 @@ export function createAdmission(
   return {
     inFlight: () => open + sharing.size,
     queued: () => queue.size,
-    leave,
-    enter(request) {
+    release,
+    acquire(request) {
       const more = largeBytes(request.bodyBytes)
       if (bytes + more > BODY_BYTES_MAX) return false
-      const { client } = request.asker
+      const { client } = request.caller
       const mustWait = open >= openMax && !hasShare(client)
       if (mustWait && !queueShares.admits(client)) return false
       bytes += more
-      if (mustWait) return turn(request)
+      if (mustWait) return waitInQueue(request)
       if (open < openMax) open++
       else share(request)
       return true

@@ -5,12 +5,12 @@
  * load of a cluster that is slow everywhere.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Asker, Outcome } from '#link/requests.ts'
+import type { Caller, Outcome } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { type Balancer, type Holder, loadOf } from './balancer.ts'
-import type { Needs } from './needs.ts'
+import type { Requirements } from './needs.ts'
 
 /** Share of light reads that may be hedged, after a burst of 100. */
 const HEDGED_PERCENT_MAX = 5
@@ -19,16 +19,16 @@ const HEDGED_BYTES_MAX = 4_096
 const HEDGE_PRICE = 100
 const CREDIT_MAX = 100 * HEDGE_PRICE
 
-export interface Errand {
+export interface ReplicaRequest {
   readonly body: Uint8Array
-  readonly needs: Needs
-  readonly asker: Asker
+  readonly needs: Requirements
+  readonly caller: Caller
   readonly untilMs: number
 }
 
 export interface Attempt {
   readonly head: HeadContext
-  readonly errand: Errand
+  readonly request: ReplicaRequest
   /** The holder that `outcome` comes from. It changes when a hedge wins. */
   holder: Holder
   readonly outcome: Promise<Outcome>
@@ -46,7 +46,7 @@ interface Hedge {
   readonly cancel: (taken: Outcome) => void
 }
 
-export interface AttemptParts {
+export interface AttemptDeps {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly log?: Logger
@@ -54,56 +54,56 @@ export interface AttemptParts {
 
 export class Attempts {
   readonly #balancer: Balancer
-  readonly #parts: AttemptParts
+  readonly #deps: AttemptDeps
   #credit = CREDIT_MAX
 
-  constructor(balancer: Balancer, parts: AttemptParts) {
+  constructor(balancer: Balancer, deps: AttemptDeps) {
     this.#balancer = balancer
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /** Starts an attempt. Its outcome must be passed to `end`. */
   begin(
-    errand: Errand,
+    request: ReplicaRequest,
     { holder, head }: Pick<Attempt, 'holder' | 'head'>,
     how: 'hedged' | 'alone',
   ): Attempt {
-    const { body, needs, asker, untilMs } = errand
-    asker.explain?.(this.#describe(holder, needs))
-    const deadlineMs = untilMs - this.#parts.clock.nowMs()
+    const { body, needs, caller, untilMs } = request
+    caller.explain?.(this.#describe(holder, needs))
+    const deadlineMs = untilMs - this.#deps.clock.nowMs()
     const isHedged = how === 'hedged' && needs.lane === 'light' && body.length <= HEDGED_BYTES_MAX
     if (isHedged && this.#credit < CREDIT_MAX) this.#credit += HEDGED_PERCENT_MAX
     if (needs.lane === 'heavy') holder.heavy++
     const onSlow = isHedged ? (end: (outcome: Outcome) => void) => this.#hedge(attempt, end) : undefined
     // After a pause of the process, the request's deadline may have passed long ago.
-    const outcome = deadlineMs > 0 ? holder.link.ask({ head, body, deadlineMs, onSlow }, asker) : LATE
-    const attempt: Attempt = { head, errand, holder, outcome, hedge: undefined }
+    const outcome = deadlineMs > 0 ? holder.link.request({ head, body, deadlineMs, onSlow }, caller) : LATE
+    const attempt: Attempt = { head, request, holder, outcome, hedge: undefined }
     return attempt
   }
 
-  end({ holder, errand, hedge }: Attempt, outcome: Outcome): void {
-    if (errand.needs.lane === 'heavy') holder.heavy--
+  end({ holder, request, hedge }: Attempt, outcome: Outcome): void {
+    if (request.needs.lane === 'heavy') holder.heavy--
     if (outcome.kind === 'answer') {
       hedge?.cancel(outcome)
       return holder.breaker.succeeded()
     }
     const why = outcome.kind === 'refused' ? outcome.why : outcome.kind
-    errand.asker.explain?.(`${holder.link.member.name}: ${why}`)
-    if (why === 'failed' || why === 'silent') this.#blame(holder)
+    request.caller.explain?.(`${holder.link.member.name}: ${why}`)
+    if (why === 'failed' || why === 'silent') this.#recordFailure(holder)
   }
 
   #hedge(first: Attempt, end: (outcome: Outcome) => void): void {
-    const { errand, head, holder: slow } = first
+    const { request, head, holder: slow } = first
     if (this.#credit < HEDGE_PRICE) return
-    const holder = this.#balancer.pick(errand.needs, ({ group }) => group !== slow.link.group)
+    const holder = this.#balancer.pick(request.needs, ({ group }) => group !== slow.link.group)
     if (holder === undefined) return
     this.#credit -= HEDGE_PRICE
-    this.#parts.metrics.hedgedRequests.add(1)
-    const { client, traceparent, explain, isShared } = errand.asker
+    this.#deps.metrics.hedgedRequests.add(1)
+    const { client, traceparent, explain, isShared } = request.caller
     explain?.(`${slow.link.member.name}: slow`)
     const over = new AbortController()
-    const asker = { signal: over.signal, client, traceparent, explain, isShared }
-    const attempt = this.begin({ ...errand, asker }, { holder, head }, 'alone')
+    const caller = { signal: over.signal, client, traceparent, explain, isShared }
+    const attempt = this.begin({ ...request, caller }, { holder, head }, 'alone')
     const cancel = (taken: Outcome): void => {
       over.abort()
       void attempt.outcome.then((outcome) => outcome === taken || discard(outcome))
@@ -112,17 +112,17 @@ export class Attempts {
     void Promise.race([first.outcome.then(() => undefined), attempt.outcome]).then((won) => {
       if (
         won?.kind !== 'answer' ||
-        won.answer.items.some(({ kind }) => kind === 'forward' || kind === 'retry')
+        won.response.items.some(({ kind }) => kind === 'forward' || kind === 'retry')
       )
         return
-      this.#blame(slow)
+      this.#recordFailure(slow)
       first.holder = holder
       end(won)
     })
   }
 
-  #blame({ breaker, link }: Holder): void {
-    const { clock, metrics, log } = this.#parts
+  #recordFailure({ breaker, link }: Holder): void {
+    const { clock, metrics, log } = this.#deps
     if (!breaker.failed(clock.nowMs())) return
     metrics.circuitBreakerTrips.add(1, { target: 'replica' })
     log?.warn('circuit breaker opened: replica is failing or slow and receives only probes', {
@@ -130,7 +130,7 @@ export class Attempts {
     })
   }
 
-  #describe(holder: Holder, { part, lane }: Needs): string {
+  #describe(holder: Holder, { part, lane }: Requirements): string {
     const able = this.#balancer.holding(part)
     const open = able.filter(({ breaker }) => breaker.isOpen).length
     const choice = `holders ${able.length}, open breakers ${open}, its load ${loadOf(holder, lane)}`
@@ -140,7 +140,7 @@ export class Attempts {
 
 /** Cancels an unused streamed response, which would otherwise keep its slot on the link. */
 function discard(outcome: Outcome): void {
-  const item = outcome.kind === 'answer' ? outcome.answer.items[0] : undefined
+  const item = outcome.kind === 'answer' ? outcome.response.items[0] : undefined
   if (item?.kind === 'streamed') item.stream.cancel()
 }
 

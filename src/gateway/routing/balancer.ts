@@ -7,34 +7,34 @@
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { Link } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
-import { Breaker } from './breaker.ts'
+import { CircuitBreaker } from './breaker.ts'
 import type { Links } from './links.ts'
-import type { Needs } from './needs.ts'
+import type { Requirements } from './needs.ts'
 
 /** One stream to a replica, with this gateway's circuit breaker and load count for it. */
 export interface Holder {
   readonly link: Link
-  readonly breaker: Breaker
+  readonly breaker: CircuitBreaker
   /** Number of heavy bodies that this gateway has in flight on the stream. */
   heavy: number
 }
 
-export interface BalancerParts {
+export interface BalancerDeps {
   readonly head: { holders(): readonly string[] }
   readonly links: Pick<Links, 'get'>
   readonly clock: Clock
 }
 
 export class Balancer {
-  readonly #parts: BalancerParts
+  readonly #deps: BalancerDeps
   readonly #known = new WeakMap<Link, Holder>()
   /** Cache, derived from `#addresses`. */
   readonly #byPart = new Map<NeededPart, readonly Holder[]>()
   #addresses: readonly string[] = []
   #turn = 0
 
-  constructor(parts: BalancerParts) {
-    this.#parts = parts
+  constructor(deps: BalancerDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -42,7 +42,7 @@ export class Balancer {
    *
    * @param fits an additional filter on the holders
    */
-  pick({ part, lane }: Needs, fits?: (link: Link) => boolean): Holder | undefined {
+  pick({ part, lane }: Requirements, fits?: (link: Link) => boolean): Holder | undefined {
     const all = this.holding(part)
     const able = fits === undefined ? all : all.filter(({ link }) => fits(link))
     // Replicas that each store one part share such a body (referral.ts). The index goes first, because it can
@@ -51,13 +51,13 @@ export class Balancer {
       return this.pick({ part: 'index', lane }, fits) ?? this.pick({ part: 'state', lane }, fits)
     if (able.length === 0) return undefined
     const chosen = this.#ofTwo(able, lane)
-    if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#parts.clock.nowMs())) return chosen
+    if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#deps.clock.nowMs())) return chosen
     const closed = able.filter(({ breaker }) => !breaker.isOpen)
     return closed.length === 0 ? chosen : this.#ofTwo(closed, lane)
   }
 
   holding(part: NeededPart): readonly Holder[] {
-    const addresses = this.#parts.head.holders()
+    const addresses = this.#deps.head.holders()
     if (addresses !== this.#addresses) this.#byPart.clear()
     this.#addresses = addresses
     return this.#byPart.get(part) ?? this.#list(part)
@@ -65,9 +65,9 @@ export class Balancer {
 
   #list(part: NeededPart): readonly Holder[] {
     const holders = this.#addresses.flatMap((address) => {
-      const link = this.#parts.links.get(address)
+      const link = this.#deps.links.get(address)
       if (link === undefined || !covers(link.member.holds ?? 'all', part)) return []
-      const holder = this.#known.get(link) ?? { link, breaker: new Breaker(), heavy: 0 }
+      const holder = this.#known.get(link) ?? { link, breaker: new CircuitBreaker(), heavy: 0 }
       this.#known.set(link, holder)
       return holder
     })
@@ -79,7 +79,7 @@ export class Balancer {
    * Picks the less loaded of two holders. The first candidate is chosen round-robin, so that idle holders
    * take turns, and the second by Fibonacci hashing.
    */
-  #ofTwo(holders: readonly Holder[], lane: Needs['lane']): Holder {
+  #ofTwo(holders: readonly Holder[], lane: Requirements['lane']): Holder {
     const { length } = holders
     if (length === 1) return holders[0] as Holder
     const turn = (this.#turn = (this.#turn + 1) & 0xfffffff)
@@ -94,8 +94,8 @@ export class Balancer {
  * Estimates a holder's load. Heavy calls run in compute threads, so they do not count for light reads. For
  * heavy calls, the load that the replica reports from all gateways is added.
  */
-export function loadOf({ link, heavy }: Holder, lane: Needs['lane']): number {
+export function loadOf({ link, heavy }: Holder, lane: Requirements['lane']): number {
   if (lane === 'light') return link.inFlight() - heavy
-  const status = link.heard()?.status
+  const status = link.lastStatus()?.status
   return link.inFlight() + (status?.kind === 'status' ? status.inFlight : 0)
 }

@@ -10,7 +10,7 @@ const FAILURES_MAX = routingLimits.breakerFailuresMax.value
 export const BACKOFF_MAX_MS = 8_000
 const PAUSE_MS_FIRST = 1_000
 
-export class Breaker {
+export class CircuitBreaker {
   #failures = 0
   #pauseMs = 0
   #probeAtMs = 0

@@ -1,10 +1,10 @@
 /** Limits of a gateway's hedging, circuit breakers and upstreams. */
 import type { LimitTable } from '#lib/limit.ts'
-import { PATIENCE_MS } from '#link/requests.ts'
+import { SLOW_REQUEST_MS } from '#link/requests.ts'
 
 export const routingLimits = {
   hedgeDelayMs: {
-    value: PATIENCE_MS,
+    value: SLOW_REQUEST_MS,
     unit: 'ms',
     what: 'response time of a replica for a light read',
     over: 'the read is also sent to a second replica, and the first response wins',

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { createChunks } from '#lib/chunks.ts'
+import { createBufferPool } from '#lib/chunks.ts'
 import { createDirectory } from '#link/directory.ts'
 import { silent } from '#io/logger.ts'
 import { collectBody } from '#io/net/http.ts'
@@ -19,15 +19,15 @@ function rig(replica: readonly string[]) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const scope = openScope('test')
-  const open = (parts: Partial<Parameters<typeof openLinks>[1]> = {}) =>
+  const open = (deps: Partial<Parameters<typeof openLinks>[1]> = {}) =>
     openLinks(
       { gateway: 'test', secret: SECRET },
       {
         ...{ transport, clock, log: silent, directory: createDirectory({ replica, master: [] }) },
         random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
-        chunks: createChunks(CHUNK_BYTES, 1),
+        chunks: createBufferPool(CHUNK_BYTES, 1),
         ...{ onStatus() {}, onFeedEnd() {}, onLost() {} },
-        ...parts,
+        ...deps,
       },
       scope,
     )
@@ -86,14 +86,14 @@ test('a draining replica finishes a large response', async () => {
     next: async () => (left-- > 0 ? [new Uint8Array(100_000)] : undefined),
     cancel() {},
   }
-  replica.answer = () => ({ batch: false, items: [{ kind: 'streamed', stream }] })
+  replica.respond = () => ({ batch: false, items: [{ kind: 'streamed', stream }] })
   const links = open()
   await clock.advance(50)
   const request = { head: headAt(1), body: new Uint8Array(2), deadlineMs: 100 }
-  const asked = links.get('r:1')?.ask(request, new AbortController())
+  const asked = links.get('r:1')?.request(request, new AbortController())
   await clock.advance(10)
   const outcome = await asked
-  const item = outcome?.kind === 'answer' ? outcome.answer.items[0] : undefined
+  const item = outcome?.kind === 'answer' ? outcome.response.items[0] : undefined
   assert.ok(item?.kind === 'streamed')
   replica.port.drain()
   await clock.advance(2_000)

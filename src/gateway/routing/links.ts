@@ -8,10 +8,10 @@
  * rejected, because their feed positions are meaningless here. Only the gateways of a group accept several
  * feeds of one chain. A replica is also rejected if it differs in an option that affects its head.
  */
-import type { Chunks } from '#lib/chunks.ts'
+import type { BufferPool } from '#lib/chunks.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Link, type LinkEvents, openLink } from '#link/client.ts'
-import { firstOf } from '#lib/abort.ts'
+import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Directory, MemberRole } from '#link/directory.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
@@ -32,7 +32,7 @@ const PAUSE_MS_MAX = 1_000
  * About ten seconds of failures with exponential backoff. A member's first start on a busy machine takes up
  * to eight.
  */
-const TOLD_AFTER_FAILURES = 15
+const WARN_AFTER_FAILURES = 15
 
 export interface Links {
   /** Returns the link to this address, if it is connected. */
@@ -59,14 +59,14 @@ export function feedOf({ cluster, generation }: Identity): string {
 
 export type Identity = Pick<Member, 'cluster' | 'chainId' | 'genesisHash' | 'generation'>
 
-export interface LinksParts extends Omit<LinkEvents, 'onOpen'> {
+export interface LinksDeps extends Omit<LinkEvents, 'onOpen'> {
   readonly directory: Directory
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   /** Buffer pool for collecting responses. */
-  readonly chunks: Chunks
+  readonly chunks: BufferPool
   readonly memory?: MemoryGuard
   readonly onLost: (link: Link) => void
 }
@@ -87,7 +87,7 @@ export function openLinks(
     readonly secret: string | undefined
     readonly feeds?: 'one' | 'several'
   },
-  parts: LinksParts,
+  deps: LinksDeps,
   scope: Scope,
 ): Links {
   const links = new Map<string, Link>()
@@ -100,7 +100,7 @@ export function openLinks(
   }
   const members: Record<MemberRole, readonly string[]> = { replica: [], master: [] }
   /** The identity from each member's last handshake, by address. */
-  const greeted = new Map<string, Member>()
+  const knownMembers = new Map<string, Member>()
   const isOneFeed = options.feeds !== 'several'
   let identity: Identity | undefined
 
@@ -115,7 +115,7 @@ export function openLinks(
       const leave = new AbortController()
       kept.push(leave)
       const stream = { role, group, address, left: leave.signal }
-      scope.spawn(`link to ${address}`, (signal) => keep(stream, signal))
+      scope.spawn(`link to ${address}`, (signal) => keepConnected(stream, signal))
     }
   }
   const follow = (role: MemberRole, next: readonly string[]): void => {
@@ -124,7 +124,7 @@ export function openLinks(
     for (const address of before) {
       if (next.includes(address)) continue
       keepStreams(role, address, 0)
-      greeted.delete(address)
+      knownMembers.delete(address)
     }
     for (const address of next) if (!before.includes(address)) keepStreams(role, address, 1)
   }
@@ -140,8 +140,8 @@ export function openLinks(
     if (left.aborted) return // the address may have another stream already
     identity = ours
     links.set(link.address, link)
-    greeted.set(link.group, link.member)
-    parts.log.info(`connected to ${role}`, { address: link.address, name: link.member.name })
+    knownMembers.set(link.group, link.member)
+    deps.log.info(`connected to ${role}`, { address: link.address, name: link.member.name })
     if (link.address === link.group) keepStreams(role, link.group, link.member.streams)
   }
 
@@ -150,9 +150,9 @@ export function openLinks(
    *
    * @throws Fault if it could not be opened
    */
-  const live = async (stream: Stream, signal: AbortSignal): Promise<void> => {
+  const runStream = async (stream: Stream, signal: AbortSignal): Promise<void> => {
     const { role, address, group, left } = stream
-    const connection = await parts.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
+    const connection = await deps.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
     // No listener was attached if the abort happened while connecting.
     if (signal.aborted || left.aborted) return connection.close()
     const close = (): void => connection.close()
@@ -173,11 +173,11 @@ export function openLinks(
           secret: options.secret,
         },
         {
-          ...parts,
+          ...deps,
           onOpen: (opened) => accept(opened, stream),
           onStatus(from, status) {
             if (links.get(address) !== from) return // it is retired
-            parts.onStatus(from, status)
+            deps.onStatus(from, status)
             if (status.phase === 'draining') leave()
           },
         },
@@ -186,7 +186,7 @@ export function openLinks(
       retired = cause === 'over'
       if (retired) void retire(link, close, signal)
       else if (!signal.aborted)
-        parts.log.warn(`lost connection to ${role}`, {
+        deps.log.warn(`lost connection to ${role}`, {
           address,
           name: link.member.name,
           cause: cause === undefined ? 'connection closed' : messageOf(cause),
@@ -199,7 +199,7 @@ export function openLinks(
       }
       if (link !== undefined && links.get(address) === link) {
         links.delete(address)
-        parts.onLost(link)
+        deps.onLost(link)
       }
     }
   }
@@ -209,47 +209,47 @@ export function openLinks(
    * elsewhere.
    */
   const retire = async (link: Link, close: () => void, signal: AbortSignal): Promise<void> => {
-    parts.log.info('member is draining or has left, removed from routing', { address: link.address })
-    const untilMs = parts.clock.nowMs() + DRAIN_TIMEOUT_MS
-    while (link.inFlight() > 0 && parts.clock.nowMs() < untilMs && !signal.aborted)
-      await Promise.race([link.ended, parts.clock.sleep(PAUSE_MS_MAX, signal).catch(() => {})])
+    deps.log.info('member is draining or has left, removed from routing', { address: link.address })
+    const untilMs = deps.clock.nowMs() + DRAIN_TIMEOUT_MS
+    while (link.inFlight() > 0 && deps.clock.nowMs() < untilMs && !signal.aborted)
+      await Promise.race([link.ended, deps.clock.sleep(PAUSE_MS_MAX, signal).catch(() => {})])
     signal.removeEventListener('abort', close)
     close()
   }
 
-  const keep = async (stream: Stream, signal: AbortSignal): Promise<void> => {
+  const keepConnected = async (stream: Stream, signal: AbortSignal): Promise<void> => {
     const { role, address } = stream
-    const over = firstOf(signal, stream.left)
+    const over = anySignal(signal, stream.left)
     let pauseMs = PAUSE_MS_FIRST
-    let told = ''
+    let lastError = ''
     let failures = 0
     while (!over.aborted) {
-      const sinceMs = parts.clock.nowMs()
+      const sinceMs = deps.clock.nowMs()
       try {
-        await live(stream, signal)
-        const hasHeld = parts.clock.nowMs() - sinceMs > PAUSE_MS_MAX
+        await runStream(stream, signal)
+        const hasHeld = deps.clock.nowMs() - sinceMs > PAUSE_MS_MAX
         pauseMs = hasHeld ? PAUSE_MS_FIRST : Math.min(PAUSE_MS_MAX, 2 * pauseMs)
-        told = ''
+        lastError = ''
         failures = 0
-      } catch (thrown) {
-        if (!(thrown instanceof Fault)) throw thrown
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
         failures++
-        const isWrong = /^(gateway|door)\//.test(thrown.code)
-        if (isWrong && thrown.message !== told)
-          parts.log.error(`${role} rejected`, { address, error: thrown.message })
+        const isWrong = /^(gateway|door)\//.test(error.code)
+        if (isWrong && error.message !== lastError)
+          deps.log.error(`${role} rejected`, { address, error: error.message })
         // The processes of a cluster start in any order, so log only a persistent failure, and only once.
-        if (!isWrong && failures === TOLD_AFTER_FAILURES)
-          parts.log.warn(`cannot connect to ${role}`, { address, error: thrown.message })
-        told = thrown.message
+        if (!isWrong && failures === WARN_AFTER_FAILURES)
+          deps.log.warn(`cannot connect to ${role}`, { address, error: error.message })
+        lastError = error.message
         pauseMs = Math.min(PAUSE_MS_MAX, 2 * pauseMs)
       }
       // Jitter keeps the gateways from all reconnecting to a restarted member at once.
-      await parts.clock.sleep(pauseMs * (0.5 + parts.random.unit()), over).catch(() => {}) // aborted: the loop ends
+      await deps.clock.sleep(pauseMs * (0.5 + deps.random.unit()), over).catch(() => {}) // aborted: the loop ends
     }
   }
 
   for (const role of ['replica', 'master'] as const)
-    scope.defer(parts.directory.watch(role, (addresses) => follow(role, addresses)))
+    scope.defer(deps.directory.watch(role, (addresses) => follow(role, addresses)))
   const whole: Omit<Links, 'within'> = {
     get: (address) => links.get(address),
     all: (role) =>
@@ -259,23 +259,23 @@ export function openLinks(
         )
         .filter(({ member }) => member.role === role),
     members: (role) => members[role],
-    nameOf: (address) => greeted.get(address)?.name ?? address,
+    nameOf: (address) => knownMembers.get(address)?.name ?? address,
     identity: () => identity,
   }
-  return { ...whole, within: (feed) => within(whole, greeted, feed) }
+  return { ...whole, within: (feed) => within(whole, knownMembers, feed) }
 }
 
 function within(
   whole: Omit<Links, 'within'>,
-  greeted: ReadonlyMap<string, Member>,
+  knownMembers: ReadonlyMap<string, Member>,
   feed: string,
 ): typeof whole {
   const fits = (member: Member | undefined): boolean => member === undefined || feedOf(member) === feed
   return {
     ...whole,
     all: (role) => whole.all(role).filter(({ member }) => fits(member)),
-    members: (role) => whole.members(role).filter((address) => fits(greeted.get(address))),
-    identity: () => [...greeted.values()].find(fits),
+    members: (role) => whole.members(role).filter((address) => fits(knownMembers.get(address))),
+    identity: () => [...knownMembers.values()].find(fits),
   }
 }
 

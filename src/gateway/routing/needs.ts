@@ -6,19 +6,19 @@ import { type NeededPart, unionOf } from '#chain/part.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
 
-export interface Needs {
+export interface Requirements {
   readonly part: NeededPart
   /** In a `light` body, each call touches at most one block or account. */
   readonly lane: 'light' | 'heavy'
 }
 
 /** The requirements of the gateway's internal reads of blocks, receipts and logs. */
-export const BLOCK_READS: Needs = { part: 'index', lane: 'heavy' }
+export const BLOCK_READS: Requirements = { part: 'index', lane: 'heavy' }
 
-export function needsOf(method: string): Needs {
-  return { part: partReadBy(method), lane: methodOf(method)?.lane === 'light' ? 'light' : 'heavy' }
+export function requirementsOf(method: string): Requirements {
+  return { part: partReadBy(method), lane: methodOf(method)?.costClass === 'light' ? 'light' : 'heavy' }
 }
 
-export function joinNeeds(a: Needs, b: Needs): Needs {
+export function mergeRequirements(a: Requirements, b: Requirements): Requirements {
   return a === b ? a : { part: unionOf(a.part, b.part), lane: a.lane === 'heavy' ? a.lane : b.lane }
 }

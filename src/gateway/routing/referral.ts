@@ -8,7 +8,7 @@
 import { covers, type NeededPart } from '#chain/part.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
-import type { Answer, AnswerItem } from '#rpc/answer.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/answer.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText } from '#rpc/errors.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
@@ -20,8 +20,8 @@ const REFERRALS_MAX = 3
 const PRUNING_SKEW_BLOCKS = 8
 const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])
 
-export interface Answered {
-  readonly answer: Answer
+export interface ReplicaResponse {
+  readonly answer: RpcResponse
   /** The replica that responded. If several did, the one that searched the most blocks. */
   readonly from: Link
 }
@@ -30,13 +30,13 @@ export interface Answered {
  * Sends a body to a holder that satisfies `fits`. Resolves to `none` if there is no such replica, and to
  * `unreachable` if there is one but it did not respond.
  */
-export type AskFitting = (
+export type QueryMatchingReplica = (
   body: Uint8Array,
   fits: (link: Link) => boolean,
-) => Promise<Answered | 'none' | 'unreachable'>
+) => Promise<ReplicaResponse | 'none' | 'unreachable'>
 
 /** A call that has no response yet. */
-interface Open {
+interface UnservedCall {
   readonly index: number
   readonly call: Call
   readonly part: NeededPart
@@ -44,25 +44,29 @@ interface Open {
   by: Link
 }
 
-export async function refer(body: Uint8Array, first: Answered, ask: AskFitting): Promise<Answered> {
+export async function refer(
+  body: Uint8Array,
+  first: ReplicaResponse,
+  query: QueryMatchingReplica,
+): Promise<ReplicaResponse> {
   const { batch } = first.answer
   const items = [...first.answer.items]
   let open = openCalls(body, first)
   let { from } = first
   for (let round = 0; round < REFERRALS_MAX && open.length > 0; round++) {
     const texts = open.map(({ call }) => call.requestText).join()
-    const next = await ask(utf8(batch ? `[${texts}]` : texts), (link) =>
-      open.some((one) => mayKnowMore(link, one)),
+    const next = await query(utf8(batch ? `[${texts}]` : texts), (link) =>
+      open.some((one) => mayHaveMore(link, one)),
     )
     if (next === 'unreachable')
       for (const { index, call } of open) items[index] = toRetry(items[index] as Referred, call)
     if (typeof next === 'string' || next.answer.items.length !== open.length) break
     for (const [i, one] of open.entries()) {
-      if (!covers(reachOf(next.from).holds, one.part)) continue
-      items[one.index] = next.answer.items[i] as AnswerItem
+      if (!covers(coverageOf(next.from).holds, one.part)) continue
+      items[one.index] = next.answer.items[i] as ResponseItem
       one.by = next.from
     }
-    if (reachOf(next.from).chainFrom < reachOf(from).chainFrom) from = next.from
+    if (coverageOf(next.from).chainFrom < coverageOf(from).chainFrom) from = next.from
     open = open.filter(({ index }) => items[index]?.kind === 'forward')
   }
   // Do not forward these calls to a master: no replica has checked them against the served chain, and the
@@ -72,7 +76,7 @@ export async function refer(body: Uint8Array, first: Answered, ask: AskFitting):
   return { answer: { ...first.answer, items }, from }
 }
 
-type Referred = AnswerItem & { kind: 'forward' }
+type Referred = ResponseItem & { kind: 'forward' }
 
 /**
  * Makes the fallback error of a call retryable. An execution client may still serve it, but if that lacks the
@@ -87,7 +91,7 @@ function toRetry({ request }: Referred, { idText }: Call): Referred {
   }
 }
 
-function openCalls(body: Uint8Array, { answer, from }: Answered): Open[] {
+function openCalls(body: Uint8Array, { answer, from }: ReplicaResponse): UnservedCall[] {
   const read = readBody(body)
   return (read.kind === 'calls' ? read.items : []).flatMap((item, index) =>
     item.kind === 'call' && answer.items[index]?.kind === 'forward'
@@ -96,12 +100,12 @@ function openCalls(body: Uint8Array, { answer, from }: Answered): Open[] {
   )
 }
 
-function lacksItsPart({ by, part }: Open): boolean {
-  return part !== 'all' && !covers(reachOf(by).holds, part)
+function lacksItsPart({ by, part }: UnservedCall): boolean {
+  return part !== 'all' && !covers(coverageOf(by).holds, part)
 }
 
-function mayKnowMore(link: Link, { call, part, by }: Open): boolean {
-  const [other, own] = [reachOf(link), reachOf(by)]
+function mayHaveMore(link: Link, { call, part, by }: UnservedCall): boolean {
+  const [other, own] = [coverageOf(link), coverageOf(by)]
   if (link.group === by.group || !covers(other.holds, part)) return false
   if (!covers(own.holds, part)) return true
   const block = oldestBlockOf(call)
@@ -117,14 +121,14 @@ function mayKnowMore(link: Link, { call, part, by }: Open): boolean {
   )
 }
 
-function reachOf({ member: { holds = 'all', keepsTrie = false }, heard }: Link) {
-  const said = heard()?.status
-  const status = said?.kind === 'status' ? said : undefined
-  const isCopied = status?.fills?.some(({ what, permille }) => what === 'state' && permille === 1_000)
+function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }: Link) {
+  const reported = lastStatus()?.status
+  const status = reported?.kind === 'status' ? reported : undefined
+  const isStateSynced = status?.fills?.some(({ what, permille }) => what === 'state' && permille === 1_000)
   return {
     holds,
     keepsTrie,
-    isWhole: status?.hasHoles !== true || isCopied === true,
+    isWhole: status?.hasPartialState !== true || isStateSynced === true,
     historyFrom: status?.historyFrom ?? Infinity,
     chainFrom: holds === 'state' ? Infinity : (status?.olderFrom ?? status?.chainFrom ?? Infinity),
   }
@@ -135,11 +139,11 @@ function reachOf({ member: { holds = 'all', keepsTrie = false }, heard }: Link) 
  * instead of a number.
  */
 function oldestBlockOf({ method, params }: Call): number | 'pending' | undefined {
-  const place = methodOf(method)?.block
-  if (place === undefined || !Array.isArray(params) || method === 'eth_feeHistory') return undefined
-  const given = params[place.index] ?? 'latest'
-  const word: unknown = given.fromBlock ?? given.blockNumber ?? given
-  if (word === 'pending') return word
-  if (word === 'latest') return Infinity
-  return typeof word === 'string' && /^0x[\da-f]{1,13}$/i.test(word) ? Number(word) : undefined
+  const blockParam = methodOf(method)?.block
+  if (blockParam === undefined || !Array.isArray(params) || method === 'eth_feeHistory') return undefined
+  const given = params[blockParam.index] ?? 'latest'
+  const selector: unknown = given.fromBlock ?? given.blockNumber ?? given
+  if (selector === 'pending') return selector
+  if (selector === 'latest') return Infinity
+  return typeof selector === 'string' && /^0x[\da-f]{1,13}$/i.test(selector) ? Number(selector) : undefined
 }

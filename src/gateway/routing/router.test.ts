@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { mock, test } from 'node:test'
 import '#test/support/core.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { createChunks } from '#lib/chunks.ts'
+import { createBufferPool } from '#lib/chunks.ts'
 import type { Link } from '#link/client.ts'
 import { createDirectory } from '#link/directory.ts'
 import { createConditions } from '#telemetry/conditions.ts'
@@ -15,8 +15,8 @@ import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createHead } from '#gateway/head/head.ts'
 import { openLinks } from './links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
-import { ownReads } from './own-reads.ts'
-import { createRouter, type Routed } from './router.ts'
+import { createInternalReader } from './own-reads.ts'
+import { createRouter, type RouteResult } from './router.ts'
 import { SECRET, block, echoHead, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
 
 const CALL = utf8('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}')
@@ -53,8 +53,8 @@ async function rig(
     log: silent,
     metrics,
     conditions: createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: metrics.condition }),
-    askFeedEnd: (address, nonce) => links.get(address)?.askFeedEnd(nonce),
-    giveUp: (address) => links.get(address)?.giveUp(),
+    requestFeedEnd: (address, nonce) => links.get(address)?.requestFeedEnd(nonce),
+    giveUp: (address) => links.get(address)?.abortRequests(),
     moved: () => {},
   })
   const directory = createDirectory({ replica: addresses, master: [] })
@@ -66,7 +66,7 @@ async function rig(
       clock,
       random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
       log: silent,
-      chunks: createChunks(CHUNK_BYTES, 16),
+      chunks: createBufferPool(CHUNK_BYTES, 16),
       onStatus(link, status) {
         if (status.kind !== 'status' || (options.hasTwoFeeds && link.member.generation === 1)) return
         const { applied, head: named, phase } = status
@@ -83,11 +83,11 @@ async function rig(
   const router = createRouter({ head, links, clock, metrics })
   await clock.advance(50)
   /** Routes a call, advances time, and returns the outcome. */
-  const ask = async ({ minBlock = 0, ms = 1, repeatable = true } = {}): Promise<Routed> => {
-    const routed = router.ask(CALL, {
+  const ask = async ({ minBlock = 0, ms = 1, repeatable = true } = {}): Promise<RouteResult> => {
+    const routed = router.route(CALL, {
       minBlock,
       untilMs: clock.nowMs() + 30_000,
-      asker: { signal: forEver },
+      caller: { signal: forEver },
       repeatable,
     })
     await clock.advance(ms)
@@ -96,16 +96,16 @@ async function rig(
   return { clock, transport, scope, replicas, addresses, directory, metrics, head, links, router, ask }
 }
 
-function answeredAt(routed: Routed): number {
+function servedAt(routed: RouteResult): number {
   assert.equal(routed.kind, 'answer')
   return routed.kind === 'answer' ? routed.head.head.number : -1
 }
 
 test('the router spreads requests over the holders of the served head', async () => {
   const { ask, replicas, scope } = await rig([5, 5])
-  for (let i = 0; i < 10; i++) assert.equal(answeredAt(await ask()), 105)
+  for (let i = 0; i < 10; i++) assert.equal(servedAt(await ask()), 105)
   assert.deepEqual(
-    replicas.map((replica) => replica.asked.length),
+    replicas.map((replica) => replica.received.length),
     [5, 5],
   )
   await scope.close()
@@ -114,10 +114,10 @@ test('the router spreads requests over the holders of the served head', async ()
 test('a repeated internal read goes to every holder, including the busiest', async () => {
   const { router, links, replicas, addresses, clock, scope } = await rig([5, 5, 5])
   mock.method(links.get(addresses[0] as string) as Link, 'inFlight', () => 9)
-  const ask = ownReads(router, { clock, timeMaxMs: 1_000, isShared: true })
+  const ask = createInternalReader(router, { clock, timeMaxMs: 1_000, isShared: true })
   for (let i = 0; i < 3; i++) await Promise.all([ask(CALL, forEver), clock.advance(1)])
   assert.deepEqual(
-    replicas.map(({ asked }) => asked.length),
+    replicas.map(({ received }) => received.length),
     [1, 1, 1],
   )
   await scope.close()
@@ -125,13 +125,14 @@ test('a repeated internal read goes to every holder, including the busiest', asy
 
 test('the router retries on another holder at the same head if a replica disconnects mid-request', async () => {
   const { ask, replicas, transport, addresses, clock, scope } = await rig([5, 5])
-  for (const replica of replicas) replica.answer = () => clock.sleep(50).then(() => echoHead(CALL, headAt(5)))
+  for (const replica of replicas)
+    replica.respond = () => clock.sleep(50).then(() => echoHead(CALL, headAt(5)))
   const all = Promise.all(Array.from({ length: 8 }, () => ask({ ms: 0 })))
   await clock.advance(10)
   transport.cut(addresses[0] as string)
   await clock.advance(200)
-  for (const routed of await all) assert.equal(answeredAt(routed), 105)
-  assert.equal(replicas[1]?.asked.length, 8)
+  for (const routed of await all) assert.equal(servedAt(routed), 105)
+  assert.equal(replicas[1]?.received.length, 8)
   await scope.close()
 })
 
@@ -140,7 +141,7 @@ test('the router abandons a hung replica after 300 ms and retries its requests e
   transport.stall(addresses[0] as string)
   const all = Promise.all([ask({ ms: 0 }), ask({ ms: 0 })])
   await clock.advance(400)
-  for (const routed of await all) assert.equal(answeredAt(routed), 105)
+  for (const routed of await all) assert.equal(servedAt(routed), 105)
   await scope.close()
 })
 
@@ -148,24 +149,24 @@ test('the router keeps waiting for the only replica while it is silent, because 
   const { ask, replicas, transport, addresses, clock, scope } = await rig([5])
   const [replica] = replicas
   assert(replica !== undefined)
-  replica.answer = () => clock.sleep(200).then(() => echoHead(CALL, headAt(5)))
+  replica.respond = () => clock.sleep(200).then(() => echoHead(CALL, headAt(5)))
   const slow = ask({ ms: 0 })
   await clock.advance(10)
   transport.stall(addresses[0] as string)
   await clock.advance(1_000)
   transport.heal(addresses[0] as string)
   await clock.advance(100)
-  assert.equal(answeredAt(await slow), 105)
-  assert.equal(replica.asked.length, 1)
+  assert.equal(servedAt(await slow), 105)
+  assert.equal(replica.received.length, 1)
   await scope.close()
 })
 
 test('the router reports overload at once if all replicas are overloaded', async () => {
   const { ask, replicas, scope } = await rig([5, 5])
-  for (const replica of replicas) replica.answer = () => ({ kind: 'overloaded' })
+  for (const replica of replicas) replica.respond = () => ({ kind: 'overloaded' })
   assert.equal((await ask({ ms: 5 })).kind, 'overloaded')
   assert.deepEqual(
-    replicas.map((replica) => replica.asked.length),
+    replicas.map((replica) => replica.received.length),
     [1, 1],
   )
   await scope.close()
@@ -184,16 +185,16 @@ test('with all replicas down a request fails after half a second, and serving re
 
   replicas[0]?.apply(headAt(6))
   await clock.advance(150)
-  assert.equal(answeredAt(await ask()), 106)
+  assert.equal(servedAt(await ask()), 106)
   await scope.close()
 })
 
 test('a request waits for the head that it needs, and goes only to holders of that head', async () => {
   const { ask, replicas, clock, scope } = await rig([5, 5, 5])
   clock.after(20, () => replicas[2]?.apply(headAt(6)))
-  assert.equal(answeredAt(await ask({ minBlock: 106, ms: 200 })), 106)
+  assert.equal(servedAt(await ask({ minBlock: 106, ms: 200 })), 106)
   assert.deepEqual(
-    replicas.map((replica) => replica.asked.length),
+    replicas.map((replica) => replica.received.length),
     [0, 0, 1],
   )
   assert.equal((await ask({ minBlock: 107, ms: 600 })).kind, 'unavailable')
@@ -205,13 +206,13 @@ test('a slow replica does not stall the head, and receives requests again after 
   for (let position = 6; position < 20; position++) {
     replicas[0]?.apply(headAt(position))
     await clock.advance(10)
-    assert.equal(answeredAt(await ask()), 100 + position)
+    assert.equal(servedAt(await ask()), 100 + position)
   }
-  assert.equal(replicas[1]?.asked.length, 0)
+  assert.equal(replicas[1]?.received.length, 0)
   replicas[1]?.apply(headAt(19))
   await clock.advance(10)
   for (let i = 0; i < 4; i++) await ask()
-  assert.equal(replicas[1]?.asked.length, 2)
+  assert.equal(replicas[1]?.received.length, 2)
   await scope.close()
 })
 
@@ -221,15 +222,17 @@ test('the router rebinds a request to the new head if a reorg removed its head f
   // Two replicas have left the old branch, but their statuses have not reached the gateway yet. They receive
   // requests at the old head, which they no longer have.
   for (const replica of replicas)
-    replica.answer = async (body, { head }) =>
+    replica.respond = async (body, { head }) =>
       head.position === 5 ? { kind: 'notHeld' } : echoHead(body, head)
   clock.after(30, () => {
     for (const replica of replicas) replica.apply(branch)
   })
   const routed = await ask({ ms: 200 })
-  assert.equal(answeredAt(routed), 104)
+  assert.equal(servedAt(routed), 104)
   assert.deepEqual(
-    [...new Set(replicas.flatMap((r) => r.asked.map(({ head }) => head.position)))].toSorted((a, b) => a - b),
+    [...new Set(replicas.flatMap((r) => r.received.map(({ head }) => head.position)))].toSorted(
+      (a, b) => a - b,
+    ),
     [5, 6],
   )
   await scope.close()
@@ -240,11 +243,11 @@ test('a call for an announced block waits for the next head and is served there'
   const retry = { batch: false, items: [{ kind: 'retry', json: '{}' }] } as const
   const [replica] = replicas
   assert(replica)
-  replica.answer = async (body, { head }) => (head.position < 6 ? retry : echoHead(body, head))
+  replica.respond = async (body, { head }) => (head.position < 6 ? retry : echoHead(body, head))
   clock.after(100, () => replica.apply(headAt(6)))
-  assert.equal(answeredAt(await ask({ ms: 200 })), 106)
+  assert.equal(servedAt(await ask({ ms: 200 })), 106)
 
-  replica.answer = async () => retry
+  replica.respond = async () => retry
   const routed = await ask({ ms: 600 })
   assert(routed.kind === 'answer' && routed.answer.items[0]?.kind === 'retry')
   await scope.close()
@@ -255,15 +258,15 @@ test('a starting gateway serves nothing until a replica has applied the feed up 
   assert.equal((await ask({ ms: 600 })).kind, 'unavailable')
   replicas[0]?.apply(headAt(8))
   await clock.advance(10)
-  assert.equal(answeredAt(await ask()), 108)
+  assert.equal(servedAt(await ask()), 108)
   await scope.close()
 })
 
 test('the router sends no requests to a replica of another chain', async () => {
   const { ask, replicas, links, scope } = await rig([5, 50], { chainIds: [1, 2] })
   assert.equal(links.identity()?.chainId, 1)
-  for (let i = 0; i < 4; i++) assert.equal(answeredAt(await ask()), 105)
-  assert.equal(replicas[1]?.asked.length, 0)
+  for (let i = 0; i < 4; i++) assert.equal(servedAt(await ask()), 105)
+  assert.equal(replicas[1]?.received.length, 0)
   await scope.close()
 })
 
@@ -273,15 +276,15 @@ for (const afterMs of [10, 100])
     let aborted = false
     const [replica] = replicas
     assert(replica)
-    replica.answer = (body, { head, signal }) => {
+    replica.respond = (body, { head, signal }) => {
       signal.addEventListener('abort', () => (aborted = true))
       return clock.sleep(10_000).then(() => echoHead(body, head))
     }
     const user = new AbortController()
-    const routed = router.ask(CALL, {
+    const routed = router.route(CALL, {
       minBlock: 0,
       untilMs: clock.nowMs() + 30_000,
-      asker: { signal: user.signal },
+      caller: { signal: user.signal },
       repeatable: true,
     })
     await clock.advance(afterMs)
@@ -297,14 +300,14 @@ for (const afterMs of [10, 100])
 test('a request whose deadline has already passed times out without reaching a replica', async () => {
   const { router, replicas, clock, scope } = await rig([5])
   const { signal } = new AbortController()
-  const outcome = await router.ask(CALL, {
+  const outcome = await router.route(CALL, {
     minBlock: 0,
     untilMs: clock.nowMs() - 1,
-    asker: { signal },
+    caller: { signal },
     repeatable: true,
   })
   assert.equal(outcome.kind, 'late')
-  assert.equal(replicas[0]?.asked.length, 0)
+  assert.equal(replicas[0]?.received.length, 0)
   await scope.close()
 })
 
@@ -312,23 +315,23 @@ test('a large response does not block light reads', async () => {
   const { ask, replicas, scope } = await rig([5])
   const [replica] = replicas
   assert(replica)
-  replica.answer = async (body, { head }) =>
-    replica.asked.length === 1
+  replica.respond = async (body, { head }) =>
+    replica.received.length === 1
       ? { batch: false, items: [{ kind: 'answered', json: 'x'.repeat(5_000_000) }] }
       : echoHead(body, head)
   const big = await ask()
   const [item] = big.kind === 'answer' ? big.answer.items : []
   assert.equal(item?.kind, 'streamed')
-  assert.equal(answeredAt(await ask()), 105) // while the large response is still unread
+  assert.equal(servedAt(await ask()), 105) // while the large response is still unread
   await scope.close()
 })
 
 test('the router skips a draining replica and retries a rejected request elsewhere', async () => {
   const { ask, replicas, clock, scope } = await rig([5, 5])
   replicas[0]?.port.drain()
-  for (let i = 0; i < 4; i++) assert.equal(answeredAt(await ask()), 105)
+  for (let i = 0; i < 4; i++) assert.equal(servedAt(await ask()), 105)
   await clock.advance(10)
-  assert.equal(replicas[0]?.asked.length, 0)
+  assert.equal(replicas[0]?.received.length, 0)
   await scope.close()
 })
 
@@ -339,8 +342,8 @@ test('the router uses every stream that a replica advertises, and drops those th
     { transport, clock },
   )
   await clock.advance(2_000)
-  for (let i = 0; i < 10; i++) assert.equal(answeredAt(await ask()), 105)
-  assert.deepEqual([replicas[0]?.asked.length, second.asked.length], [5, 5])
+  for (let i = 0; i < 10; i++) assert.equal(servedAt(await ask()), 105)
+  assert.deepEqual([replicas[0]?.received.length, second.received.length], [5, 5])
   assert.deepEqual(
     [...links.all('replica')].map(({ group }) => group),
     ['replica-0:1', 'replica-0:1'],
@@ -359,21 +362,21 @@ test('the router uses every stream that a replica advertises, and drops those th
 test('a draining stream finishes its requests while its replacement at the same address serves new ones', async () => {
   const { ask, replicas, transport, clock, links, scope } = await rig([5])
   const old = replicas[0] as (typeof replicas)[0]
-  old.answer = () => clock.sleep(400).then(() => echoHead(CALL, headAt(5)))
+  old.respond = () => clock.sleep(400).then(() => echoHead(CALL, headAt(5)))
   const early = ask({ ms: 10 })
   await clock.advance(10)
   const { closed, done } = old.port.drain()
   await closed
   const young = await startStubReplica({ address: 'replica-0:1', at: headAt(5) }, { transport, clock })
   await clock.advance(100)
-  assert.equal(answeredAt(await ask()), 105)
-  assert.deepEqual([old.asked.length, young.asked.length], [1, 1])
+  assert.equal(servedAt(await ask()), 105)
+  assert.deepEqual([old.received.length, young.received.length], [1, 1])
   await clock.advance(500)
-  assert.equal(answeredAt(await early), 105)
+  assert.equal(servedAt(await early), 105)
   await done
   await old.port.close()
   await clock.advance(10)
-  assert.equal(answeredAt(await ask()), 105, 'the end of the old one is not the end of the new one')
+  assert.equal(servedAt(await ask()), 105, 'the end of the old one is not the end of the new one')
   assert.equal([...links.all('replica')].length, 1)
   await scope.close()
 })
@@ -383,14 +386,14 @@ test('a call is not referred to a replica of another feed, and does not wait for
   const request = '{"jsonrpc":"2.0","id":1,"method":"eth_getTransactionReceipt","params":["0x01"]}'
   const items = [{ kind: 'forward', request, otherwise: '{}' } as const]
   for (const replica of replicas)
-    replica.answer = (_, { head }) => ({ batch: false, items, block: head.head })
+    replica.respond = (_, { head }) => ({ batch: false, items, block: head.head })
   const limits = {
     minBlock: 0,
     untilMs: clock.nowMs() + 30_000,
-    asker: { signal: forEver },
+    caller: { signal: forEver },
     repeatable: true,
   }
-  const routed = await Promise.race([router.ask(utf8(request), limits), clock.advance(100)])
+  const routed = await Promise.race([router.route(utf8(request), limits), clock.advance(100)])
   assert.equal(links.all('replica').length, 2)
   assert.deepEqual(routed?.kind === 'answer' && routed.answer.items, items)
   await scope.close()

@@ -8,15 +8,15 @@
  * timeout.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Answer, AnswerItem } from '#rpc/answer.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/answer.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { feedOf, type Links } from './links.ts'
-import { type Attempt, type AttemptParts, Attempts, type Errand } from './attempts.ts'
+import { type Attempt, type AttemptDeps, Attempts, type ReplicaRequest } from './attempts.ts'
 import { Balancer, type Holder } from './balancer.ts'
-import { BLOCK_READS, type Needs } from './needs.ts'
-import { type Answered, type AskFitting, refer } from './referral.ts'
+import { BLOCK_READS, type Requirements } from './needs.ts'
+import { type ReplicaResponse, type QueryMatchingReplica, refer } from './referral.ts'
 import type { Link } from '#link/client.ts'
-import type { Asker, Outcome } from '#link/requests.ts'
+import type { Caller, Outcome } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { FAILED_ATTEMPT_LABELS } from '#gateway/metrics.ts'
 
@@ -32,33 +32,33 @@ const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
 
-export type Routed =
-  | (Answered & { readonly kind: 'answer'; readonly head: HeadContext })
+export type RouteResult =
+  | (ReplicaResponse & { readonly kind: 'answer'; readonly head: HeadContext })
   /** No head is served, the head is below `minBlock`, or no holder was available in time. */
   | { readonly kind: 'unavailable' }
   | { readonly kind: 'overloaded' }
   /** The request's deadline has passed. */
   | { readonly kind: 'late' }
 
-export interface Asking {
+export interface RouteOptions {
   readonly minBlock: number
   readonly untilMs: number
-  readonly asker: Asker
+  readonly caller: Caller
   /** False if the body contains a call that must not run twice. */
   readonly repeatable: boolean
   /** Undefined for the gateway's internal block reads. */
-  readonly needs?: Needs | undefined
+  readonly needs?: Requirements | undefined
   /** Links to use only if no other holder is available. */
   readonly avoided?: readonly Link[] | undefined
 }
 
 export interface Router {
   /** Serves the body from replicas at a single head whose number is at least `minBlock`. */
-  ask(body: Uint8Array, limits: Asking): Promise<Routed>
+  route(body: Uint8Array, limits: RouteOptions): Promise<RouteResult>
   /** Returns the head that `route` would bind to now, or undefined if it would wait. */
-  boundNow(limits: Pick<Asking, 'minBlock' | 'asker'>): HeadContext | undefined
+  boundNow(limits: Pick<RouteOptions, 'minBlock' | 'caller'>): HeadContext | undefined
   /** Resolves to the served head once it is at least `minBlock`, or to undefined after `WAIT_MS`. */
-  head(minBlock: number, asker: Asker): Promise<HeadContext | undefined>
+  head(minBlock: number, caller: Caller): Promise<HeadContext | undefined>
 }
 
 interface Chosen {
@@ -66,58 +66,58 @@ interface Chosen {
   readonly holder: Holder
 }
 
-interface Parts extends AttemptParts {
+interface Deps extends AttemptDeps {
   readonly head: Head
   readonly links: Links
 }
 
-export function createRouter(parts: Parts): Router {
-  const { head, clock } = parts
-  const balancer = new Balancer(parts)
-  const all = { ...parts, balancer, attempts: new Attempts(balancer, parts) }
+export function createRouter(deps: Deps): Router {
+  const { head, clock } = deps
+  const balancer = new Balancer(deps)
+  const all = { ...deps, balancer, attempts: new Attempts(balancer, deps) }
 
   return {
-    boundNow: ({ minBlock, asker }) => head.bind(clock.nowMs(), minBlock, asker.burst),
-    async head(minBlock, asker) {
+    boundNow: ({ minBlock, caller }) => head.bind(clock.nowMs(), minBlock, caller.burst),
+    async head(minBlock, caller) {
       const startMs = clock.nowMs()
-      const bind = (): HeadContext | undefined => head.bind(startMs, minBlock, asker.burst)
-      return bind() ?? head.wait(bind, startMs + WAIT_MS, asker.signal)
+      const bind = (): HeadContext | undefined => head.bind(startMs, minBlock, caller.burst)
+      return bind() ?? head.wait(bind, startMs + WAIT_MS, caller.signal)
     },
-    ask: (body, limits) => new Journey(body, limits, all).run(),
+    route: (body, limits) => new RoutingTask(body, limits, all).run(),
   }
 }
 
-type JourneyParts = Parts & { readonly balancer: Balancer; readonly attempts: Attempts }
+type RoutingTaskDeps = Deps & { readonly balancer: Balancer; readonly attempts: Attempts }
 
 /** The routing state of one body across all its attempts. */
-class Journey implements Errand {
+class RoutingTask implements ReplicaRequest {
   readonly body: Uint8Array
-  readonly needs: Needs
-  readonly asker: Asker
+  readonly needs: Requirements
+  readonly caller: Caller
   readonly untilMs: number
-  readonly #limits: Asking
-  readonly #parts: JourneyParts
+  readonly #limits: RouteOptions
+  readonly #deps: RoutingTaskDeps
   readonly #startMs: number
-  #burst: Asker['burst']
+  #burst: Caller['burst']
   /** The position of the bound head, and the holders that have failed at it. */
   #position: number | undefined
   #tried = NONE
   #failure: 'unavailable' | 'overloaded' | 'late' = 'unavailable'
   #silences = 0
 
-  constructor(body: Uint8Array, limits: Asking, parts: JourneyParts) {
+  constructor(body: Uint8Array, limits: RouteOptions, deps: RoutingTaskDeps) {
     this.body = body
     this.needs = limits.needs ?? BLOCK_READS
-    this.asker = limits.asker
+    this.caller = limits.caller
     this.untilMs = limits.untilMs
     this.#limits = limits
-    this.#parts = parts
-    this.#startMs = parts.clock.nowMs()
-    this.#burst = limits.asker.burst
+    this.#deps = deps
+    this.#startMs = deps.clock.nowMs()
+    this.#burst = limits.caller.burst
   }
 
-  async run(): Promise<Routed> {
-    const { attempts, head } = this.#parts
+  async run(): Promise<RouteResult> {
+    const { attempts, head } = this.#deps
     let attempt: Attempt | undefined
     for (let count = 0; count < ATTEMPTS_MAX; count++) {
       if (attempt === undefined) {
@@ -132,30 +132,30 @@ class Journey implements Errand {
       // After these outcomes, another attempt needs a later head than the one that the burst is bound to.
       if (outcome.kind === 'notHeld' || outcome.kind === 'answer') this.#burst = undefined
       if (outcome.kind !== 'answer') {
-        if (!this.#goesOnAfter(attempt, outcome)) break
+        if (!this.#shouldRetry(attempt, outcome)) break
         attempt = attempt.hedge?.attempt
         continue
       }
       const own = {
         kind: 'answer',
-        answer: outcome.answer,
+        answer: outcome.response,
         head: attempt.head,
         from: attempt.holder.link,
       } as const
       const routed = own.answer.items.some(isReferred)
-        ? { ...own, ...(await refer(this.body, own, this.#askingAt(own))) }
+        ? { ...own, ...(await refer(this.body, own, this.#referralQueryAt(own))) }
         : own
-      if (!mayKnowLater(routed.answer)) return routed
+      if (!needsLaterHead(routed.answer)) return routed
       const isLaterServed = () => (head.served()?.position ?? 0) > own.head.position || undefined
       if (!(await this.#wait(isLaterServed))) return routed
       attempt = undefined
     }
-    this.asker.explain?.(`no replica with ${this.needs.part} responded at the served head`)
+    this.caller.explain?.(`no replica with ${this.needs.part} responded at the served head`)
     return { kind: this.#failure }
   }
 
   #choose(): Chosen | undefined {
-    const at = this.#parts.head.bind(this.#startMs, this.#limits.minBlock, this.#burst)
+    const at = this.#deps.head.bind(this.#startMs, this.#limits.minBlock, this.#burst)
     if (at === undefined) return undefined
     // After the head has moved, replicas that failed at the old head may be tried again.
     if (at.position !== this.#position) this.#tried = NONE
@@ -167,17 +167,17 @@ class Journey implements Errand {
   }
 
   #pickExcept(links: readonly Link[]): Holder | undefined {
-    return this.#parts.balancer.pick(this.needs, links === NONE ? undefined : (link) => !links.includes(link))
+    return this.#deps.balancer.pick(this.needs, links === NONE ? undefined : (link) => !links.includes(link))
   }
 
   #wait<T>(ready: () => T | undefined, sinceMs = this.#startMs): Promise<T | undefined> {
-    return this.#parts.head.wait(ready, Math.min(this.untilMs, sinceMs + WAIT_MS), this.asker.signal)
+    return this.#deps.head.wait(ready, Math.min(this.untilMs, sinceMs + WAIT_MS), this.caller.signal)
   }
 
   /** Records a failed attempt, and returns whether to retry. */
-  #goesOnAfter({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'answer' }>): boolean {
-    const { metrics } = this.#parts
-    if (outcome.kind === 'late' || this.asker.signal.aborted) {
+  #shouldRetry({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'answer' }>): boolean {
+    const { metrics } = this.#deps
+    if (outcome.kind === 'late' || this.caller.signal.aborted) {
       hedge?.cancel(outcome)
       this.#failure = 'late'
       return false
@@ -196,17 +196,23 @@ class Journey implements Errand {
    * Returns the function that refers the calls that the first replica could not serve. They stay at its head,
    * and therefore on its feed.
    */
-  #askingAt({ head, from }: { readonly head: HeadContext; readonly from: Link }): AskFitting {
-    const { balancer, attempts, clock, metrics } = this.#parts
-    const links = this.#parts.links.within(feedOf(from.member))
-    const { asker, untilMs, needs } = this
+  #referralQueryAt({
+    head,
+    from,
+  }: {
+    readonly head: HeadContext
+    readonly from: Link
+  }): QueryMatchingReplica {
+    const { balancer, attempts, clock, metrics } = this.#deps
+    const links = this.#deps.links.within(feedOf(from.member))
+    const { caller, untilMs, needs } = this
     const tried = new Set<Link>()
     /**
      * Returns whether a replica is worth waiting for. An archive replica is often the last to reach a new
      * head.
      */
-    const mayCome = (link: Link): boolean => {
-      const { status, atMs = 0 } = link.heard() ?? {}
+    const mayCatchUp = (link: Link): boolean => {
+      const { status, atMs = 0 } = link.lastStatus() ?? {}
       const isNear = (status?.head?.head.number ?? -Infinity) + NEAR_BLOCKS >= head.head.number
       return !tried.has(link) && status?.phase === 'ready' && isNear && clock.nowMs() - atMs <= SILENT_MS
     }
@@ -217,28 +223,28 @@ class Journey implements Errand {
         balancer.pick({ ...needs, part: 'headers' }, (link) => !tried.has(link) && fits(link))
       const sinceMs = clock.nowMs()
       while (tried.size < ATTEMPTS_MAX) {
-        const holder = fitting.some(mayCome) ? await this.#wait(pick, sinceMs) : pick()
+        const holder = fitting.some(mayCatchUp) ? await this.#wait(pick, sinceMs) : pick()
         if (holder === undefined) break
         tried.add(holder.link)
         metrics.reroutedRequests.add(1)
-        asker.explain?.('referred calls that need more data than that replica stores')
-        const attempt = attempts.begin({ body, needs, asker, untilMs }, { holder, head }, 'alone')
+        caller.explain?.('referred calls that need more data than that replica stores')
+        const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'alone')
         const outcome = await attempt.outcome
         attempts.end(attempt, outcome)
-        if (outcome.kind === 'answer') return { answer: outcome.answer, from: holder.link }
-        if (outcome.kind === 'late' || outcome.kind === 'silent' || asker.signal.aborted) break
+        if (outcome.kind === 'answer') return { answer: outcome.response, from: holder.link }
+        if (outcome.kind === 'late' || outcome.kind === 'silent' || caller.signal.aborted) break
       }
       return 'unreachable'
     }
   }
 }
 
-function isReferred({ kind }: AnswerItem): boolean {
+function isReferred({ kind }: ResponseItem): boolean {
   return kind === 'forward'
 }
 
 /** Returns true if a call requested a block that is announced but not served yet. */
-function mayKnowLater(answer: Answer): boolean {
+function needsLaterHead(answer: RpcResponse): boolean {
   return answer.items.some((item) => item.kind === 'retry')
 }
 

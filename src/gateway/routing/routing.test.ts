@@ -2,42 +2,42 @@ import assert from 'node:assert/strict'
 import { mock, test } from 'node:test'
 import '#test/support/core.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { openStage, PROVIDER_KEY, rpc, type Server } from '#gateway/testing/stage.ts'
+import { openHarness, PROVIDER_KEY, rpc, type StubHandler } from '#gateway/testing/stage.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 
 const BALANCE = rpc('eth_getBalance', ['0x1', 'latest'])
 const OLD_BALANCE = rpc('eth_getBalance', ['0x1', '0x7'])
 const EXPLAIN = { headers: { 'x-drover-explain': '1' } }
-const saying = (result: unknown) => ({ says: () => ({ result }) })
-const cannot = { says: () => undefined }
+const returning = (result: unknown) => ({ respond: () => ({ result }) })
+const cannot = { respond: () => undefined }
 const ofChain =
-  (chainId: string, says: Server): Server =>
+  (chainId: string, respond: StubHandler): StubHandler =>
   (method, params) =>
-    method === 'eth_chainId' ? { result: chainId } : says(method, params)
+    method === 'eth_chainId' ? { result: chainId } : respond(method, params)
 
 test('a slow replica delays five light reads until their hedge, then gets only probes until it recovers', async () => {
   let delayMs = 250
-  const slow: Server = () => stage.clock.sleep(delayMs).then(() => ({ result: 'slow' }))
-  await using stage = await openStage({ replicas: [{ says: slow }, saying('fast')] })
+  const slow: StubHandler = () => stage.clock.sleep(delayMs).then(() => ({ result: 'slow' }))
+  await using stage = await openHarness({ replicas: [{ respond: slow }, returning('fast')] })
   const answers = []
   for (let i = 0; i < 40; i++) answers.push(await stage.post(BALANCE))
   assert.ok(answers.every(({ json, ms }) => json.result === 'fast' && ms < 25))
-  assert.equal(stage.replicas[0]?.asked.length, 5)
+  assert.equal(stage.replicas[0]?.received.length, 5)
   delayMs = 0
   await stage.clock.advance(1_000)
   for (let i = 0; i < 20; i++) await stage.post(BALANCE)
-  assert.equal(stage.replicas[0]?.asked.length, 15)
+  assert.equal(stage.replicas[0]?.received.length, 15)
 })
 
 test('hedges stay within their budget if all replicas are slow, and heavy calls are never hedged', async () => {
-  const says: Server = () => stage.clock.sleep(100).then(() => ({ result: 1 }))
-  await using stage = await openStage({ replicas: [{ says }, { says }] })
+  const respond: StubHandler = () => stage.clock.sleep(100).then(() => ({ result: 1 }))
+  await using stage = await openHarness({ replicas: [{ respond }, { respond }] })
   const askedFor = async (body: unknown): Promise<number> => {
     const answers = Promise.all(Array.from({ length: 200 }, () => stage.begin(body)))
     await stage.clock.advance(200)
     assert.ok((await answers).every(({ json }) => json.result === 1))
-    return stage.replicas.flatMap(({ asked }) => asked.splice(0)).length
+    return stage.replicas.flatMap(({ received }) => received.splice(0)).length
   }
   assert.equal(await askedFor(rpc('eth_call')), 200)
   assert.equal(await askedFor(BALANCE), 300)
@@ -46,8 +46,8 @@ test('hedges stay within their budget if all replicas are slow, and heavy calls 
 
 test('the only replica receives requests even with an open circuit breaker', async () => {
   let isBroken = true
-  await using stage = await openStage({
-    replicas: [{ says: () => (isBroken ? assert.fail() : { result: 1 }) }],
+  await using stage = await openHarness({
+    replicas: [{ respond: () => (isBroken ? assert.fail() : { result: 1 }) }],
   })
   for (let i = 0; i < 5; i++) assert.equal((await stage.post(BALANCE)).status, 503)
   isBroken = false
@@ -55,13 +55,13 @@ test('the only replica receives requests even with an open circuit breaker', asy
 })
 
 test('old state is read from the archive and a proof from the replica with a trie, never from a master', async () => {
-  const prover: Server = (method) => (method === 'eth_getProof' ? { result: 'proof' } : undefined)
-  const archive: Server = (method) => (method === 'eth_getProof' ? undefined : { result: 'old' })
-  await using stage = await openStage({
+  const prover: StubHandler = (method) => (method === 'eth_getProof' ? { result: 'proof' } : undefined)
+  const archive: StubHandler = (method) => (method === 'eth_getProof' ? undefined : { result: 'old' })
+  await using stage = await openHarness({
     replicas: [
       { ...cannot, historyFrom: 90 },
-      { says: prover, historyFrom: 90, keepsTrie: true },
-      { says: archive },
+      { respond: prover, historyFrom: 90, keepsTrie: true },
+      { respond: archive },
     ],
     masters: [() => ({ result: 'master' })],
   })
@@ -76,10 +76,10 @@ test('old state is read from the archive and a proof from the replica with a tri
 test('replicas that each store one part share a batch at one head, and a missing part is a retryable error', async () => {
   const holding = (holds: 'state' | 'index') => ({
     holds,
-    says: (method: string) =>
+    respond: (method: string) =>
       stage.clock.sleep(10).then(() => (partReadBy(method) === holds ? { result: holds } : undefined)),
   })
-  await using stage: Awaited<ReturnType<typeof openStage>> = await openStage({
+  await using stage: Awaited<ReturnType<typeof openHarness>> = await openHarness({
     replicas: [holding('state'), holding('index')],
     masters: [() => ({ result: 'master' })],
   })
@@ -91,7 +91,7 @@ test('replicas that each store one part share a batch at one head, and a missing
     ['state', 'index', 'master'],
   )
   assert.deepEqual(
-    stage.replicas.flatMap((replica) => replica.asked.map(({ head }) => head.position)),
+    stage.replicas.flatMap((replica) => replica.received.map(({ head }) => head.position)),
     [5, 5],
   )
   const { headers } = await stage.post(BALANCE, EXPLAIN)
@@ -107,7 +107,7 @@ test('replicas that each store one part share a batch at one head, and a missing
 
 test('a call that no execution client can serve goes to the first capable upstream, and the response is marked', async () => {
   const pruned = { error: { code: -32000, message: 'missing trie node' } }
-  await using stage = await openStage({
+  await using stage = await openHarness({
     replicas: [cannot],
     masters: [() => pruned],
     upstream: [
@@ -128,38 +128,38 @@ test('a call that no execution client can serve goes to the first capable upstre
 
 test('a forwarded response that is dropped under memory pressure is a retryable error, and no upstream is queried', async () => {
   let isShort = false
-  const says = mock.fn(() => ({ result: 'old' }))
-  await using stage = await openStage({
+  const respond = mock.fn(() => ({ result: 'old' }))
+  await using stage = await openHarness({
     replicas: [cannot],
     masters: [() => ((isShort = true), { result: 'x'.repeat(200_000) })],
-    upstream: [ofChain('0x539', says)],
+    upstream: [ofChain('0x539', respond)],
     isShort: () => isShort,
   })
   const { status, json } = await stage.post(OLD_BALANCE)
-  assert.deepEqual([status, json.error.code, says.mock.callCount()], [503, -32005, 0])
+  assert.deepEqual([status, json.error.code, respond.mock.callCount()], [503, -32005, 0])
 })
 
 test('an upstream that leaves the served chain during a by-number call is ignored, and its errors reveal no key', async () => {
   const hashes = [5, 5, 5, 6].map((position) => headAt(position).head.hash)
-  const says: Server = (method) =>
+  const respond: StubHandler = (method) =>
     method === 'eth_getBalance'
       ? { error: { code: -32000, message: `no plan for ${PROVIDER_KEY}` } }
       : { result: method === 'eth_getLogs' ? [] : { hash: hashes.shift() } }
-  await using stage = await openStage({ replicas: [cannot], upstream: [ofChain('0x539', says)] })
+  await using stage = await openHarness({ replicas: [cannot], upstream: [ofChain('0x539', respond)] })
   assert.deepEqual((await stage.post(rpc('eth_getLogs'))).json.result, [])
   assert.equal((await stage.post(rpc('eth_getLogs'))).json.error.message, 'not here')
   assert.equal((await stage.post(OLD_BALANCE)).json.error.message, 'no plan for ••••')
 })
 
 test('a referral waits for a slow or slightly lagging archive, and fails as retryable for one that lags far', async () => {
-  const archive: Server = () => stage.clock.sleep(30).then(() => ({ result: 'old' }))
+  const archive: StubHandler = () => stage.clock.sleep(30).then(() => ({ result: 'old' }))
   const small = { ...cannot, historyFrom: 90 }
-  await using stage = await openStage({
-    replicas: [{ says: archive }, small, small],
+  await using stage = await openHarness({
+    replicas: [{ respond: archive }, small, small],
     masters: [() => ({ error: { code: -32000, message: 'missing trie node' } })],
   })
   for (let i = 0; i < 6; i++) assert.equal((await stage.post(OLD_BALANCE)).json.result, 'old')
-  assert.equal(stage.replicas[0]?.asked.length, 6, 'a replica that cannot answer wins no hedge')
+  assert.equal(stage.replicas[0]?.received.length, 6, 'a replica that cannot answer wins no hedge')
   const others = async (position: number): Promise<void> => {
     for (const replica of stage.replicas.slice(1)) replica.apply(headAt(position))
     await stage.clock.advance(150)
@@ -172,14 +172,14 @@ test('a referral waits for a slow or slightly lagging archive, and fails as retr
 })
 
 test("a replica's error becomes retryable while no master responds", async () => {
-  await using stage = await openStage({ replicas: [cannot], masters: [() => undefined] })
+  await using stage = await openHarness({ replicas: [cannot], masters: [() => undefined] })
   const { status, json } = await stage.post(OLD_BALANCE)
   assert.deepEqual([status, json.error.code], [503, -32005])
 })
 
 test('a null receipt is ignored from an execution client that has not reached the old blocks', async () => {
   const replicas = [{ ...cannot, chainFrom: 50 }]
-  await using stage = await openStage({ replicas, masters: [() => ({ result: null })] })
+  await using stage = await openHarness({ replicas, masters: [() => ({ result: null })] })
   const [master = assert.fail()] = stage.masters
   for (const [number, status] of [
     [48, 503],
@@ -194,7 +194,7 @@ test('a null receipt is ignored from an execution client that has not reached th
 
 test('a transaction is not reported as unknown while an archive that may have it lags', async () => {
   const small = { ...cannot, historyFrom: 90, chainFrom: 90 }
-  await using stage = await openStage({
+  await using stage = await openHarness({
     replicas: [cannot, small, small],
     masters: [() => ({ result: null })],
   })
@@ -206,10 +206,10 @@ test('a transaction is not reported as unknown while an archive that may have it
 
 test('the circuit breaker of an upstream opens when it is down, but not because of the calls of one caller', async () => {
   let [isDown, asked] = [false, 0]
-  const says: Server = (method) => (
+  const respond: StubHandler = (method) => (
     asked++, isDown || method === 'eth_call' ? undefined : { result: '0x539' }
   )
-  await using stage = await openStage({ replicas: [cannot], upstream: [says] })
+  await using stage = await openHarness({ replicas: [cannot], upstream: [respond] })
   for (let i = 0; i < 10; i++) await stage.post(rpc('eth_call'))
   assert.equal((await stage.post(OLD_BALANCE)).json.result, '0x539')
   ;[isDown, asked] = [true, 0]
@@ -218,8 +218,10 @@ test('the circuit breaker of an upstream opens when it is down, but not because 
 })
 
 test('a new head waits at most a second for a replica of each part', async () => {
-  const state = { ...saying('state'), holds: 'state' } as const
-  await using stage = await openStage({ replicas: [state, state, { ...saying('index'), holds: 'index' }] })
+  const state = { ...returning('state'), holds: 'state' } as const
+  await using stage = await openHarness({
+    replicas: [state, state, { ...returning('index'), holds: 'index' }],
+  })
   for (const replica of stage.replicas.slice(0, 2)) replica.apply(headAt(6))
   await stage.clock.advance(900)
   assert.equal((await stage.post(rpc('eth_getLogs'))).headers['x-block-number'], '105')
@@ -228,8 +230,8 @@ test('a new head waits at most a second for a replica of each part', async () =>
 })
 
 test('a null from an execution client is not returned while the replica with older blocks is unreachable', async () => {
-  await using stage = await openStage({
-    replicas: [saying('old'), { ...cannot, chainFrom: 90 }, { ...cannot, chainFrom: 90 }],
+  await using stage = await openHarness({
+    replicas: [returning('old'), { ...cannot, chainFrom: 90 }, { ...cannot, chainFrom: 90 }],
     masters: [() => ({ result: null })],
   })
   const receipt = rpc('eth_getTransactionReceipt', [headAt(0).head.hash])
@@ -241,16 +243,16 @@ test('a null from an execution client is not returned while the replica with old
 
 test('the forwarded responses of a batch share a size limit, beyond which no master is queried', async () => {
   const result = 'x'.repeat(gatewayLimits.forwardedBytesMax.value / 32)
-  await using stage = await openStage({ replicas: [cannot], masters: [() => ({ result })] })
+  await using stage = await openHarness({ replicas: [cannot], masters: [() => ({ result })] })
   const { json } = await stage.post(Array.from({ length: 100 }, () => rpc('txpool_content')))
   const codes = json.map(({ error }: { error?: { code: number } }) => error?.code)
   assert.deepEqual(codes, [...Array(31).fill(undefined), ...Array(69).fill(-32003)])
-  assert.equal(stage.masters[0]?.asked.length, 32)
+  assert.equal(stage.masters[0]?.received.length, 32)
 })
 
 test('a replica far ahead of all execution clients does not make X-Max-Lag fail', async () => {
-  await using stage = await openStage({
-    replicas: [saying(1), saying(1), saying(1)],
+  await using stage = await openHarness({
+    replicas: [returning(1), returning(1), returning(1)],
     masters: [() => undefined],
   })
   Object.assign(stage.masters[0] ?? {}, { client: { state: 'there', number: 106, behind: 0 } })
@@ -261,7 +263,7 @@ test('a replica far ahead of all execution clients does not make X-Max-Lag fail'
 })
 
 test('a batch below its X-Min-Block waits once, and each call reports the cause', async () => {
-  await using stage = await openStage({ replicas: [saying(1)] })
+  await using stage = await openHarness({ replicas: [returning(1)] })
   const { json, ms } = await stage.post([BALANCE, rpc('eth_blockNumber')], {
     headers: { 'x-min-block': '999' },
   })
@@ -275,22 +277,22 @@ test('a historical read prefers an execution client at the head to a lagging one
     { state: 'there', number: 85, behind: 20 },
     { state: 'there', number: 105, behind: 0 },
   ] as const
-  await using stage = await openStage({
+  await using stage = await openHarness({
     replicas: [cannot],
     masters: clients.map((_, i) => () => ({ result: i })),
   })
   for (const [i, master] of stage.masters.entries()) Object.assign(master, { client: clients[i] })
   await stage.clock.advance(150)
   assert.equal((await stage.post(OLD_BALANCE)).json.result, 2)
-  Object.assign(stage.masters[2] ?? {}, { answer: () => undefined })
+  Object.assign(stage.masters[2] ?? {}, { respond: () => undefined })
   assert.equal((await stage.post(OLD_BALANCE)).json.result, 1)
 })
 
 test('history is not reported as pruned while a server that may have it is unreachable', async () => {
   const pruned = { error: { code: 4444, message: 'pruned history unavailable' } }
-  const silent: Server = () => new Promise(() => {})
-  const codeWith = async (others: { master?: Server; upstream?: Server }): Promise<unknown> => {
-    await using stage = await openStage({
+  const silent: StubHandler = () => new Promise(() => {})
+  const codeWith = async (others: { master?: StubHandler; upstream?: StubHandler }): Promise<unknown> => {
+    await using stage = await openHarness({
       replicas: [cannot],
       masters: [() => pruned, ...(others.master ? [others.master] : [])],
       upstream: others.upstream ? [ofChain('0x539', others.upstream)] : [],

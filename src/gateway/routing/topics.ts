@@ -10,12 +10,12 @@ const SAMPLES_PER_STRIDE = 64
 const READ_BYTES_MAX = 1_024
 const TOPIC = /"method"\s*:\s*"(\w{1,64})"|"(?:to|address)"[\s:[]*"(0x[\da-fA-F]{40})"/g
 
-export type Counts = Record<'methods' | 'contracts', Map<string, number>>
+export type UsageCounts = Record<'methods' | 'contracts', Map<string, number>>
 
-export class Topics {
+export class UsageSampler {
   readonly #random: Pick<Random, 'unit'>
   readonly #decoder = new TextDecoder()
-  #counts: Counts = { methods: new Map(), contracts: new Map() }
+  #counts: UsageCounts = { methods: new Map(), contracts: new Map() }
   #samples = 0
   /**
    * How many requests the next sample represents, and how many remain until it is taken. Nothing is sampled
@@ -28,12 +28,12 @@ export class Topics {
     this.#random = random
   }
 
-  see(body: Uint8Array): void {
+  observe(body: Uint8Array): void {
     if (this.#left > 0 && --this.#left === 0) this.#sample(body)
   }
 
   /** Returns the counts since the last call and resets them. Sampling starts with the first call. */
-  take(): Counts {
+  take(): UsageCounts {
     const counts = this.#counts
     this.#counts = { methods: new Map(), contracts: new Map() }
     this.#samples = 0

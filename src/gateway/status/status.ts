@@ -8,10 +8,10 @@ import type { Status } from '#link/client.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
 import type { ClientState, DisputeReport, MasterStatus } from '#link/codec/master-status.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
-import type { FrontStatus } from '#gateway/group/front.ts'
+import type { GroupStatus } from '#gateway/group/front.ts'
 import { masterStatus } from '#gateway/forward/masters.ts'
 import type { Identity, Links } from '#gateway/routing/links.ts'
-import type { ServedHead, Times } from './times.ts'
+import type { ServedHead, StatusTimestamps } from './times.ts'
 
 export interface GatewayStatus {
   /** Time since the gateway started. */
@@ -20,7 +20,7 @@ export interface GatewayStatus {
   readonly chainId: number | null
   readonly generation: number | null
   /** Present if the gateway belongs to a gateway group. All other fields describe the served feed. */
-  readonly front?: FrontStatus | undefined
+  readonly group?: GroupStatus | undefined
   readonly head: {
     readonly number: number
     readonly hash: string
@@ -34,8 +34,8 @@ export interface GatewayStatus {
   readonly finalized: number | null
   /** The highest block that any replica reports as proven. */
   readonly verified: number | null
-  readonly replicas: readonly ReplicaLine[]
-  readonly masters: readonly MasterLine[]
+  readonly replicas: readonly ReplicaSummary[]
+  readonly masters: readonly MasterSummary[]
   /** With gossip: the names of other replicas that stopped recently, are being avoided or are unreachable. */
   readonly unlisted?: readonly string[] | undefined
   /** The master that publishes blocks without delay, as the masters determine it from the feed. */
@@ -54,7 +54,7 @@ export interface GatewayStatus {
   readonly pendingTransactions: number
 }
 
-export interface ReplicaLine extends Partial<Pick<ReplicaStatus, 'chainFrom' | 'fills' | 'joinFrom'>> {
+export interface ReplicaSummary extends Partial<Pick<ReplicaStatus, 'chainFrom' | 'fills' | 'joinFrom'>> {
   readonly address: string
   readonly id: string
   readonly phase: ReplicaStatus['phase'] | 'away'
@@ -82,12 +82,12 @@ export interface ReplicaLine extends Partial<Pick<ReplicaStatus, 'chainFrom' | '
   /** The newest feed record version that it can read; null while it is unreachable. */
   readonly recordVersion: number | null
   /** True if its store was attached to a running node, and so started with partial state (docs/attach.md). */
-  readonly hasHoles: boolean
+  readonly hasPartialState: boolean
   /** Present if it stores only this part of the chain. */
   readonly holds?: Part
 }
 
-export interface MasterLine {
+export interface MasterSummary {
   readonly address: string
   readonly id: string
   /** The state of its execution client; `unlinked` while the master itself is unreachable. */
@@ -104,10 +104,10 @@ export interface MasterLine {
   readonly recordVersion: number | null
 }
 
-export interface StatusFacts extends Pick<GatewayStatus, 'unlisted' | 'front'> {
+export interface StatusInputs extends Pick<GatewayStatus, 'unlisted' | 'group'> {
   readonly links: Omit<Links, 'within'>
   readonly served: HeadContext | undefined
-  readonly times: Times
+  readonly times: StatusTimestamps
   readonly holders: readonly string[]
   readonly conditions: readonly string[]
   readonly traffic: Pick<
@@ -116,13 +116,13 @@ export interface StatusFacts extends Pick<GatewayStatus, 'unlisted' | 'front'> {
   >
 }
 
-export function describeGateway(facts: StatusFacts): GatewayStatus {
-  const { served, links, times } = facts
+export function describeGateway(inputs: StatusInputs): GatewayStatus {
+  const { served, links, times } = inputs
   const heads = times.heads()
   const identity: Identity | undefined = links.identity()
-  const known = links.all('replica').flatMap((link) => replicaStatus(link.heard()?.status) ?? [])
+  const known = links.all('replica').flatMap((link) => replicaStatus(link.lastStatus()?.status) ?? [])
   const verified = Math.max(-1, ...known.map((status) => status.verifiedNumber ?? -1))
-  const masters = heardMasters(facts)
+  const masters = responsiveMasters(inputs)
   const highest = Math.max(
     served?.head.number ?? 0,
     ...known.map((s) => s.announcedNumber ?? s.head.head.number),
@@ -140,45 +140,45 @@ export function describeGateway(facts: StatusFacts): GatewayStatus {
             position: feedPositionOf(served),
             ageSeconds: Math.floor((heads[0]?.ageMs ?? 0) / 1_000),
           },
-    ...(facts.front && { front: facts.front }),
+    ...(inputs.group && { group: inputs.group }),
     heads,
     safe: served?.safe.number ?? null,
     finalized: served?.finalized.number ?? null,
     verified: verified < 0 ? null : verified,
-    replicas: links.members('replica').map((address) => describeReplica(address, facts, highest)),
-    masters: links.members('master').map((address) => describeMaster(address, facts)),
-    ...(facts.unlisted && { unlisted: facts.unlisted }),
+    replicas: links.members('replica').map((address) => describeReplica(address, inputs, highest)),
+    masters: links.members('master').map((address) => describeMaster(address, inputs)),
+    ...(inputs.unlisted && { unlisted: inputs.unlisted }),
     leader: masters.find(({ leader }) => leader !== undefined)?.leader ?? null,
     dispute: masters.find(({ dispute }) => dispute !== undefined)?.dispute,
-    conditions: facts.conditions,
-    ...facts.traffic,
+    conditions: inputs.conditions,
+    ...inputs.traffic,
   }
 }
 
-function describeReplica(address: string, facts: StatusFacts, highest: number): ReplicaLine {
-  const streams = facts.links.all('replica').filter(({ group }) => group === address)
+function describeReplica(address: string, inputs: StatusInputs, highest: number): ReplicaSummary {
+  const streams = inputs.links.all('replica').filter(({ group }) => group === address)
   // All streams read one store, so the status of any will do.
-  const link = facts.links.get(address) ?? streams[0]
-  const status = facts.times.isHeard(address) ? replicaStatus(link?.heard()?.status) : undefined
+  const link = inputs.links.get(address) ?? streams[0]
+  const status = inputs.times.isResponsive(address) ? replicaStatus(link?.lastStatus()?.status) : undefined
   return {
     address,
-    id: facts.links.nameOf(address),
+    id: inputs.links.nameOf(address),
     phase: status?.phase ?? 'away',
-    phaseSeconds: facts.times.stateSeconds(address),
+    phaseSeconds: inputs.times.stateSeconds(address),
     position: status?.head.position ?? null,
     head: status?.head.head.number ?? null,
     lag: status === undefined ? null : Math.max(0, highest - status.head.head.number),
     inFlight: streams.reduce((sum, stream) => sum + stream.inFlight(), 0),
     streams: streams.length,
-    routable: streams.some((stream) => facts.holders.includes(stream.address)),
+    routable: streams.some((stream) => inputs.holders.includes(stream.address)),
     feedFirst: status?.feedFirst ?? null,
     feedCoverSeconds: status?.feedCoverSeconds ?? null,
     feedSilentSeconds: status?.feedSilentSeconds ?? null,
     conditions: status?.conditions ?? [],
     recordVersion: link?.member.recordVersion ?? null,
     ...(link?.member.holds && { holds: link.member.holds }),
-    hasHoles: status?.hasHoles === true,
-    ...(status?.hasHoles && {
+    hasPartialState: status?.hasPartialState === true,
+    ...(status?.hasPartialState && {
       chainFrom: status.olderFrom ?? status.chainFrom,
       fills: status.fills,
       joinFrom: status.joinFrom,
@@ -190,9 +190,9 @@ function replicaStatus(status: Status | undefined): ReplicaStatus | undefined {
   return status?.kind === 'status' ? status : undefined
 }
 
-function describeMaster(address: string, { links, times }: StatusFacts): MasterLine {
+function describeMaster(address: string, { links, times }: StatusInputs): MasterSummary {
   const link = links.get(address)
-  const status = times.isHeard(address) ? masterStatus(link?.heard()?.status) : undefined
+  const status = times.isResponsive(address) ? masterStatus(link?.lastStatus()?.status) : undefined
   const client = status?.client
   return {
     address,
@@ -208,9 +208,9 @@ function describeMaster(address: string, { links, times }: StatusFacts): MasterL
 }
 
 /** Returns the statuses of the responsive masters. The one that has read the most of the feed is first. */
-function heardMasters({ links, times }: StatusFacts): readonly MasterStatus[] {
-  const heard = links.all('master').filter(({ group }) => times.isHeard(group))
-  return heard
-    .flatMap((link) => masterStatus(link.heard()?.status) ?? [])
+function responsiveMasters({ links, times }: StatusInputs): readonly MasterStatus[] {
+  const responsive = links.all('master').filter(({ group }) => times.isResponsive(group))
+  return responsive
+    .flatMap((link) => masterStatus(link.lastStatus()?.status) ?? [])
     .toSorted((a, b) => b.applied - a.applied)
 }

@@ -20,7 +20,7 @@ export interface ServedHead {
   readonly ageMs: number
 }
 
-export interface Times {
+export interface StatusTimestamps {
   /** Returns the gateway's uptime in whole seconds. */
   upSeconds(): number
   /** Records that the gateway now serves a new head. */
@@ -32,14 +32,14 @@ export interface Times {
    *
    * @param address the member's address in the directory
    */
-  memberIs(address: string, state: string): void
+  recordMemberState(address: string, state: string): void
   /** Records that the link to a member was lost. */
   memberLeft(address: string): void
   /**
    * Returns false if a member is disconnected, or connected but silent because it is paused or its machine is
    * down.
    */
-  isHeard(address: string): boolean
+  isResponsive(address: string): boolean
   /**
    * Returns the whole seconds for which a member has been in its state, or silent; null if it has never
    * connected.
@@ -47,16 +47,16 @@ export interface Times {
   stateSeconds(address: string): number | null
 }
 
-export function createTimes(clock: Clock): Times {
+export function createStatusTimestamps(clock: Clock): StatusTimestamps {
   const startedMs = clock.nowMs()
   const heads: { readonly head: BlockRef; readonly atMs: number }[] = []
   const members = new Map<
     string,
-    { readonly state: string; readonly sinceMs: number; heardMs: number; isLinked: boolean }
+    { readonly state: string; readonly sinceMs: number; lastSeenMs: number; isLinked: boolean }
   >()
-  const isHeard = (address: string): boolean => {
+  const isResponsive = (address: string): boolean => {
     const member = members.get(address)
-    return member?.isLinked === true && clock.nowMs() - member.heardMs < SILENT_MS
+    return member?.isLinked === true && clock.nowMs() - member.lastSeenMs < SILENT_MS
   }
   return {
     upSeconds: () => Math.floor((clock.nowMs() - startedMs) / 1_000),
@@ -65,21 +65,21 @@ export function createTimes(clock: Clock): Times {
       heads.length = Math.min(heads.length, HEADS_KEPT)
     },
     heads: () => heads.map(({ head, atMs }) => ({ ...head, ageMs: clock.nowMs() - atMs })),
-    memberIs(address, state) {
+    recordMemberState(address, state) {
       const known = members.get(address)
       const nowMs = clock.nowMs()
-      if (known?.state === state && isHeard(address)) known.heardMs = nowMs
-      else members.set(address, { state, sinceMs: nowMs, heardMs: nowMs, isLinked: true })
+      if (known?.state === state && isResponsive(address)) known.lastSeenMs = nowMs
+      else members.set(address, { state, sinceMs: nowMs, lastSeenMs: nowMs, isLinked: true })
     },
     memberLeft(address) {
       const member = members.get(address)
       if (member !== undefined) member.isLinked = false
     },
-    isHeard,
+    isResponsive,
     stateSeconds(address) {
       const known = members.get(address)
       if (known === undefined) return null
-      return Math.floor((clock.nowMs() - (isHeard(address) ? known.sinceMs : known.heardMs)) / 1_000)
+      return Math.floor((clock.nowMs() - (isResponsive(address) ? known.sinceMs : known.lastSeenMs)) / 1_000)
     },
   }
 }

@@ -37,7 +37,7 @@ export class PoolChain {
   }
 
   /** Returns the number of the block that includes this transaction, searching up to block `number`. */
-  placeOf(hash: string, number: number): number | undefined {
+  blockNumberOf(hash: string, number: number): number | undefined {
     const nonce = this.hashes.indexOf(hash)
     if (nonce < 0 || nonce >= this.nonceAt(number)) return undefined
     return this.first + this.#counts.findIndex((count) => count > nonce)
@@ -75,8 +75,8 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
   const send = (raw: string): RpcOutcome => {
     const nonce = Number.parseInt(raw.slice(4, 12), 16)
     const hash = toHex(keccak256(fromHex(raw)))
-    if (nonce < chain.nonceAt(client.head())) return refusal('nonce too low')
-    if (pool.has(nonce)) return refusal('already known')
+    if (nonce < chain.nonceAt(client.head())) return rejection('nonce too low')
+    if (pool.has(nonce)) return rejection('already known')
     pool.set(nonce, hash)
     return { result: hash }
   }
@@ -99,7 +99,7 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
       healed?.resolve()
       healed = undefined
     },
-    async ask(method, params) {
+    async request(method, params) {
       if (params.includes('pending')) client.pendingReads++
       await clock.sleep(2)
       if (healed === undefined) return answer(method, params)
@@ -115,6 +115,6 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
   return client
 }
 
-function refusal(message: string): RpcOutcome {
+function rejection(message: string): RpcOutcome {
   return { error: { code: -32000, message } }
 }

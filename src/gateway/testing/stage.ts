@@ -4,26 +4,28 @@ import { createPrng } from '#lib/prng.ts'
 import { createDirectory } from '#link/directory.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { type HttpClient, type HttpRequest, wholeBody } from '#io/net/http.ts'
+import { type HttpClient, type HttpRequest, bodyToBytes } from '#io/net/http.ts'
 import { openScope } from '#lib/scope.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { startGateway } from '#gateway/gateway.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
-import { type ClientAnswer, type StubMaster, startStubMaster } from './stub-master.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
+import { type StubResponse, type StubMaster, startStubMaster } from './stub-master.ts'
 import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
 
 /**
  * Handles a call at a stub. Returning undefined makes a replica refer the call to others, and any other
  * server fail.
  */
-export type Server = StubMaster['answer']
+export type StubHandler = StubMaster['respond']
 
-interface Cast {
-  readonly replicas: readonly (Partial<Parameters<typeof startStubReplica>[0]> & { readonly says: Server })[]
-  readonly masters?: readonly Server[]
-  readonly upstream?: readonly Server[]
-  readonly relay?: readonly Server[]
+interface HarnessOptions {
+  readonly replicas: readonly (Partial<Parameters<typeof startStubReplica>[0]> & {
+    readonly respond: StubHandler
+  })[]
+  readonly masters?: readonly StubHandler[]
+  readonly upstream?: readonly StubHandler[]
+  readonly relay?: readonly StubHandler[]
   readonly cacheBytes?: number
   readonly isShort?: () => boolean
 }
@@ -46,18 +48,18 @@ export function requestOf(body: unknown, more: Partial<HttpRequest> = {}): HttpR
   }
 }
 
-export async function openStage(cast: Cast) {
+export async function openHarness(config: HarnessOptions) {
   const clock = createVirtualClock()
-  const parts = { clock, transport: createMemoryTransport(clock) }
+  const deps = { clock, transport: createMemoryTransport(clock) }
   const scope = openScope('stage')
   const replicas: StubReplica[] = []
-  for (const [i, { says, ...options }] of cast.replicas.entries()) {
-    const replica = await startStubReplica({ address: `r${i}:1`, at: headAt(5), ...options }, parts)
-    replicas.push(Object.assign(replica, { answer: asReplica(says) }))
+  for (const [i, { respond, ...options }] of config.replicas.entries()) {
+    const replica = await startStubReplica({ address: `r${i}:1`, at: headAt(5), ...options }, deps)
+    replicas.push(Object.assign(replica, { respond: asReplica(respond) }))
   }
   const masters: StubMaster[] = []
-  for (const [i, answer] of (cast.masters ?? []).entries())
-    masters.push(Object.assign(await startStubMaster(`m${i}:1`, parts), { answer }))
+  for (const [i, answer] of (config.masters ?? []).entries())
+    masters.push(Object.assign(await startStubMaster(`m${i}:1`, deps), { respond: answer }))
   const directory = createDirectory({
     replica: replicas.map((_, i) => `r${i}:1`),
     master: masters.map((_, i) => `m${i}:1`),
@@ -67,12 +69,12 @@ export async function openStage(cast: Cast) {
     random: createPrng(1),
     log: silent,
     meter: createMeterRegistry(),
-    outside: outsideOf(cast),
-    memory: { isShort: cast.isShort ?? (() => false) },
+    outside: outsideOf(config),
+    memory: { isShort: config.isShort ?? (() => false) },
   }
   const gateway = startGateway(
-    { id: 'test', secret: SECRET, ...LIMITS, cacheBytes: cast.cacheBytes ?? 0 },
-    { ...parts, ...own },
+    { id: 'test', secret: SECRET, ...LIMITS, cacheBytes: config.cacheBytes ?? 0 },
+    { ...deps, ...own },
     scope,
   )
   await clock.advance(50)
@@ -80,7 +82,7 @@ export async function openStage(cast: Cast) {
   const begin = async (body: unknown, more?: Partial<HttpRequest>) => {
     const startMs = clock.nowMs()
     const response = await gateway.handle(requestOf(body, more))
-    const json = JSON.parse(fromUtf8(wholeBody(response)))
+    const json = JSON.parse(fromUtf8(bodyToBytes(response)))
     response.taken?.()
     return { ...response, json, ms: clock.nowMs() - startMs }
   }
@@ -100,11 +102,12 @@ export async function openStage(cast: Cast) {
   return { clock, gateway, replicas, masters, begin, post, grow, [Symbol.asyncDispose]: () => scope.close() }
 }
 
-function asReplica(says: Server): StubReplica['answer'] {
-  const itemOf = async (call: ReturnType<typeof rpc>): Promise<AnswerItem> => {
-    const text = (said: ClientAnswer): string => JSON.stringify({ jsonrpc: '2.0', id: call.id, ...said })
-    const said = await says(call.method, call.params)
-    if (said !== undefined) return { kind: 'answered', json: text(said) }
+function asReplica(respond: StubHandler): StubReplica['respond'] {
+  const itemOf = async (call: ReturnType<typeof rpc>): Promise<ResponseItem> => {
+    const text = (response: StubResponse): string =>
+      JSON.stringify({ jsonrpc: '2.0', id: call.id, ...response })
+    const response = await respond(call.method, call.params)
+    if (response !== undefined) return { kind: 'answered', json: text(response) }
     const at = call.method === 'eth_getLogs' ? { number: '0x69', hash: headAt(5).head.hash } : undefined
     return {
       kind: 'forward',
@@ -122,17 +125,17 @@ function asReplica(says: Server): StubReplica['answer'] {
   }
 }
 
-function outsideOf({ upstream = [], relay = [] }: Cast) {
+function outsideOf({ upstream = [], relay = [] }: HarnessOptions) {
   const servers = [...upstream, ...relay]
   const urls = servers.map((_, i) => `https://host-${i}/${PROVIDER_KEY}`)
   const http: HttpClient = {
     async request(url, { body }) {
       const { method, params } = JSON.parse(fromUtf8(body as Uint8Array))
-      const said = await servers[urls.indexOf(url)]?.(method, params)
+      const response = await servers[urls.indexOf(url)]?.(method, params)
       return {
-        status: said === undefined ? 502 : 200,
+        status: response === undefined ? 502 : 200,
         headers: {},
-        body: utf8(JSON.stringify({ id: 1, ...said })),
+        body: utf8(JSON.stringify({ id: 1, ...response })),
       }
     },
   }

@@ -4,40 +4,40 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
-import { type LinkPort, openLinkPort } from '#link/server.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
+import { type LinkServer, startLinkServer } from '#link/server.ts'
 import type { PendingSource } from '#link/server-deps.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
-import type { ClientStanding } from '#link/codec/master-status.ts'
+import type { ClientStatus } from '#link/codec/master-status.ts'
 import { block, SECRET } from './stub-replica.ts'
 
-export type ClientAnswer =
+export type StubResponse =
   | { readonly result: unknown }
   | { readonly error: { readonly code: number; readonly message: string } }
 
 export interface StubMaster {
-  readonly port: LinkPort
+  readonly port: LinkServer
   /** The methods that it has received, in order. */
-  readonly asked: string[]
+  readonly received: string[]
   /** The callers of those methods. */
-  readonly users: Set<ClientKey>
-  client: ClientStanding
+  readonly callers: Set<CallerKey>
+  client: ClientStatus
   /** The newest head that the feed has decided; undefined until the master has read it. */
   head: HeadContext | undefined
   /** Handles a forwarded call. Returning undefined simulates an execution client that is down. */
-  answer: (
+  respond: (
     method: string,
     params: readonly unknown[],
-  ) => ClientAnswer | undefined | Promise<ClientAnswer | undefined>
+  ) => StubResponse | undefined | Promise<StubResponse | undefined>
   changed(): void
 }
 
 export async function startStubMaster(
   address: string,
-  parts: {
+  deps: {
     readonly transport: Transport
     readonly clock: Clock
     readonly pending?: PendingSource
@@ -46,35 +46,35 @@ export async function startStubMaster(
 ): Promise<StubMaster> {
   const listeners = new Set<() => void>()
   const master: Omit<StubMaster, 'port'> = {
-    asked: [],
-    users: new Set(),
+    received: [],
+    callers: new Set(),
     client: { state: 'there', number: 1_000_000, behind: 0 },
     head: undefined,
-    answer: () => undefined,
+    respond: () => undefined,
     changed() {
       for (const changed of listeners) changed()
     },
   }
-  const port = await openLinkPort(
+  const port = await startLinkServer(
     {
       address,
       secret: SECRET,
       member: {
-        ...{ role: 'master', name: `master at ${address}`, streams: 1, headOptions: parts.headOptions ?? {} },
+        ...{ role: 'master', name: `master at ${address}`, streams: 1, headOptions: deps.headOptions ?? {} },
         ...{ cluster: 'test', chainId: 1337, genesisHash: block(0).hash, generation: 1 },
       },
     },
     {
-      ...parts,
+      ...deps,
       random: createPrng(address),
       log: silent,
       async forward(lent, { client }) {
         const { method, params } = JSON.parse(fromUtf8(lent)) as { method: string; params: unknown[] }
-        master.asked.push(method)
-        master.users.add(client)
-        const answer = await master.answer(method, params)
-        const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...answer })
-        return { batch: false, items: [{ kind: answer === undefined ? 'retry' : 'answered', json }] }
+        master.received.push(method)
+        master.callers.add(client)
+        const response = await master.respond(method, params)
+        const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...response })
+        return { batch: false, items: [{ kind: response === undefined ? 'retry' : 'answered', json }] }
       },
       status: () => ({
         kind: 'masterStatus',

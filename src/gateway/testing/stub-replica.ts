@@ -10,9 +10,9 @@ import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Answer } from '#rpc/answer.ts'
-import { type LinkPort, openLinkPort } from '#link/server.ts'
-import type { LinkPortParts } from '#link/server-deps.ts'
+import type { RpcResponse } from '#rpc/answer.ts'
+import { type LinkServer, startLinkServer } from '#link/server.ts'
+import type { LinkServerDeps } from '#link/server-deps.ts'
 
 /** The cluster secret of all stubs. They need one because their addresses are not local. */
 export const SECRET = 'sesame'
@@ -29,19 +29,19 @@ export function headAt(position: number, head = block(100 + position)): HeadCont
 }
 
 export interface StubReplica {
-  readonly port: LinkPort
+  readonly port: LinkServer
   /** The requests that it has received, in order, each with its head. */
-  readonly asked: { readonly body: string; readonly head: HeadContext }[]
+  readonly received: { readonly body: string; readonly head: HeadContext }[]
   /** Applies the feed up to and including this head. */
   apply(head: HeadContext): void
   /** Head moves to send before the next status. */
   readonly moves: HeadMove[]
   phase: 'ready' | 'catchingUp'
-  answer: NonNullable<LinkPortParts['answer']>
+  respond: NonNullable<LinkServerDeps['handle']>
 }
 
 /** Responds to each call with the number of the head that it was bound to. */
-export function echoHead(body: Uint8Array, head: HeadContext): Answer {
+export function echoHead(body: Uint8Array, head: HeadContext): RpcResponse {
   const parsed = JSON.parse(fromUtf8(body)) as { id: unknown } | { id: unknown }[]
   const calls = Array.isArray(parsed) ? parsed : [parsed]
   return {
@@ -68,23 +68,23 @@ export async function startStubReplica(
     readonly chainFrom?: number
     readonly streams?: number
     readonly headOptions?: Readonly<Record<string, string>>
-    readonly forward?: LinkPortParts['forward']
+    readonly forward?: LinkServerDeps['forward']
   },
-  parts: { readonly transport: Transport; readonly clock: Clock },
+  deps: { readonly transport: Transport; readonly clock: Clock },
 ): Promise<StubReplica> {
   let now = options.at
   const listeners = new Set<() => void>()
   const replica: Omit<StubReplica, 'port'> = {
-    asked: [],
+    received: [],
     moves: [],
     phase: 'ready',
-    answer: async (body, { head }) => echoHead(body, head),
+    respond: async (body, { head }) => echoHead(body, head),
     apply(head) {
       now = head
       for (const changed of listeners) changed()
     },
   }
-  const port = await openLinkPort(
+  const port = await startLinkServer(
     {
       address: options.address,
       secret: SECRET,
@@ -101,13 +101,13 @@ export async function startStubReplica(
       },
     },
     {
-      ...parts,
+      ...deps,
       random: createPrng(options.address),
       log: silent,
-      answer(lent, context) {
+      handle(lent, context) {
         const body = lent.slice() // copy it, because a test may respond later
-        replica.asked.push({ body: fromUtf8(body), head: context.head })
-        return replica.answer(body, context)
+        replica.received.push({ body: fromUtf8(body), head: context.head })
+        return replica.respond(body, context)
       },
       status: () => ({
         kind: 'status',

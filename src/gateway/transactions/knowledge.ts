@@ -3,22 +3,22 @@
  * combine the pools of all masters' execution clients with the gateway's own transaction tracker.
  */
 import type { Hex } from '#lib/bytes.ts'
-import type { Forwarded } from '#gateway/forward/ask-master.ts'
+import type { ForwardResponse } from '#gateway/forward/ask-master.ts'
 import type { CallLimits } from '#gateway/forward/endpoint.ts'
-import type { Forward } from '#gateway/forward/forward.ts'
+import type { Forwarder } from '#gateway/forward/forward.ts'
 import { atServedHead } from '#gateway/forward/not-in-a-block.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
-import type { Ledger } from './ledger.ts'
+import type { TransactionTracker } from './ledger.ts'
 
-interface Parts {
-  readonly forward: Forward
-  readonly ledger: Ledger
+interface Deps {
+  readonly forward: Forwarder
+  readonly tracker: TransactionTracker
 }
 
 /**
  * The block range that a replica has searched without finding the transaction: its head and its oldest block.
  */
-export type Searched = Parameters<typeof atServedHead>[2]
+export type SearchedRange = Parameters<typeof atServedHead>[2]
 
 /**
  * Returns the highest `pending` nonce of all execution clients at the head, advanced past any consecutive
@@ -27,17 +27,17 @@ export type Searched = Parameters<typeof atServedHead>[2]
 export async function pendingNonce(
   address: string,
   limits: CallLimits,
-  { forward, ledger }: Parts,
-): Promise<Forwarded | undefined> {
-  const answers = await forward.askAll(
+  { forward, tracker }: Deps,
+): Promise<ForwardResponse | undefined> {
+  const responses = await forward.requestAll(
     { method: 'eth_getTransactionCount', params: [address, 'pending'] },
     limits,
   )
-  const nonces = answers.flatMap(({ kind, json }) => (kind === 'result' ? Number(JSON.parse(json)) : []))
+  const nonces = responses.flatMap(({ kind, json }) => (kind === 'result' ? Number(JSON.parse(json)) : []))
   const nonce = Math.max(...nonces)
-  if (!Number.isSafeInteger(nonce)) return answers[0]
+  if (!Number.isSafeInteger(nonce)) return responses[0]
   return result(
-    quantityText(ledger.nextNonce({ from: address.toLowerCase() as Hex, nonce }, limits.asker.client)),
+    quantityText(tracker.nextNonce({ from: address.toLowerCase() as Hex, nonce }, limits.caller.client)),
   )
 }
 
@@ -47,28 +47,28 @@ export async function pendingNonce(
  */
 export async function transactionStatus(
   hash: string,
-  { searched, ...limits }: CallLimits & { readonly searched: Searched },
-  { forward, ledger }: Parts,
-): Promise<Forwarded | undefined> {
+  { searched, ...limits }: CallLimits & { readonly searched: SearchedRange },
+  { forward, tracker }: Deps,
+): Promise<ForwardResponse | undefined> {
   const method = 'eth_getTransactionByHash'
-  const answers = await forward.askAll({ method, params: [hash] }, limits)
-  const said = answers.filter(({ kind }) => kind === 'result')
-  const found = said.flatMap((answer) => JSON.parse(atServedHead(method, answer, searched).json) ?? [])
+  const responses = await forward.requestAll({ method, params: [hash] }, limits)
+  const results = responses.filter(({ kind }) => kind === 'result')
+  const found = results.flatMap((response) => JSON.parse(atServedHead(method, response, searched).json) ?? [])
   const older = found.find(({ blockHash }) => blockHash != null)
   if (older !== undefined) {
     const { blockNumber, blockHash } = older
     const finalized = Number(blockNumber) <= searched.head.finalized.number
     return result({ status: 'included', blockNumber, blockHash, finalized })
   }
-  const own = ledger.find(hash.toLowerCase(), limits.asker.client)
+  const own = tracker.find(hash.toLowerCase(), limits.caller.client)
   if (own?.status === 'pending') return result({ status: own.status, lane: own.lane, refusal: own.refusal })
   if (found.length > 0 && own?.replacedBy === undefined) return result({ status: 'pending', lane: 'public' })
   if (own !== undefined) return result({ status: own.status, lane: own.lane, replacedBy: own.replacedBy })
-  return said.length > 0 ? UNKNOWN : answers[0]
+  return results.length > 0 ? UNKNOWN : responses[0]
 }
 
 export const UNKNOWN = result({ status: 'unknown' })
 
-function result(value: unknown): Forwarded {
+function result(value: unknown): ForwardResponse {
   return { kind: 'result', json: JSON.stringify(value) }
 }

@@ -3,27 +3,27 @@
  * determine.
  */
 import { toHex } from '#lib/bytes.ts'
-import type { ToForward } from '#gateway/forward/ask-master.ts'
+import type { ForwardRequest } from '#gateway/forward/ask-master.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
-import { blockPlace } from '#rpc/decode/params.ts'
+import { blockSelector } from '#rpc/decode/params.ts'
 import { RpcFailure } from '#rpc/errors.ts'
 
-export interface NonceWish {
+export interface NonceRequest {
   readonly address: string
   /** Returns the call with that nonce filled in. Undefined if the nonce itself is the result. */
-  readonly withNonce?: (nonce: string) => ToForward
+  readonly withNonce?: (nonce: string) => ForwardRequest
 }
 
 /**
  * Returns the nonce request that a call implies. Returns undefined for other calls, and for those that an
  * execution client will reject.
  */
-export function nonceWishOf(call: ToForward): NonceWish | undefined {
+export function nonceRequestOf(call: ForwardRequest): NonceRequest | undefined {
   const [first, second] = Array.isArray(call.params) ? (call.params as unknown[]) : []
   try {
     if (call.method === 'eth_getTransactionCount' && second != null) {
-      const place = blockPlace(second, 1)
-      return place.kind === 'tag' && place.tag === 'pending' ? { address: first as string } : undefined
+      const selector = blockSelector(second, 1)
+      return selector.kind === 'tag' && selector.tag === 'pending' ? { address: first as string } : undefined
     }
     if (call.method !== 'eth_fillTransaction') return undefined
     const { from, nonce } = callObject(first, 0)
@@ -31,8 +31,8 @@ export function nonceWishOf(call: ToForward): NonceWish | undefined {
     // Go's JSON decoder uses the last of several keys that differ only in case.
     const { nonce: _, ...fields } = first as Record<string, unknown>
     return { address: toHex(from), withNonce: (nonce) => ({ ...call, params: [{ ...fields, nonce }] }) }
-  } catch (thrown) {
-    if (thrown instanceof RpcFailure) return undefined
-    throw thrown
+  } catch (error) {
+    if (error instanceof RpcFailure) return undefined
+    throw error
   }
 }

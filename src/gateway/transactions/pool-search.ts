@@ -4,12 +4,12 @@
  * always searched for. Any other hash may have come through another gateway, but callers poll many unknown
  * hashes, so those searches have a budget. Beyond the budget, only one master is queried.
  */
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 import type { Clock } from '#io/clock.ts'
-import type { ToForward } from '#gateway/forward/ask-master.ts'
-import { looksInPool } from '#gateway/forward/not-in-a-block.ts'
+import type { ForwardRequest } from '#gateway/forward/ask-master.ts'
+import { searchesPool } from '#gateway/forward/not-in-a-block.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { Ledger } from './ledger.ts'
+import type { TransactionTracker } from './ledger.ts'
 
 const SEARCHES_MAX = gatewayLimits.txPoolSearchesMax.value
 
@@ -17,14 +17,14 @@ const SEARCHES_MAX = gatewayLimits.txPoolSearchesMax.value
  * Returns whether a lookup should search all pools. Call it once per lookup, because a true result may spend
  * budget.
  */
-export type SearchesAllPools = (call: ToForward, client: ClientKey) => boolean
+export type SearchesAllPools = (call: ForwardRequest, client: CallerKey) => boolean
 
-export function createPoolSearch(ledger: Ledger, clock: Clock): SearchesAllPools {
+export function createPoolSearch(tracker: TransactionTracker, clock: Clock): SearchesAllPools {
   let sinceMs = Number.NEGATIVE_INFINITY
   let searches = 0
   return ({ method, params }, client) => {
-    if (!looksInPool(method) || !Array.isArray(params)) return false
-    const own = ledger.find(String(params[0]).toLowerCase(), client)
+    if (!searchesPool(method) || !Array.isArray(params)) return false
+    const own = tracker.find(String(params[0]).toLowerCase(), client)
     if (own?.status === 'pending' && own.lane === 'public') return true
     if (clock.nowMs() - sinceMs >= 1_000) {
       sinceMs = clock.nowMs()

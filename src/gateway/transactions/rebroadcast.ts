@@ -7,10 +7,10 @@
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import type { Asking, Router } from '#gateway/routing/router.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
-import type { Lane, Ledger, Waiting } from './ledger.ts'
-import { messageIn, NONCE_USED, RELAYS_AWAY, type Submit } from './submit.ts'
+import type { RouteOptions, Router } from '#gateway/routing/router.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
+import type { Visibility, TransactionTracker, PendingEntry } from './ledger.ts'
+import { errorMessageOf, NONCE_USED, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
 
 /** Minimum interval between rounds. A fast chain produces blocks more often than this. */
 const EVERY_MS = 1_000
@@ -23,9 +23,9 @@ const RESENT_MAX = 64
 const ROUND_MS = 10_000
 const REFUSAL_CHARACTERS_MAX = 256
 
-interface Parts {
-  readonly ledger: Ledger
-  readonly lanes: Readonly<Record<Lane, Submit>>
+interface Deps {
+  readonly tracker: TransactionTracker
+  readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly router: Router
   readonly clock: Clock
   readonly metrics: GatewayMetrics
@@ -33,23 +33,23 @@ interface Parts {
 
 /** Creates the rebroadcaster, and returns the function to call whenever the served head moves. */
 export function createRebroadcast(
-  parts: Parts,
+  deps: Deps,
   spawn: (task: (signal: AbortSignal) => Promise<void>) => void,
 ): () => void {
-  const { clock, ledger } = parts
-  let isLooking = false
+  const { clock, tracker } = deps
+  let isChecking = false
   let isSending = false
   let lastMs = clock.nowMs()
   const round = async (signal: AbortSignal): Promise<void> => {
-    const open = await settle(parts, signal).finally(() => (isLooking = false))
+    const open = await settle(deps, signal).finally(() => (isChecking = false))
     // Slow execution clients delay the next broadcast, but not the next lookup.
     if (isSending) return
     isSending = true
-    await resend(open, parts, signal).finally(() => (isSending = false))
+    await resend(open, deps, signal).finally(() => (isSending = false))
   }
   return () => {
-    if (isLooking || ledger.count === 0 || clock.nowMs() - lastMs < EVERY_MS) return
-    isLooking = true
+    if (isChecking || tracker.count === 0 || clock.nowMs() - lastMs < EVERY_MS) return
+    isChecking = true
     lastMs = clock.nowMs()
     spawn(round)
   }
@@ -60,26 +60,26 @@ export function createRebroadcast(
  *
  * @returns those that are confirmed to be still pending
  */
-async function settle({ ledger, router, clock }: Parts, signal: AbortSignal): Promise<Waiting[]> {
-  const waiting = ledger.waiting()
-  const asking = { minBlock: 0, repeatable: true, untilMs: clock.nowMs() + ROUND_MS, asker: { signal } }
-  const open: Waiting[] = []
+async function settle({ tracker, router, clock }: Deps, signal: AbortSignal): Promise<PendingEntry[]> {
+  const waiting = tracker.pending()
+  const options = { minBlock: 0, repeatable: true, untilMs: clock.nowMs() + ROUND_MS, caller: { signal } }
+  const open: PendingEntry[] = []
   for (let at = 0; at < waiting.length; at += LOOKUPS_MAX) {
-    if (signal.aborted || clock.nowMs() >= asking.untilMs) break
+    if (signal.aborted || clock.nowMs() >= options.untilMs) break
     const some = waiting.slice(at, at + LOOKUPS_MAX)
-    const fates = await lookUp(some, asking, router)
-    if (fates === undefined) continue
+    const outcomes = await lookUp(some, options, router)
+    if (outcomes === undefined) continue
     for (const [i, one] of some.entries()) {
-      const fate = fates[i]
-      if (fate === undefined) open.push(one)
-      else ledger.end(one.hash, fate)
+      const outcome = outcomes[i]
+      if (outcome === undefined) open.push(one)
+      else tracker.end(one.hash, outcome)
     }
   }
   return open
 }
 
-async function resend(open: readonly Waiting[], parts: Parts, signal: AbortSignal): Promise<void> {
-  const { ledger, clock } = parts
+async function resend(open: readonly PendingEntry[], deps: Deps, signal: AbortSignal): Promise<void> {
+  const { tracker, clock } = deps
   const due = open
     .filter(({ lane, sentMs }) => lane === 'public' || clock.nowMs() - sentMs >= PRIVATE_EVERY_MS)
     .sort((a, b) => a.sentMs - b.sentMs)
@@ -87,48 +87,49 @@ async function resend(open: readonly Waiting[], parts: Parts, signal: AbortSigna
   for (const one of due) {
     if (signal.aborted) return
     // Its sender or a block may have replaced it during this round.
-    if (ledger.find(one.hash, one.client) !== one) continue
+    if (tracker.find(one.hash, one.client) !== one) continue
     one.sentMs = clock.nowMs()
-    parts.metrics.transactionsRebroadcast.add(1)
-    const sending = again(one, parts)
+    deps.metrics.transactionsRebroadcast.add(1)
+    const sending = resendOne(one, deps)
     if (one.lane === 'public') await sending
-    else await Promise.race([sending, clock.sleep(RELAY_PATIENCE_MS)])
+    else await Promise.race([sending, clock.sleep(RELAY_WAIT_MS)])
   }
 }
 /** A hung relay must not delay the public transactions. */
-const RELAY_PATIENCE_MS = 50
+const RELAY_WAIT_MS = 50
 
-async function again(one: Waiting, { lanes, clock }: Parts): Promise<void> {
-  const answer = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS)
-  if (answer !== undefined && answer !== RELAYS_AWAY)
-    one.refusal = messageIn(answer)?.slice(0, REFUSAL_CHARACTERS_MAX)
+async function resendOne(one: PendingEntry, { lanes, clock }: Deps): Promise<void> {
+  const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS)
+  if (response !== undefined && response !== RELAYS_UNREACHABLE)
+    one.refusal = errorMessageOf(response)?.slice(0, REFUSAL_CHARACTERS_MAX)
 }
 
 /** Looks up the outcome of each transaction at the served head. Returns undefined if no replica responds. */
-async function lookUp(due: readonly Waiting[], asking: Asking, router: Router) {
-  const senders = [...new Set(due.flatMap(({ place }) => place?.from ?? []))]
+async function lookUp(due: readonly PendingEntry[], options: RouteOptions, router: Router) {
+  const senders = [...new Set(due.flatMap(({ senderNonce }) => senderNonce?.from ?? []))]
   const calls = [
     ...due.map(({ hash }) => ({ method: 'eth_getTransactionReceipt', params: [hash] })),
     ...senders.map((from) => ({ method: 'eth_getTransactionCount', params: [from, 'latest'] })),
   ]
   const body = utf8(JSON.stringify(calls.map((call, id) => ({ jsonrpc: '2.0', id, ...call }))))
-  const routed = await router.ask(body, asking)
+  const routed = await router.route(body, options)
   if (routed.kind !== 'answer') return undefined
   const { items } = routed.answer
   // Only a receipt is large enough to be streamed.
   if (items[0]?.kind === 'streamed') items[0].stream.cancel()
-  return due.map(({ place, refusal }, i) => {
+  return due.map(({ senderNonce, refusal }, i) => {
     if (items[i]?.kind === 'streamed' || resultIn(items[i]) !== undefined) return 'included'
     if (items[i]?.kind === 'retry') return undefined
-    const count = place && resultIn(items[due.length + senders.indexOf(place.from)])
+    const count = senderNonce && resultIn(items[due.length + senders.indexOf(senderNonce.from)])
     // If replicas lack the sender's nonce, use the execution client's rejection from the last round.
-    const isUsed = place && count !== undefined ? Number(count) > place.nonce : NONCE_USED.test(refusal ?? '')
+    const isUsed =
+      senderNonce && count !== undefined ? Number(count) > senderNonce.nonce : NONCE_USED.test(refusal ?? '')
     return isUsed ? 'replaced' : undefined
   })
 }
 
 /** Extracts the result of a response. Returns undefined for `null` and for an error too. */
-function resultIn(item: AnswerItem | undefined): unknown {
+function resultIn(item: ResponseItem | undefined): unknown {
   if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
   const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))
   return (JSON.parse(text) as { readonly result?: unknown }).result ?? undefined

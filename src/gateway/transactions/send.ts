@@ -5,18 +5,18 @@
  */
 import { resultOf } from '#rpc/subscriptions/read-block.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { Room } from '#lib/fairness/room.ts'
+import { FairShareQuota } from '#lib/fairness/room.ts'
 import type { Clock } from '#io/clock.ts'
-import { anyBytes, cannot, goKind } from '#rpc/decode/geth-hex.ts'
+import { anyBytes, cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
 import { optional, readParams, required } from '#rpc/decode/params.ts'
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
-import type { Asker } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
-import { type Forwarded, ownRefusal } from '#gateway/forward/ask-master.ts'
-import type { Lane, Ledger } from './ledger.ts'
-import { placeOf } from './signed.ts'
+import { type ForwardResponse, gatewayError } from '#gateway/forward/ask-master.ts'
+import type { Visibility, TransactionTracker } from './ledger.ts'
+import { senderNonceOf } from './signed.ts'
 import type { Submit } from './submit.ts'
 
 /** geth's default timeout for `eth_sendRawTransactionSync`. */
@@ -29,48 +29,52 @@ const NOT_IN_TIME = 4
 
 interface Limits {
   readonly untilMs: number
-  readonly asker: Asker
+  readonly caller: Caller
 }
 
-export interface Send {
+export interface TransactionSender {
   /**
    * Submits a transaction and returns its hash, or an execution client's rejection. Returns undefined if no
    * master is available.
    */
-  send(params: unknown, limits: Limits): Promise<Forwarded | undefined>
+  send(params: unknown, limits: Limits): Promise<ForwardResponse | undefined>
   /**
    * Like `send`, but through the private relays. `send` does the same for a caller whose API key is private.
    */
-  sendPrivate(params: unknown, limits: Limits): Promise<Forwarded | undefined>
+  sendPrivate(params: unknown, limits: Limits): Promise<ForwardResponse | undefined>
   /**
    * Like `send`, but waits for the receipt and returns it. On timeout, returns an error with the hash as its
    * data.
    */
-  sendSync(params: unknown, limits: Limits): Promise<Forwarded | undefined>
+  sendSync(params: unknown, limits: Limits): Promise<ForwardResponse | undefined>
 }
 
-export function createSend(parts: {
-  readonly lanes: Readonly<Record<Lane, Submit>>
-  readonly ledger: Ledger
+export function createTransactionSender(deps: {
+  readonly lanes: Readonly<Record<Visibility, Submit>>
+  readonly tracker: TransactionTracker
   readonly router: Router
   readonly clock: Clock
   readonly metrics: GatewayMetrics
-}): Send {
-  const { clock, router } = parts
-  const waiting = new Room(WAITING_MAX)
+}): TransactionSender {
+  const { clock, router } = deps
+  const waiting = new FairShareQuota(WAITING_MAX)
 
-  const sendIn = async (lane: Lane, params: unknown, { untilMs, asker }: Limits) => {
-    const { client } = asker
-    const answer = await parts.lanes[lane](params, untilMs, asker)
-    const outcome = answer === undefined ? 'unavailable' : answer.kind === 'result' ? 'accepted' : 'rejected'
-    parts.metrics.transactionsSent.add(1, { outcome })
+  const sendIn = async (lane: Visibility, params: unknown, { untilMs, caller }: Limits) => {
+    const { client } = caller
+    const response = await deps.lanes[lane](params, untilMs, caller)
+    const outcome =
+      response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
+    deps.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
-    if (answer?.kind === 'result' && typeof raw === 'string')
-      parts.ledger.accept({ hash: JSON.parse(answer.json), place: placeOf(params), lane, client }, raw)
-    return answer
+    if (response?.kind === 'result' && typeof raw === 'string')
+      deps.tracker.accept(
+        { hash: JSON.parse(response.json), senderNonce: senderNonceOf(params), lane, client },
+        raw,
+      )
+    return response
   }
-  const send: Send['send'] = (params, limits) =>
-    sendIn(limits.asker.isPrivate ? 'private' : 'public', params, limits)
+  const send: TransactionSender['send'] = (params, limits) =>
+    sendIn(limits.caller.isPrivate ? 'private' : 'public', params, limits)
 
   /**
    * Polls for a receipt and returns its JSON, or undefined if no served block includes the transaction in
@@ -79,14 +83,14 @@ export function createSend(parts: {
   const receiptOf = async (hash: string, limits: Limits): Promise<string | undefined> => {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [hash] }
     const body = utf8(JSON.stringify(call))
-    while (clock.nowMs() < limits.untilMs && !limits.asker.signal.aborted) {
-      const routed = await router.ask(body, { ...limits, minBlock: 0, repeatable: true })
+    while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
+      const routed = await router.route(body, { ...limits, minBlock: 0, repeatable: true })
       const found = routed.kind === 'answer' ? await resultOf(routed.answer) : undefined
       if (found !== undefined && found !== 'null') return found
       // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
       // number.
       const next = routed.kind === 'answer' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
-      await router.head(next, limits.asker)
+      await router.head(next, limits.caller)
     }
     return undefined
   }
@@ -94,27 +98,27 @@ export function createSend(parts: {
   return {
     send,
     sendPrivate: (params, limits) => sendIn('private', params, limits),
-    async sendSync(params, { untilMs, asker }) {
+    async sendSync(params, { untilMs, caller }) {
       const wanted = timeoutIn(params)
-      if (typeof wanted === 'object') return ownRefusal(wanted)
-      if (!waiting.admits(asker.client))
-        return ownRefusal({
+      if (typeof wanted === 'object') return gatewayError(wanted)
+      if (!waiting.admits(caller.client))
+        return gatewayError({
           code: CODE.limit,
           message: 'too many requests are waiting for transaction receipts, try again',
         })
-      waiting.enter(asker.client)
+      waiting.acquire(caller.client)
       try {
-        const answer = await send((params as unknown[]).slice(0, 1), { untilMs, asker })
-        if (answer?.kind !== 'result') return answer
+        const response = await send((params as unknown[]).slice(0, 1), { untilMs, caller })
+        if (response?.kind !== 'result') return response
         const startMs = clock.nowMs()
         const timeoutMs = Math.max(0, Math.min(wanted, untilMs - SPARE_MS - startMs))
-        const hash = JSON.parse(answer.json) as string
-        const receipt = await receiptOf(hash, { untilMs: startMs + timeoutMs, asker })
+        const hash = JSON.parse(response.json) as string
+        const receipt = await receiptOf(hash, { untilMs: startMs + timeoutMs, caller })
         if (receipt !== undefined) return { kind: 'result', json: receipt }
         const message = `The transaction was added to the transaction pool but wasn't processed in ${timeoutMs / 1_000}s`
-        return ownRefusal({ code: NOT_IN_TIME, message, data: hash })
+        return gatewayError({ code: NOT_IN_TIME, message, data: hash })
       } finally {
-        waiting.leave(asker.client)
+        waiting.release(caller.client)
       }
     },
   }
@@ -129,13 +133,16 @@ function timeoutIn(params: unknown): number | RpcError {
       optional(wholeNumber, 0),
     )
     return timeoutMs === 0 ? TIMEOUT_MS : timeoutMs
-  } catch (thrown) {
-    if (thrown instanceof RpcFailure) return thrown.error
-    throw thrown
+  } catch (error) {
+    if (error instanceof RpcFailure) return error.error
+    throw error
   }
 }
 
 function wholeNumber(value: unknown, index: number): number {
   if (typeof value === 'number' && Number.isInteger(value) && value >= 0) return value
-  throw cannot(typeof value === 'number' ? `number ${value}` : goKind(value), { index, type: 'uint64' })
+  throw cannotUnmarshal(typeof value === 'number' ? `number ${value}` : goKind(value), {
+    index,
+    type: 'uint64',
+  })
 }

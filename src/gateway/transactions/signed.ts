@@ -10,7 +10,7 @@ const BLOB_TYPE = 3
 const RLP_LIMITS = { bytesMax: 8 * 1024 * 1024, itemsMax: 16_384 }
 
 /** A sender and a nonce. The chain can include only one transaction for each such pair. */
-export interface Place {
+export interface SenderNonce {
   readonly from: Hex
   readonly nonce: number
 }
@@ -20,29 +20,29 @@ export interface Place {
  * contain no bytes.
  */
 export function transactionHash(params: unknown): Hex | undefined {
-  return reading(params, (bytes) => toHex(keccak256(bytes)))
+  return withRawBytes(params, (bytes) => toHex(keccak256(bytes)))
 }
 
 /**
  * Recovers the sender and the nonce. Returns undefined if the transaction cannot be decoded, as for a type
  * that this release does not support.
  */
-export function placeOf(params: unknown): Place | undefined {
-  return reading(params, (bytes) => {
+export function senderNonceOf(params: unknown): SenderNonce | undefined {
+  return withRawBytes(params, (bytes) => {
     const transaction = decodeTransaction(bytes)
     const from = recoverSender(transaction)
     return from && { from: toHex(from), nonce: Number(transaction.nonce) }
   })
 }
 
-function reading<T>(params: unknown, read: (canonical: Uint8Array) => T): T | undefined {
+function withRawBytes<T>(params: unknown, read: (canonical: Uint8Array) => T): T | undefined {
   const raw: unknown = Array.isArray(params) ? params[0] : undefined
   const bytes = typeof raw === 'string' ? tryFromHex(raw) : undefined
   try {
     return bytes === undefined || bytes.length === 0 ? undefined : read(withoutSidecar(bytes))
-  } catch (thrown) {
-    if (thrown instanceof Fault) return undefined
-    throw thrown
+  } catch (error) {
+    if (error instanceof Fault) return undefined
+    throw error
   }
 }
 

@@ -4,13 +4,13 @@ import '#test/support/core.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
-import { clientKey } from '#lib/fairness/room.ts'
-import { openStage, rpc, type Server } from '#gateway/testing/stage.ts'
+import { toCallerKey } from '#lib/fairness/room.ts'
+import { openHarness, rpc, type StubHandler } from '#gateway/testing/stage.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { WHOLE_BYTES_MAX } from '#link/codec/response.ts'
+import { UNSTREAMED_BYTES_MAX } from '#link/codec/response.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { ENDED_MAX, Ledger } from './ledger.ts'
+import { ENDED_MAX, TransactionTracker } from './ledger.ts'
 import { transactionHash } from './signed.ts'
 
 const wallet = new Wallet('sender')
@@ -23,22 +23,22 @@ function signed(nonce: number, value = 1n): Promise<string> {
 }
 
 /** An execution client that accepts each transaction and drops it at once. */
-function forgetful(got: unknown[], pendingNonce = '0x0'): Server {
+function forgetful(got: unknown[], pendingNonce = '0x0'): StubHandler {
   return (method, [raw]) => {
     if (method === 'eth_sendRawTransaction') return got.push(raw) ? { result: hashOf(raw) } : undefined
     return { result: method === 'eth_getTransactionCount' ? pendingNonce : null }
   }
 }
 
-async function rig(masters: Server[], relay: Server[] = []) {
+async function rig(masters: StubHandler[], relay: StubHandler[] = []) {
   const chain = { nonce: '0x0' }
-  const says: Server = (method, [, tag]) =>
+  const respond: StubHandler = (method, [, tag]) =>
     method === 'eth_getTransactionReceipt'
       ? { result: null }
       : tag === 'latest'
         ? { result: chain.nonce }
         : undefined
-  const stage = await openStage({ replicas: [{ says }], masters, relay })
+  const stage = await openHarness({ replicas: [{ respond }], masters, relay })
   const call = async (method: string, params: unknown[], remote = '192.0.2.1') => {
     const { json } = await stage.post(rpc(method, params), { remote })
     return json.result ?? json.error.message
@@ -58,19 +58,19 @@ test('the pending nonce is the highest of all pools, and counts tracked transact
   for (const nonce of [3, 4, 6]) await stage.call('eth_sendRawTransaction', [await signed(nonce)])
   assert.equal(await stage.nonce(), '0x5')
   for (const master of stage.masters)
-    master.answer = (method) =>
+    master.respond = (method) =>
       method === 'eth_getTransactionCount' ? { result: '0x3' } : refusing('insufficient funds')()
   await stage.grow(1_000)
   assert.equal(await stage.nonce(), '0x3', 'a transaction that all clients refuse leaves its nonce free')
 })
 
 test('a rejection is not final while another execution client at the head may have accepted the transaction', async () => {
-  for (const [refusal, heard] of [
+  for (const [refusal, expected] of [
     ['txpool is full', /try again/],
     ['nonce too low', /nonce too low/],
   ] as const) {
     await using stage = await rig([refusing(refusal), () => undefined])
-    assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), heard)
+    assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), expected)
   }
 })
 
@@ -97,12 +97,12 @@ test('the most informative of several rejections is returned, and no status is i
   await using stage = await rig([refusing('txpool is full'), refusing('insufficient funds')])
   const raw = await signed(0)
   assert.equal(await stage.call('eth_sendRawTransaction', [raw]), 'insufficient funds')
-  for (const master of stage.masters) master.answer = () => undefined
+  for (const master of stage.masters) master.respond = () => undefined
   assert.match(await stage.status(raw), /try again/)
 })
 
 /** An execution client whose pool accepts all transactions, or none. */
-function pool(takes: 'all' | 'none'): Server {
+function pool(takes: 'all' | 'none'): StubHandler {
   const raws = new Map<unknown, unknown>()
   return (method, [param]) => {
     if (method === 'eth_getTransactionByHash')
@@ -138,7 +138,7 @@ test('a flood of unknown hashes goes to one master, and does not hide transactio
   await stage.call('eth_sendRawTransaction', [raw])
   const lookUp = (hash: string) => rpc('eth_getTransactionByHash', [hash])
   const flood = Array.from({ length: searchesMax + 50 }, () => lookUp(hashOf('0x')))
-  const askedCount = () => stage.masters.flatMap(({ asked }) => asked).length
+  const askedCount = () => stage.masters.flatMap(({ received }) => received).length
   const before = askedCount()
   await stage.post(flood)
   assert.equal(askedCount() - before, flood.length + searchesMax)
@@ -162,11 +162,11 @@ test('a hung execution client delays a lookup only briefly, and only if no other
   assert(unknown.ms < 300, `${unknown.ms} ms`)
 })
 
-const lacking: Server = () => ({ error: { code: -32601, message: 'the method does not exist' } })
+const lacking: StubHandler = () => ({ error: { code: -32601, message: 'the method does not exist' } })
 
 test('an execution client that lacks the method does not end the search of a slower pool', async () => {
   const working = pool('all')
-  const slow: Server = (...call) => stage.clock.sleep(600).then(() => working(...call))
+  const slow: StubHandler = (...call) => stage.clock.sleep(600).then(() => working(...call))
   await using stage: Awaited<ReturnType<typeof rig>> = await rig([lacking, slow])
   const raw = await signed(0)
   await working('eth_sendRawTransaction', [raw])
@@ -210,7 +210,7 @@ test('a private transaction is rejected, not sent publicly, if no relay works', 
   for (const relays of [[], [() => undefined]]) {
     await using stage = await rig([forgetful([])], relays)
     assert.match(await stage.call('drover_sendPrivateRawTransaction', [await signed(0)]), /no private relay/)
-    assert.deepEqual(stage.masters[0]?.asked, [])
+    assert.deepEqual(stage.masters[0]?.received, [])
   }
 })
 
@@ -238,38 +238,38 @@ test('transactionHash excludes the sidecar of a blob transaction', () => {
 })
 
 test('a fast rejection does not mask a slow acceptance', async () => {
-  const slow: Server = (_, [raw]) => stage.clock.sleep(400).then(() => ({ result: hashOf(raw) }))
+  const slow: StubHandler = (_, [raw]) => stage.clock.sleep(400).then(() => ({ result: hashOf(raw) }))
   await using stage = await rig([slow, refusing('txpool is full')])
   const raw = await signed(0)
   assert.equal(await stage.call('eth_sendRawTransaction', [raw]), hashOf(raw))
 })
 
 test('a public transaction replaces a private one, and another caller can neither take it over nor evict it', () => {
-  const ledger = new Ledger(createVirtualClock())
-  const place = { from: wallet.address, nonce: 0 }
-  ledger.accept({ hash: 'swap', place, lane: 'private', client: 1 }, '0x')
-  ledger.accept({ hash: 'cancel', place, lane: 'public', client: 1 }, '0x')
-  assert.equal(ledger.find('swap', 1)?.status, 'replaced')
-  ledger.accept({ hash: 'cancel', place, lane: 'private', client: 2 }, '0x')
+  const tracker = new TransactionTracker(createVirtualClock())
+  const senderNonce = { from: wallet.address, nonce: 0 }
+  tracker.accept({ hash: 'swap', senderNonce, lane: 'private', client: 1 }, '0x')
+  tracker.accept({ hash: 'cancel', senderNonce, lane: 'public', client: 1 }, '0x')
+  assert.equal(tracker.find('swap', 1)?.status, 'replaced')
+  tracker.accept({ hash: 'cancel', senderNonce, lane: 'private', client: 2 }, '0x')
   for (let i = 0; i < 1_100; i++)
-    ledger.accept({ hash: `${i}`, place: undefined, lane: 'public', client: 2 }, '0x')
-  assert.deepEqual([ledger.find('cancel', 1)?.status, ledger.count], ['pending', 1_024])
+    tracker.accept({ hash: `${i}`, senderNonce: undefined, lane: 'public', client: 2 }, '0x')
+  assert.deepEqual([tracker.find('cancel', 1)?.status, tracker.count], ['pending', 1_024])
 })
 
 test('the status of a public transaction does not reveal the private one that replaced it', () => {
-  const ledger = new Ledger(createVirtualClock())
-  const place = { from: wallet.address, nonce: 0 }
-  ledger.accept({ hash: 'open', place, lane: 'public', client: 1 }, '0x')
-  ledger.accept({ hash: 'secret', place, lane: 'private', client: 1 }, '0x')
-  const shown = ledger.find('open', 2)
+  const tracker = new TransactionTracker(createVirtualClock())
+  const senderNonce = { from: wallet.address, nonce: 0 }
+  tracker.accept({ hash: 'open', senderNonce, lane: 'public', client: 1 }, '0x')
+  tracker.accept({ hash: 'secret', senderNonce, lane: 'private', client: 1 }, '0x')
+  const shown = tracker.find('open', 2)
   assert(shown?.status === 'replaced')
   assert.equal(shown.replacedBy, undefined)
 })
 
 test('a receipt that is large enough to be streamed ends the wait for it', async () => {
-  const receipt = { logs: 'x'.repeat(2 * WHOLE_BYTES_MAX) }
-  await using stage = await openStage({
-    replicas: [{ says: () => ({ result: receipt }) }],
+  const receipt = { logs: 'x'.repeat(2 * UNSTREAMED_BYTES_MAX) }
+  await using stage = await openHarness({
+    replicas: [{ respond: () => ({ result: receipt }) }],
     masters: [forgetful([])],
   })
   const { json } = await stage.post(rpc('eth_sendRawTransactionSync', [await signed(0)]))
@@ -281,20 +281,20 @@ test('a master receives the identity of the caller with each read, search and tr
   await stage.post(rpc('txpool_status'))
   await stage.nonce()
   await stage.call('eth_sendRawTransaction', [await signed(0)])
-  assert.deepEqual(stage.masters[0]?.users, new Set([clientKey('192.0.2.1')]))
+  assert.deepEqual(stage.masters[0]?.callers, new Set([toCallerKey('192.0.2.1')]))
 })
 
 test('one head move finishes all mined transactions, even while rebroadcasting the others is slow', async () => {
   const raws = Array.from({ length: 200 }, (_, i) => toHex(Uint8Array.of(1, i)))
   const mined = new Set<unknown>(raws.slice(100).map(hashOf))
-  await using stage = await openStage({
-    replicas: [{ says: (_, [hash]) => ({ result: mined.has(hash) ? {} : null }) }],
+  await using stage = await openHarness({
+    replicas: [{ respond: (_, [hash]) => ({ result: mined.has(hash) ? {} : null }) }],
     masters: [forgetful([])],
   })
   const waiting = () => stage.gateway.status().pendingTransactions
   await stage.post(raws.map((raw) => rpc('eth_sendRawTransaction', [raw])))
   for (const master of stage.masters)
-    master.answer = (_, [raw]) => stage.clock.sleep(100).then(() => ({ result: hashOf(raw) }))
+    master.respond = (_, [raw]) => stage.clock.sleep(100).then(() => ({ result: hashOf(raw) }))
   await stage.grow(1_000)
   assert.equal(waiting(), 100)
   for (const raw of raws) mined.add(hashOf(raw))
@@ -310,7 +310,7 @@ test('a transaction that its sender replaces during a round is not rebroadcast i
   const [first, second, replacement] = [await signed(0), await signed(1), await signed(1, 2n)]
   for (const raw of [first, second]) await stage.call('eth_sendRawTransaction', [raw])
   for (const master of stage.masters)
-    master.answer = (method, params) => {
+    master.respond = (method, params) => {
       const answer = client(method, params)
       return params[0] === first ? stage.clock.sleep(200).then(() => answer) : answer
     }
@@ -321,27 +321,27 @@ test('a transaction that its sender replaces during a round is not rebroadcast i
 })
 
 test('TransactionTracker evicts the oldest finished transaction over its limit', () => {
-  const ledger = new Ledger(createVirtualClock())
-  const place = { from: wallet.address, nonce: 0 }
+  const tracker = new TransactionTracker(createVirtualClock())
+  const senderNonce = { from: wallet.address, nonce: 0 }
   for (let i = 0; i < ENDED_MAX + 2; i++)
-    ledger.accept({ hash: `${i}`, place, lane: 'public', client: 1 }, '0x')
-  assert.deepEqual([ledger.find('0', 1)?.status, ledger.find('1', 1)?.status], [undefined, 'replaced'])
+    tracker.accept({ hash: `${i}`, senderNonce, lane: 'public', client: 1 }, '0x')
+  assert.deepEqual([tracker.find('0', 1)?.status, tracker.find('1', 1)?.status], [undefined, 'replaced'])
 })
 
 test('TransactionTracker drops an expired transaction and frees its nonce', async () => {
   const clock = createVirtualClock()
-  const ledger = new Ledger(clock)
-  const place = { from: wallet.address, nonce: 0 }
-  ledger.accept({ hash: 'old', place, lane: 'public', client: 1 }, '0x')
+  const tracker = new TransactionTracker(clock)
+  const senderNonce = { from: wallet.address, nonce: 0 }
+  tracker.accept({ hash: 'old', senderNonce, lane: 'public', client: 1 }, '0x')
   await clock.advance(gatewayLimits.trackedTransactionTtlMs.value)
-  assert.equal(ledger.waiting().length, 1)
+  assert.equal(tracker.pending().length, 1)
   await clock.advance(1)
-  assert.deepEqual(ledger.waiting(), [])
-  assert.deepEqual([ledger.find('old', 1)?.status, ledger.nextNonce(place, 1)], ['dropped', 0])
+  assert.deepEqual(tracker.pending(), [])
+  assert.deepEqual([tracker.find('old', 1)?.status, tracker.nextNonce(senderNonce, 1)], ['dropped', 0])
 })
 
 test('every method that returns the next nonce counts a private transaction', async () => {
-  const client: Server = (method, params) =>
+  const client: StubHandler = (method, params) =>
     method === 'eth_fillTransaction' ? { result: params[0] } : forgetful([])(method, params)
   await using stage = await rig([client], [forgetful([])])
   await stage.call('drover_sendPrivateRawTransaction', [await signed(0)])
@@ -371,7 +371,7 @@ test('sending fails with a retryable error if no execution client or relay is av
 
 test('a lookup skips an execution client that is still indexing transactions', async () => {
   const indexing = refusing('transaction indexing is in progress')
-  const lookUp = async (masters: Server[]) => {
+  const lookUp = async (masters: StubHandler[]) => {
     await using stage = await rig(masters)
     return (await stage.post(rpc('eth_getTransactionByHash', [hashOf(await signed(0))]))).json
   }

@@ -50,9 +50,9 @@ export class Admission<P> {
    * peer's slot.
    */
   admit(work: 'scan' | 'sync', peer: P, nowMs: number): boolean {
-    if (work === 'scan') return this.#scans.take(peer, nowMs)
-    if (!this.#syncs.take(peer, nowMs)) return false
-    this.#cooling.take(peer, nowMs)
+    if (work === 'scan') return this.#scans.acquire(peer, nowMs)
+    if (!this.#syncs.acquire(peer, nowMs)) return false
+    this.#cooling.acquire(peer, nowMs)
     return true
   }
 
@@ -82,7 +82,7 @@ export class Admission<P> {
   next(nowMs: number): P | undefined {
     const peer = this.#found.find((one) => !this.#cooling.has(one, nowMs))
     if (peer === undefined) return undefined
-    this.#cooling.take(peer, nowMs)
+    this.#cooling.acquire(peer, nowMs)
     this.#found.push(...this.#found.splice(this.#found.indexOf(peer), 1))
     return peer
   }

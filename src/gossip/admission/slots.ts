@@ -18,7 +18,7 @@ export class Slots<P> {
   }
 
   /** Acquires or renews the peer's slot. Returns false if other peers hold all slots. */
-  take(peer: P, nowMs: number): boolean {
+  acquire(peer: P, nowMs: number): boolean {
     this.#untilMs.delete(peer)
     for (const [holder, untilMs] of this.#untilMs) {
       if (untilMs > nowMs) break

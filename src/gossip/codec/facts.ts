@@ -88,8 +88,8 @@ export const entrySchema = v.object({
   incarnation: integer(),
   upMs: integer(),
   facts: v.object({
-    card: fact(memberRecordSchema),
-    pulse: fact(healthReportSchema),
+    memberRecord: fact(memberRecordSchema),
+    healthReport: fact(healthReportSchema),
     votes: fact(votes),
     trend: fact(trend),
   }),
@@ -104,9 +104,9 @@ export const vectorSchema = boundedArray(
 export const settingFields = { name: text(32), value: text(1_024) }
 export const settingSchema = v.object({ ...settingFields, stamp: integer() })
 
-export type Card = Readonly<v.InferOutput<typeof memberRecordSchema>>
-export type Offer = Readonly<v.InferOutput<typeof snapshotOffer>>
-export type Pulse = Readonly<v.InferOutput<typeof healthReportSchema>>
+export type MemberRecord = Readonly<v.InferOutput<typeof memberRecordSchema>>
+export type SnapshotOffer = Readonly<v.InferOutput<typeof snapshotOffer>>
+export type HealthReport = Readonly<v.InferOutput<typeof healthReportSchema>>
 export type Ranking = Readonly<v.InferOutput<typeof ranking>>
 export type Trend = Readonly<v.InferOutput<typeof trend>>
 export type Entry = Readonly<v.InferOutput<typeof entrySchema>>

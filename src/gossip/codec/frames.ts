@@ -41,7 +41,7 @@ const stateFields = {
 const broadcast = v.variant('kind', [
   v.object({ kind: v.literal('entry'), entry: entrySchema }),
   v.object({ kind: v.literal('setting'), setting: settingSchema }),
-  v.object({ kind: v.literal('query'), asker: address, id, timeoutMs }),
+  v.object({ kind: v.literal('query'), caller: address, id, timeoutMs }),
 ])
 
 /** Each kind of work has its own admission control. */
@@ -102,7 +102,7 @@ const frame = v.variant('kind', [
 
 export type Frame = Readonly<v.InferOutput<typeof frame>>
 export type FrameOf<K> = Extract<Frame, { readonly kind: K }>
-export type News = Readonly<v.InferOutput<typeof broadcast>>
+export type BroadcastPayload = Readonly<v.InferOutput<typeof broadcast>>
 export type Work = v.InferOutput<typeof work>
 export type Request = Readonly<v.InferOutput<typeof request>>
 export type Result<K extends Request['kind']> = Readonly<v.InferOutput<(typeof RESULTS)[K]>>

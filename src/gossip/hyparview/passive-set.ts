@@ -29,7 +29,7 @@ export class PassiveSet<P> {
     const seen = this.#cycle - age
     let at = peers.indexOf(peer)
     if (at >= 0 && (this.#seen[at] as number) >= seen) return
-    if (at < 0) at = this.#freePlace()
+    if (at < 0) at = this.#insertionIndex()
     peers[at] = peer
     this.#seen[at] = seen
   }
@@ -62,7 +62,7 @@ export class PassiveSet<P> {
     this.#sent = taken
   }
 
-  #freePlace(): number {
+  #insertionIndex(): number {
     const { length } = this.peers
     if (length < this.#options.passiveMax) return length
     return this.#sent > 0 ? --this.#sent : (this.#random.unit() * length) | 0

@@ -26,7 +26,7 @@ export class PeerSets<P> {
   readonly #active: P[] = []
   readonly #passive: PassiveSet<P>
   /** The peer with a pending neighbour request, and the candidates to try after it. */
-  #asked: P | undefined
+  #pendingPeer: P | undefined
   #candidates: P[] = []
   /** True if keep-alives have been sent in this cycle. */
   #hasProbed = false
@@ -68,9 +68,9 @@ export class PeerSets<P> {
           : this.#accept(event.from, effects)
       case 'accept':
         this.#link(event.from, effects)
-        return this.#onAnswer(event.from, effects)
+        return this.#onResponse(event.from, effects)
       case 'reject':
-        return this.#onAnswer(event.from, effects)
+        return this.#onResponse(event.from, effects)
       case 'disconnect':
         return this.#onDisconnect(event.from, effects)
       case 'peerLost':
@@ -101,14 +101,14 @@ export class PeerSets<P> {
     this.#remember(peer, 0)
     // Each join evicts about five nodes. If each of them contacted every passive peer, a join would cost a
     // hundred connections. As in the paper, a node that still has most of its links waits for its next cycle.
-    if (this.#isLonely()) this.#search(effects)
-    else if (this.#asked === undefined && this.#hasFew()) this.#search(effects, 1)
+    if (this.#isIsolated()) this.#search(effects)
+    else if (this.#pendingPeer === undefined && this.#hasFew()) this.#search(effects, 1)
   }
 
   #onLost(peer: P, effects: Effects<P>): void {
     this.#passive.remove(peer)
     if (this.#unlink(peer, effects)) this.#search(effects)
-    this.#onAnswer(peer, effects)
+    this.#onResponse(peer, effects)
   }
 
   #onCycle(effects: Effects<P>): void {
@@ -117,14 +117,14 @@ export class PeerSets<P> {
     const from = this.#self
     this.#passive.age()
     this.#hasProbed = false
-    this.#asked = undefined // treat its response as lost
+    this.#pendingPeer = undefined // treat its response as lost
     if (!this.#isFull()) this.#search(effects)
     if (active.length === 0) return
     // Not in the paper: a few nodes that are linked only to each other are also partitioned from the rest.
     if (this.#hasFew()) effects.push({ kind: 'findContact' })
     const peers = [from]
     const ages = [0]
-    const first = this.#below(active.length)
+    const first = this.#randomIndex(active.length)
     for (let i = 1; i <= shuffleActive && i <= active.length; i++) {
       peers.push(active[(first + i) % active.length] as P)
       ages.push(0)
@@ -157,20 +157,20 @@ export class PeerSets<P> {
     for (let i = 0; i < peers.length; i++) this.#remember(peers[i] as P, ages[i] ?? 0)
   }
 
-  #search(effects: Effects<P>, asksMax = this.#options.passiveMax): void {
+  #search(effects: Effects<P>, candidatesMax = this.#options.passiveMax): void {
     this.#candidates = []
-    this.#passive.sample(asksMax, this.#candidates, [])
-    if (this.#asked === undefined) this.#askNext(effects)
+    this.#passive.sample(candidatesMax, this.#candidates, [])
+    if (this.#pendingPeer === undefined) this.#requestNext(effects)
   }
 
-  #onAnswer(peer: P, effects: Effects<P>): void {
-    if (peer === this.#asked) this.#askNext(effects)
+  #onResponse(peer: P, effects: Effects<P>): void {
+    if (peer === this.#pendingPeer) this.#requestNext(effects)
   }
 
-  #askNext(effects: Effects<P>): void {
-    const to = (this.#asked = this.#isFull() ? undefined : this.#candidates.pop())
+  #requestNext(effects: Effects<P>): void {
+    const to = (this.#pendingPeer = this.#isFull() ? undefined : this.#candidates.pop())
     if (to !== undefined)
-      effects.push({ kind: 'neighbour', from: this.#self, to, priority: this.#isLonely() ? 'high' : 'low' })
+      effects.push({ kind: 'neighbour', from: this.#self, to, priority: this.#isIsolated() ? 'high' : 'low' })
     else if (this.#active.length === 0) effects.push({ kind: 'findContact' })
   }
 
@@ -201,7 +201,7 @@ export class PeerSets<P> {
     if (!this.#isStranger(peer)) return
     this.#passive.remove(peer)
     if (this.#isFull()) {
-      const evicted = this.#active[this.#below(this.#active.length)] as P
+      const evicted = this.#active[this.#randomIndex(this.#active.length)] as P
       this.#send('disconnect', evicted, effects)
       this.#unlink(evicted, effects)
       this.#remember(evicted, 0)
@@ -228,7 +228,7 @@ export class PeerSets<P> {
     const active = this.#active
     if (active.length <= 2) return active.find((peer) => peer !== sender && peer !== origin)
     for (;;) {
-      const peer = active[this.#below(active.length)]
+      const peer = active[this.#randomIndex(active.length)]
       if (peer !== sender && peer !== origin) return peer
     }
   }
@@ -245,10 +245,10 @@ export class PeerSets<P> {
   #hasFew(): boolean {
     return 2 * this.#active.length < this.#options.activeMax
   }
-  #isLonely(): boolean {
+  #isIsolated(): boolean {
     return this.#active.length === 0
   }
-  #below(count: number): number {
+  #randomIndex(count: number): number {
     return (this.#random.unit() * count) | 0
   }
 }

@@ -2,11 +2,11 @@
  * Aggregates the responses to a gossip query. A member that did not respond may be dead or just slow, and the
  * error bounds cover both cases.
  */
-import type { Offer, Pulse } from '#gossip/codec/facts.ts'
-import type { Known } from './health.ts'
+import type { SnapshotOffer, HealthReport } from '#gossip/codec/facts.ts'
+import type { KnownMember } from './health.ts'
 
 /** The current health report of each member that responded in time, by address. */
-export type Answers = ReadonlyMap<string, Pulse>
+export type QueryResponses = ReadonlyMap<string, HealthReport>
 
 export interface Bounded {
   readonly value: number
@@ -20,16 +20,16 @@ export interface Bounded {
  * with their last known report. Returns undefined if no response has the field.
  */
 export function aggregate(
-  members: readonly Known[],
-  answers: Answers,
+  members: readonly KnownMember[],
+  responses: QueryResponses,
   of: 'head' | 'load',
 ): Record<'count' | 'sum' | 'min' | 'max', Bounded> | undefined {
-  const sure = members.flatMap(({ owner }) => answers.get(owner)?.[of] ?? [])
-  if (sure.length === 0) return undefined
-  const unsure = silentIn(members, answers).flatMap(({ facts }) => facts.report?.value[of] ?? [])
-  const bounded = (fold: (values: number[]) => number): Bounded => ({
-    value: fold(sure),
-    error: Math.abs(fold([...sure, ...unsure]) - fold(sure)),
+  const confirmed = members.flatMap(({ owner }) => responses.get(owner)?.[of] ?? [])
+  if (confirmed.length === 0) return undefined
+  const unconfirmed = nonResponders(members, responses).flatMap(({ facts }) => facts.report?.value[of] ?? [])
+  const bounded = (reduce: (values: number[]) => number): Bounded => ({
+    value: reduce(confirmed),
+    error: Math.abs(reduce([...confirmed, ...unconfirmed]) - reduce(confirmed)),
   })
   return {
     count: bounded(({ length }) => length),
@@ -40,34 +40,38 @@ export function aggregate(
 }
 
 /** Selects blocks above a number, in one generation or in any. */
-interface Wanted {
+interface BlockFilter {
   readonly above: number
   readonly generation?: number | undefined
 }
 
 /** Lists the members that responded and serve a matching snapshot, each with its latest such snapshot. */
 export function snapshotHolders(
-  members: readonly Known[],
-  answers: Answers,
-  wanted: Wanted,
-): (Offer & { readonly name: string })[] {
-  return members.flatMap(({ owner, card: { name, snapshots = [] } }) => {
+  members: readonly KnownMember[],
+  responses: QueryResponses,
+  filter: BlockFilter,
+): (SnapshotOffer & { readonly name: string })[] {
+  return members.flatMap(({ owner, record: { name, snapshots = [] } }) => {
     const offer = snapshots.find(
-      ({ block, generation }) => block > wanted.above && generation === (wanted.generation ?? generation),
+      ({ block, generation }) => block > filter.above && generation === (filter.generation ?? generation),
     )
-    return offer !== undefined && answers.has(owner) ? { name, ...offer } : []
+    return offer !== undefined && responses.has(owner) ? { name, ...offer } : []
   })
 }
 
 /** Lists the replicas that have the full state at a matching block. */
-export function holders(members: readonly Known[], answers: Answers, wanted: Wanted): Known[] {
-  return members.filter(({ owner, card }) => {
-    const { head = -1, generation } = answers.get(owner) ?? {}
-    return card.state === 'whole' && head > wanted.above && generation === (wanted.generation ?? generation)
+export function holders(
+  members: readonly KnownMember[],
+  responses: QueryResponses,
+  filter: BlockFilter,
+): KnownMember[] {
+  return members.filter(({ owner, record }) => {
+    const { head = -1, generation } = responses.get(owner) ?? {}
+    return record.state === 'whole' && head > filter.above && generation === (filter.generation ?? generation)
   })
 }
 
 /** Lists the members that have neither left nor responded. */
-export function silentIn(members: readonly Known[], answers: Answers): Known[] {
-  return members.filter(({ owner, health }) => health !== 'left' && !answers.has(owner))
+export function nonResponders(members: readonly KnownMember[], responses: QueryResponses): KnownMember[] {
+  return members.filter(({ owner, health }) => health !== 'left' && !responses.has(owner))
 }

@@ -23,7 +23,10 @@ export function sketchOf(names: Iterable<string>): string {
  * Estimates the size of the union of the sketches. The true size is within `error` of `value` with a
  * probability above 99 %.
  */
-export function distinctIn(sketches: readonly string[]): { readonly value: number; readonly error: number } {
+export function countDistinct(sketches: readonly string[]): {
+  readonly value: number
+  readonly error: number
+} {
   const ranks = Array.from({ length: REGISTERS }, (_, at) =>
     Math.max(0, ...sketches.map((sketch) => Number.parseInt(sketch[at] ?? '0', 36))),
   )

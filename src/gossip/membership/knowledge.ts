@@ -4,26 +4,33 @@
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import { type Card, type Entry, type Facts, type Setting, type Topic, TOPICS } from '#gossip/codec/facts.ts'
-import { judge, type Known } from './health.ts'
+import {
+  type MemberRecord,
+  type Entry,
+  type Facts,
+  type Setting,
+  type Topic,
+  TOPICS,
+} from '#gossip/codec/facts.ts'
+import { assessHealth, type KnownMember } from './health.ts'
 import { Settings } from './settings.ts'
 import { type Row, silenceOf, Table } from './table.ts'
 
 /** How long assessed health is cached. Time and health reports also change it, but not urgently. */
-const JUDGED_FOR_MS = 1_000
+const HEALTH_CACHE_MS = 1_000
 /** How many addresses of forgotten members are kept and dialled occasionally. */
 const LOST_MAX = 16
 /** Settings stamped further ahead than this are ignored, because no later change could override them. */
 const STAMP_AHEAD_MAX_MS = 365 * 86_400_000
-const REFUSAL_LOGGED_EVERY_MS = 60_000
+const REJECTION_LOG_INTERVAL_MS = 60_000
 
-export class Knowledge {
+export class MembershipView {
   readonly self: string
   readonly table = new Table()
   readonly settings = new Settings()
   readonly #clock: Clock
   readonly #log: Logger
-  readonly #bornMs: number
+  readonly #startedMs: number
   #cluster: string | undefined
   #incarnation: number
   #version = 0
@@ -31,19 +38,23 @@ export class Knowledge {
    * Eviction candidates: the members that were not alive at the last assessment, least recently seen last.
    * The list is cached so that a full table is not reassessed for each new member.
    */
-  #gone: Row[] = []
+  #evictable: Row[] = []
   #lost: readonly string[] = []
-  #judged: { readonly atMs: number; readonly members: readonly Known[] } | undefined
-  #refusedMs = Number.NEGATIVE_INFINITY
+  #assessed: { readonly atMs: number; readonly members: readonly KnownMember[] } | undefined
+  #rejectedMs = Number.NEGATIVE_INFINITY
 
-  constructor(self: string, card: Card, { clock, log }: { readonly clock: Clock; readonly log: Logger }) {
+  constructor(
+    self: string,
+    record: MemberRecord,
+    { clock, log }: { readonly clock: Clock; readonly log: Logger },
+  ) {
     this.self = self
     this.#clock = clock
     this.#log = log
-    this.#cluster = card.cluster
-    this.#bornMs = clock.nowMs()
+    this.#cluster = record.cluster
+    this.#startedMs = clock.nowMs()
     this.#incarnation = Math.floor(clock.wallMs())
-    this.tell('record', card)
+    this.setFact('record', record)
   }
 
   /** The configured cluster name, or else the first one found in another member's record. */
@@ -54,36 +65,37 @@ export class Knowledge {
     return this.table.rows.get(this.self) as Row
   }
   upMs(): number {
-    return Math.floor(this.#clock.nowMs() - this.#bornMs)
+    return Math.floor(this.#clock.nowMs() - this.#startedMs)
   }
 
   /** Returns all members with their health. The same array is returned until something may have changed. */
-  members(): readonly Known[] {
+  members(): readonly KnownMember[] {
     const atMs = this.#clock.nowMs()
-    if (this.#judged !== undefined && atMs - this.#judged.atMs < JUDGED_FOR_MS) return this.#judged.members
-    const members = judge(this.table.rows, Number(this.settings.get('votes')), atMs)
-    this.#judged = { atMs, members }
+    if (this.#assessed !== undefined && atMs - this.#assessed.atMs < HEALTH_CACHE_MS)
+      return this.#assessed.members
+    const members = assessHealth(this.table.rows, Number(this.settings.get('votes')), atMs)
+    this.#assessed = { atMs, members }
     const alive = new Set(members.flatMap(({ health, owner }) => (health === 'alive' ? owner : [])))
-    this.#gone = [...this.table.rows.values()]
+    this.#evictable = [...this.table.rows.values()]
       .filter(({ owner }) => !alive.has(owner) && owner !== this.self)
-      .sort((a, b) => b.heardMs - a.heardMs)
+      .sort((a, b) => b.lastSeenMs - a.lastSeenMs)
     return members
   }
 
-  others(health: Known['health']): Known[] {
+  others(health: KnownMember['health']): KnownMember[] {
     return this.members().filter((one) => one.health === health && one.owner !== this.self)
   }
 
   /** Updates one of this member's facts, and returns the entry to broadcast. */
-  tell<T extends Topic>(topic: T, value: NonNullable<Facts[T]>['value']): Entry {
+  setFact<T extends Topic>(topic: T, value: NonNullable<Facts[T]>['value']): Entry {
     this.#version = Math.max(this.#version + 1, this.upMs())
-    return this.#keep({ [topic]: { version: this.#version, value } })
+    return this.#storeOwn({ [topic]: { version: this.#version, value } })
   }
 
   /**
    * Merges entries and settings from a peer. Returns true if the changes should reach the neighbours soon.
    */
-  learn({
+  merge({
     entries = [],
     settings = [],
   }: {
@@ -94,8 +106,8 @@ export class Knowledge {
       (setting) => setting.stamp < this.#clock.wallMs() + STAMP_AHEAD_MAX_MS && this.settings.merge(setting),
     )
     for (const { name, value } of changed) this.#log.info('soft setting changed', { name, value })
-    const isUrgent = entries.filter((entry) => this.#learnEntry(entry)).length + changed.length > 0
-    if (isUrgent) this.#judged = undefined
+    const isUrgent = entries.filter((entry) => this.#mergeEntry(entry)).length + changed.length > 0
+    if (isUrgent) this.#assessed = undefined
     return isUrgent
   }
 
@@ -105,10 +117,10 @@ export class Knowledge {
    */
   forgetSilent(): void {
     const beforeMs = this.#clock.nowMs() - this.#forgetMs()
-    for (const { owner, heardMs, card } of this.table.rows.values()) {
-      if (heardMs >= beforeMs || owner === this.self) continue
+    for (const { owner, lastSeenMs, record } of this.table.rows.values()) {
+      if (lastSeenMs >= beforeMs || owner === this.self) continue
       this.table.forget(owner)
-      if (!card.hasLeft) this.noteLost(owner)
+      if (!record.hasLeft) this.noteLost(owner)
     }
   }
 
@@ -124,31 +136,31 @@ export class Knowledge {
     this.#lost = [...new Set([address, ...this.lost()])].slice(0, LOST_MAX)
   }
 
-  #learnEntry(entry: Entry): boolean {
-    if (entry.owner === this.self) return this.#outlive(entry)
+  #mergeEntry(entry: Entry): boolean {
+    if (entry.owner === this.self) return this.#refute(entry)
     // A peer that has not forgotten this member yet must not reintroduce it.
     if (!this.table.rows.has(entry.owner) && silenceOf(entry) > this.#forgetMs()) return false
     const cluster = entry.facts.record?.value.cluster
     if (cluster !== undefined && cluster !== (this.#cluster ??= cluster))
-      return this.#refuse(entry, {
+      return this.#reject(entry, {
         code: 'handshake/cluster',
         why: `it belongs to cluster ${cluster}, but this member belongs to ${this.#cluster}`,
       })
     let merged = this.table.merge(entry, this.#clock.nowMs())
-    if (merged === 'full' && this.#makeRoom(entry)) merged = this.table.merge(entry, this.#clock.nowMs())
+    if (merged === 'full' && this.#evictFor(entry)) merged = this.table.merge(entry, this.#clock.nowMs())
     if (merged !== 'full') return merged === 'urgent'
-    return this.#refuse(entry, {
+    return this.#reject(entry, {
       code: 'member/full',
       why: `the membership table is full (${this.table.rows.size} members, ${this.table.bytes} bytes): split the cluster`,
     })
   }
 
   /** Evicts a member that is not alive, if the new entry's owner was seen more recently. */
-  #makeRoom(entry: Entry): boolean {
-    const gone = this.#gone.at(-1)
-    if (gone === undefined || gone.heardMs >= this.#clock.nowMs() - silenceOf(entry)) return false
-    this.#gone.pop()
-    if (this.table.rows.get(gone.owner)?.facts === gone.facts) this.table.forget(gone.owner)
+  #evictFor(entry: Entry): boolean {
+    const oldest = this.#evictable.at(-1)
+    if (oldest === undefined || oldest.lastSeenMs >= this.#clock.nowMs() - silenceOf(entry)) return false
+    this.#evictable.pop()
+    if (this.table.rows.get(oldest.owner)?.facts === oldest.facts) this.table.forget(oldest.owner)
     return true
   }
 
@@ -156,26 +168,26 @@ export class Knowledge {
    * Refutes facts about this member that it has not published, by raising its incarnation. An earlier
    * incarnation whose clock was ahead leaves such facts behind.
    */
-  #outlive({ incarnation, facts }: Entry): boolean {
+  #refute({ incarnation, facts }: Entry): boolean {
     const isAhead = TOPICS.some(
       (topic) => (facts[topic]?.version ?? 0) > (this.own.facts[topic]?.version ?? 0),
     )
     if (incarnation < this.#incarnation || (incarnation === this.#incarnation && !isAhead)) return false
     this.#incarnation = Math.min(incarnation + 1, Number.MAX_SAFE_INTEGER)
-    this.#keep(this.own.facts)
+    this.#storeOwn(this.own.facts)
     return true
   }
 
-  #keep(facts: Facts): Entry {
+  #storeOwn(facts: Facts): Entry {
     const entry = { owner: this.self, incarnation: this.#incarnation, upMs: this.upMs(), facts }
     this.table.merge(entry, this.#clock.nowMs(), 'own')
-    this.#judged = undefined
+    this.#assessed = undefined
     return entry
   }
 
-  #refuse({ owner }: Entry, { code, why }: Record<'code' | 'why', string>): false {
-    if (this.#clock.nowMs() - this.#refusedMs < REFUSAL_LOGGED_EVERY_MS) return false
-    this.#refusedMs = this.#clock.nowMs()
+  #reject({ owner }: Entry, { code, why }: Record<'code' | 'why', string>): false {
+    if (this.#clock.nowMs() - this.#rejectedMs < REJECTION_LOG_INTERVAL_MS) return false
+    this.#rejectedMs = this.#clock.nowMs()
     this.#log.error('rejected gossip entry from member', { code, member: owner, why })
     return false
   }

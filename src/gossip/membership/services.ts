@@ -4,9 +4,9 @@
  */
 import type { Members } from '#link/directory.ts'
 import { isLocal } from '#io/net/transport.ts'
-import type { Known } from './health.ts'
-import type { Knowledge } from './knowledge.ts'
-import { namesIn } from './settings.ts'
+import type { KnownMember } from './health.ts'
+import type { MembershipView } from './knowledge.ts'
+import { parseNames } from './settings.ts'
 
 /** Gossip members that a replica queries for snapshots. */
 const SNAPSHOT_PEERS_MAX = 8
@@ -17,28 +17,29 @@ const SNAPSHOT_PEERS_MAX = 8
  * Failing members stay listed until they are forgotten. A gateway's own link detects a failure sooner and
  * more reliably, and a wrong vote must not take a working replica out of service (docs/decisions/0021).
  */
-export function directoryIn(knowledge: Knowledge): Members {
-  const withRole = (role: string): Known[] => knowledge.members().filter(({ card }) => card.role === role)
+export function directoryOf(membership: MembershipView): Members {
+  const withRole = (role: string): KnownMember[] =>
+    membership.members().filter(({ record }) => record.role === role)
   const present = (role: string): string[] =>
     linksOf(
       withRole(role).filter(({ health }) => health !== 'left'),
-      knowledge,
+      membership,
     )
   const master = present('master')
   // Calls wait for a restarting master only while one is listed, so keep those that left if there is no
   // other.
   return {
     replica: present('replica'),
-    master: master.length > 0 ? master : linksOf(withRole('master'), knowledge),
+    master: master.length > 0 ? master : linksOf(withRole('master'), membership),
   }
 }
 
 /** Returns the names of known replicas that the directory omits. They may still need the feed. */
-export function unlistedReplicas(knowledge: Knowledge): string[] {
-  const listed = new Set<string | undefined>(directoryIn(knowledge).replica)
-  return knowledge
+export function unlistedReplicas(membership: MembershipView): string[] {
+  const listed = new Set<string | undefined>(directoryOf(membership).replica)
+  return membership
     .members()
-    .flatMap(({ card }) => (card.role === 'replica' && !listed.has(card.link) ? card.name : []))
+    .flatMap(({ record }) => (record.role === 'replica' && !listed.has(record.link) ? record.name : []))
 }
 
 /**
@@ -46,14 +47,14 @@ export function unlistedReplicas(knowledge: Knowledge): string[] {
  * snapshot, then those with the full state, then by lowest load. Members that have left are included, because
  * they may return.
  */
-export function stateGivers(knowledge: Knowledge): Known[] {
-  const load = ({ facts }: Known): number => facts.report?.value.load ?? 0
-  const rank = ({ health, card }: Known): number =>
-    (health === 'alive' ? 0 : 4) + (card.snapshots ? 2 : 0) + (card.state === 'whole' ? 0 : 1)
-  const { link } = knowledge.own.card
-  return knowledge
+export function stateServers(membership: MembershipView): KnownMember[] {
+  const load = ({ facts }: KnownMember): number => facts.report?.value.load ?? 0
+  const rank = ({ health, record }: KnownMember): number =>
+    (health === 'alive' ? 0 : 4) + (record.snapshots ? 2 : 0) + (record.state === 'whole' ? 0 : 1)
+  const { link } = membership.own.record
+  return membership
     .members()
-    .filter(({ card }) => card.state !== undefined && card.link !== link)
+    .filter(({ record }) => record.state !== undefined && record.link !== link)
     .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
 }
 
@@ -64,27 +65,27 @@ export function stateGivers(knowledge: Knowledge): Known[] {
  * Each member breaks ties from a different starting point, which spreads new replicas over the servers. Every
  * generation is represented.
  */
-export function snapshotGivers(knowledge: Knowledge): string[] {
-  const { self, own } = knowledge
-  const blockOf = ({ card }: Known): number => card.snapshots?.[0]?.block ?? 0
-  const givers = knowledge
+export function snapshotServers(membership: MembershipView): string[] {
+  const { self, own } = membership
+  const blockOf = ({ record }: KnownMember): number => record.snapshots?.[0]?.block ?? 0
+  const servers = membership
     .others('alive')
-    .filter(({ card }) => card.snapshots !== undefined && card.link !== own.card.link)
+    .filter(({ record }) => record.snapshots !== undefined && record.link !== own.record.link)
     .sort(
       (a, b) =>
-        Number(a.card.role === 'replica') - Number(b.card.role === 'replica') ||
+        Number(a.record.role === 'replica') - Number(b.record.role === 'replica') ||
         blockOf(b) - blockOf(a) ||
         Number(a.owner < self) - Number(b.owner < self) ||
         (a.owner < b.owner ? -1 : 1),
     )
   const generations = new Set(
-    givers.flatMap(({ card }) => card.snapshots?.map((one) => one.generation) ?? []),
+    servers.flatMap(({ record }) => record.snapshots?.map((one) => one.generation) ?? []),
   )
   const bestOfEach = [...generations].flatMap(
     (wanted) =>
-      givers.find(({ card }) => card.snapshots?.some(({ generation }) => generation === wanted)) ?? [],
+      servers.find(({ record }) => record.snapshots?.some(({ generation }) => generation === wanted)) ?? [],
   )
-  return linksOf([...bestOfEach, ...givers], knowledge).slice(0, SNAPSHOT_PEERS_MAX)
+  return linksOf([...bestOfEach, ...servers], membership).slice(0, SNAPSHOT_PEERS_MAX)
 }
 
 /**
@@ -94,23 +95,25 @@ export function snapshotGivers(knowledge: Knowledge): string[] {
  * @param own the feed that the store has been reading. It is kept while a live master announces it, even if a
  *   new generation exists.
  */
-export function chainIn(
-  knowledge: Knowledge,
+export function discoverChain(
+  membership: MembershipView,
   own?: string,
 ):
   | { readonly feed: string | undefined; readonly chainId: number; readonly genesis: string | undefined }
   | undefined {
-  const all = (['alive', 'failing', 'left'] as const).flatMap((health) => knowledge.others(health))
-  const masters = all.flatMap(({ owner, card }) =>
-    card.feed === undefined ? [] : { owner, ...card.feed, genesis: card.genesis },
+  const all = (['alive', 'failing', 'left'] as const).flatMap((health) => membership.others(health))
+  const masters = all.flatMap(({ owner, record }) =>
+    record.feed === undefined ? [] : { owner, ...record.feed, genesis: record.genesis },
   )
   if (masters[0] === undefined) return undefined
-  const reached = masters.filter(({ address, owner }) => reaches(knowledge.self, owner, address))
-  const isOwn = knowledge.others('alive').some(({ card }) => own !== undefined && card.feed?.address === own)
+  const reached = masters.filter(({ address, owner }) => reaches(membership.self, owner, address))
+  const isOwn = membership
+    .others('alive')
+    .some(({ record }) => own !== undefined && record.feed?.address === own)
   const named = isOwn ? own : reached[0]?.address
   const [hosted] = linksOf(
-    all.filter(({ card }) => card.role === 'feed host'),
-    knowledge,
+    all.filter(({ record }) => record.role === 'feed host'),
+    membership,
   )
   return {
     feed: named ?? hosted,
@@ -123,17 +126,18 @@ export function chainIn(
  * Returns the members' link addresses that are reachable from this machine. Members in the `avoid` setting
  * are omitted, unless no serving member would remain.
  */
-export function linksOf(members: readonly Known[], { self, settings }: Knowledge): string[] {
-  const avoided = namesIn(settings.get('avoid'))
+export function linksOf(members: readonly KnownMember[], { self, settings }: MembershipView): string[] {
+  const avoided = parseNames(settings.get('avoid'))
   const reached = members.filter(
-    ({ owner, card }) => card.link !== undefined && reaches(self, owner, card.link),
+    ({ owner, record }) => record.link !== undefined && reaches(self, owner, record.link),
   )
-  const wanted = reached.filter(({ card }) => !avoided.includes(card.name))
+  const wanted = reached.filter(({ record }) => !avoided.includes(record.name))
   return [
     ...new Set(
-      (wanted.some(({ health, card }) => health === 'alive' && !card.isStarting) ? wanted : reached).flatMap(
-        ({ card }) => card.link ?? [],
-      ),
+      (wanted.some(({ health, record }) => health === 'alive' && !record.isStarting)
+        ? wanted
+        : reached
+      ).flatMap(({ record }) => record.link ?? []),
     ),
   ]
 }

@@ -8,11 +8,11 @@ import { VOTES_MIN } from './health.ts'
 
 const SETTINGS = {
   /** The number of distinct failure votes that mark a member as failing. */
-  votes: { usual: '3', range: [VOTES_MIN, 16] },
+  votes: { defaultValue: '3', range: [VOTES_MIN, 16] },
   /** How long a member may be silent before it is forgotten. */
-  'forget-seconds': { usual: '900', range: [60, 604_800] },
+  'forget-seconds': { defaultValue: '900', range: [60, 604_800] },
   /** Comma-separated names of members that the directory omits. */
-  avoid: { usual: '', range: undefined },
+  avoid: { defaultValue: '', range: undefined },
 } as const
 
 type Name = keyof typeof SETTINGS
@@ -21,7 +21,7 @@ export class Settings {
   readonly #changed = new Map<string, Setting>()
 
   get(name: Name): string {
-    return this.#changed.get(name)?.value ?? SETTINGS[name].usual
+    return this.#changed.get(name)?.value ?? SETTINGS[name].defaultValue
   }
 
   values(): Readonly<Record<string, string>> {
@@ -38,7 +38,7 @@ export class Settings {
    * @throws Fault member/setting
    */
   draft(name: string, value: string, wallMs: number): Setting {
-    const why = whyWrong(name, value)
+    const why = validationError(name, value)
     if (why !== undefined) throw new Fault('member/setting', why)
     const stamp = Math.max(Math.floor(wallMs), (this.#changed.get(name)?.stamp ?? 0) + 1)
     return { name, value, stamp: Math.min(stamp, Number.MAX_SAFE_INTEGER) }
@@ -51,7 +51,7 @@ export class Settings {
   merge(setting: Setting): boolean {
     const { name, value, stamp } = setting
     const before = this.#changed.get(name)
-    if (whyWrong(name, value) !== undefined) return false
+    if (validationError(name, value) !== undefined) return false
     if (before !== undefined && (stamp === before.stamp ? value <= before.value : stamp < before.stamp))
       return false
     this.#changed.set(name, setting)
@@ -60,11 +60,11 @@ export class Settings {
 }
 
 /** Splits the value of the `avoid` setting into member names. */
-export function namesIn(list: string): string[] {
+export function parseNames(list: string): string[] {
   return list.split(',').flatMap((name) => name.trim() || [])
 }
 
-function whyWrong(name: string, value: string): string | undefined {
+function validationError(name: string, value: string): string | undefined {
   if (!Object.hasOwn(SETTINGS, name))
     return `unknown setting "${name}": expected one of ${Object.keys(SETTINGS).join(', ')}`
   const { range } = SETTINGS[name as Name]

@@ -6,7 +6,7 @@
  */
 import { utf8 } from '#lib/bytes.ts'
 import { gossipLimits } from '#gossip/limits.ts'
-import { type Card, type Entry, type Facts, TOPICS, type Vector } from '#gossip/codec/facts.ts'
+import { type MemberRecord, type Entry, type Facts, TOPICS, type Vector } from '#gossip/codec/facts.ts'
 
 /** Total size of the data that members publish about themselves; more fails with `member/full`. */
 export const FACTS_BYTES_MAX = 4 << 20
@@ -14,11 +14,11 @@ export const FACTS_BYTES_MAX = 4 << 20
 export interface Row {
   readonly owner: string
   readonly incarnation: number
-  readonly card: Card
+  readonly record: MemberRecord
   readonly facts: Facts
   /** When the owner started and when it published its latest fact, both by the local clock. */
-  readonly bornMs: number
-  readonly heardMs: number
+  readonly startedMs: number
+  readonly lastSeenMs: number
   readonly votes: readonly DatedVote[]
   readonly bytes: number
 }
@@ -28,7 +28,7 @@ type Vote = NonNullable<Facts['votes']>['value'][number]
 type DatedVote = Vote & { readonly votedMs: number }
 
 /** The outcome of a merge. `urgent` means that a member record or failure votes have changed. */
-export type Merged = 'urgent' | 'new' | 'old' | 'full'
+export type MergeResult = 'urgent' | 'new' | 'old' | 'full'
 
 export class Table {
   readonly #rows = new Map<string, Row>()
@@ -45,25 +45,25 @@ export class Table {
    * Merges the newer facts of an entry. Facts of a member without a record are ignored until the next
    * exchange delivers both. This member's own entry is exempt from the size limits.
    */
-  merge({ owner, incarnation, upMs, facts: told }: Entry, nowMs: number, whose?: 'own'): Merged {
+  merge({ owner, incarnation, upMs, facts: received }: Entry, nowMs: number, whose?: 'own'): MergeResult {
     const before = this.#rows.get(owner)
     if (before !== undefined && incarnation < before.incarnation) return 'old'
     const kept = before?.incarnation === incarnation ? before.facts : {}
-    const fresh = newer(told, versionsOf(kept))
+    const fresh = newer(received, versionsOf(kept))
     const facts = { ...kept, ...fresh }
     if (fresh === undefined || facts.record === undefined) return 'old'
     const bytes = utf8(JSON.stringify(facts)).length
     const allBytes = this.#bytes + bytes - (before?.bytes ?? 0)
-    const hasNoPlace = before === undefined && this.#rows.size >= gossipLimits.membersMax.value
-    if (whose !== 'own' && (hasNoPlace || allBytes > FACTS_BYTES_MAX)) return 'full'
-    const bornMs = nowMs - upMs
-    const heardMs = nowMs - silenceOf({ upMs, facts })
+    const isFull = before === undefined && this.#rows.size >= gossipLimits.membersMax.value
+    if (whose !== 'own' && (isFull || allBytes > FACTS_BYTES_MAX)) return 'full'
+    const startedMs = nowMs - upMs
+    const lastSeenMs = nowMs - silenceOf({ upMs, facts })
     const earlier = before?.incarnation === incarnation ? before.votes : []
     const votes = (facts.votes?.value ?? []).map((vote) =>
-      dated(vote, Math.min(bornMs + vote.atMs, heardMs), earlier),
+      dated(vote, Math.min(startedMs + vote.atMs, lastSeenMs), earlier),
     )
-    const card = facts.record.value
-    this.#rows.set(owner, { owner, incarnation, card, facts, bornMs, heardMs, votes, bytes })
+    const record = facts.record.value
+    this.#rows.set(owner, { owner, incarnation, record, facts, startedMs, lastSeenMs, votes, bytes })
     this.#bytes = allBytes
     return fresh.record === undefined && fresh.votes === undefined ? 'new' : 'urgent'
   }
@@ -81,14 +81,14 @@ export class Table {
    * Returns the facts that a table with this version vector lacks, for all members or only for those in the
    * vector.
    */
-  lackedBy(vector: Vector, of: 'all' | 'named', nowMs: number): Entry[] {
+  missingFrom(vector: Vector, of: 'all' | 'named', nowMs: number): Entry[] {
     const theirs = new Map(vector)
     return [...(of === 'all' ? this.#rows : theirs).keys()].flatMap((owner) => {
       const row = this.#rows.get(owner)
       const [incarnation = 0, ...versions] = theirs.get(owner) ?? []
       if (row === undefined || row.incarnation < incarnation) return []
       const facts = newer(row.facts, row.incarnation === incarnation ? versions : [])
-      const upMs = Math.min(Math.round(nowMs - row.bornMs), Number.MAX_SAFE_INTEGER)
+      const upMs = Math.min(Math.round(nowMs - row.startedMs), Number.MAX_SAFE_INTEGER)
       return facts === undefined ? [] : { owner, incarnation: row.incarnation, upMs, facts }
     })
   }
@@ -118,9 +118,9 @@ export function silenceOf({ upMs, facts }: Pick<Entry, 'upMs' | 'facts'>): numbe
  * Dates a vote by the local clock. A delayed entry makes all its facts look more recent, so a vote keeps the
  * earliest time estimated for it. Otherwise such an entry could move the vote past the fact that voided it.
  */
-function dated(vote: Vote, reckonedMs: number, earlier: readonly DatedVote[]): DatedVote {
+function dated(vote: Vote, estimatedMs: number, earlier: readonly DatedVote[]): DatedVote {
   const same = earlier.find(({ against, atMs }) => against === vote.against && atMs === vote.atMs)
-  return { ...vote, votedMs: Math.min(reckonedMs, same?.votedMs ?? reckonedMs) }
+  return { ...vote, votedMs: Math.min(estimatedMs, same?.votedMs ?? estimatedMs) }
 }
 
 function versionsOf(facts: Facts): number[] {

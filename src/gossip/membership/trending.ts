@@ -3,8 +3,8 @@
  * counts, and every member sums them.
  */
 import { type Ranking, TOP_MAX, type Trend } from '#gossip/codec/facts.ts'
-import { distinctIn, sketchOf } from './distinct.ts'
-import type { Known } from './health.ts'
+import { countDistinct, sketchOf } from './distinct.ts'
+import type { KnownMember } from './health.ts'
 
 /**
  * The true count lies between `count` and `count + error`, because each member reports only its highest
@@ -28,12 +28,12 @@ export function trendOf({
 }
 
 /** Sums the counts of the members that are alive. */
-export function trending(members: readonly Known[]) {
+export function trending(members: readonly KnownMember[]) {
   const trends = members.flatMap(({ health, facts }) => (health === 'alive' && facts.trend?.value) || [])
   return {
-    methods: joined(trends.map(({ methods }) => methods)),
-    contracts: joined(trends.map(({ contracts }) => contracts)),
-    distinctContracts: distinctIn(trends.map(({ sketch }) => sketch)),
+    methods: mergeRankings(trends.map(({ methods }) => methods)),
+    contracts: mergeRankings(trends.map(({ contracts }) => contracts)),
+    distinctContracts: countDistinct(trends.map(({ sketch }) => sketch)),
   }
 }
 
@@ -44,12 +44,12 @@ function rankingOf(counts: ReadonlyMap<string, number>): Ranking {
   return { top: all.slice(0, TOP_MAX), rest: all[TOP_MAX]?.[1] ?? 0 }
 }
 
-function joined(rankings: readonly Ranking[]): Ranked[] {
+function mergeRankings(rankings: readonly Ranking[]): Ranked[] {
   const counts = new Map<string, number>()
   for (const [name, count] of rankings.flatMap(({ top }) => top))
     counts.set(name, (counts.get(name) ?? 0) + count)
   return rankingOf(counts).top.map(([name, count]) => {
-    const silent = rankings.filter(({ top }) => !top.some(([told]) => told === name))
-    return { name, count, error: silent.reduce((sum, { rest }) => sum + rest, 0) }
+    const omitting = rankings.filter(({ top }) => !top.some(([listed]) => listed === name))
+    return { name, count, error: omitting.reduce((sum, { rest }) => sum + rest, 0) }
   })
 }

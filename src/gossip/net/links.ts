@@ -5,15 +5,15 @@
  * to neighbours stay open. If two peers dial each other simultaneously, both send on the same connection, and
  * the other one times out as idle.
  */
-import { greetHost, type GreetParts } from '#net/handshake.ts'
-import type { Own } from '#net/handshake-machine.ts'
+import { initiateHandshake, type HandshakeDeps } from '#net/handshake.ts'
+import type { PeerIdentity } from '#net/handshake-machine.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
 import { MEMBERS_MAX } from '#gossip/codec/facts.ts'
 import { PROBE_TIMEOUT_MS, TICK_MS } from '#gossip/limits.ts'
 import { addressSchema, parseGossip } from '#gossip/codec/facts.ts'
 import { decodeFrame, encodeFrame, type Frame } from '#gossip/codec/frames.ts'
-import { OVERLAY_VERSIONS } from '#net/versions.ts'
+import { GOSSIP_VERSIONS } from '#net/versions.ts'
 
 /** Largest gossip message; a larger one closes the connection. */
 const MESSAGE_BYTES_LIMIT = 6 << 20
@@ -25,7 +25,7 @@ const QUEUED_BYTES_MAX = 32 << 20
 const WAITING_BYTES_MAX = 64 << 10
 const IDLE_TICKS = { dialled: 3_000 / TICK_MS, accepted: 30_000 / TICK_MS }
 
-export interface LinksParts extends GreetParts {
+export interface LinksDeps extends HandshakeDeps {
   readonly transport: Transport
   /** Receives each frame. If it throws a Fault, the connection is closed. */
   readonly onFrame: (peer: string, frame: Frame) => void
@@ -39,7 +39,7 @@ export interface LinksParts extends GreetParts {
   readonly isAwaited?: (peer: string) => boolean
 }
 
-interface Line {
+interface PeerConnection {
   readonly peer: string
   readonly connection: Connection
   readonly side: keyof typeof IDLE_TICKS
@@ -47,10 +47,10 @@ interface Line {
 }
 
 export class Links {
-  readonly #own: Own & { readonly secret: string | undefined }
-  readonly #parts: LinksParts
+  readonly #own: PeerIdentity & { readonly secret: string | undefined }
+  readonly #deps: LinksDeps
   /** Frames are sent on a peer's first connection. */
-  readonly #lines = new Map<string, readonly Line[]>()
+  readonly #byPeer = new Map<string, readonly PeerConnection[]>()
   readonly #waiting = new Map<string, { readonly frames: Uint8Array[]; bytes: number }>()
   /** Includes connections that are still in their handshake. */
   readonly #connections = new Set<Connection>()
@@ -59,9 +59,9 @@ export class Links {
   /**
    * @param own this member's identity, which is read again for each dial. Its `name` is the member's address.
    */
-  constructor(own: Own & { readonly secret: string | undefined }, parts: LinksParts) {
+  constructor(own: PeerIdentity & { readonly secret: string | undefined }, deps: LinksDeps) {
     this.#own = own
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /** The number of connections and pending dials. */
@@ -71,11 +71,11 @@ export class Links {
 
   send(peer: string, frame: Frame): void {
     const bytes = encodeFrame(frame)
-    this.#parts.onSent?.(bytes.length)
-    const line = this.#lines.get(peer)?.[0]
-    if (line === undefined) return this.#sendAfterDial(peer, bytes)
-    line.idleTicks = 0
-    if (line.connection.queuedBytes() <= QUEUED_BYTES_MAX / 4) line.connection.send(bytes)
+    this.#deps.onSent?.(bytes.length)
+    const link = this.#byPeer.get(peer)?.[0]
+    if (link === undefined) return this.#sendAfterDial(peer, bytes)
+    link.idleTicks = 0
+    if (link.connection.queuedBytes() <= QUEUED_BYTES_MAX / 4) link.connection.send(bytes)
   }
 
   /**
@@ -84,22 +84,22 @@ export class Links {
    *
    * @throws Fault handshake/*, net/*, member/malformed
    */
-  async call(address: string): Promise<string> {
-    if (this.#lines.has(address)) return address
-    const connection = await this.#parts.transport.connect(address, {
+  async connect(address: string): Promise<string> {
+    if (this.#byPeer.has(address)) return address
+    const connection = await this.#deps.transport.connect(address, {
       timeoutMs: PROBE_TIMEOUT_MS,
     })
     if (this.#isClosed) connection.close()
     this.#connections.add(connection)
     try {
-      const call = { ...this.#own, role: 'member', door: 'overlay', versions: OVERLAY_VERSIONS } as const
-      return await greetHost(connection, call, {
-        ...this.#parts,
-        take: ({ name }) => this.take(connection, name, 'dialled'),
+      const call = { ...this.#own, role: 'member', service: 'overlay', versions: GOSSIP_VERSIONS } as const
+      return await initiateHandshake(connection, call, {
+        ...this.#deps,
+        take: ({ name }) => this.add(connection, name, 'dialled'),
       })
-    } catch (thrown) {
+    } catch (error) {
       this.#connections.delete(connection)
-      throw thrown
+      throw error
     }
   }
 
@@ -107,47 +107,47 @@ export class Links {
    * Adds a connection that has completed its handshake, and returns the peer's address. @throws Fault
    * member/malformed
    */
-  take(connection: Connection, name: string, side: Line['side']): string {
+  add(connection: Connection, name: string, side: PeerConnection['side']): string {
     const peer = parseGossip(addressSchema, name)
-    const line = { peer, connection, side, idleTicks: 0 }
+    const link = { peer, connection, side, idleTicks: 0 }
     if (this.#isClosed || peer === this.#own.name || this.#connections.size >= CONNECTIONS_MAX) {
-      this.#end(line)
+      this.#closeLink(link)
       return peer
     }
-    const others = this.#lines.get(peer) ?? []
+    const others = this.#byPeer.get(peer) ?? []
     const isDialledByLower = this.#own.name < peer === (side === 'dialled')
-    this.#lines.set(peer, isDialledByLower ? [line, ...others] : [...others, line])
+    this.#byPeer.set(peer, isDialledByLower ? [link, ...others] : [...others, link])
     this.#connections.add(connection)
     for (const bytes of this.#waiting.get(peer)?.frames.splice(0) ?? []) connection.send(bytes)
-    connection.onLost((cause) => this.#lose(line, cause))
+    connection.onLost((cause) => this.#lose(link, cause))
     const onMessage = (bytes: Uint8Array): void => {
-      line.idleTicks = 0
-      if (this.#connections.has(connection)) this.#parts.onFrame(peer, decodeFrame(bytes))
+      link.idleTicks = 0
+      if (this.#connections.has(connection)) this.#deps.onFrame(peer, decodeFrame(bytes))
     }
     connection.onMessage(onMessage, 'lent', MESSAGE_BYTES_LIMIT)
     return peer
   }
 
   tick(): void {
-    const queued = (line: Line): number => line.connection.queuedBytes()
+    const queued = (link: PeerConnection): number => link.connection.queuedBytes()
     let allBytes = 0
-    for (const line of [...this.#lines.values()].flat().sort((a, b) => queued(a) - queued(b))) {
-      allBytes += queued(line)
-      if (allBytes > QUEUED_BYTES_MAX || queued(line) > QUEUED_BYTES_MAX / 4)
-        this.#lose(line, 'the peer reads too slowly')
-      else if (++line.idleTicks > IDLE_TICKS[line.side] && !this.#parts.isAwaited?.(line.peer))
-        this.#end(line)
+    for (const link of [...this.#byPeer.values()].flat().sort((a, b) => queued(a) - queued(b))) {
+      allBytes += queued(link)
+      if (allBytes > QUEUED_BYTES_MAX || queued(link) > QUEUED_BYTES_MAX / 4)
+        this.#lose(link, 'the peer reads too slowly')
+      else if (++link.idleTicks > IDLE_TICKS[link.side] && !this.#deps.isAwaited?.(link.peer))
+        this.#closeLink(link)
     }
   }
 
   /** Closes the peer's connections without calling `onLost`. */
   drop(peer: string): void {
-    for (const line of this.#lines.get(peer) ?? []) this.#end(line)
+    for (const link of this.#byPeer.get(peer) ?? []) this.#closeLink(link)
   }
 
   close(): void {
     this.#isClosed = true
-    for (const peer of this.#lines.keys()) this.drop(peer)
+    for (const peer of this.#byPeer.keys()) this.drop(peer)
     for (const connection of this.#connections) connection.close()
   }
 
@@ -165,27 +165,27 @@ export class Links {
   async #dial(peer: string): Promise<void> {
     let cause: unknown = 'the member at that address announces a different address'
     try {
-      await this.call(peer)
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      cause = thrown
+      await this.connect(peer)
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      cause = error
     }
     this.#waiting.delete(peer)
-    if (!this.#lines.has(peer) && !this.#isClosed) this.#parts.onLost(peer, cause)
+    if (!this.#byPeer.has(peer) && !this.#isClosed) this.#deps.onLost(peer, cause)
   }
 
-  #lose(line: Line, cause: unknown): void {
-    if (!this.#connections.has(line.connection)) return
-    this.#end(line)
-    const wasInUse = line.idleTicks < IDLE_TICKS.dialled / 2
-    if (wasInUse && !this.#lines.has(line.peer)) this.#parts.onLost(line.peer, cause ?? 'connection closed')
+  #lose(link: PeerConnection, cause: unknown): void {
+    if (!this.#connections.has(link.connection)) return
+    this.#closeLink(link)
+    const wasInUse = link.idleTicks < IDLE_TICKS.dialled / 2
+    if (wasInUse && !this.#byPeer.has(link.peer)) this.#deps.onLost(link.peer, cause ?? 'connection closed')
   }
 
-  #end(line: Line): void {
-    const others = this.#lines.get(line.peer)?.filter((other) => other !== line) ?? []
-    if (others.length === 0) this.#lines.delete(line.peer)
-    else this.#lines.set(line.peer, others)
-    this.#connections.delete(line.connection)
-    line.connection.close()
+  #closeLink(link: PeerConnection): void {
+    const others = this.#byPeer.get(link.peer)?.filter((other) => other !== link) ?? []
+    if (others.length === 0) this.#byPeer.delete(link.peer)
+    else this.#byPeer.set(link.peer, others)
+    this.#connections.delete(link.connection)
+    link.connection.close()
   }
 }

@@ -7,7 +7,7 @@ import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 import type { TreeEffect, TreeEvent, TreeMessage } from '#gossip/plumtree/messages.ts'
 import type { Trees } from '#gossip/plumtree/trees.ts'
 
-export interface OverlayNode<P, T> {
+export interface GossipNode<P, T> {
   readonly peers: PeerSets<P>
   readonly trees: Trees<P, T>
 }
@@ -21,7 +21,7 @@ export type NodeEffect<P, T> = PeerEffect<P> | TreeEffect<P, T>
  * effects.
  */
 export function stepNode<P, T>(
-  { peers, trees }: OverlayNode<P, T>,
+  { peers, trees }: GossipNode<P, T>,
   event: NodeEvent<P, T>,
   nowMs: number,
 ): NodeEffect<P, T>[] {

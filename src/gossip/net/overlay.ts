@@ -5,16 +5,16 @@
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
-import { type Logger, logTrouble, type Trouble } from '#io/logger.ts'
+import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
 import { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 import { TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
 import { Trees } from '#gossip/plumtree/trees.ts'
 import { PROBE_TIMEOUT_MS, TICK_MS } from '#gossip/limits.ts'
-import type { News } from '#gossip/codec/frames.ts'
+import type { BroadcastPayload } from '#gossip/codec/frames.ts'
 import type { Links } from './links.ts'
-import { type NodeEffect, type NodeEvent, type OverlayNode, stepNode } from './node.ts'
+import { type NodeEffect, type NodeEvent, type GossipNode, stepNode } from './node.ts'
 
 /** Time without a message after which a neighbour is replaced and probed. */
 const NEIGHBOUR_TIMEOUT_MS = 4 * TICK_MS
@@ -29,88 +29,89 @@ const EARLY_CYCLE_TICKS = 2
  * dialled less often.
  */
 const QUIET_TICKS = 10_000 / TICK_MS
-const SLOW_CALL_TICKS = 1_000 / TICK_MS
-const CALLS_MAX = 4
-const LIFE_BYTES = 8
+const SLOW_DIAL_TICKS = 1_000 / TICK_MS
+const DIALS_MAX = 4
+const INCARNATION_ID_BYTES = 8
 
-export interface OverlayParts {
+export interface GossipDriverDeps {
   readonly links: Links
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   /** Addresses through which the node may join. */
   readonly contacts: () => readonly string[]
-  readonly onNews: (news: News) => void
+  readonly onBroadcast: (payload: BroadcastPayload) => void
   readonly onNeighbour: (peer: string) => void
   /** Called when a neighbour's connection breaks or times out. */
   readonly onNeighbourLost: (peer: string) => void
   readonly onMissed: () => void
   /** Called when a contact belongs to another cluster, has another secret, or is not a gossip member. */
-  readonly onRefused: (fault: Fault) => void
+  readonly onRejected: (fault: Fault) => void
 }
 
-export class Overlay {
-  readonly node: OverlayNode<string, News>
-  readonly #parts: OverlayParts
+export class GossipDriver {
+  readonly node: GossipNode<string, BroadcastPayload>
+  readonly #deps: GossipDriverDeps
   readonly #silentTicks = new Map<string, number>()
-  readonly #calling = new Set<string>()
-  readonly #alone: Trouble
-  readonly #life: string
+  readonly #dialling = new Set<string>()
+  readonly #isolation: ProblemLog
+  readonly #incarnationId: string
   #ids = 0
-  #ticksAlone = 0
+  #ticksIsolated = 0
   #ticksToCycle: number
   #timer: Timer | undefined
   #isClosed = false
 
-  constructor(self: string, parts: OverlayParts) {
-    const { random, log } = parts
+  constructor(self: string, deps: GossipDriverDeps) {
+    const { random, log } = deps
     this.node = {
       peers: new PeerSets(self, PEER_OPTIONS, random),
       trees: new Trees(self, TREE_OPTIONS, random),
     }
-    this.#parts = parts
-    this.#life = toHex(random.bytes(LIFE_BYTES))
+    this.#deps = deps
+    this.#incarnationId = toHex(random.bytes(INCARNATION_ID_BYTES))
     this.#ticksToCycle = EARLY_CYCLE_TICKS + random.unit() * CYCLE_TICKS
-    this.#alone = logTrouble(log, {
-      says: 'cannot reach any gossip member: check --join',
-      over: 'joined the gossip network',
+    this.#isolation = createProblemLog(log, {
+      message: 'cannot reach any gossip member: check --join',
+      resolved: 'joined the gossip network',
     })
   }
 
   /** Returns an id that is unique across processes and restarts. */
   newId(): string {
-    return `${this.#life}/${this.#ids++}`
+    return `${this.#incarnationId}/${this.#ids++}`
   }
 
-  broadcast(payload: News): void {
+  broadcast(payload: BroadcastPayload): void {
     this.step({ kind: 'broadcast', id: this.newId(), payload })
   }
 
-  step(event: NodeEvent<string, News>): void {
+  step(event: NodeEvent<string, BroadcastPayload>): void {
     if (this.#isClosed) return
-    for (const effect of stepNode(this.node, event, this.#parts.clock.nowMs())) this.#act(effect)
+    for (const effect of stepNode(this.node, event, this.#deps.clock.nowMs())) this.#runEffect(effect)
   }
 
-  heard(peer: string): void {
+  markActive(peer: string): void {
     if (this.#silentTicks.has(peer)) this.#silentTicks.set(peer, 0)
   }
 
   lost(peer: string): void {
     const wasNeighbour = this.#silentTicks.has(peer)
     this.step({ kind: 'peerLost', peer })
-    if (wasNeighbour) this.#parts.onNeighbourLost(peer)
+    if (wasNeighbour) this.#deps.onNeighbourLost(peer)
   }
 
   tick(): void {
     for (const [peer, ticks] of this.#silentTicks) {
       this.#silentTicks.set(peer, ticks + 1)
       if (ticks + 1 < SILENT_TICKS_MAX) continue
-      this.#parts.links.drop(peer)
+      this.#deps.links.drop(peer)
       this.lost(peer)
     }
     this.step({ kind: 'probe' })
-    if (this.#silentTicks.size > 0) this.#ticksAlone = 0
-    else if (++this.#ticksAlone < QUIET_TICKS || this.#ticksAlone % SLOW_CALL_TICKS === 0) this.#findContact()
+    if (this.#silentTicks.size > 0) this.#ticksIsolated = 0
+    else if (++this.#ticksIsolated < QUIET_TICKS || this.#ticksIsolated % SLOW_DIAL_TICKS === 0)
+      this.#findContact()
     if (--this.#ticksToCycle > 0) return
     this.#ticksToCycle = CYCLE_TICKS
     this.step({ kind: 'cycle' })
@@ -118,19 +119,19 @@ export class Overlay {
 
   /** Joins through the member at `address`, if it responds and `isWanted` accepts it. */
   async join(address: string, isWanted: (peer: string) => boolean = () => true): Promise<void> {
-    if (this.#calling.has(address) || this.#calling.size >= CALLS_MAX) return
-    this.#calling.add(address)
+    if (this.#dialling.has(address) || this.#dialling.size >= DIALS_MAX) return
+    this.#dialling.add(address)
     try {
-      const peer = await this.#parts.links.call(address)
+      const peer = await this.#deps.links.connect(address)
       if (isWanted(peer)) this.step({ kind: 'contactFound', peer })
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      const message = thrown.message.includes(address) ? thrown.message : `${address}: ${thrown.message}`
-      if (thrown.code.startsWith('handshake/'))
-        this.#parts.onRefused(new Fault(thrown.code, message, { address }))
-      if (this.#ticksAlone >= QUIET_TICKS) this.#alone.met({ error: thrown.message })
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      const message = error.message.includes(address) ? error.message : `${address}: ${error.message}`
+      if (error.code.startsWith('handshake/'))
+        this.#deps.onRejected(new Fault(error.code, message, { address }))
+      if (this.#ticksIsolated >= QUIET_TICKS) this.#isolation.report({ error: error.message })
     } finally {
-      this.#calling.delete(address)
+      this.#dialling.delete(address)
     }
   }
 
@@ -140,18 +141,18 @@ export class Overlay {
   }
 
   #findContact(): void {
-    const contacts = this.#parts.contacts()
-    const contact = contacts[Math.floor(this.#parts.random.unit() * contacts.length)]
+    const contacts = this.#deps.contacts()
+    const contact = contacts[Math.floor(this.#deps.random.unit() * contacts.length)]
     if (contact !== undefined) void this.join(contact)
   }
 
-  #act(effect: NodeEffect<string, News>): void {
-    const { links, clock } = this.#parts
+  #runEffect(effect: NodeEffect<string, BroadcastPayload>): void {
+    const { links, clock } = this.#deps
     switch (effect.kind) {
       case 'neighbourUp':
         this.#silentTicks.set(effect.peer, -GRACE_TICKS)
-        this.#alone.over()
-        return this.#parts.onNeighbour(effect.peer)
+        this.#isolation.resolved()
+        return this.#deps.onNeighbour(effect.peer)
       case 'neighbourDown':
         this.#silentTicks.delete(effect.peer)
         if (2 * this.#silentTicks.size < PEER_OPTIONS.activeMax)
@@ -160,9 +161,9 @@ export class Overlay {
       case 'findContact':
         return this.#findContact()
       case 'deliver':
-        return this.#parts.onNews(effect.payload)
+        return this.#deps.onBroadcast(effect.payload)
       case 'repair':
-        return this.#parts.onMissed()
+        return this.#deps.onMissed()
       case 'wake':
         this.#timer?.cancel()
         this.#timer = clock.after(effect.atMs - clock.nowMs(), () => this.step({ kind: 'woken' }))

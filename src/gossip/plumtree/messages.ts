@@ -41,7 +41,7 @@ export type TreeEffect<P, T> =
  * Chooses the tree on which a node sends a payload. `incoming` is the tree on which it arrived; undefined at
  * the origin.
  */
-export type TreeRule = (self: string, came: string | undefined) => string
+export type TreeRule = (self: string, incoming: string | undefined) => string
 
 export interface TreeOptions {
   readonly rule: TreeRule
@@ -66,7 +66,7 @@ export interface TreeOptions {
 
 /** One tree for each origin (docs/decisions/0020). */
 export const TREE_OPTIONS: TreeOptions = {
-  rule: (self, came) => came ?? self,
+  rule: (self, incoming) => incoming ?? self,
   treesMax: 2_048,
   batchMs: 50,
   batchMax: 128,

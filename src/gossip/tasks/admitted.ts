@@ -6,47 +6,48 @@ import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
 import { Admission, type AdmissionOptions } from '#gossip/admission/admission.ts'
-import { type Ask, noAnswer } from '#gossip/net/asks.ts'
+import { type SendRequest, ignoreFault } from '#gossip/net/asks.ts'
 import type { Work } from '#gossip/codec/frames.ts'
 
 /** Replicas found through gossip that may sync state from this one at the same time. */
 const STATE_SYNC_CLIENTS_MAX = 4
 
-const BRIEF: AdmissionOptions = {
+const SHORT_WORK: AdmissionOptions = {
   syncs: { count: 8, holdMs: 1_000 },
   scans: { count: 80, holdMs: 1_000 },
   scanEveryMs: 300,
   scanPeersMax: 4,
   cooldownMs: 1_000,
 }
-const STATE: AdmissionOptions = {
-  ...BRIEF,
+const STATE_SYNC: AdmissionOptions = {
+  ...SHORT_WORK,
   syncs: { count: STATE_SYNC_CLIENTS_MAX, holdMs: 15_000 },
   scanEveryMs: 5_000,
   scanPeersMax: 8,
   cooldownMs: 5_000,
 }
 
-export type Admitted = ReturnType<typeof createAdmitted>
+export type AdmissionControl = ReturnType<typeof createAdmissionControl>
 
-export function createAdmitted({
-  ask,
+export function createAdmissionControl({
+  sendRequest,
   clock,
   random,
 }: {
-  readonly ask: Ask
+  readonly sendRequest: SendRequest
   readonly clock: Clock
   readonly random: Random
 }) {
   const machines: Record<Work, Admission<string>> = {
-    probe: new Admission({ ...BRIEF, scanEveryMs: 2_000, scanPeersMax: 2 }, random),
-    copy: new Admission(BRIEF, random),
-    genesis: new Admission(BRIEF, random),
-    state: new Admission(STATE, random),
+    probe: new Admission({ ...SHORT_WORK, scanEveryMs: 2_000, scanPeersMax: 2 }, random),
+    copy: new Admission(SHORT_WORK, random),
+    genesis: new Admission(SHORT_WORK, random),
+    state: new Admission(STATE_SYNC, random),
   }
-  const toScan = (work: Work, known: readonly string[]): string[] => machines[work].scan(known, clock.nowMs())
+  const peersToScan = (work: Work, known: readonly string[]): string[] =>
+    machines[work].scan(known, clock.nowMs())
   return {
-    toScan,
+    toScan: peersToScan,
     release: (work: Work, peer: string): void => machines[work].release(peer),
     /** Admits a peer's scan or sync. @throws Fault member/busy */
     admit(work: Work, kind: 'scan' | 'sync', peer: string): void {
@@ -57,20 +58,20 @@ export function createAdmitted({
      * Scans if a scan is due, then tries the responding peers in turn until a sync returns a result without a
      * Fault.
      */
-    async seek<T>(
+    async syncFromAny<T>(
       work: Work,
       known: readonly string[],
       sync: (peer: string) => Promise<T>,
     ): Promise<T | undefined> {
       const machine = machines[work]
       await Promise.all(
-        toScan(work, known).map((peer) =>
-          ask(peer, { kind: 'scan', work }).then(() => machine.found(peer), noAnswer),
+        peersToScan(work, known).map((peer) =>
+          sendRequest(peer, { kind: 'scan', work }).then(() => machine.found(peer), ignoreFault),
         ),
       )
       const startMs = clock.nowMs() // fixed, so that no cooldown expires during the loop
       for (let peer = machine.next(startMs); peer !== undefined; peer = machine.next(startMs)) {
-        const result = known.includes(peer) ? await sync(peer).catch(noAnswer) : undefined
+        const result = known.includes(peer) ? await sync(peer).catch(ignoreFault) : undefined
         if (result !== undefined) return result
       }
       return undefined

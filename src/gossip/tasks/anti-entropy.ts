@@ -10,99 +10,102 @@
 import { gossipLimits, TICK_MS } from '#gossip/limits.ts'
 import type { Entry, Vector } from '#gossip/codec/facts.ts'
 import type { FrameOf, Result } from '#gossip/codec/frames.ts'
-import type { WorkParts } from './parts.ts'
+import type { TaskDeps } from './parts.ts'
 
 /** Largest anti-entropy delta. A neighbour that is further behind does a full sync with one peer. */
 const DELTA_BYTES_MAX = 512 << 10
 const EXCHANGE_TICKS = 1_000 / TICK_MS
-const AWAY_MS = gossipLimits.memberTimeoutMs.value
+const STALE_AFTER_MS = gossipLimits.memberTimeoutMs.value
 
 export class AntiEntropy {
-  readonly #parts: WorkParts
+  readonly #deps: TaskDeps
   #exchangedMs = Number.NEGATIVE_INFINITY
-  #copiedMs = 0
-  #isCopying = false
+  #fullSyncMs = 0
+  #isSyncing = false
   #ticks = 0
   #turn = 0
   /** The number of upcoming ticks that each run an extra exchange. */
-  #hurried = 0
+  #expeditedTicks = 0
 
-  constructor(parts: WorkParts) {
-    this.#parts = parts
+  constructor(deps: TaskDeps) {
+    this.#deps = deps
   }
 
-  isLevel(): boolean {
-    return this.#parts.clock.nowMs() - this.#exchangedMs < AWAY_MS
+  isSynced(): boolean {
+    return this.#deps.clock.nowMs() - this.#exchangedMs < STALE_AFTER_MS
   }
 
   /** Schedules an exchange with every neighbour over the next ticks. */
-  hurry(): void {
-    this.#hurried = this.#parts.overlay.node.peers.active.length
+  expedite(): void {
+    this.#expeditedTicks = this.#deps.gossip.node.peers.active.length
   }
 
   tick(): void {
-    const { knowledge, overlay, send, clock } = this.#parts
-    const { active } = overlay.node.peers
+    const { membership, gossip, send, clock } = this.#deps
+    const { active } = gossip.node.peers
     if (active.length === 0) return
-    if (!this.isLevel()) return void this.#copy()
-    if (++this.#ticks % EXCHANGE_TICKS !== 0 && this.#hurried === 0) return
-    this.#hurried = Math.max(0, this.#hurried - 1)
+    if (!this.isSynced()) return void this.#fullSync()
+    if (++this.#ticks % EXCHANGE_TICKS !== 0 && this.#expeditedTicks === 0) return
+    this.#expeditedTicks = Math.max(0, this.#expeditedTicks - 1)
     // Delay forgetting after a full sync, because its source may have been disconnected too.
-    if (clock.nowMs() - this.#copiedMs > AWAY_MS) knowledge.forgetSilent()
-    send(active[this.#turn++ % active.length] as string, { kind: 'vector', vector: knowledge.table.vector() })
+    if (clock.nowMs() - this.#fullSyncMs > STALE_AFTER_MS) membership.forgetSilent()
+    send(active[this.#turn++ % active.length] as string, {
+      kind: 'vector',
+      vector: membership.table.vector(),
+    })
   }
 
-  take(peer: string, frame: FrameOf<'vector' | 'delta' | 'behind'>): void {
-    const { knowledge, clock } = this.#parts
-    const { table } = knowledge
+  onFrame(peer: string, frame: FrameOf<'vector' | 'delta' | 'behind'>): void {
+    const { membership, clock } = this.#deps
+    const { table } = membership
     if (frame.kind === 'behind') this.#exchangedMs = Number.NEGATIVE_INFINITY
     else if (frame.kind === 'vector')
       this.#sendDelta(
         peer,
-        table.lackedBy(frame.vector, 'all', clock.nowMs()),
-        this.isLevel() ? table.wantedFrom(frame.vector) : [],
+        table.missingFrom(frame.vector, 'all', clock.nowMs()),
+        this.isSynced() ? table.wantedFrom(frame.vector) : [],
       )
     else {
-      if (knowledge.learn(frame)) this.hurry()
-      if (this.isLevel()) this.#exchangedMs = clock.nowMs()
+      if (membership.merge(frame)) this.expedite()
+      if (this.isSynced()) this.#exchangedMs = clock.nowMs()
       if (frame.wanted.length > 0)
-        this.#sendDelta(peer, table.lackedBy(frame.wanted, 'named', clock.nowMs()), [])
+        this.#sendDelta(peer, table.missingFrom(frame.wanted, 'named', clock.nowMs()), [])
     }
   }
 
   /** Returns all entries and settings for a peer's full sync. @throws Fault member/busy */
-  giveCopy(peer: string): Result<'copy'> {
-    const { knowledge, admitted, clock } = this.#parts
-    admitted.admit('copy', 'sync', peer)
+  serveFullSync(peer: string): Result<'copy'> {
+    const { membership, admission, clock } = this.#deps
+    admission.admit('copy', 'sync', peer)
     return {
-      entries: knowledge.table.lackedBy([], 'all', clock.nowMs()),
-      settings: knowledge.settings.changes(),
+      entries: membership.table.missingFrom([], 'all', clock.nowMs()),
+      settings: membership.settings.changes(),
     }
   }
 
   #sendDelta(peer: string, entries: readonly Entry[], wanted: Vector): void {
-    const { knowledge, send } = this.#parts
-    const isMuch = JSON.stringify(entries).length > DELTA_BYTES_MAX
+    const { membership, send } = this.#deps
+    const isTooLarge = JSON.stringify(entries).length > DELTA_BYTES_MAX
     send(
       peer,
-      isMuch
+      isTooLarge
         ? { kind: 'behind' }
-        : { kind: 'delta', entries, settings: knowledge.settings.changes(), wanted },
+        : { kind: 'delta', entries, settings: membership.settings.changes(), wanted },
     )
   }
 
-  async #copy(): Promise<void> {
-    const { knowledge, overlay, admitted, ask, clock, metrics } = this.#parts
-    if (this.#isCopying) return
-    this.#isCopying = true
-    const copy = await admitted.seek('copy', [...overlay.node.peers.active], (peer) =>
-      ask(peer, { kind: 'copy' }),
+  async #fullSync(): Promise<void> {
+    const { membership, gossip, admission, sendRequest, clock, metrics } = this.#deps
+    if (this.#isSyncing) return
+    this.#isSyncing = true
+    const copy = await admission.syncFromAny('copy', [...gossip.node.peers.active], (peer) =>
+      sendRequest(peer, { kind: 'copy' }),
     )
-    this.#isCopying = false
+    this.#isSyncing = false
     if (copy === undefined) return
-    knowledge.learn(copy)
-    this.#exchangedMs = this.#copiedMs = clock.nowMs()
+    membership.merge(copy)
+    this.#exchangedMs = this.#fullSyncMs = clock.nowMs()
     metrics.fullSyncs.add(1)
-    this.hurry()
+    this.expedite()
   }
 }

@@ -6,7 +6,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { PIECE_CHARACTERS_MAX, type Request, type Result } from '#gossip/codec/frames.ts'
-import type { WorkParts } from './parts.ts'
+import type { TaskDeps } from './parts.ts'
 
 /** Largest genesis file that is fetched from another member. */
 const GENESIS_CHARACTERS_MAX = 64 << 20
@@ -23,13 +23,15 @@ export function genesisHashOf(text: string): string {
  */
 export function fetchGenesis(
   hash: string,
-  { knowledge, admitted, ask, log }: WorkParts,
+  { membership, admission, sendRequest, log }: TaskDeps,
 ): Promise<string | undefined> {
-  const givers = knowledge.others('alive').flatMap(({ owner, card }) => (card.genesis === hash ? owner : []))
-  return admitted.seek('genesis', givers, async (peer) => {
+  const servers = membership
+    .others('alive')
+    .flatMap(({ owner, record }) => (record.genesis === hash ? owner : []))
+  return admission.syncFromAny('genesis', servers, async (peer) => {
     let text = ''
     for (let pieces = 0; pieces < PIECES_MAX; pieces++) {
-      const { piece } = await ask(peer, { kind: 'genesis', hash, from: text.length })
+      const { piece } = await sendRequest(peer, { kind: 'genesis', hash, from: text.length })
       if (piece === '') break
       text += piece
     }
@@ -43,14 +45,14 @@ export function fetchGenesis(
 }
 
 /** Returns the requested piece of the genesis file. @throws Fault member/genesis, member/busy */
-export function giveGenesis(
+export function serveGenesis(
   { peer, hash, from }: Request & { readonly kind: 'genesis'; readonly peer: string },
   text: string,
-  { knowledge, admitted }: WorkParts,
+  { membership, admission }: TaskDeps,
 ): Result<'genesis'> {
-  if (knowledge.own.card.genesis !== hash)
+  if (membership.own.record.genesis !== hash)
     throw new Fault('member/genesis', 'this member has no genesis file with that hash')
-  admitted.admit('genesis', 'sync', peer)
-  if (from >= text.length) admitted.release('genesis', peer)
+  admission.admit('genesis', 'sync', peer)
+  if (from >= text.length) admission.release('genesis', peer)
   return { piece: text.slice(from, from + PIECE_CHARACTERS_MAX) }
 }

@@ -2,18 +2,18 @@
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
-import type { Knowledge } from '#gossip/membership/knowledge.ts'
+import type { MembershipView } from '#gossip/membership/knowledge.ts'
 import type { MemberMetrics } from '#gossip/metrics.ts'
-import type { Ask, Send } from '#gossip/net/asks.ts'
-import type { Overlay } from '#gossip/net/overlay.ts'
-import type { Admitted } from './admitted.ts'
+import type { SendRequest, Send } from '#gossip/net/asks.ts'
+import type { GossipDriver } from '#gossip/net/overlay.ts'
+import type { AdmissionControl } from './admitted.ts'
 
-export interface WorkParts {
-  readonly knowledge: Knowledge
-  readonly overlay: Overlay
-  readonly admitted: Admitted
+export interface TaskDeps {
+  readonly membership: MembershipView
+  readonly gossip: GossipDriver
+  readonly admission: AdmissionControl
   readonly send: Send
-  readonly ask: Ask
+  readonly sendRequest: SendRequest
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger

@@ -7,68 +7,74 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
-import { type Answers, silentIn } from '#gossip/membership/answers.ts'
-import { noAnswer } from '#gossip/net/asks.ts'
-import { MEMBERS_MAX, type Pulse } from '#gossip/codec/facts.ts'
-import type { FrameOf, News } from '#gossip/codec/frames.ts'
-import type { WorkParts } from './parts.ts'
+import { type QueryResponses, nonResponders } from '#gossip/membership/answers.ts'
+import { ignoreFault } from '#gossip/net/asks.ts'
+import { MEMBERS_MAX, type HealthReport } from '#gossip/codec/facts.ts'
+import type { FrameOf, BroadcastPayload } from '#gossip/codec/frames.ts'
+import type { TaskDeps } from './parts.ts'
 
 /** Concurrent queries that a member sends, and as many that it serves. */
 const QUERIES_MAX = 8
 /** Responses are spread over time so that they do not overload the caller's listener. */
 const SPREAD_MS_PER_MEMBER = 1
-const CALLS_MAX = 128
+const DIRECT_REQUESTS_MAX = 128
 
 export function createQueries(
-  pulse: () => Pulse,
-  { knowledge, overlay, ask, send, clock, random, metrics }: WorkParts,
+  healthReport: () => HealthReport,
+  { membership, gossip, sendRequest, send, clock, random, metrics }: TaskDeps,
 ) {
-  const open = new Map<string, { take(peer: string, answer: Pulse): void; end(): void }>()
-  const answering = new Set<Timer>()
+  const open = new Map<string, { collect(peer: string, response: HealthReport): void; end(): void }>()
+  const responseTimers = new Set<Timer>()
   return {
     /** Runs a query. It resolves early once all members have responded. @throws Fault member/busy */
-    async query(timeoutMs: number): Promise<Answers> {
+    async query(timeoutMs: number): Promise<QueryResponses> {
       if (open.size >= QUERIES_MAX)
         throw new Fault('member/busy', `${QUERIES_MAX} queries are already in progress: retry later`)
-      const id = overlay.newId()
-      const answers = new Map<string, Pulse>()
-      const silent = new Set(silentIn(knowledge.members(), answers).map(({ owner }) => owner))
+      const id = gossip.newId()
+      const responses = new Map<string, HealthReport>()
+      const outstanding = new Set(nonResponders(membership.members(), responses).map(({ owner }) => owner))
       const { promise, resolve: end } = Promise.withResolvers<void>()
-      const take = (peer: string, answer: Pulse): void => {
-        if (open.has(id) && answers.size < MEMBERS_MAX) answers.set(peer, answer)
-        silent.delete(peer)
-        if (silent.size === 0) end()
+      const collect = (peer: string, response: HealthReport): void => {
+        if (open.has(id) && responses.size < MEMBERS_MAX) responses.set(peer, response)
+        outstanding.delete(peer)
+        if (outstanding.size === 0) end()
       }
-      const callSilent = (): void => {
-        const members = silentIn([...knowledge.others('alive'), ...knowledge.others('failing')], answers)
-        for (const { owner } of members.slice(0, CALLS_MAX))
-          void ask(owner, { kind: 'report' }).then((answer) => take(owner, answer), noAnswer)
+      const requestMissing = (): void => {
+        const members = nonResponders(
+          [...membership.others('alive'), ...membership.others('failing')],
+          responses,
+        )
+        for (const { owner } of members.slice(0, DIRECT_REQUESTS_MAX))
+          void sendRequest(owner, { kind: 'report' }).then(
+            (response) => collect(owner, response),
+            ignoreFault,
+          )
       }
-      const timers = [clock.after(timeoutMs / 2, callSilent), clock.after(timeoutMs, end)]
-      open.set(id, { take, end })
-      take(knowledge.self, pulse())
-      overlay.broadcast({ kind: 'query', asker: knowledge.self, id, timeoutMs })
+      const timers = [clock.after(timeoutMs / 2, requestMissing), clock.after(timeoutMs, end)]
+      open.set(id, { collect, end })
+      collect(membership.self, healthReport())
+      gossip.broadcast({ kind: 'query', caller: membership.self, id, timeoutMs })
       await promise
       for (const timer of timers) timer.cancel()
       open.delete(id)
-      return answers
+      return responses
     },
-    onQuery({ asker, id, timeoutMs }: News & { readonly kind: 'query' }): void {
-      if (asker === knowledge.self || answering.size >= QUERIES_MAX) return
-      const spreadMs = Math.min(timeoutMs / 3, SPREAD_MS_PER_MEMBER * knowledge.table.rows.size)
+    onQuery({ caller, id, timeoutMs }: BroadcastPayload & { readonly kind: 'query' }): void {
+      if (caller === membership.self || responseTimers.size >= QUERIES_MAX) return
+      const spreadMs = Math.min(timeoutMs / 3, SPREAD_MS_PER_MEMBER * membership.table.rows.size)
       const timer = clock.after(random.unit() * spreadMs, () => {
-        answering.delete(timer)
-        send(asker, { kind: 'answer', id, report: pulse() })
+        responseTimers.delete(timer)
+        send(caller, { kind: 'answer', id, report: healthReport() })
       })
-      answering.add(timer)
+      responseTimers.add(timer)
     },
-    onAnswer(peer: string, answer: FrameOf<'answer'>): void {
-      const query = open.get(answer.id)
+    onResponse(peer: string, response: FrameOf<'answer'>): void {
+      const query = open.get(response.id)
       if (query === undefined) metrics.lateResponses.add(1)
-      else query.take(peer, answer.report)
+      else query.collect(peer, response.report)
     },
     close(): void {
-      for (const timer of answering) timer.cancel()
+      for (const timer of responseTimers) timer.cancel()
       for (const query of open.values()) query.end()
     },
   }

@@ -13,7 +13,7 @@ import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
 import { type Member, type MemberSettings, startMember } from '#gossip/member.ts'
 
-export interface Started {
+export interface TestMember {
   readonly member: Member
   readonly address: string
   readonly errors: readonly string[]
@@ -25,23 +25,27 @@ export interface Started {
   stop(): Promise<void>
 }
 
-export function createHerd(seed: number | string = 1) {
+export function createTestCluster(seed: number | string = 1) {
   const clock = inBatches(createVirtualClock())
   const network = createMemoryTransport(clock)
   const random = createPrng(seed)
-  let apart: readonly string[] = []
-  const lines: { readonly from: string; readonly to: string; readonly connection: Connection }[] = []
-  const isCut = (from: string, to: string): boolean => apart.includes(from) !== apart.includes(to)
+  let isolated: readonly string[] = []
+  const connections: { readonly from: string; readonly to: string; readonly connection: Connection }[] = []
+  const isCut = (from: string, to: string): boolean => isolated.includes(from) !== isolated.includes(to)
   const transportOf = (from: string): Transport => ({
     listen: network.listen,
     async connect(to, options) {
       if (isCut(from, to)) throw new Fault('net/unreachable', `cannot reach ${to}`)
       const connection = await network.connect(to, options)
-      lines.push({ from, to, connection })
+      connections.push({ from, to, connection })
       return connection
     },
   })
-  const start = async (n: number, settings: Partial<MemberSettings> = {}, aheadMs = 0): Promise<Started> => {
+  const start = async (
+    n: number,
+    settings: Partial<MemberSettings> = {},
+    aheadMs = 0,
+  ): Promise<TestMember> => {
     const [address, scope, meter, errors] = [
       `unix:m${n}`,
       openScope('member'),
@@ -59,15 +63,15 @@ export function createHerd(seed: number | string = 1) {
       error: (_: string, fields?: Fields) => void errors.push(JSON.stringify(fields)),
       warn: (message: string) => void warnings.push(message),
     }
-    const card = { name: `r${n}`, role: 'replica', link: `unix:link${n}` }
+    const record = { name: `r${n}`, role: 'replica', link: `unix:link${n}` }
     network.delay(address, 1)
     const member = await startMember(
       {
         listen: address,
         contacts: ['unix:m0'],
         secret: undefined,
-        card,
-        pulse: () => ({ head: n, load: 10 }),
+        record,
+        healthReport: () => ({ head: n, load: 10 }),
         ...settings,
       },
       { transport: transportOf(address), clock: own, random, log, meter },
@@ -82,15 +86,15 @@ export function createHerd(seed: number | string = 1) {
   return {
     ...{ clock, network, random, start },
     /** Starts members 0 to `count` − 1 together, and runs the clock for two seconds. */
-    async gather(count: number): Promise<[Started, Started, Started, ...Started[]]> {
+    async startMany(count: number): Promise<[TestMember, TestMember, TestMember, ...TestMember[]]> {
       const all = await Promise.all(Array.from({ length: count }, (_, n) => start(n)))
       await clock.advance(2_000)
       return all as never
     },
     /** Partitions these members from all others. An empty list heals the partition. */
-    split(members: readonly Started[]): void {
-      apart = members.map(({ address }) => address)
-      for (const { from, to, connection } of lines) if (isCut(from, to)) connection.close()
+    partition(members: readonly TestMember[]): void {
+      isolated = members.map(({ address }) => address)
+      for (const { from, to, connection } of connections) if (isCut(from, to)) connection.close()
     },
   }
 }
@@ -101,13 +105,13 @@ export function createHerd(seed: number | string = 1) {
  */
 function inBatches(clock: VirtualClock): VirtualClock {
   const batches = new Map<number, Set<() => void>>()
-  const after: Clock['after'] = (delayMs, fire) => {
+  const after: Clock['after'] = (delayMs, callback) => {
     const atMs = Math.ceil(clock.nowMs() + delayMs)
     const batch = batches.get(atMs) ?? new Set()
     if (!batches.has(atMs))
       clock.after(atMs - clock.nowMs(), () => batches.delete(atMs) && batch.forEach((one) => one()))
-    batches.set(atMs, batch.add(fire))
-    return { cancel: () => batch.delete(fire) }
+    batches.set(atMs, batch.add(callback))
+    return { cancel: () => batch.delete(callback) }
   }
   return { ...clock, after }
 }

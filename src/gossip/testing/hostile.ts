@@ -7,7 +7,7 @@ import { faultCode } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
 import { ROUND_MAX, TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
-import { chainIn, directoryIn } from '#gossip/membership/services.ts'
+import { discoverChain, directoryOf } from '#gossip/membership/services.ts'
 import { trending } from '#gossip/membership/trending.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { CONNECTIONS_MAX } from '#gossip/net/links.ts'
@@ -18,11 +18,11 @@ import {
   decodeFrame,
   encodeFrame,
   type Frame,
-  type News,
+  type BroadcastPayload,
   parseResult,
   type Request,
 } from '#gossip/codec/frames.ts'
-import { createHerd } from './herd.ts'
+import { createTestCluster } from './herd.ts'
 
 const FRAMES_PER_TICK = 20_000
 const CAPS = {
@@ -39,65 +39,65 @@ const CAPS = {
  *
  * @returns the number of frames that decoded, and the peak size of each table
  */
-export async function attack(
+export async function fuzzMember(
   frames: number,
   seed: number,
   eachTick = async (_sent: number): Promise<void> => {},
 ): Promise<Record<string, number>> {
-  const { clock, random, start } = createHerd(seed)
+  const { clock, random, start } = createTestCluster(seed)
   const { member, stop } = await start(0)
   // Check a sample of outgoing frames too: real peers would disconnect a member that forwards a malformed
   // one.
   const send = member.links.send.bind(member.links)
   member.links.send = (peer, frame) =>
     send(peer, random.chance(0.1) ? decodeFrame(encodeFrame(frame)) : frame)
-  const draw = drawing(random)
-  const most: Record<string, number> = {}
+  const draw = createFrameGenerator(random)
+  const peak: Record<string, number> = {}
   let decoded = 0
   for (let sent = 1; sent <= frames; sent++) {
-    const frame = decodedOrNot(draw.bytes())
+    const frame = tryDecode(draw.bytes())
     if (frame !== undefined) {
-      const { active } = member.work.overlay.node.peers
-      member.take(active.length > 0 && random.chance(0.7) ? random.pick(active) : draw.peer(), frame)
+      const { active } = member.taskDeps.gossip.node.peers
+      member.onFrame(active.length > 0 && random.chance(0.7) ? random.pick(active) : draw.peer(), frame)
       decoded++
     }
     if (sent % FRAMES_PER_TICK !== 0 && sent < frames) continue
     for (const [name, size] of Object.entries(sizesOf(member))) {
       assert.ok(size <= CAPS[name as keyof typeof CAPS], `${name} exceeds its limit with ${size}`)
-      most[name] = Math.max(most[name] ?? 0, size)
+      peak[name] = Math.max(peak[name] ?? 0, size)
     }
     await clock.advance(200)
     await eachTick(sent)
   }
-  const { knowledge } = member
-  for (const read of [directoryIn, chainIn]) read(knowledge)
-  trending(knowledge.members())
+  const { membership } = member
+  for (const read of [directoryOf, discoverChain]) read(membership)
+  trending(membership.members())
   parseResult('copy', {
-    entries: knowledge.table.lackedBy([], 'all', clock.nowMs()),
-    settings: knowledge.settings.changes(),
+    entries: membership.table.missingFrom([], 'all', clock.nowMs()),
+    settings: membership.settings.changes(),
   })
   await stop()
-  return { decoded, ...most }
+  return { decoded, ...peak }
 }
 
-function decodedOrNot(bytes: Uint8Array): Frame | undefined {
+function tryDecode(bytes: Uint8Array): Frame | undefined {
   try {
     return decodeFrame(bytes)
-  } catch (thrown) {
-    if (faultCode(thrown) !== 'member/malformed') throw thrown
+  } catch (error) {
+    if (faultCode(error) !== 'member/malformed') throw error
     return undefined
   }
 }
 
-function sizesOf({ work, knowledge: { table }, links }: Member): Record<keyof typeof CAPS, number> {
-  const { peers, trees } = work.overlay.node
+function sizesOf({ taskDeps, membership: { table }, links }: Member): Record<keyof typeof CAPS, number> {
+  const { peers, trees } = taskDeps.gossip.node
   return {
     ...{ active: peers.active.length, passive: peers.passive.length, ...trees.sizes() },
     ...{ members: table.rows.size, factBytes: table.bytes, connections: links.count },
   }
 }
 
-function drawing({ pick, between, chance, bytes }: Prng) {
+function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
   const number = (): number =>
     chance(0.03) ? pick([-1, 0.5, 2 ** 31, Number.MAX_SAFE_INTEGER, 1e300]) : between(0, pick([6, 6, 1e6]))
   const peer = (): string =>
@@ -132,10 +132,10 @@ function drawing({ pick, between, chance, bytes }: Prng) {
   const notice = () => ({ id: id(), tree: peer(), round: pick([1, 9, ROUND_MAX, number()]) })
   const sample = () => ({ peers: some(peer), ages: some(number) })
   const vector = () => some(() => [peer(), some(number)] as const)
-  const news: (() => News)[] = [
+  const payloads: (() => BroadcastPayload)[] = [
     () => ({ kind: 'entry', entry: entry() }),
     () => ({ kind: 'setting', setting: setting() }),
-    () => ({ kind: 'query', asker: peer(), id: id(), timeoutMs: number() }),
+    () => ({ kind: 'query', caller: peer(), id: id(), timeoutMs: number() }),
   ]
   const requests: (() => Request)[] = [
     () => ({ kind: 'scan', work: pick(['probe', 'copy', 'genesis', 'state']) }),
@@ -144,11 +144,11 @@ function drawing({ pick, between, chance, bytes }: Prng) {
     () => ({ kind: 'set', ...setting() }),
     () => ({ kind: 'report' }),
   ]
-  const usual: (() => Frame)[] = [
+  const common: (() => Frame)[] = [
     () => ({ kind: pick(['reject', 'keepAlive', 'behind'] as const) }),
     () => ({ kind: 'shuffle', origin: peer(), ttl: number(), sample: sample() }),
     () => ({ kind: 'shuffleReply', sample: sample() }),
-    () => ({ kind: 'gossip', notice: notice(), payload: pick(news)() }),
+    () => ({ kind: 'gossip', notice: notice(), payload: pick(payloads)() }),
     () => ({ kind: 'ihave', notices: some(notice) }),
     () => ({ kind: 'graft', trees: some(peer), ids: some(id) }),
     () => ({ kind: 'prune', tree: peer() }),
@@ -161,7 +161,7 @@ function drawing({ pick, between, chance, bytes }: Prng) {
     () => ({ kind: 'answer', id: id(), report: { head: number() } }),
   ]
   /** Frames that scan a full table, and are therefore sent rarely. */
-  const dear: (() => Frame)[] = [
+  const expensive: (() => Frame)[] = [
     () => ({ kind: pick(['join', 'accept', 'disconnect'] as const) }),
     () => ({ kind: 'forwardJoin', joiner: peer(), ttl: number() }),
     () => ({ kind: 'neighbour', priority: pick(['high', 'low']) }),
@@ -175,9 +175,9 @@ function drawing({ pick, between, chance, bytes }: Prng) {
     peer,
     bytes(): Uint8Array {
       if (chance(0.1)) return bytes(between(0, 16))
-      const whole = encodeFrame(pick(chance(0.001) ? dear : usual)())
-      if (chance(0.3)) whole[between(0, whole.length - 1)] = between(0, 140)
-      return whole
+      const encoded = encodeFrame(pick(chance(0.001) ? expensive : common)())
+      if (chance(0.3)) encoded[between(0, encoded.length - 1)] = between(0, 140)
+      return encoded
     },
   }
 }

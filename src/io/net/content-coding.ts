@@ -6,7 +6,7 @@
  * while the client reads. A streamed response is compressed as it is produced.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 import {
   collectBody,
   type HttpHandler,
@@ -14,7 +14,7 @@ import {
   type HttpResponse,
   type HttpUpgrade,
   isStream,
-  type WholeBody,
+  type BufferedBody,
 } from './http.ts'
 
 export interface ContentCoder {
@@ -25,7 +25,7 @@ export interface ContentCoder {
 }
 
 type Headers = HttpResponse['headers']
-type Answer = HttpResponse | HttpUpgrade
+type HandlerResult = HttpResponse | HttpUpgrade
 
 /**
  * Wraps `handler` so that its responses are compressed according to the request's `Accept-Encoding`.
@@ -33,32 +33,34 @@ type Answer = HttpResponse | HttpUpgrade
  * @param bytesMin shorter responses are sent uncompressed
  * @param concurrencyMax compression is skipped while this many buffered responses are being compressed
  */
-export function compressAnswers(
-  handler: HttpHandler<Answer>,
+export function compressResponses(
+  handler: HttpHandler<HandlerResult>,
   {
     coder,
     bytesMin,
-    wholeMax,
-  }: { readonly coder: ContentCoder; readonly bytesMin: number; readonly wholeMax: number },
-): HttpHandler<Answer> {
+    concurrencyMax,
+  }: { readonly coder: ContentCoder; readonly bytesMin: number; readonly concurrencyMax: number },
+): HttpHandler<HandlerResult> {
   let running = 0
   // Responses for the same block share one headers object, and the server caches the rendered text by
   // identity.
-  let last: { readonly given: Headers; readonly made: Headers } | undefined
-  const varying = (given: Headers): Headers => {
-    if (last?.given !== given) last = { given, made: { ...given, vary: 'Accept-Encoding' } }
-    return last.made
+  let last: { readonly original: Headers; readonly withVary: Headers } | undefined
+  const varying = (original: Headers): Headers => {
+    if (last?.original !== original) last = { original, withVary: { ...original, vary: 'Accept-Encoding' } }
+    return last.withVary
   }
-  const finish = (answer: Answer, request: HttpRequest): Answer | Promise<Answer> => {
-    if ('upgrade' in answer || isShort(answer.body, bytesMin)) return answer
-    const coded = compressed(answer, request, { coder: running < wholeMax ? coder : PLAIN, varying })
+  const finish = (response: HandlerResult, request: HttpRequest): HandlerResult | Promise<HandlerResult> => {
+    if ('upgrade' in response || isShort(response.body, bytesMin)) return response
+    const coded = compressed(response, request, { coder: running < concurrencyMax ? coder : PLAIN, varying })
     if (!(coded instanceof Promise)) return coded
     running++
     return coded.finally(() => running--)
   }
   return (request) => {
-    const answer = handler(request)
-    return answer instanceof Promise ? answer.then((late) => finish(late, request)) : finish(answer, request)
+    const response = handler(request)
+    return response instanceof Promise
+      ? response.then((late) => finish(late, request))
+      : finish(response, request)
   }
 }
 
@@ -76,37 +78,37 @@ const PLAIN: ContentCoder = { codings: [], encode: (_, source) => source }
 const COMPRESSIBLE = /^(application\/(json|javascript)|image\/svg|text\/(?!event-stream))/
 
 function compressed(
-  answer: HttpResponse,
-  { method, headers: asked }: HttpRequest,
+  response: HttpResponse,
+  { method, headers: requestHeaders }: HttpRequest,
   { coder, varying }: { readonly coder: ContentCoder; readonly varying: (headers: Headers) => Headers },
 ): HttpResponse | Promise<HttpResponse> {
-  const { body } = answer
-  if (method === 'HEAD' || !COMPRESSIBLE.test(answer.headers['content-type'] ?? '')) return answer
-  const headers = varying(answer.headers)
-  const accepted = asked['accept-encoding']
+  const { body } = response
+  if (method === 'HEAD' || !COMPRESSIBLE.test(response.headers['content-type'] ?? '')) return response
+  const headers = varying(response.headers)
+  const accepted = requestHeaders['accept-encoding']
   const coding = accepted === undefined ? undefined : acceptedCoding(accepted, coder.codings)
   if (coding === undefined)
-    return { status: answer.status, headers, body, taken: answer.taken, sent: answer.sent }
-  const coded = { ...answer, headers: { ...headers, 'content-encoding': coding } }
+    return { status: response.status, headers, body, taken: response.taken, sent: response.sent }
+  const coded = { ...response, headers: { ...headers, 'content-encoding': coding } }
   return isStream(body)
     ? { ...coded, body: coder.encode(coding, body) }
-    : compressWhole({ ...coded, body }, (source) => coder.encode(coding, source))
+    : compressBuffered({ ...coded, body }, (source) => coder.encode(coding, source))
 }
 
-async function compressWhole(
-  { body, taken, ...answer }: HttpResponse<WholeBody>,
+async function compressBuffered(
+  { body, taken, ...response }: HttpResponse<BufferedBody>,
   encode: (source: ByteStream) => ByteStream,
 ): Promise<HttpResponse> {
   try {
     const parts = typeof body === 'string' || body instanceof Uint8Array ? [body] : body
-    return { ...answer, body: await collectBody({ body: encode(onceStreamed(parts)) }) }
+    return { ...response, body: await collectBody({ body: encode(streamOfParts(parts)) }) }
   } finally {
     taken?.()
   }
 }
 
-function onceStreamed(parts: Parts): ByteStream {
-  let left: Parts | undefined = parts
+function streamOfParts(parts: Deps): ByteStream {
+  let left: Deps | undefined = parts
   return {
     next() {
       const next = left

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { fromUtf8, joinParts, type Parts, utf8 } from '#lib/bytes.ts'
+import { fromUtf8, joinParts, type Deps, utf8 } from '#lib/bytes.ts'
 import { plain } from '#io/testing/plain-response.ts'
 import {
   type HttpHandler,
@@ -34,7 +34,7 @@ interface Running {
   ask(request?: ExchangeRequest): Promise<HttpExchange>
 }
 
-const ASKS = { connection: 'Upgrade', upgrade: 'echo' }
+const UPGRADE_HEADERS = { connection: 'Upgrade', upgrade: 'echo' }
 
 export function httpExchangeContract(
   name: string,
@@ -45,8 +45,11 @@ export function httpExchangeContract(
     test(`${name}: ${title}`, async () => {
       const rig = create()
       const broken: unknown[] = []
-      const place = { host: '127.0.0.1', port: rig.port, bodyBytesMax: 1_000 }
-      const listener = await rig.server.listen({ ...place, onBroken: (cause) => broken.push(cause) }, handler)
+      const listenOptions = { host: '127.0.0.1', port: rig.port, bodyBytesMax: 1_000 }
+      const listener = await rig.server.listen(
+        { ...listenOptions, onBroken: (cause) => broken.push(cause) },
+        handler,
+      )
       try {
         await run({ listener, broken, rig, ask: (request = {}) => rig.open(listener, request) })
       } finally {
@@ -66,7 +69,7 @@ export function httpExchangeContract(
 type Scenario = (title: string, handler: Handler, run: (running: Running) => Promise<void>) => void
 
 function streams(scenario: Scenario): void {
-  const parts: readonly Parts[] = [['é', utf8('b')], [], [''], [new Uint8Array(100_000).fill(X)], ['end']]
+  const parts: readonly Deps[] = [['é', utf8('b')], [], [''], [new Uint8Array(100_000).fill(X)], ['end']]
   for (const how of ['at once', 'later'] as const)
     scenario(
       `a stream whose parts are ready ${how} is delivered in full`,
@@ -87,9 +90,9 @@ function streams(scenario: Scenario): void {
       async ({ ask, rig }) => {
         const answer = await ask()
         await answer.read()
-        const made = await standstillOf(stream.made, rig)
+        const made = await countAtStall(stream.made, rig)
         while (stream.made() < made + 10) assert.notEqual(await answer.read(), undefined)
-        answer.leave()
+        answer.disconnect()
         await rig.settle()
         assert.equal(stream.cancelled(), 1)
       },
@@ -136,7 +139,7 @@ function streams(scenario: Scenario): void {
 
 function upgraded(scenario: Scenario): void {
   scenario('an upgraded connection carries bytes in both directions', upgradeTo(echo), async ({ ask }) => {
-    const client = await ask({ headers: ASKS })
+    const client = await ask({ headers: UPGRADE_HEADERS })
     assert.deepEqual([client.status, client.headers['upgrade']], [101, 'echo'])
     for (const text of ['one', 'two']) {
       client.send(utf8(text))
@@ -151,7 +154,7 @@ function upgraded(scenario: Scenario): void {
     'an upgrade offer that the handler ignores is served as an ordinary request',
     () => plain('x'),
     async ({ ask }) => {
-      const answer = await ask({ headers: ASKS })
+      const answer = await ask({ headers: UPGRADE_HEADERS })
       assert.deepEqual([answer.status, await textOf(answer)], [200, 'x'])
     },
   )
@@ -161,53 +164,53 @@ function upgraded(scenario: Scenario): void {
   })
 
   {
-    const told: string[] = []
-    const owner = recorder(told)
+    const events: string[] = []
+    const owner = recorder(events)
     scenario(
       'the socket owner is notified when the listener drains, and once on close',
       upgradeTo(owner),
       async (running) => {
-        const client = await running.ask({ headers: ASKS })
+        const client = await running.ask({ headers: UPGRADE_HEADERS })
         await running.listener.close({ graceMs: 50 })
         await client.read()
         await running.rig.settle()
-        assert.deepEqual(told, ['draining', 'closed'])
+        assert.deepEqual(events, ['draining', 'closed'])
       },
     )
   }
 
   {
-    const told: string[] = []
+    const events: string[] = []
     scenario(
       'the socket owner is notified when the client disconnects',
-      upgradeTo(recorder(told)),
+      upgradeTo(recorder(events)),
       async ({ ask, rig }) => {
-        const client = await ask({ headers: ASKS })
-        client.leave()
+        const client = await ask({ headers: UPGRADE_HEADERS })
+        client.disconnect()
         await rig.settle()
-        assert.deepEqual(told, ['closed'])
+        assert.deepEqual(events, ['closed'])
       },
     )
   }
 
   {
-    const told: string[] = []
+    const events: string[] = []
     const flood = (socket: UpgradedSocket): SocketOwner => {
       const write = (): void => {
         while (socket.write([new Uint8Array(100_000)])) continue
-        told.push('full')
+        events.push('full')
       }
-      return { ...recorder(told)(socket), onBytes: write, onRoom: write }
+      return { ...recorder(events)(socket), onBytes: write, onWritable: write }
     }
     scenario(
       'writes to an upgraded socket report backpressure until the client reads',
       upgradeTo(flood),
       async (running) => {
-        const client = await running.ask({ headers: ASKS })
+        const client = await running.ask({ headers: UPGRADE_HEADERS })
         client.send(utf8('go'))
-        const full = await standstillOf(() => told.length, running.rig)
-        while (told.length < full + 2) assert.notEqual(await client.read(), undefined)
-        client.leave()
+        const full = await countAtStall(() => events.length, running.rig)
+        while (events.length < full + 2) assert.notEqual(await client.read(), undefined)
+        client.disconnect()
       },
     )
   }
@@ -221,7 +224,10 @@ function upgraded(scenario: Scenario): void {
       },
     })),
     async ({ ask, broken }) => {
-      const [first, second] = [await ask({ headers: ASKS }), await ask({ headers: ASKS })]
+      const [first, second] = [
+        await ask({ headers: UPGRADE_HEADERS }),
+        await ask({ headers: UPGRADE_HEADERS }),
+      ]
       first.send(utf8('x'))
       await first.read().catch(() => undefined)
       assert.match(String(broken), /not understood/)
@@ -236,7 +242,7 @@ const X = 'x'.charCodeAt(0)
 const SETTLES_MAX = 10
 
 /** Returns the count at which a writer stalls. The socket buffers fill first, at their own pace. */
-async function standstillOf(count: () => number, rig: ExchangeRig): Promise<number> {
+async function countAtStall(count: () => number, rig: ExchangeRig): Promise<number> {
   for (let settles = 0; settles < SETTLES_MAX; settles++) {
     const before = count()
     await rig.settle()
@@ -259,25 +265,25 @@ function echo(socket: UpgradedSocket): SocketOwner {
       socket.write(['bye'])
       socket.end()
     },
-    onRoom() {},
+    onWritable() {},
     onDraining() {},
     onClosed() {},
   }
 }
 
-function recorder(told: string[]): (socket: UpgradedSocket) => SocketOwner {
+function recorder(events: string[]): (socket: UpgradedSocket) => SocketOwner {
   return () => ({
     onBytes() {},
-    onRoom() {},
-    onDraining: () => void told.push('draining'),
-    onClosed: () => void told.push('closed'),
+    onWritable() {},
+    onDraining: () => void events.push('draining'),
+    onClosed: () => void events.push('closed'),
   })
 }
 
 /** Creates a stream of these parts. An Error among them makes the stream fail at that point. */
-function streamOf(parts: readonly (Parts | Error)[], how: 'at once' | 'later'): ByteStream {
+function streamOf(parts: readonly (Deps | Error)[], how: 'at once' | 'later'): ByteStream {
   const left = parts.values()
-  const next = (): Parts | undefined => {
+  const next = (): Deps | undefined => {
     const { value } = left.next()
     if (value instanceof Error) throw value
     return value

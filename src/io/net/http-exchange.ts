@@ -12,7 +12,7 @@ export interface HttpExchange {
   /** Sends bytes on an upgraded connection. */
   send(bytes: Uint8Array): void
   /** Closes the connection immediately. */
-  leave(): void
+  disconnect(): void
 }
 
 export interface ExchangeRequest {

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Fault } from '#lib/fault.ts'
 import { plain } from '#io/testing/plain-response.ts'
-import { converse } from '#io/testing/raw-http.ts'
+import { connectRaw } from '#io/testing/raw-http.ts'
 import type { HttpGate, HttpHandler, HttpListener, HttpResponse, HttpServer } from './http.ts'
 
 const HOST = 'host: x\r\n'
@@ -19,7 +19,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const seen: string[] = []
     const release = Promise.withResolvers<void>()
     const inside = Promise.withResolvers<void>()
-    const gone = Promise.withResolvers<void>()
+    const disconnected = Promise.withResolvers<void>()
     const heads = new Set<unknown>()
     const gate: HttpGate = {
       enter(head) {
@@ -28,7 +28,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       },
       left({ target }) {
         seen.push(`left ${target}`)
-        if (target === '/gone') gone.resolve()
+        if (target === '/gone') disconnected.resolve()
       },
     }
     const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
@@ -46,11 +46,11 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       assert.deepEqual([refused.status, await refused.text()], [503, 'not now, 127.0.0.1'])
     }
     assert.equal(await (await fetch(`${here}/yes`, { method: 'POST', body: 'y' })).text(), 'in')
-    const client = converse(server.port)
+    const client = connectRaw(server.port)
     client.send(`GET /gone HTTP/1.1\r\n${HOST}\r\n`)
     await inside.promise
     client.close()
-    await gone.promise
+    await disconnected.promise
     release.resolve()
     await server.close({ graceMs: 100 })
     assert.deepEqual(seen, ['/yes', 'left /yes', '/gone', 'left /gone'])
@@ -69,7 +69,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
     const server = await create().listen(options, ({ body }) => plain(String(body.length)))
     const send = async (chunks: number): Promise<string> => {
-      const client = converse(server.port)
+      const client = connectRaw(server.port)
       client.send(`POST / HTTP/1.1\r\n${HOST}transfer-encoding: chunked\r\n\r\n`)
       for (let i = 0; i < chunks; i++) client.send(`2710\r\n${'x'.repeat(10_000)}\r\n`)
       client.send('0\r\n\r\n')
@@ -113,7 +113,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
   test(`${name}: a body is released even if the client never reads it`, async () => {
     const back = Promise.withResolvers<void>()
     const server = await listen(() => ({ ...plain(new Uint8Array(30_000_000)), taken: back.resolve }))
-    const client = converse(server.port)
+    const client = connectRaw(server.port)
     client.socket.once('data', () => client.close())
     client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
     await back.promise
@@ -129,7 +129,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       taken: target === '/gone' ? back.resolve : () => {},
       sent: () => sent.push(target) === 2 && all.resolve(),
     }))
-    const client = converse(server.port)
+    const client = connectRaw(server.port)
     client.socket.once('data', () => client.close())
     client.send(`GET /gone HTTP/1.1\r\n${HOST}\r\n`)
     await back.promise
@@ -144,8 +144,8 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const taken = await listen(() => plain(''))
     await assert.rejects(
       listen(() => plain(''), { port: taken.port }),
-      (thrown: unknown) =>
-        thrown instanceof Fault && thrown.code === 'net/port-in-use' && /--port/.test(thrown.message),
+      (error: unknown) =>
+        error instanceof Fault && error.code === 'net/port-in-use' && /--port/.test(error.message),
     )
     await taken.close({ graceMs: 0 })
   })
@@ -183,7 +183,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
 
   test(`${name}: during shutdown an idle connection is served one last request`, async () => {
     const server = await listen(() => plain('x'))
-    const client = converse(server.port)
+    const client = connectRaw(server.port)
     client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
     await client.responses(1)
     const closed = server.close({ graceMs: 10_000, idleGraceMs: 10_000 })

@@ -8,7 +8,7 @@ import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { plain } from '#io/testing/plain-response.ts'
 import type { HttpHandler, HttpListener, HttpServer } from './http.ts'
-import { converse } from '#io/testing/raw-http.ts'
+import { connectRaw } from '#io/testing/raw-http.ts'
 
 const HOST = 'host: x\r\n'
 
@@ -96,9 +96,9 @@ export function httpServerContract(name: string, create: () => HttpServer): void
       },
       async (_port, url) => {
         const big = 'x'.repeat(200_000)
-        const said = await fetch(url, { method: 'POST', body: big })
-        assert.equal(said.status, 413)
-        assert.equal(await said.text(), 'content length too large (200000>1000)')
+        const withLength = await fetch(url, { method: 'POST', body: big })
+        assert.equal(withLength.status, 413)
+        assert.equal(await withLength.text(), 'content length too large (200000>1000)')
         const unsaid = await fetch(url, streaming(big))
         assert.equal(unsaid.status, 413)
         assert.match(await unsaid.text(), /^content length too large/)
@@ -111,7 +111,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     'a client that uploads all of a far oversized body still receives the error response',
     () => plain(''),
     async (port) => {
-      const client = converse(port)
+      const client = connectRaw(port)
       const sizeBytes = 8_000_000
       client.send(`POST / HTTP/1.1\r\n${HOST}content-length: ${sizeBytes}\r\n\r\n`)
       const sent = Promise.withResolvers<void>()
@@ -155,7 +155,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
       return plain(target)
     },
     async (port) => {
-      const client = converse(port)
+      const client = connectRaw(port)
       const requests = Array.from({ length: 200 }, (_, i) => `GET /${i} HTTP/1.1\r\n${HOST}\r\n`)
       client.send(requests.join(''))
       const answers = await client.responses(200)
@@ -171,7 +171,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     'Expect: 100-continue gets an interim response, then the final one after the body',
     ({ body }) => plain(body),
     async (port) => {
-      const client = converse(port)
+      const client = connectRaw(port)
       client.send(`POST / HTTP/1.1\r\n${HOST}expect: 100-continue\r\ncontent-length: 2\r\n\r\n`)
       assert.equal((await client.responses(1))[0]?.status, 100)
       client.send('hi')
@@ -184,7 +184,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     'HEAD returns the headers of GET without a body',
     () => plain('four'),
     async (port) => {
-      const client = converse(port, { bodiless: true })
+      const client = connectRaw(port, { bodiless: true })
       client.send(`HEAD / HTTP/1.1\r\n${HOST}\r\n`.repeat(2))
       const answers = await client.responses(2)
       assert.deepEqual(
@@ -202,7 +202,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     'a no-content response omits Content-Length and keeps the connection open',
     () => ({ status: 204, headers: {}, body: '' }),
     async (port) => {
-      const client = converse(port)
+      const client = connectRaw(port)
       client.send(`OPTIONS * HTTP/1.1\r\n${HOST}\r\nOPTIONS / HTTP/1.1\r\n${HOST}\r\n`)
       for (const { status, headers } of await client.responses(2))
         assert.deepEqual([status, headers['content-length']], [204, undefined])
@@ -215,7 +215,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     () => plain('x'),
     async (port) => {
       const ended = async (version: string, connection: string): Promise<boolean> => {
-        const client = converse(port)
+        const client = connectRaw(port)
         const request = `GET / HTTP/${version}\r\n${HOST}${connection}\r\n`
         client.send(request)
         const [first] = await client.responses(1)
@@ -240,7 +240,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     'the handler receives only the path of an absolute target',
     ({ target }) => plain(target),
     async (port) => {
-      const client = converse(port)
+      const client = connectRaw(port)
       client.send(`GET http://x:1/a?b HTTP/1.1\r\n${HOST}\r\nGET http://x?c HTTP/1.1\r\n${HOST}\r\n`)
       assert.deepEqual(
         (await client.responses(2)).map(({ body }) => body),
@@ -261,7 +261,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
         return new Promise(() => {})
       },
       async (port) => {
-        const client = converse(port)
+        const client = connectRaw(port)
         client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
         await reached.promise
         client.close()
@@ -280,7 +280,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
         return plain(target)
       },
       async (port) => {
-        const client = converse(port)
+        const client = connectRaw(port)
         client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)
         await client.responses(1)
         client.send(`GET / HTTP/1.1\r\n${HOST}connection: close\r\n\r\n`)

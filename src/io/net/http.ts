@@ -4,7 +4,7 @@
  */
 import { assert } from '#lib/assert.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { concatBytes, joinParts, type Parts, utf8 } from '#lib/bytes.ts'
+import { concatBytes, joinParts, type Deps, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 
@@ -39,7 +39,7 @@ export interface ServerCertificate {
   readonly key: string
 }
 
-export type HttpHandler<Answer = HttpResponse> = (request: HttpRequest) => Answer | Promise<Answer>
+export type HttpHandler<Result = HttpResponse> = (request: HttpRequest) => Result | Promise<Result>
 
 export interface HttpRequest {
   readonly method: string
@@ -70,14 +70,14 @@ export interface HttpGate {
    * @returns undefined to admit it; the handler then receives this same object as its request. A response
    *   rejects it: it is sent immediately and the body is not read.
    */
-  enter(head: HttpHead): HttpResponse<WholeBody> | undefined
+  enter(head: HttpHead): HttpResponse<BufferedBody> | undefined
   /**
    * Called as a body without a Content-Length arrives.
    *
    * @param bodyBytes the bytes received so far
    * @returns a response to reject the request. It is sent immediately and the rest of the body is not read.
    */
-  grown?(head: HttpHead, bodyBytes: number): HttpResponse<WholeBody> | undefined
+  grown?(head: HttpHead, bodyBytes: number): HttpResponse<BufferedBody> | undefined
   /**
    * Called once for each admitted request, with the same `head`, when its response has been sent or the
    * client has disconnected.
@@ -85,9 +85,9 @@ export interface HttpGate {
   left(head: HttpHead): void
 }
 
-export type WholeBody = Uint8Array | string | Parts
+export type BufferedBody = Uint8Array | string | Deps
 
-export interface HttpResponse<Body = WholeBody | ByteStream> {
+export interface HttpResponse<Body = BufferedBody | ByteStream> {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   /**
@@ -146,7 +146,7 @@ export function isStream(body: HttpResponse['body']): body is ByteStream {
 }
 
 /** Returns a buffered body as one array. Use {@link collectBody} if the body may be a stream. */
-export function wholeBody({ body }: Pick<HttpResponse, 'body'>): Uint8Array {
+export function bodyToBytes({ body }: Pick<HttpResponse, 'body'>): Uint8Array {
   assert(!isStream(body), 'a streamed body must be read with collectBody')
   if (typeof body === 'string') return utf8(body)
   return body instanceof Uint8Array ? body : joinParts(body)
@@ -161,7 +161,7 @@ export async function collectBody(
   { body }: Pick<HttpResponse, 'body'>,
   bytesMax = Number.POSITIVE_INFINITY,
 ): Promise<Uint8Array> {
-  if (!isStream(body)) return wholeBody({ body })
+  if (!isStream(body)) return bodyToBytes({ body })
   const pieces: Uint8Array[] = []
   let length = 0
   for (;;) {

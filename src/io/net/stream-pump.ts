@@ -1,6 +1,6 @@
 /** Pumps a ByteStream to an HTTP client with backpressure, for real and simulated servers. */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 
 /** The destination of a stream: one client's response. */
 export interface StreamSink {
@@ -11,7 +11,7 @@ export interface StreamSink {
    *
    * @param taken to be called asynchronously, once the client has consumed the parts
    */
-  send(parts: Parts, taken: () => void): void
+  send(parts: Deps, taken: () => void): void
   end(): void
   broke(cause: unknown, begun: boolean): void
   /** Called once when the stream is no longer read, also before `end` and `broke`. */
@@ -25,8 +25,8 @@ export interface StreamSink {
 export class StreamPump {
   readonly #stream: ByteStream
   readonly #sink: StreamSink
-  #begun = false
-  #over = false
+  #hasStarted = false
+  #isDone = false
 
   constructor(stream: ByteStream, sink: StreamSink) {
     this.#stream = stream
@@ -34,41 +34,41 @@ export class StreamPump {
   }
 
   /** Pulls the next parts from the stream. */
-  readonly ask = (): void => {
-    if (this.#over) return
+  readonly pull = (): void => {
+    if (this.#isDone) return
     let next: ReturnType<ByteStream['next']>
     try {
       next = this.#stream.next()
-    } catch (thrown) {
-      return this.#break(thrown)
+    } catch (error) {
+      return this.#fail(error)
     }
-    if (next instanceof Promise) next.then(this.#send, this.#break)
+    if (next instanceof Promise) next.then(this.#send, this.#fail)
     else this.#send(next)
   }
 
   cancel(): void {
-    if (this.#over) return
+    if (this.#isDone) return
     this.#finish()
     this.#stream.cancel()
   }
 
-  readonly #send = (parts: Parts | undefined): void => {
-    if (this.#over) return
-    if (!this.#begun) this.#sink.begin()
-    this.#begun = true
-    if (parts !== undefined) return this.#sink.send(parts, this.ask)
+  readonly #send = (parts: Deps | undefined): void => {
+    if (this.#isDone) return
+    if (!this.#hasStarted) this.#sink.begin()
+    this.#hasStarted = true
+    if (parts !== undefined) return this.#sink.send(parts, this.pull)
     this.#finish()
     this.#sink.end()
   }
 
-  readonly #break = (cause: unknown): void => {
-    if (this.#over) return
+  readonly #fail = (cause: unknown): void => {
+    if (this.#isDone) return
     this.#finish()
-    this.#sink.broke(cause, this.#begun)
+    this.#sink.broke(cause, this.#hasStarted)
   }
 
   #finish(): void {
-    this.#over = true
+    this.#isDone = true
     this.#sink.over()
   }
 }

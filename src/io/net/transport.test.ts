@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { isLocal, losing } from './transport.ts'
+import { isLocal, guardHandler } from './transport.ts'
 
 test('guardHandler rethrows errors that are not Faults', () => {
-  const handler = losing(
+  const handler = guardHandler(
     () => assert.fail('a bug'),
     () => assert.fail('no fault was thrown'),
   )

@@ -80,37 +80,37 @@ export function isLocal(address: string): boolean {
  * Wraps a handler so that each message is overwritten after the handler returns. Transports without a
  * reusable buffer use it, so that tests catch a handler that retains a borrowed message.
  */
-export function lending(handler: (message: Uint8Array) => void): (message: Uint8Array) => void {
+export function poisonAfterUse(handler: (message: Uint8Array) => void): (message: Uint8Array) => void {
   return (message) => {
     handler(message)
-    message.fill(TAKEN_BACK)
+    message.fill(POISON_BYTE)
   }
 }
-const TAKEN_BACK = 0xdb
+const POISON_BYTE = 0xdb
 
 /**
  * Wraps a message handler so that a Fault is passed to `onFault` and no further messages are delivered. Other
  * errors are rethrown. Every transport wraps its handlers with it.
  */
-export function losing(
+export function guardHandler(
   handler: (message: Uint8Array) => void,
-  lose: (fault: Fault) => void,
+  onFault: (fault: Fault) => void,
 ): (message: Uint8Array) => void {
   let isLost = false
   return (message) => {
     if (isLost) return
     try {
       handler(message)
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
       isLost = true
-      lose(thrown)
+      onFault(error)
     }
   }
 }
 
 /** Creates the Fault that closes a connection whose peer announces an oversized message. */
-export function tooLong(peer: string, bytes: number, bytesMax: number): Fault {
+export function messageTooLong(peer: string, bytes: number, bytesMax: number): Fault {
   return new Fault(
     'net/protocol',
     `${peer} sent a message of ${bytes} bytes, over the limit of ${bytesMax}`,

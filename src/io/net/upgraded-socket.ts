@@ -2,7 +2,7 @@
  * A connection after an HTTP upgrade (RFC 9110 §7.8): a bidirectional byte stream until either side closes
  * it.
  */
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 
 export interface UpgradedSocket {
   /** The client's address, as in HttpRequest. */
@@ -13,7 +13,7 @@ export interface UpgradedSocket {
    * @returns false on backpressure. `onWritable` follows; a writer that continues regardless may be
    *   disconnected.
    */
-  readonly write: (parts: Parts) => boolean
+  readonly write: (parts: Deps) => boolean
   /** Returns the bytes that were written but not yet accepted by the client. */
   readonly unreadBytes: () => number
   /** Suspends `onBytes` until `resume`. A disconnect may go unnoticed while the socket is paused. */
@@ -30,7 +30,7 @@ export interface SocketOwner {
   /** Receives bytes in order. The first ones may have arrived together with the request. */
   onBytes(bytes: Uint8Array): void
   /** Called after a `write` that returned false, once all pending bytes have been sent. */
-  onRoom(): void
+  onWritable(): void
   /**
    * Called when the listener starts to shut down. The owner should finish and call `end`; after the grace
    * period the connection is closed forcibly.

@@ -2,18 +2,18 @@
  * The adapter between a server's socket and the owner of an upgraded connection, shared by real and simulated
  * servers.
  */
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 
 /**
  * Forwards socket events to a SocketOwner, tracks backpressure, and closes the connection if the owner
  * throws.
  */
-export class Upgraded {
+export class UpgradedConnection {
   readonly #socket: UpgradedSocket
   readonly #onBroken: (cause: unknown) => void
   #owner: SocketOwner | undefined
-  #waits = false
+  #needsDrain = false
 
   constructor(socket: UpgradedSocket, onBroken: (cause: unknown) => void) {
     this.#socket = socket
@@ -22,25 +22,25 @@ export class Upgraded {
 
   start(upgrade: (socket: UpgradedSocket) => SocketOwner): void {
     const { write: send } = this.#socket
-    const write = (parts: Parts): boolean => {
-      const hasRoom = send(parts)
-      if (!hasRoom) this.#waits = true
-      return hasRoom
+    const write = (parts: Deps): boolean => {
+      const canWriteMore = send(parts)
+      if (!canWriteMore) this.#needsDrain = true
+      return canWriteMore
     }
     this.#guard(() => {
       this.#owner = upgrade({ ...this.#socket, write })
     })
   }
 
-  heard(bytes: Uint8Array): void {
+  receive(bytes: Uint8Array): void {
     this.#guard(() => this.#owner?.onBytes(bytes))
   }
 
   /** Reports that all pending bytes have been sent. */
   drained(): void {
-    if (!this.#waits) return
-    this.#waits = false
-    this.#guard(() => this.#owner?.onRoom())
+    if (!this.#needsDrain) return
+    this.#needsDrain = false
+    this.#guard(() => this.#owner?.onWritable())
   }
 
   draining(): void {
@@ -54,11 +54,11 @@ export class Upgraded {
   }
 
   /** Untrusted input may make the owner throw. That ends this connection, not the process. */
-  #guard(act: () => void): void {
+  #guard(callback: () => void): void {
     try {
-      act()
-    } catch (thrown) {
-      this.#onBroken(thrown)
+      callback()
+    } catch (error) {
+      this.#onBroken(error)
       this.#socket.cut()
     }
   }

@@ -1,6 +1,6 @@
 /** WebSocket interfaces: a client for connections to execution clients, and a server for JSON-RPC callers. */
-import type { Parts } from '#lib/bytes.ts'
-import type { HttpHead, HttpResponse, HttpUpgrade, WholeBody } from './http.ts'
+import type { Deps } from '#lib/bytes.ts'
+import type { HttpHead, HttpResponse, HttpUpgrade, BufferedBody } from './http.ts'
 
 export interface WebSocketClient {
   /**
@@ -31,18 +31,18 @@ export interface WebSocketServer {
   accept(
     head: HttpHead,
     onConnection: (connection: ServedWebSocket) => void,
-  ): HttpUpgrade | HttpResponse<WholeBody>
+  ): HttpUpgrade | HttpResponse<BufferedBody>
   /**
    * Batches the writes that `run` makes, which is cheaper for messages to many connections. `run` may only
    * call their `send`. Until `batchWrites` returns, `unreadBytes` may not include these messages.
    */
-  readonly together: (run: () => void) => void
+  readonly batchWrites: (run: () => void) => void
 }
 
 /** The server side of a caller's connection. */
 export interface ServedWebSocket {
   /** Sends text messages in one write. Their bytes must not be modified afterwards. */
-  send(...messages: readonly Parts[]): void
+  send(...messages: readonly Deps[]): void
   /** Returns the bytes that were written but not yet accepted by the client. */
   unreadBytes(): number
   /** Sets the handler for complete messages, text or binary. */
@@ -55,7 +55,7 @@ export interface ServedWebSocket {
    */
   onDraining(handler: () => void): void
   /** Stops reading from the client for this time. A few messages may still arrive. */
-  rest?(delayMs: number): void
+  pauseReads?(delayMs: number): void
   /**
    * Sends a close frame after the queued messages.
    *

@@ -20,7 +20,7 @@ import { INDEXED_SEGMENTS_MAX, openSegmentedLog, type SegmentedLog } from './seg
 const SEGMENT_BYTES = 600
 const APPENDS = 60
 /** The stride in bytes. It hits every kind of record field, and the body. */
-const FLIP_EVERY = 5
+const CORRUPT_EVERY = 5
 const CUT_EVERY = 7
 
 const open = (disk: Disk): Promise<SegmentedLog> =>
@@ -48,7 +48,7 @@ async function withSegments(run: (dir: string, files: readonly string[]) => Prom
   }
 }
 
-async function isWhole(log: SegmentedLog, next = 2 * APPENDS): Promise<void> {
+async function assertIntact(log: SegmentedLog, next = 2 * APPENDS): Promise<void> {
   assert.deepEqual(log.bounds(), { first: 0, next })
   for (let at = 0; at < next; ) {
     const records = await log.read(at, { maxBytes: 200 })
@@ -98,9 +98,9 @@ test('opening reads the last segment and only the headers of the others, which a
         assert.deepEqual(record && fromUtf8(record.bytes), textOf(at))
       }),
     )
-    await isWhole(log)
+    await assertIntact(log)
     await log.append([utf8(textOf(2 * APPENDS)), utf8(textOf(2 * APPENDS + 1))])
-    await isWhole(log, 2 * APPENDS + 2)
+    await assertIntact(log, 2 * APPENDS + 2)
     await log.close()
   })
 })
@@ -116,7 +116,7 @@ test('a log truncated anywhere in its last segment opens with a prefix of comple
       const { next } = log.bounds()
       assert.ok(next >= first && next % 2 === 0, `cut at ${length} it ends at ${next}`)
       await log.append([utf8(textOf(next)), utf8(textOf(next + 1))])
-      await isWhole(log, next + 2)
+      await assertIntact(log, next + 2)
       await log.close()
     }
   })
@@ -134,7 +134,7 @@ test('opening detects a missing, shortened or extended segment', async () => {
       writeFileSync(file, bytes)
     }
     const log = await open(createDisk(dir))
-    await isWhole(log)
+    await assertIntact(log)
     await log.close()
   })
 })
@@ -145,19 +145,19 @@ test('a bit flip in a finished segment fails its reads, never returns a wrong re
     const bytes = readFileSync(file)
     const { first } = decodeSegmentHead(bytes, checksum) as { first: number }
     const { first: next } = decodeSegmentHead(readFileSync(after), checksum) as { first: number }
-    for (let at = SEGMENT_HEAD_BYTES; at < bytes.length; at += FLIP_EVERY) {
-      const flipped = Buffer.from(bytes)
-      flipped[at] = (flipped[at] as number) ^ (1 << (at % 8))
-      writeFileSync(file, flipped)
+    for (let at = SEGMENT_HEAD_BYTES; at < bytes.length; at += CORRUPT_EVERY) {
+      const corrupted = Buffer.from(bytes)
+      corrupted[at] = (corrupted[at] as number) ^ (1 << (at % 8))
+      writeFileSync(file, corrupted)
       const log = await open(createDisk(dir))
       let named = 0
       for (let position = first - 2; position < next + 2; position++) {
         try {
           const [record] = await log.read(position, { maxBytes: 1 })
           assert.equal(record && fromUtf8(record.bytes), textOf(position), `byte ${at}`)
-        } catch (thrown) {
+        } catch (error) {
           named++
-          assert.equal((thrown as { code?: string }).code, 'feed/damaged', `byte ${at}: ${String(thrown)}`)
+          assert.equal((error as { code?: string }).code, 'feed/damaged', `byte ${at}: ${String(error)}`)
           assert.ok(position >= first && position < next, `byte ${at} damages position ${position}`)
         }
       }
@@ -182,7 +182,7 @@ test('a long log evicts the offsets of old segments and rebuilds them on demand'
     for (let i = 0; i <= INDEXED_SEGMENTS_MAX; i++)
       await log.append(Array.from({ length: 20 }, (_, j) => utf8(textOf(log.bounds().next + j))))
     assert.equal(await costOfFirst(), cold)
-    await isWhole(log, log.bounds().next)
+    await assertIntact(log, log.bounds().next)
     await log.close()
   })
 })

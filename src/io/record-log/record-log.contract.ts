@@ -96,11 +96,11 @@ export function recordLogContract(
       assert.deepEqual(await log.trim(0), { first, next })
 
       for (const from of [0, first - 1]) {
-        const says = isFault('feed/too-old', String(from), String(first))
-        await assert.rejects(stale.read(from, { maxBytes: 1_000 }), says)
+        const isTooOld = isFault('feed/too-old', String(from), String(first))
+        await assert.rejects(stale.read(from, { maxBytes: 1_000 }), isTooOld)
         await assert.rejects(
           stale.tail(from, new AbortController().signal)[Symbol.asyncIterator]().next(),
-          says,
+          isTooOld,
         )
       }
       assert.deepEqual(await readAll(log, first), written.slice(first))
@@ -130,8 +130,8 @@ export function recordLogContract(
     await log.trim(before.length)
     try {
       while (more) more = await take()
-    } catch (thrown) {
-      assert.equal(faultCode(thrown), 'feed/too-old')
+    } catch (error) {
+      assert.equal(faultCode(error), 'feed/too-old')
     }
     assert.deepEqual(seen, before.slice(0, seen.length))
     await reader.return?.(undefined)
@@ -163,10 +163,10 @@ async function readAll(log: RecordLog, first: number): Promise<string[]> {
 }
 
 /** Returns a matcher for a Fault with this code whose message contains all of `mentioned`. */
-function isFault(code: string, ...mentioned: readonly string[]): (thrown: unknown) => true {
-  return (thrown) => {
-    assert.equal(faultCode(thrown), code)
-    for (const one of mentioned) assert.ok((thrown as Error).message.includes(one), (thrown as Error).message)
+function isFault(code: string, ...mentioned: readonly string[]): (error: unknown) => true {
+  return (error) => {
+    assert.equal(faultCode(error), code)
+    for (const one of mentioned) assert.ok((error as Error).message.includes(one), (error as Error).message)
     return true
   }
 }

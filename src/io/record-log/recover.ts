@@ -5,11 +5,17 @@
 import { Fault } from '#lib/fault.ts'
 import type { DiskFile } from '#io/storage/disk.ts'
 import type { Checksum } from './segment.ts'
-import { claimedAt, decodeRecordAt, RECORD_HEAD_BYTES, SEGMENT_HEAD_BYTES, skipRecordAt } from './segment.ts'
+import {
+  peekPositions,
+  decodeRecordAt,
+  RECORD_HEAD_BYTES,
+  SEGMENT_HEAD_BYTES,
+  skipRecordAt,
+} from './segment.ts'
 
 /** Size of one read in a finished segment: the header of a large record, or many small records. */
-const LOOK_BYTES_MIN = 4 * 1024
-const LOOK_BYTES_MAX = 64 * 1024
+const READ_BYTES_MIN = 4 * 1024
+const READ_BYTES_MAX = 64 * 1024
 
 export interface Scan {
   /** Offset of each record, from the segment's first position on. */
@@ -57,7 +63,7 @@ function wasSynced(bytes: Uint8Array, from: number, position: number, checksum: 
   const positionMax = position + (bytes.length - from) / RECORD_HEAD_BYTES
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   for (let at = from + 1; at + RECORD_HEAD_BYTES <= bytes.length; at++) {
-    const claimed = claimedAt(view, at)
+    const claimed = peekPositions(view, at)
     const fits = claimed.durable > position && claimed.durable <= claimed.position
     if (fits && claimed.position <= positionMax && decodeRecordAt(bytes, at, checksum) !== undefined)
       return true
@@ -70,7 +76,7 @@ function wasSynced(bytes: Uint8Array, from: number, position: number, checksum: 
  *
  * @throws Fault feed/damaged, disk/*
  */
-export async function walkSegment(segment: {
+export async function indexSegment(segment: {
   readonly file: DiskFile
   readonly name: string
   readonly first: number
@@ -79,9 +85,9 @@ export async function walkSegment(segment: {
 }): Promise<number[]> {
   const { file, name, first, next, end } = segment
   const offsets: number[] = []
-  let lookBytes = LOOK_BYTES_MIN
+  let readBytes = READ_BYTES_MIN
   for (let at = SEGMENT_HEAD_BYTES; at < end; ) {
-    const bytes = await file.read(at, Math.min(lookBytes, end - at))
+    const bytes = await file.read(at, Math.min(readBytes, end - at))
     const from = at
     const before = offsets.length
     for (let head = skipRecordAt(bytes, 0); head !== undefined; head = skipRecordAt(bytes, at - from)) {
@@ -91,7 +97,7 @@ export async function walkSegment(segment: {
       if (at - from >= bytes.length) break
     }
     if (at === from) throw damaged(name, at)
-    lookBytes = offsets.length - before > 1 ? LOOK_BYTES_MAX : LOOK_BYTES_MIN
+    readBytes = offsets.length - before > 1 ? READ_BYTES_MAX : READ_BYTES_MIN
   }
   if (first + offsets.length !== next) throw damaged(name, end)
   return offsets

@@ -33,13 +33,13 @@ export function next(segments: readonly Segment[]): number {
   return segments.at(-1)?.next ?? 0
 }
 
-export interface SegmentParts {
+export interface SegmentDeps {
   readonly disk: Disk
   readonly checksum: Checksum
   readonly log: Logger
 }
 
-interface Opened {
+interface OpenedSegment {
   readonly file: DiskFile
   readonly name: string
   readonly head: SegmentHead
@@ -53,31 +53,33 @@ interface Opened {
  */
 export async function openSegments(
   names: readonly string[],
-  parts: SegmentParts,
+  deps: SegmentDeps,
 ): Promise<{ segments: Segment[]; identity: Uint8Array | undefined }> {
-  const opened: Opened[] = []
+  const opened: OpenedSegment[] = []
   try {
     for (const name of names) {
-      const one = await openHead(name, name === names.at(-1), parts)
+      const one = await openHead(name, name === names.at(-1), deps)
       if (one !== undefined) opened.push(one)
     }
-    return { segments: await lineUp(opened, names.at(-1), parts), identity: opened[0]?.head.identity }
-  } catch (thrown) {
+    return { segments: await loadSegments(opened, names.at(-1), deps), identity: opened[0]?.head.identity }
+  } catch (error) {
     for (const { file } of opened) await file.close()
-    throw thrown
+    throw error
   }
 }
 
-async function lineUp(
-  opened: readonly Opened[],
+async function loadSegments(
+  opened: readonly OpenedSegment[],
   lastName: string | undefined,
-  parts: SegmentParts,
+  deps: SegmentDeps,
 ): Promise<Segment[]> {
   const segments: Segment[] = []
   for (const [i, one] of opened.entries()) {
     const after = opened[i + 1]
     const segment =
-      after === undefined ? await scanned(one, one.name === lastName, parts) : await finished(one, after.head)
+      after === undefined
+        ? await openByScan(one, one.name === lastName, deps)
+        : await openFinished(one, after.head)
     segments.push(segment)
   }
   return segments
@@ -90,8 +92,8 @@ async function lineUp(
 async function openHead(
   name: string,
   isLast: boolean,
-  { disk, checksum }: SegmentParts,
-): Promise<Opened | undefined> {
+  { disk, checksum }: SegmentDeps,
+): Promise<OpenedSegment | undefined> {
   const file = await disk.open(name)
   const head = decodeSegmentHead(await file.read(0, SEGMENT_HEAD_BYTES), checksum)
   if (head !== undefined) return { file, name, head }
@@ -107,7 +109,10 @@ async function openHead(
  * Opens a segment that was fully synced before its successor was created, and checks it against the
  * successor's header.
  */
-async function finished({ file, name, head }: Opened, { first, previous }: SegmentHead): Promise<Segment> {
+async function openFinished(
+  { file, name, head }: OpenedSegment,
+  { first, previous }: SegmentHead,
+): Promise<Segment> {
   const end = await file.size()
   if (previous?.first !== head.first)
     throw new Fault(
@@ -120,13 +125,17 @@ async function finished({ file, name, head }: Opened, { first, previous }: Segme
 }
 
 /** Reads all of the newest segment that has a header. Its end may be torn. */
-async function scanned({ file, name, head }: Opened, isLast: boolean, parts: SegmentParts): Promise<Segment> {
+async function openByScan(
+  { file, name, head }: OpenedSegment,
+  isLast: boolean,
+  deps: SegmentDeps,
+): Promise<Segment> {
   const { first, begunMs } = head
-  const scan = scanSegment(await file.read(0, await file.size()), first, parts.checksum)
+  const scan = scanSegment(await file.read(0, await file.size()), first, deps.checksum)
   if (scan.damagedAt !== undefined || (!isLast && scan.torn > 0))
     throw damaged(name, scan.damagedAt ?? scan.end)
   if (scan.torn > 0) {
-    parts.log.warn('truncated incomplete write at the end of the log', {
+    deps.log.warn('truncated incomplete write at the end of the log', {
       name,
       bytes: scan.torn,
       records: scan.offsets.length,
@@ -141,7 +150,7 @@ async function scanned({ file, name, head }: Opened, isLast: boolean, parts: Seg
 
 export async function makeSegment(
   head: SegmentHead,
-  { disk, checksum }: Pick<SegmentParts, 'disk' | 'checksum'>,
+  { disk, checksum }: Pick<SegmentDeps, 'disk' | 'checksum'>,
 ): Promise<Segment> {
   const { first, begunMs } = head
   const name = segmentName(first)
@@ -150,10 +159,10 @@ export async function makeSegment(
     await file.truncate(0)
     await file.write(0, [encodeSegmentHead(head, checksum)])
     await file.sync()
-    await disk.syncNames()
-  } catch (thrown) {
+    await disk.syncDirectory()
+  } catch (error) {
     await file.close()
-    throw thrown
+    throw error
   }
   return { file, name, first, begunMs, next: first, end: SEGMENT_HEAD_BYTES, offsets: [] }
 }

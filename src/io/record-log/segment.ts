@@ -98,7 +98,7 @@ export function encodeAppend(
   })
 }
 
-export interface ReadRecord {
+export interface DecodedRecord {
   readonly position: number
   readonly durable: number
   readonly lastOfAppend: boolean
@@ -108,7 +108,7 @@ export interface ReadRecord {
 }
 
 /** Decodes the record at an offset. Returns undefined if it is incomplete or corrupt. */
-export function decodeRecordAt(bytes: Uint8Array, at: number, checksum: Checksum): ReadRecord | undefined {
+export function decodeRecordAt(bytes: Uint8Array, at: number, checksum: Checksum): DecodedRecord | undefined {
   if (at + RECORD_HEAD_BYTES > bytes.length) return undefined
   const view = new DataView(bytes.buffer, bytes.byteOffset + at)
   const length = view.getUint32(0)
@@ -137,7 +137,7 @@ export function skipRecordAt(bytes: Uint8Array, at: number): { position: number;
 }
 
 /** Reads the two position fields of a presumed record header, without validation. */
-export function claimedAt(
+export function peekPositions(
   view: DataView,
   at: number,
 ): { readonly position: number; readonly durable: number } {

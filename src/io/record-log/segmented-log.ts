@@ -16,7 +16,7 @@ import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { LogBounds, LogRecord, LogSegment } from './record-log.ts'
 import { type Checksum, decodeRecordAt, encodeAppend, isSegmentName, RECORD_BYTES_MAX } from './segment.ts'
-import { damaged, walkSegment } from './recover.ts'
+import { damaged, indexSegment } from './recover.ts'
 import { makeSegment, next, openSegments, type Segment } from './segment-file.ts'
 
 /** Finished segments whose record offsets are cached in memory. */
@@ -27,15 +27,15 @@ export interface SegmentedLogOptions {
 }
 
 /** The limit on appends that wait for a sync. Further appends are rejected. */
-const WAITING_BYTES_MAX = 256 * 1024 * 1024
+const PENDING_BYTES_MAX = 256 * 1024 * 1024
 /** The size limit of one group commit. */
 const GROUP_BYTES_MAX = 16 * 1024 * 1024
 
-interface Waiting {
+interface PendingAppend {
   readonly records: readonly Uint8Array[]
   readonly bytes: number
   settle(positions: readonly number[]): void
-  fail(thrown: unknown): void
+  fail(error: unknown): void
 }
 
 export interface SegmentedLog {
@@ -52,7 +52,7 @@ export interface SegmentedLog {
    * Subscribes to appends. The listener receives the size of the newly readable records. Returns an
    * unsubscribe function.
    */
-  onAppend(grown: (bytes: number) => void): () => void
+  onAppend(listener: (bytes: number) => void): () => void
   /**
    * Drops whole segments below `position`, oldest first, but never the active one. A crash in between leaves
    * a log that starts earlier.
@@ -75,7 +75,7 @@ export interface SegmentedLog {
   close(): Promise<void>
 }
 
-interface LogParts {
+interface LogDeps {
   readonly disk: Disk
   readonly checksum: Checksum
   readonly clock: Clock
@@ -89,56 +89,56 @@ interface LogParts {
  */
 export async function openSegmentedLog(
   options: SegmentedLogOptions,
-  parts: LogParts & { readonly random: Random },
+  deps: LogDeps & { readonly random: Random },
 ): Promise<SegmentedLog> {
-  const names = (await parts.disk.list()).filter(isSegmentName)
-  const { segments, identity: found } = await openSegments(names, parts)
+  const names = (await deps.disk.list()).filter(isSegmentName)
+  const { segments, identity: found } = await openSegments(names, deps)
   // The last segment's file name may not be durable yet either.
-  if (names.length > 0) await parts.disk.syncNames()
-  const identity = found ?? parts.random.bytes(16)
+  if (names.length > 0) await deps.disk.syncDirectory()
+  const identity = found ?? deps.random.bytes(16)
   if (segments.length === 0) {
-    const begunMs = Math.round(parts.clock.wallMs())
-    segments.push(await makeSegment({ first: 0, identity, begunMs, previous: undefined }, parts))
+    const begunMs = Math.round(deps.clock.wallMs())
+    segments.push(await makeSegment({ first: 0, identity, begunMs, previous: undefined }, deps))
   }
-  return new Log(options, parts, identity, segments)
+  return new Log(options, deps, identity, segments)
 }
 
 class Log implements SegmentedLog {
   readonly #options: SegmentedLogOptions
-  readonly #parts: LogParts
+  readonly #deps: LogDeps
   readonly #identity: Uint8Array
   readonly #segments: Segment[]
   readonly #listeners = new Set<(bytes: number) => void>()
-  #waiting: Waiting[] = []
-  #waitingBytes = 0
+  #pending: PendingAppend[] = []
+  #pendingBytes = 0
   #writing: Promise<void> | undefined
   /** True if a failed write may have left bytes past the end. */
   #dirty = false
   #closed = false
   readonly #broken = Promise.withResolvers<unknown>()
   #trimming: Promise<unknown> = Promise.resolve()
-  readonly #walking = new Map<Segment, Promise<number[]>>()
+  readonly #indexing = new Map<Segment, Promise<number[]>>()
   readonly #withOffsets = new Set<Segment>()
   /** True if files were removed and the directory has not been synced since. */
   #namesUnsynced = false
   /** Offset between the wall clock and the monotonic clock when the log was opened. */
   readonly #epochMs: number
 
-  constructor(options: SegmentedLogOptions, parts: LogParts, identity: Uint8Array, segments: Segment[]) {
+  constructor(options: SegmentedLogOptions, deps: LogDeps, identity: Uint8Array, segments: Segment[]) {
     this.#options = options
-    this.#parts = parts
+    this.#deps = deps
     this.#identity = identity
     this.#segments = segments
-    this.#epochMs = parts.clock.wallMs() - parts.clock.nowMs()
+    this.#epochMs = deps.clock.wallMs() - deps.clock.nowMs()
   }
 
   append(records: readonly Uint8Array[]): Promise<readonly number[]> {
     const { promise, resolve, reject } = Promise.withResolvers<readonly number[]>()
     const bytes = records.reduce((sum, { length }) => sum + length, 0)
-    const problem = this.#refusal(records, bytes)
+    const problem = this.#checkAppend(records, bytes)
     if (problem !== undefined) return Promise.reject(problem)
-    this.#waiting.push({ records, bytes, settle: resolve, fail: reject })
-    this.#waitingBytes += bytes
+    this.#pending.push({ records, bytes, settle: resolve, fail: reject })
+    this.#pendingBytes += bytes
     this.#writing ??= this.#writeAll()
     return promise
   }
@@ -154,9 +154,9 @@ class Log implements SegmentedLog {
     const bytes = await this.#reading(segment, from, () => segment.file.read(begin, last - begin))
     const out: LogRecord[] = []
     for (let at = 0; at < bytes.length; ) {
-      const record = decodeRecordAt(bytes, at, this.#parts.checksum)
+      const record = decodeRecordAt(bytes, at, this.#deps.checksum)
       if (record === undefined || record.position !== from + out.length)
-        throw this.#told(damaged(segment.name, begin + at))
+        throw this.#logIfDamaged(damaged(segment.name, begin + at))
       out.push({ position: record.position, bytes: record.body })
       at = record.end
     }
@@ -169,9 +169,9 @@ class Log implements SegmentedLog {
   identity(): string {
     return toHex(this.#identity).slice(2)
   }
-  onAppend(grown: (bytes: number) => void): () => void {
-    this.#listeners.add(grown)
-    return () => this.#listeners.delete(grown)
+  onAppend(listener: (bytes: number) => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
   }
 
   trim(position: number): Promise<LogBounds> {
@@ -188,7 +188,7 @@ class Log implements SegmentedLog {
   }
 
   nowMs(): number {
-    return Math.round(this.#epochMs + this.#parts.clock.nowMs())
+    return Math.round(this.#epochMs + this.#deps.clock.nowMs())
   }
 
   untilBroken(signal: AbortSignal): Promise<void> {
@@ -212,9 +212,9 @@ class Log implements SegmentedLog {
         'feed/trim',
         `position ${position} is not on the feed yet: it ends at ${this.bounds().next}`,
       )
-    const { disk } = this.#parts
+    const { disk } = this.#deps
     for (;;) {
-      if (this.#namesUnsynced) await disk.syncNames()
+      if (this.#namesUnsynced) await disk.syncDirectory()
       this.#namesUnsynced = false
       const [oldest, second] = this.#segments
       if (this.#closed || oldest === undefined || second === undefined || second.first > position)
@@ -230,12 +230,12 @@ class Log implements SegmentedLog {
   /** Concurrent readers of a segment with unknown offsets share one scan. */
   async #offsetsOf(segment: Segment, from: number): Promise<readonly number[]> {
     if (segment.offsets !== undefined) return segment.offsets
-    let walking = this.#walking.get(segment)
-    if (walking === undefined) {
-      walking = walkSegment(segment).finally(() => this.#walking.delete(segment))
-      this.#walking.set(segment, walking)
+    let indexing = this.#indexing.get(segment)
+    if (indexing === undefined) {
+      indexing = indexSegment(segment).finally(() => this.#indexing.delete(segment))
+      this.#indexing.set(segment, indexing)
     }
-    const offsets = await this.#reading(segment, from, () => walking)
+    const offsets = await this.#reading(segment, from, () => indexing)
     segment.offsets = offsets
     this.#keepOffsets(segment)
     return offsets
@@ -251,20 +251,20 @@ class Log implements SegmentedLog {
   async #reading<T>(segment: Segment, from: number, read: () => Promise<T>): Promise<T> {
     try {
       return await read()
-    } catch (thrown) {
-      if (this.#segments.includes(segment)) throw this.#told(thrown)
+    } catch (error) {
+      if (this.#segments.includes(segment)) throw this.#logIfDamaged(error)
       throw tooOld(from, this.bounds().first)
     }
   }
 
   /** Logs corruption, which in finished segments is only detected on read, and returns the error. */
-  #told<T>(thrown: T): T {
-    if (faultCode(thrown) === 'feed/damaged')
-      this.#parts.log.error('record log is damaged', { error: messageOf(thrown) })
-    return thrown
+  #logIfDamaged<T>(error: T): T {
+    if (faultCode(error) === 'feed/damaged')
+      this.#deps.log.error('record log is damaged', { error: messageOf(error) })
+    return error
   }
 
-  #refusal(records: readonly Uint8Array[], bytes: number): Fault | undefined {
+  #checkAppend(records: readonly Uint8Array[], bytes: number): Fault | undefined {
     if (this.#closed) return new Fault('feed/closed', 'the log is closed')
     const long = records.find(({ length }) => length > RECORD_BYTES_MAX)
     if (long !== undefined)
@@ -273,20 +273,20 @@ class Log implements SegmentedLog {
         `record of ${long.length} bytes exceeds the limit of ${RECORD_BYTES_MAX}`,
       )
     if (records.length === 0) return new Fault('feed/empty-append', 'cannot append an empty list of records')
-    if (this.#waitingBytes + bytes > WAITING_BYTES_MAX)
+    if (this.#pendingBytes + bytes > PENDING_BYTES_MAX)
       return new Fault('feed/overloaded', 'too many bytes are waiting to be written: the disk cannot keep up')
     return undefined
   }
 
   async #writeAll(): Promise<void> {
-    while (this.#waiting.length > 0) {
+    while (this.#pending.length > 0) {
       const group = this.#takeGroup()
       try {
         await this.#writeGroup(group)
-      } catch (thrown) {
+      } catch (error) {
         this.#dirty = true
-        this.#parts.log.error('cannot append to record log', { error: messageOf(thrown) })
-        for (const each of group) each.fail(thrown)
+        this.#deps.log.error('cannot append to record log', { error: messageOf(error) })
+        for (const each of group) each.fail(error)
       }
     }
     // Clear it synchronously: an append before a later microtask would wait forever.
@@ -301,7 +301,7 @@ class Log implements SegmentedLog {
    */
   async #break(segment: Segment, cause: unknown): Promise<never> {
     this.#closed = true
-    for (const each of this.#waiting.splice(0)) each.fail(cause)
+    for (const each of this.#pending.splice(0)) each.fail(cause)
     try {
       await segment.file.truncate(segment.end)
     } finally {
@@ -310,23 +310,23 @@ class Log implements SegmentedLog {
     throw cause
   }
 
-  #takeGroup(): Waiting[] {
-    const group: Waiting[] = []
+  #takeGroup(): PendingAppend[] {
+    const group: PendingAppend[] = []
     let bytes = 0
     while (
-      this.#waiting.length > 0 &&
-      (group.length === 0 || bytes + (this.#waiting[0] as Waiting).bytes <= GROUP_BYTES_MAX)
+      this.#pending.length > 0 &&
+      (group.length === 0 || bytes + (this.#pending[0] as PendingAppend).bytes <= GROUP_BYTES_MAX)
     ) {
-      const one = this.#waiting.shift() as Waiting
+      const one = this.#pending.shift() as PendingAppend
       bytes += one.bytes
       group.push(one)
     }
-    this.#waitingBytes -= bytes
+    this.#pendingBytes -= bytes
     return group
   }
 
-  async #writeGroup(group: readonly Waiting[]): Promise<void> {
-    const segment = await this.#roomySegment()
+  async #writeGroup(group: readonly PendingAppend[]): Promise<void> {
+    const segment = await this.#activeSegment()
     assert(segment.offsets !== undefined, 'the active segment has its offsets')
     if (this.#dirty) {
       await segment.file.truncate(segment.end)
@@ -339,7 +339,7 @@ class Log implements SegmentedLog {
     let at = segment.end
     for (const { records } of group) {
       const first = durable + offsets.length
-      const encoded = encodeAppend(records, first, durable, this.#parts.checksum)
+      const encoded = encodeAppend(records, first, durable, this.#deps.checksum)
       for (let i = 0; i < encoded.length; i += 2) {
         offsets.push(at)
         at += (encoded[i] as Uint8Array).length + (encoded[i + 1] as Uint8Array).length
@@ -348,17 +348,17 @@ class Log implements SegmentedLog {
       positions.push(records.map((_, i) => first + i))
     }
     await segment.file.write(segment.end, parts)
-    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))
+    await segment.file.sync().catch((error: unknown) => this.#break(segment, error))
     // Only now: no record is read before it is synced.
     for (const offset of offsets) segment.offsets.push(offset)
     segment.next += offsets.length
     const bytes = at - segment.end
     segment.end = at
     for (const [i, each] of group.entries()) each.settle(positions[i] as number[])
-    for (const grown of this.#listeners) grown(bytes)
+    for (const listener of this.#listeners) listener(bytes)
   }
 
-  async #roomySegment(): Promise<Segment> {
+  async #activeSegment(): Promise<Segment> {
     const last = this.#segments.at(-1)
     assert(last !== undefined, 'a log has at least one segment')
     if (last.end < this.#options.segmentBytesMax || last.next === last.first) return last
@@ -368,8 +368,8 @@ class Log implements SegmentedLog {
       begunMs: Math.max(last.begunMs, this.nowMs()),
       previous: { first: last.first, end: last.end },
     }
-    const fresh = await makeSegment(head, this.#parts).catch((thrown: unknown) =>
-      faultCode(thrown) === 'disk/full' ? Promise.reject(thrown) : this.#break(last, thrown),
+    const fresh = await makeSegment(head, this.#deps).catch((error: unknown) =>
+      faultCode(error) === 'disk/full' ? Promise.reject(error) : this.#break(last, error),
     )
     this.#segments.push(fresh)
     this.#keepOffsets(last)

@@ -15,7 +15,7 @@ export interface Disk {
   /** Reads a small file. Returns undefined if it does not exist. */
   readAll(name: string): Promise<Uint8Array | undefined>
   /** Makes file creations and removals durable. */
-  syncNames(): Promise<void>
+  syncDirectory(): Promise<void>
 }
 
 export interface DiskFile {

@@ -49,16 +49,16 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
   test(`${name}: a transaction that throws is rolled back, and the next one succeeds`, () =>
     using((kv) => {
       kv.write((tx) => tx.put('meta', bytes('a'), bytes('1')))
-      const thrown = new Error('changed my mind')
+      const error = new Error('changed my mind')
       assert.throws(
         () =>
           kv.write((tx) => {
             tx.put('meta', bytes('a'), bytes('2'))
             tx.put('side', bytes('b'), bytes('2'))
             tx.remove('meta', bytes('a'))
-            throw thrown
+            throw error
           }),
-        thrown,
+        error,
       )
       kv.write((tx) => tx.put('logs', bytes('c'), bytes('3')))
       reading(kv, (tx) => {

@@ -2,10 +2,10 @@
  * An object store in the style of S3: whole files addressed by a `folder/file` name. All methods throw Fault
  * snapshot/storage on failure.
  */
-export interface Objects {
+export interface ObjectStore {
   /** The store's address without credentials, for messages. */
   readonly address: string
-  list(folder: string): Promise<readonly Listed[]>
+  list(folder: string): Promise<readonly ObjectInfo[]>
   /** Reads an object, or returns undefined if it does not exist. The caller owns the bytes. */
   get(name: string): Promise<Uint8Array | undefined>
   /** Writes an object atomically and durably, replacing any object of that name. */
@@ -14,7 +14,7 @@ export interface Objects {
   remove(name: string): Promise<void>
 }
 
-export interface Listed {
+export interface ObjectInfo {
   /** The object's name without the folder. */
   readonly file: string
   readonly bytes: number

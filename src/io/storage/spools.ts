@@ -3,11 +3,11 @@
  * then another reads it once.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 
 export interface Spools {
   /** Creates an empty spool that counts against this caller's quota, and returns its name. */
-  create(client?: ClientKey): string
+  create(client?: CallerKey): string
   /** Appends bytes synchronously. Returns false if the quota or the disk has no space for them. */
   append(name: string, bytes: Uint8Array): boolean
   /** Streams a spool, and deletes it when the stream ends, fails or is cancelled. */

@@ -3,18 +3,18 @@ import { request } from 'node:http'
 import type { Readable } from 'node:stream'
 import type { ExchangeRequest, HttpExchange } from '#io/net/http-exchange.ts'
 
-export function openExchange(port: number, asked: ExchangeRequest): Promise<HttpExchange> {
-  const { method = 'GET', target = '/', headers = {} } = asked
+export function openExchange(port: number, options: ExchangeRequest): Promise<HttpExchange> {
+  const { method = 'GET', target = '/', headers = {} } = options
   const { promise, resolve, reject } = Promise.withResolvers<HttpExchange>()
   const sent = request({ host: '127.0.0.1', port, method, path: target, headers, agent: false })
   sent.on('error', reject)
   sent.on('response', (response) => {
-    const facts = { status: response.statusCode ?? 0, headers: response.headers as HttpExchange['headers'] }
+    const head = { status: response.statusCode ?? 0, headers: response.headers as HttpExchange['headers'] }
     resolve({
-      ...facts,
+      ...head,
       read: readerOf(response),
       send: () => {},
-      leave: () => void response.socket.destroy(),
+      disconnect: () => void response.socket.destroy(),
     })
   })
   sent.on('upgrade', (response, socket, early) => {
@@ -25,7 +25,7 @@ export function openExchange(port: number, asked: ExchangeRequest): Promise<Http
       headers: response.headers as HttpExchange['headers'],
       read: readerOf(socket),
       send: (bytes) => void socket.write(bytes),
-      leave: () => void socket.destroy(),
+      disconnect: () => void socket.destroy(),
     })
   })
   sent.end()

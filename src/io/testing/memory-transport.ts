@@ -7,10 +7,10 @@ import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import {
   type Connection,
-  lending,
-  losing,
+  poisonAfterUse,
+  guardHandler,
   MESSAGE_BYTES_MAX,
-  tooLong,
+  messageTooLong,
   type Transport,
 } from '#io/net/transport.ts'
 
@@ -27,37 +27,37 @@ export interface MemoryTransport extends Transport {
   delay(address: string, ms: number): void
 }
 
-interface End extends Connection {
+interface ConnectionEnd extends Connection {
   lose(cause: unknown): void
   deliver(): void
 }
 
-interface Place {
+interface Endpoint {
   accept: ((connection: Connection) => void) | undefined
   state: 'open' | 'cut' | 'stalled'
   delayMs: number
-  readonly ends: Set<End>
+  readonly ends: Set<ConnectionEnd>
 }
 
 /** Creates an in-memory network. Listeners and connections must use the same instance. */
 export function createMemoryTransport(clock: Clock): MemoryTransport {
-  const places = new Map<string, Place>()
+  const endpoints = new Map<string, Endpoint>()
   let anyPort = 40_000
-  const at = (address: string): Place => {
-    const known = places.get(address)
+  const at = (address: string): Endpoint => {
+    const known = endpoints.get(address)
     if (known !== undefined) return known
-    const place: Place = { accept: undefined, state: 'open', delayMs: 0, ends: new Set() }
-    places.set(address, place)
-    return place
+    const endpoint: Endpoint = { accept: undefined, state: 'open', delayMs: 0, ends: new Set() }
+    endpoints.set(address, endpoint)
+    return endpoint
   }
-  const loseAll = (place: Place): void => {
-    for (const end of [...place.ends]) end.lose(new Fault('net/lost', 'the connection was cut'))
+  const loseAll = (endpoint: Endpoint): void => {
+    for (const end of [...endpoint.ends]) end.lose(new Fault('net/lost', 'the connection was cut'))
   }
   return {
-    async listen(asked, onConnection) {
-      const address = asked.endsWith(':0') ? `${asked.slice(0, -1)}${anyPort++}` : asked
-      const place = at(address)
-      if (place.accept !== undefined)
+    async listen(requested, onConnection) {
+      const address = requested.endsWith(':0') ? `${requested.slice(0, -1)}${anyPort++}` : requested
+      const endpoint = at(address)
+      if (endpoint.accept !== undefined)
         throw new Fault('net/port-in-use', `${address} is already in use`, { address })
       // Connections of this listener only: another listener may use the address later.
       const accepted = new Set<Connection>()
@@ -65,9 +65,9 @@ export function createMemoryTransport(clock: Clock): MemoryTransport {
         accepted.add(connection)
         onConnection(connection)
       }
-      place.accept = accept
+      endpoint.accept = accept
       const leave = (): void => {
-        if (place.accept === accept) place.accept = undefined
+        if (endpoint.accept === accept) endpoint.accept = undefined
       }
       return {
         address,
@@ -79,12 +79,12 @@ export function createMemoryTransport(clock: Clock): MemoryTransport {
       }
     },
     async connect(address, { timeoutMs }) {
-      const place = at(address)
-      if (place.state === 'stalled') await clock.sleep(timeoutMs)
-      if (place.state !== 'open' || place.accept === undefined)
+      const endpoint = at(address)
+      if (endpoint.state === 'stalled') await clock.sleep(timeoutMs)
+      if (endpoint.state !== 'open' || endpoint.accept === undefined)
         throw new Fault('net/unreachable', `nothing listens at ${address}`, { address })
-      const [near, far] = createPair(clock, place, address)
-      place.accept(far)
+      const [near, far] = createPair(clock, endpoint, address)
+      endpoint.accept(far)
       return near
     },
     cut(address) {
@@ -104,9 +104,9 @@ export function createMemoryTransport(clock: Clock): MemoryTransport {
   }
 }
 
-function createPair(clock: Clock, place: Place, address: string): [End, End] {
-  const near = createEnd(clock, place, address)
-  const far = createEnd(clock, place, 'memory')
+function createPair(clock: Clock, endpoint: Endpoint, address: string): [ConnectionEnd, ConnectionEnd] {
+  const near = createEnd(clock, endpoint, address)
+  const far = createEnd(clock, endpoint, 'memory')
   near.join(far)
   far.join(near)
   return [near, far]
@@ -114,9 +114,9 @@ function createPair(clock: Clock, place: Place, address: string): [End, End] {
 
 function createEnd(
   clock: Clock,
-  place: Place,
+  endpoint: Endpoint,
   peer: string,
-): End & { join(other: Incoming): void } & Incoming {
+): ConnectionEnd & { join(other: Incoming): void } & Incoming {
   const inbox: Uint8Array[] = []
   let other: Incoming | undefined
   let onMessage: ((message: Uint8Array) => void) | undefined
@@ -125,7 +125,7 @@ function createEnd(
   let bytesMax = MESSAGE_BYTES_MAX
   const closeWith = (cause: Fault): void => {
     end.lose(cause)
-    clock.after(place.delayMs, () => other?.lose(CLOSED))
+    clock.after(endpoint.delayMs, () => other?.lose(CLOSED))
   }
   const end = {
     peer,
@@ -135,13 +135,13 @@ function createEnd(
     send(...parts: readonly Uint8Array[]) {
       if (lost !== undefined) return
       const copy = concatBytes(...parts)
-      clock.after(place.delayMs, () => other?.arrive(copy))
+      clock.after(endpoint.delayMs, () => other?.arrive(copy))
     },
     queuedBytes: () => 0,
     drained: async () => {},
     onMessage(handler: (message: Uint8Array) => void, bytes?: 'lent', max = MESSAGE_BYTES_MAX) {
       bytesMax = max
-      onMessage = losing(bytes === 'lent' ? lending(handler) : handler, closeWith)
+      onMessage = guardHandler(bytes === 'lent' ? poisonAfterUse(handler) : handler, closeWith)
       end.deliver()
     },
     onLost(handler: (cause: unknown) => void) {
@@ -156,21 +156,21 @@ function createEnd(
       end.deliver()
     },
     deliver() {
-      while (place.state !== 'stalled' && lost === undefined && onMessage !== undefined) {
+      while (endpoint.state !== 'stalled' && lost === undefined && onMessage !== undefined) {
         const message = inbox.shift()
         if (message === undefined) return
-        if (message.length > bytesMax) closeWith(tooLong(peer, message.length, bytesMax))
+        if (message.length > bytesMax) closeWith(messageTooLong(peer, message.length, bytesMax))
         else onMessage(message)
       }
     },
     lose(cause: unknown) {
       if (lost !== undefined) return
       lost = { cause }
-      place.ends.delete(end)
+      endpoint.ends.delete(end)
       onLost?.(cause)
     },
   }
-  place.ends.add(end)
+  endpoint.ends.add(end)
   return end
 }
 

@@ -8,7 +8,7 @@ export interface RawResponse {
   readonly body: string
 }
 
-export interface RawConversation {
+export interface RawConnection {
   readonly socket: Socket
   send(bytes: string | Uint8Array): void
   /**
@@ -32,20 +32,20 @@ const EMPTY_CHUNKS = '0\r\n\r\n'
  * @param bodiless the responses have no body, as for HEAD requests
  * @param from the client's local address
  */
-export function converse(port: number, { bodiless = false, from = '127.0.0.1' } = {}): RawConversation {
+export function connectRaw(port: number, { bodiless = false, from = '127.0.0.1' } = {}): RawConnection {
   const socket = connect({ port, host: '127.0.0.1', localAddress: from })
   socket.setNoDelay(true)
   let received = ''
   let isEnded = false
-  let look = (): void => {}
+  let check = (): void => {}
   socket.on('data', (bytes: Buffer) => {
     received += bytes.toString('latin1')
-    look()
+    check()
   })
   socket.on('error', () => {}) // a reset also ends the connection
   const end = (): void => {
     isEnded = true
-    look()
+    check()
   }
   socket.on('end', end)
   socket.on('close', end)
@@ -56,12 +56,12 @@ export function converse(port: number, { bodiless = false, from = '127.0.0.1' } 
       () => reject(new Error(`timed out waiting for responses; received: ${received}`)),
       WAIT_MS,
     )
-    look = () => {
+    check = () => {
       const responses = parseResponses(received, bodiless)
       if (done(responses)) resolve(responses)
       else if (isEnded) reject(new Error(`the connection ended; received: ${received}`))
     }
-    look()
+    check()
     return promise.finally(() => clearTimeout(late))
   }
   return {

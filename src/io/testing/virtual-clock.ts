@@ -16,10 +16,10 @@ export interface VirtualClock extends Clock {
 export function createVirtualClock(): VirtualClock {
   let nowMs = 0
   let sequence = 0
-  const timers = new Map<number, { readonly atMs: number; readonly fire: () => void }>()
-  const after: Clock['after'] = (delayMs, fire) => {
+  const timers = new Map<number, { readonly atMs: number; readonly callback: () => void }>()
+  const after: Clock['after'] = (delayMs, callback) => {
     const id = sequence++
-    timers.set(id, { atMs: nowMs + Math.max(0, delayMs), fire })
+    timers.set(id, { atMs: nowMs + Math.max(0, delayMs), callback })
     return { cancel: () => timers.delete(id) }
   }
   return {
@@ -48,7 +48,7 @@ export function createVirtualClock(): VirtualClock {
         if (due === undefined) break
         timers.delete(due.id)
         nowMs = Math.max(nowMs, due.atMs)
-        due.fire()
+        due.callback()
         await settle()
       }
       nowMs = endMs
@@ -57,10 +57,10 @@ export function createVirtualClock(): VirtualClock {
 }
 
 function earliest(
-  timers: ReadonlyMap<number, { readonly atMs: number; readonly fire: () => void }>,
+  timers: ReadonlyMap<number, { readonly atMs: number; readonly callback: () => void }>,
   endMs: number,
-): { id: number; atMs: number; fire: () => void } | undefined {
-  let best: { id: number; atMs: number; fire: () => void } | undefined
+): { id: number; atMs: number; callback: () => void } | undefined {
+  let best: { id: number; atMs: number; callback: () => void } | undefined
   for (const [id, timer] of timers)
     if (timer.atMs <= endMs && (best === undefined || timer.atMs < best.atMs)) best = { id, ...timer }
   return best

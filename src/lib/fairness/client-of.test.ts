@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { clientOf, createClientFinder } from './client-of.ts'
+import { callerAddress, createCallerResolver } from './client-of.ts'
 
 test('callerAddress maps all addresses of an IPv6 /64 to one caller', () => {
   const same = [
@@ -8,13 +8,13 @@ test('callerAddress maps all addresses of an IPv6 /64 to one caller', () => {
     ['2001:db8::1', '2001:db8:0:0:1:2:3:4'],
     ['fe80::1%eth0', 'fe80::2%eth1'],
   ] as const
-  for (const [one, other] of same) assert.equal(clientOf(one), clientOf(other))
-  assert.notEqual(clientOf('2001:db8:1:2::1'), clientOf('2001:db8:1:3::1'))
-  assert.notEqual(clientOf('192.0.2.1'), clientOf('192.0.2.2'))
+  for (const [one, other] of same) assert.equal(callerAddress(one), callerAddress(other))
+  assert.notEqual(callerAddress('2001:db8:1:2::1'), callerAddress('2001:db8:1:3::1'))
+  assert.notEqual(callerAddress('192.0.2.1'), callerAddress('192.0.2.2'))
 })
 
 test('createCallerResolver picks the last forwarded address that is not a trusted proxy', () => {
-  const find = createClientFinder(['127.0.0.1', '::1', '10.0.0.0/8', 'fd00::/9'])
+  const find = createCallerResolver(['127.0.0.1', '::1', '10.0.0.0/8', 'fd00::/9'])
   const client = (remote: string, forwarded?: string): string | undefined =>
     find?.({ remote, headers: { 'x-forwarded-for': forwarded } })
   assert.equal(client('192.0.2.1', '192.0.2.9'), '192.0.2.1', 'an unknown peer may write anything')
@@ -29,7 +29,7 @@ test('createCallerResolver picks the last forwarded address that is not a truste
 
 test('createCallerResolver rejects an invalid network', () => {
   for (const wrong of ['', 'proxy', '10.0.0', '10.0.0.256', '10.0.0.0/33', '10.0.0.0/', ':::/1', '1::2::3'])
-    assert.equal(createClientFinder([wrong]), undefined, wrong)
+    assert.equal(createCallerResolver([wrong]), undefined, wrong)
   for (const right of ['10.0.0.0/32', '0.0.0.0/0', '::/0', '2001:db8::1'])
-    assert.ok(createClientFinder([right]))
+    assert.ok(createCallerResolver([right]))
 })

@@ -4,7 +4,7 @@
  * Returns the address that identifies a caller: an IPv4 address as is, or the /64 prefix of an IPv6 address,
  * because one host commonly owns that whole network.
  */
-export function clientOf(remote: string): string {
+export function callerAddress(remote: string): string {
   return remote.includes(':') ? groupsOf(remote).slice(0, 4).join(':') : remote
 }
 
@@ -18,7 +18,7 @@ function groupsOf(address: string): readonly string[] {
   return [...groups, ...Array<string>(missing).fill('0'), ...after]
 }
 
-interface Asking {
+interface RequestOrigin {
   readonly remote: string
   readonly headers: Readonly<Record<string, string | undefined>>
 }
@@ -32,7 +32,9 @@ interface Asking {
  * @param proxies trusted addresses and CIDR networks (`10.0.0.0/8`)
  * @returns undefined if one of `proxies` is invalid
  */
-export function createClientFinder(proxies: readonly string[]): ((asking: Asking) => string) | undefined {
+export function createCallerResolver(
+  proxies: readonly string[],
+): ((request: RequestOrigin) => string) | undefined {
   const networks = proxies.map(prefixOf)
   if (networks.includes(undefined)) return undefined
   const isProxy = (address: string): boolean => {
@@ -41,11 +43,11 @@ export function createClientFinder(proxies: readonly string[]): ((asking: Asking
   }
   return ({ remote, headers }) => {
     const forwarded = headers['x-forwarded-for']
-    if (forwarded === undefined) return clientOf(remote)
+    if (forwarded === undefined) return callerAddress(remote)
     const before = forwarded.split(',').map(withoutPort)
-    let client = remote
-    while (before.length > 0 && isProxy(client)) client = before.pop() as string
-    return clientOf(client)
+    let caller = remote
+    while (before.length > 0 && isProxy(caller)) caller = before.pop() as string
+    return callerAddress(caller)
   }
 }
 
@@ -73,15 +75,15 @@ function prefixOf(network: string): string | undefined {
  * invalid.
  */
 function bitsOf(address: string): string | undefined {
-  const isSix = address.includes(':')
-  const parts = isSix ? groupsOf(address) : address.split('.')
-  const isWhole = isSix
+  const isIpv6 = address.includes(':')
+  const parts = isIpv6 ? groupsOf(address) : address.split('.')
+  const isValid = isIpv6
     ? parts.length === 8 &&
       address.split('::').length < 3 &&
       parts.every((part) => /^[\da-f]{1,4}$/i.test(part))
     : parts.length === 4 && parts.every((part) => /^\d{1,3}$/.test(part) && Number(part) < 256)
-  if (!isWhole) return undefined
-  const [radix, width] = isSix ? [16, 16] : [10, 8]
+  if (!isValid) return undefined
+  const [radix, width] = isIpv6 ? [16, 16] : [10, 8]
   const bits = parts.map((part) => Number.parseInt(part, radix).toString(2).padStart(width, '0'))
-  return `${isSix ? 6 : 4}${bits.join('')}`
+  return `${isIpv6 ? 6 : 4}${bits.join('')}`
 }

@@ -1,29 +1,29 @@
 /** Fair queueing between callers. */
-import type { ClientKey } from './room.ts'
+import type { CallerKey } from './room.ts'
 
 /**
  * Queues items per caller and serves the callers round-robin, so that one caller's backlog does not delay
  * another. The queue is unbounded, so its owner must limit its size.
  */
-export class ClientQueue<T> {
+export class RoundRobinQueue<T> {
   /** One queue per caller, in round-robin order. No queue is empty. */
-  readonly #lines = new Map<ClientKey, Set<T>>()
+  readonly #queues = new Map<CallerKey, Set<T>>()
   #size = 0
 
   get size(): number {
     return this.#size
   }
 
-  add(client: ClientKey, item: T): void {
-    this.#lines.set(client, (this.#lines.get(client) ?? new Set<T>()).add(item))
+  add(caller: CallerKey, item: T): void {
+    this.#queues.set(caller, (this.#queues.get(caller) ?? new Set<T>()).add(item))
     this.#size++
   }
 
   /** Removes an item. Returns false if it is not queued. */
-  delete(client: ClientKey, item: T): boolean {
-    const line = this.#lines.get(client)
-    if (line?.delete(item) !== true) return false
-    if (line.size === 0) this.#lines.delete(client)
+  delete(caller: CallerKey, item: T): boolean {
+    const queue = this.#queues.get(caller)
+    if (queue?.delete(item) !== true) return false
+    if (queue.size === 0) this.#queues.delete(caller)
     this.#size--
     return true
   }
@@ -32,12 +32,12 @@ export class ClientQueue<T> {
    * Removes and returns the oldest item of the first caller for which `fits` holds. That caller moves to the
    * end of the order.
    */
-  take(fits?: (client: ClientKey) => boolean): T | undefined {
-    for (const [client, line] of this.#lines) {
-      if (fits?.(client) === false) continue
-      const item = line.values().next().value as T
-      this.delete(client, item)
-      if (this.#lines.delete(client)) this.#lines.set(client, line)
+  take(fits?: (caller: CallerKey) => boolean): T | undefined {
+    for (const [caller, queue] of this.#queues) {
+      if (fits?.(caller) === false) continue
+      const item = queue.values().next().value as T
+      this.delete(caller, item)
+      if (this.#queues.delete(caller)) this.#queues.set(caller, queue)
       return item
     }
     return undefined

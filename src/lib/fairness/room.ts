@@ -13,13 +13,13 @@
  * Identifies a caller, also across processes: the 32-bit result of `toCallerKey`. Undefined for a process's
  * own work.
  */
-export type ClientKey = number | undefined
+export type CallerKey = number | undefined
 
 const HELD_PER_FREE_MAX = 4
 
 /** Tracks how much of a shared capacity each caller holds, and decides who may acquire more. */
-export class Room {
-  readonly #held = new Map<ClientKey, number>()
+export class FairShareQuota {
+  readonly #held = new Map<CallerKey, number>()
   #free: number
 
   constructor(size: number) {
@@ -27,28 +27,28 @@ export class Room {
   }
 
   /** Returns true if the caller may acquire `amount` more. */
-  admits(client: ClientKey, amount = 1): boolean {
-    return (this.#held.get(client) ?? 0) <= HELD_PER_FREE_MAX * (this.#free - amount)
+  admits(caller: CallerKey, amount = 1): boolean {
+    return (this.#held.get(caller) ?? 0) <= HELD_PER_FREE_MAX * (this.#free - amount)
   }
 
   /**
    * Charges `amount` to the caller. It never fails, because admitted work may grow or resume. New work must
    * check `admits` first.
    */
-  enter(client: ClientKey, amount = 1): void {
-    const held = (this.#held.get(client) ?? 0) + amount
+  acquire(caller: CallerKey, amount = 1): void {
+    const held = (this.#held.get(caller) ?? 0) + amount
     this.#free -= amount
-    if (held === 0) this.#held.delete(client)
-    else this.#held.set(client, held)
+    if (held === 0) this.#held.delete(caller)
+    else this.#held.set(caller, held)
   }
 
-  leave(client: ClientKey, amount = 1): void {
-    this.enter(client, -amount)
+  release(caller: CallerKey, amount = 1): void {
+    this.acquire(caller, -amount)
   }
 }
 
 /** Hashes a caller's address with 32-bit FNV-1a. Callers whose keys collide merely share one quota. */
-export function clientKey(address: string): number {
+export function toCallerKey(address: string): number {
   let hash = 0x811c9dc5
   for (let i = 0; i < address.length; i++) hash = Math.imul(hash ^ address.charCodeAt(i), 0x01000193)
   return hash >>> 0

@@ -21,7 +21,7 @@ export class BlockMemo {
   block: BlockRef | undefined
   bytes: Uint8Array = new Uint8Array()
 
-  keep(block: BlockRef, bytes: Uint8Array): void {
+  set(block: BlockRef, bytes: Uint8Array): void {
     this.block = block
     this.bytes = bytes
   }
@@ -128,7 +128,7 @@ export class LinkWriter {
     if (memo?.block === block) return this.raw(memo.bytes)
     const before = this.#length - this.#from
     this.u64(block.number).hash(block.hash)
-    memo?.keep(block, this.done().slice(before))
+    memo?.set(block, this.done().slice(before))
     return this
   }
 
@@ -143,13 +143,13 @@ export class LinkWriter {
 
   /** Reserves `count` bytes and returns their offset. */
   #grow(count: number): number {
-    if (this.#length + count > this.#end) this.#widen(count)
+    if (this.#length + count > this.#end) this.#reallocate(count)
     const at = this.#length
     this.#length += count
     return at
   }
 
-  #widen(count: number): void {
+  #reallocate(count: number): void {
     const written = this.#bytes.subarray(this.#from, this.#length)
     const wider = new Uint8Array(Math.max(written.length + count, 2 * (this.#end - this.#from)))
     wider.set(written)
@@ -207,7 +207,7 @@ export class LinkReader {
   }
 
   /** Returns the length of the next string or byte array without consuming it. */
-  nextLength(): number {
+  peekLength(): number {
     const length = this.u32()
     this.#at -= 4
     return length
@@ -229,7 +229,7 @@ export class LinkReader {
     if (memo?.block !== undefined && this.skip(memo.bytes)) return memo.block
     const from = this.#at
     const block = { number: this.u64(), hash: this.hash() }
-    memo?.keep(block, this.#bytes.slice(from, this.#at))
+    memo?.set(block, this.#bytes.slice(from, this.#at))
     return block
   }
 

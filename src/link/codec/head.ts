@@ -34,7 +34,7 @@ export function writeHead(out: LinkWriter, head: LinkHead): void {
   out.u64(head.position).block(head.head).block(head.safe).block(head.finalized)
 }
 
-export function writeKnownHead(out: LinkWriter, head: LinkHead, memo: HeadMemo | undefined): void {
+export function writeCachedHead(out: LinkWriter, head: LinkHead, memo: HeadMemo | undefined): void {
   if (memo === undefined) return writeHead(out, head)
   if (memo.head !== head) {
     const fresh = new LinkWriter()
@@ -45,7 +45,7 @@ export function writeKnownHead(out: LinkWriter, head: LinkHead, memo: HeadMemo |
   out.raw(memo.bytes)
 }
 
-export function readKnownHead(reader: LinkReader, memo: HeadMemo | undefined): LinkHead {
+export function readCachedHead(reader: LinkReader, memo: HeadMemo | undefined): LinkHead {
   if (memo?.head !== undefined && reader.skip(memo.bytes)) return memo.head
   const from = reader.at()
   const head = readHead(reader)
@@ -69,12 +69,12 @@ export function readHead(reader: LinkReader): LinkHead {
 /** Maximum number of intermediate heads that a status lists in addition to the current one. */
 export const PASSED_HEADS_MAX = 8
 
-export function writePassed(out: LinkWriter, heads: readonly LinkHead[]): void {
+export function writePassedHeads(out: LinkWriter, heads: readonly LinkHead[]): void {
   out.u8(heads.length)
   for (const head of heads) writeHead(out, head)
 }
 
-export function readPassed(reader: LinkReader): readonly LinkHead[] {
+export function readPassedHeads(reader: LinkReader): readonly LinkHead[] {
   const count = reader.u8()
   if (count > PASSED_HEADS_MAX) throw malformed(`status lists too many heads (${count})`)
   return Array.from({ length: count }, () => readHead(reader))

@@ -30,8 +30,8 @@ test('decodeMember either decodes arbitrary bytes or throws link/malformed', () 
     fc.property(fc.uint8Array({ maxLength: 200 }), (wild) => {
       try {
         decodeMember(wild)
-      } catch (thrown) {
-        assert(thrown instanceof Fault && thrown.code === 'link/malformed', String(thrown))
+      } catch (error) {
+        assert(error instanceof Fault && error.code === 'link/malformed', String(error))
       }
     }),
   )

@@ -40,14 +40,14 @@ export interface Member {
 /**
  * Sent by the master of a dev node, whose state can change without a block. Replicas do not see such changes.
  */
-export const FOR_DEVELOPMENT = { client: 'development' } as const
+export const DEV_NODE_OPTIONS = { client: 'development' } as const
 
 const HEAD_OPTIONS_MAX = 16
 
 /** A member without its name and cluster, which the handshake carries in its own fields. */
-export type MemberWords = Omit<Member, 'name' | 'cluster'>
+export type MemberInfo = Omit<Member, 'name' | 'cluster'>
 
-export function encodeMember(member: MemberWords): Uint8Array {
+export function encodeMember(member: MemberInfo): Uint8Array {
   const options = Object.entries(member.headOptions)
   if (member.holds !== undefined) options.push(['holds', member.holds])
   if (member.keepsTrie) options.push(['trie', 'true'])
@@ -63,7 +63,7 @@ export function encodeMember(member: MemberWords): Uint8Array {
  *
  * @throws Fault link/malformed
  */
-export function decodeMember(bytes: Uint8Array): MemberWords {
+export function decodeMember(bytes: Uint8Array): MemberInfo {
   const reader = new LinkReader(bytes)
   const member = {
     role: reader.oneOf(MEMBER_ROLES),
@@ -72,7 +72,7 @@ export function decodeMember(bytes: Uint8Array): MemberWords {
     generation: reader.u32(),
     streams: reader.u32(),
     recordVersion: reader.u32(),
-    ...sortOptions(readOptions(reader)),
+    ...splitOptions(readOptions(reader)),
   }
   reader.end()
   if (member.streams === 0 || member.streams > STREAMS_MAX)
@@ -80,9 +80,9 @@ export function decodeMember(bytes: Uint8Array): MemberWords {
   return member
 }
 
-function sortOptions({ holds: word, trie, ...headOptions }: Member['headOptions']) {
-  const holds = PARTS.find((part) => part === word)
-  if (holds !== word) throw malformed('member stores an unknown part of the chain')
+function splitOptions({ holds: value, trie, ...headOptions }: Member['headOptions']) {
+  const holds = PARTS.find((part) => part === value)
+  if (holds !== value) throw malformed('member stores an unknown part of the chain')
   return { headOptions, ...(holds && { holds }), ...(trie !== undefined && { keepsTrie: true }) }
 }
 

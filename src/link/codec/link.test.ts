@@ -5,15 +5,15 @@ import fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { toHex } from '#lib/bytes.ts'
 import { concatBytes, joinParts, utf8 } from '#lib/bytes.ts'
-import { type Chunks, createChunks } from '#lib/chunks.ts'
+import { type BufferPool, createBufferPool } from '#lib/chunks.ts'
 import { Fault } from '#lib/fault.ts'
 import {
-  type AnswerCollector,
+  type ResponseCollector,
   CHUNK_BYTES,
   COLLECTED_BYTES_MAX,
-  createAnswerCollector,
-  encodeAnswer as answerParts,
-  type LinkAnswer,
+  createResponseCollector,
+  encodeResponse as responseParts,
+  type LinkResponse,
   type LinkItem,
   PIECE_BYTES_MAX,
   type Piece,
@@ -21,29 +21,29 @@ import {
 } from './response.ts'
 import {
   decodeToCaller,
-  decodeToPort,
+  decodeToServer,
   encodePiece,
   encodeToCaller as encodeShort,
-  encodeToPort,
+  encodeToServer,
   LINK_PHASES,
-  REFUSALS,
+  REJECT_REASONS,
   streamAddress,
   type ToCaller,
-  type ToPort,
+  type ToServer,
 } from './link.ts'
 import { createHeadMemo, type LinkHead, PASSED_HEADS_MAX } from './head.ts'
 import { CLIENT_STATES } from './master-status.ts'
 
 /** Encodes into one array, as a transport would join the parts. */
-const encodeAnswer = (answer: LinkAnswer): Uint8Array => concatBytes(...answerParts(answer))
+const encodeJoined = (response: LinkResponse): Uint8Array => concatBytes(...responseParts(response))
 const encodeToCaller = (message: ToCaller): Uint8Array =>
   message.kind === 'piece'
     ? concatBytes(...encodePiece(message.id, { last: message.last, parts: [message.bytes] }))
     : encodeShort(message)
 
 /** Returns the pieces of a response as the receiver decodes them. */
-function piecesOf(id: number, answer: LinkAnswer): Piece[] {
-  return [...pieceParts(answerParts(answer))].map((piece) => {
+function piecesOf(id: number, response: LinkResponse): Piece[] {
+  return [...pieceParts(responseParts(response))].map((piece) => {
     const message = decodeToCaller(concatBytes(...encodePiece(id, piece)))
     assert(message.kind === 'piece')
     const { kind: _, ...rest } = message
@@ -51,14 +51,14 @@ function piecesOf(id: number, answer: LinkAnswer): Piece[] {
   })
 }
 
-const chunks = createChunks(CHUNK_BYTES, 16)
+const chunks = createBufferPool(CHUNK_BYTES, 16)
 
 /** Adds a piece and then overwrites its bytes, as a transport that reuses its buffer does. */
-function addLent(collector: AnswerCollector, piece: Piece): LinkAnswer | undefined {
+function addBorrowed(collector: ResponseCollector, piece: Piece): LinkResponse | undefined {
   const bytes = piece.bytes.slice()
-  const answer = collector.add({ ...piece, bytes })
+  const response = collector.add({ ...piece, bytes })
   bytes.fill(1)
-  return answer
+  return response
 }
 
 const record = ((model: never, constraints?: object) =>
@@ -88,7 +88,7 @@ const codes = fc.option(fc.array(fc.constantFrom('store/disk-low', 'feed/unreach
   nil: undefined,
 })
 
-const toPort: fc.Arbitrary<ToPort> = fc.oneof(
+const toServer: fc.Arbitrary<ToServer> = fc.oneof(
   record({
     kind: fc.constant('request'),
     id: u32,
@@ -125,7 +125,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
     conditions: codes,
     passed: fc.array(head, { maxLength: PASSED_HEADS_MAX }),
     headAgeMs: maybe,
-    hasHoles: fc.boolean(),
+    hasPartialState: fc.boolean(),
     joinFrom: maybe,
     olderFrom: maybe,
     fills: fc.array(record({ what: fc.constantFrom('state', 'history'), permille: u32, secondsLeft: u32 })),
@@ -143,7 +143,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
   }),
   record({ kind: fc.constant('piece'), id: u32, last: fc.boolean(), bytes }),
   record({ kind: fc.constant('notHeld'), id: u32 }),
-  record({ kind: fc.constant('refused'), id: u32, why: fc.constantFrom(...REFUSALS) }),
+  record({ kind: fc.constant('refused'), id: u32, why: fc.constantFrom(...REJECT_REASONS) }),
   record({ kind: fc.constant('feedEnd'), nonce: u32, next: u64 }),
   record({
     kind: fc.constant('headMoved'),
@@ -154,7 +154,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
 )
 
 test('every message to a server round-trips', () => {
-  fc.assert(fc.property(toPort, (m) => assert.deepEqual(decodeToPort(encodeToPort(m)), m)))
+  fc.assert(fc.property(toServer, (m) => assert.deepEqual(decodeToServer(encodeToServer(m)), m)))
 })
 
 test('requests that share a HeadMemo round-trip, whichever heads preceded them', () => {
@@ -170,10 +170,10 @@ test('requests that share a HeadMemo round-trip, whichever heads preceded them',
     fc.property(fc.array(head, { minLength: 3, maxLength: 3 }), fc.array(request), (heads, requests) => {
       const [written, read] = [createHeadMemo(), createHeadMemo()]
       for (const one of requests) {
-        const message: ToPort = { ...one, head: heads[one.head] as LinkHead }
-        const sent = encodeToPort(message, written)
-        assert.deepEqual(sent, encodeToPort(message))
-        assert.deepEqual(decodeToPort(sent, read), message)
+        const message: ToServer = { ...one, head: heads[one.head] as LinkHead }
+        const sent = encodeToServer(message, written)
+        assert.deepEqual(sent, encodeToServer(message))
+        assert.deepEqual(decodeToServer(sent, read), message)
       }
     }),
   )
@@ -197,11 +197,11 @@ test('decoding rejects truncated messages and trailing bytes', () => {
 test('decoders either decode arbitrary bytes or throw link/malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (wild) => {
-      for (const decode of [decodeToCaller, decodeToPort])
+      for (const decode of [decodeToCaller, decodeToServer])
         try {
           decode(wild)
-        } catch (thrown) {
-          assert(isLinkFault(thrown), String(thrown))
+        } catch (error) {
+          assert(isLinkFault(error), String(error))
         }
     }),
   )
@@ -227,7 +227,7 @@ const item: fc.Arbitrary<LinkItem> = fc.oneof(
   record({ kind: fc.constant('forward'), request: json, otherwise: json }),
   record({ kind: fc.constant('retry'), json }),
 )
-const answer = record(
+const response = record(
   {
     batch: fc.boolean(),
     items: fc.array(item),
@@ -239,14 +239,14 @@ const answer = record(
 
 test('ResponseCollector reassembles interleaved responses', () => {
   fc.assert(
-    fc.property(fc.array(answer, { minLength: 1, maxLength: 5 }), (answers) => {
-      const collector = createAnswerCollector(chunks)
+    fc.property(fc.array(response, { minLength: 1, maxLength: 5 }), (answers) => {
+      const collector = createResponseCollector(chunks)
       const queues = answers.map((a, id) => piecesOf(id, a))
       const got = new Map<number, unknown>()
       while (queues.some((queue) => queue.length > 0))
         for (const queue of queues) {
           const piece = queue.shift()
-          const whole = piece && addLent(collector, piece)
+          const whole = piece && addBorrowed(collector, piece)
           if (piece !== undefined && whole !== undefined) got.set(piece.id, whole)
         }
       assert.deepEqual(
@@ -262,26 +262,26 @@ test('a large response is split into pieces of at most 64 KiB and reassembled', 
   const pieces = piecesOf(7, big)
   assert(pieces.length > 6)
   for (const piece of pieces) assert(encodeToCaller({ kind: 'piece', ...piece }).length <= 64 * 1024)
-  const collector = createAnswerCollector(chunks)
-  const answer = pieces.map((piece) => addLent(collector, piece)).at(-1)
-  const [item] = answer?.items ?? []
-  assert(answer?.batch === false && item?.kind === 'encoded', 'what is long stays bytes')
+  const collector = createResponseCollector(chunks)
+  const response = pieces.map((piece) => addBorrowed(collector, piece)).at(-1)
+  const [item] = response?.items ?? []
+  assert(response?.batch === false && item?.kind === 'encoded', 'what is long stays bytes')
   assert.deepEqual(joinParts(item.parts), utf8(big.items[0].json))
 })
 
 test('ResponseCollector reuses the chunks of freed or dropped responses', () => {
   const made: Uint8Array[] = []
   const free = new Set<Uint8Array>()
-  const counted: Chunks = {
+  const counted: BufferPool = {
     bytesEach: CHUNK_BYTES,
-    take() {
+    acquire() {
       const [chunk = new Uint8Array(CHUNK_BYTES)] = free
       if (!free.delete(chunk)) made.push(chunk)
       return chunk
     },
-    give: (chunk) => void free.add(chunk),
+    release: (chunk) => void free.add(chunk),
   }
-  const collector = createAnswerCollector(counted)
+  const collector = createResponseCollector(counted)
   for (const length of [2_000, 20_000, 60_000, 160_000, 300_000])
     for (const batch of [false, true]) {
       const parts = [utf8('x'.repeat(length))]
@@ -290,11 +290,11 @@ test('ResponseCollector reuses the chunks of freed or dropped responses', () => 
         : [{ kind: 'encoded', parts }]
       const sent = { batch, items: items as LinkItem[] }
       const cut = piecesOf(1, sent).slice(0, -1)
-      for (const piece of cut) addLent(collector, piece)
+      for (const piece of cut) addBorrowed(collector, piece)
       collector.drop(1)
       assert.equal(free.size, made.length, 'what was dropped')
       const got = piecesOf(1, sent)
-        .map((piece) => addLent(collector, piece))
+        .map((piece) => addBorrowed(collector, piece))
         .at(-1)
       const texts = got?.items.map((item) => (item.kind === 'encoded' ? joinParts(item.parts) : undefined))
       assert.deepEqual(texts, batch ? [parts[0], undefined, parts[0]] : parts)
@@ -308,30 +308,30 @@ test('an encoded item has the same wire format as its JSON text', () => {
   fc.assert(
     fc.property(fc.string(), (json) => {
       const parts = [json.slice(0, 3), utf8(json.slice(3, 5)), json.slice(5)]
-      const encoded = encodeAnswer({ batch: false, items: [{ kind: 'encoded', parts }] })
-      assert.deepEqual(encoded, encodeAnswer({ batch: false, items: [{ kind: 'answered', json }] }))
+      const encoded = encodeJoined({ batch: false, items: [{ kind: 'encoded', parts }] })
+      assert.deepEqual(encoded, encodeJoined({ batch: false, items: [{ kind: 'answered', json }] }))
     }),
   )
 })
 
 test('ResponseCollector limits a batch only by the total buffer size of the link', () => {
   const item: LinkItem = { kind: 'encoded', parts: [new Uint8Array(COLLECTED_BYTES_MAX / 2 - 100).fill(7)] }
-  const collector = createAnswerCollector(chunks)
-  let answer: LinkAnswer | undefined
-  for (const piece of piecesOf(1, { batch: true, items: [item, item] })) answer = collector.add(piece)
-  assert.deepEqual(answer?.items, [item, item])
+  const collector = createResponseCollector(chunks)
+  let response: LinkResponse | undefined
+  for (const piece of piecesOf(1, { batch: true, items: [item, item] })) response = collector.add(piece)
+  assert.deepEqual(response?.items, [item, item])
 })
 
 test('ResponseCollector rejects a response that exceeds the buffer limit', () => {
-  const collector = createAnswerCollector(chunks)
+  const collector = createResponseCollector(chunks)
   const piece = { id: 1, last: false, bytes: new Uint8Array(PIECE_BYTES_MAX) }
   assert.throws(() => {
     for (let i = 0; i <= COLLECTED_BYTES_MAX / PIECE_BYTES_MAX; i++) collector.add(piece)
   }, isLinkFault)
 })
 
-function isLinkFault(thrown: unknown): boolean {
-  return thrown instanceof Fault && thrown.code === 'link/malformed'
+function isLinkFault(error: unknown): boolean {
+  return error instanceof Fault && error.code === 'link/malformed'
 }
 
 test('streamAddress returns consecutive ports or numbered socket paths', () => {

@@ -4,19 +4,19 @@
  * of kind and a flat little-endian body. Every decoder refuses a message that its encoder would not write.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
-import type { Piece, PieceParts } from './response.ts'
+import type { Piece, OutgoingPiece } from './response.ts'
 import { LinkReader, LinkWriter, malformed } from './bytes.ts'
 import {
   type HeadMemo,
   type LinkHead,
   readHead,
-  readKnownHead,
+  readCachedHead,
   readMove,
-  readPassed,
+  readPassedHeads,
   writeHead,
-  writeKnownHead,
+  writeCachedHead,
   writeMove,
-  writePassed,
+  writePassedHeads,
 } from './head.ts'
 import {
   type MasterStatus,
@@ -28,14 +28,14 @@ import {
 } from './master-status.ts'
 
 /** Maximum interval between two statuses of a server. */
-export const STATUS_EVERY_MS = 100
+export const STATUS_INTERVAL_MS = 100
 /**
  * A caller in the `operator` role only observes. It receives each new head immediately, but only every nth
  * heartbeat.
  */
 export const HEARTBEATS_FOR_OPERATORS = 3
 
-export type ToPort =
+export type ToServer =
   | LinkRequest
   | { readonly kind: 'cancel'; readonly id: number }
   /**
@@ -79,7 +79,7 @@ export type ToCaller =
    * state history.
    */
   | { readonly kind: 'notHeld'; readonly id: number }
-  | { readonly kind: 'refused'; readonly id: number; readonly why: Refusal }
+  | { readonly kind: 'refused'; readonly id: number; readonly why: RejectReason }
   /** One past the last feed position, read after the request arrived. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
   /** Sent before the first status that reports this head or a later one. */
@@ -142,19 +142,19 @@ export interface ReplicaStatus {
    */
   readonly headAgeMs?: number | undefined
   /** True if the store has partial state, because it started empty next to a running node. */
-  readonly hasHoles?: boolean | undefined
+  readonly hasPartialState?: boolean | undefined
   /**
    * Oldest backfilled block, below `chainFrom`. Backfill does not lower `chainFrom`, because a gateway
    * assumes that a response covers all blocks from `chainFrom` on, even if the response predates this status.
    */
   readonly olderFrom?: number | undefined
-  readonly fills?: readonly Fill[] | undefined
+  readonly fills?: readonly SyncProgress[] | undefined
   /** Feed position of the join point that the replica offers to new replicas. */
   readonly joinFrom?: number | undefined
 }
 
 /** Progress of a replica's state sync or backfill of data from before the start of its feed. */
-export interface Fill {
+export interface SyncProgress {
   /** `state`, `history` or `index`. Another release may define others. */
   readonly what: string
   /** Reaches 1,000 only on completion. */
@@ -165,12 +165,12 @@ export interface Fill {
 
 export const LINK_PHASES = ['ready', 'catchingUp', 'draining'] as const
 export type LinkPhase = (typeof LINK_PHASES)[number]
-export const REFUSALS = ['overloaded', 'draining', 'failed'] as const
+export const REJECT_REASONS = ['overloaded', 'draining', 'failed'] as const
 /**
  * Why a server rejected a request. `failed` means a bug or disk failure on this member, so another one may
  * succeed.
  */
-export type Refusal = (typeof REFUSALS)[number]
+export type RejectReason = (typeof REJECT_REASONS)[number]
 
 /** Bit flags for the optional fields of a request. */
 const HAS_HEAD = 1
@@ -180,7 +180,7 @@ const HAS_CLIENT = 4
 /** Capacity for all fields except the body. A request contains three block references. */
 const ENVELOPE_BYTES = 160
 
-const TO_PORT = ['request', 'cancel', 'askFeedEnd', 'taken', 'wantMoves', 'wantPending'] as const
+const TO_SERVER = ['request', 'cancel', 'askFeedEnd', 'taken', 'wantMoves', 'wantPending'] as const
 const TO_CALLER = [
   'status',
   'piece',
@@ -192,9 +192,9 @@ const TO_CALLER = [
   'pending',
 ] as const
 
-export function encodeToPort(message: ToPort, memo?: HeadMemo): Uint8Array {
+export function encodeToServer(message: ToServer, memo?: HeadMemo): Uint8Array {
   const bodyBytes = message.kind === 'request' ? message.body.length : 0
-  const out = new LinkWriter(bodyBytes + ENVELOPE_BYTES).u8(TO_PORT.indexOf(message.kind))
+  const out = new LinkWriter(bodyBytes + ENVELOPE_BYTES).u8(TO_SERVER.indexOf(message.kind))
   switch (message.kind) {
     case 'request':
       out
@@ -205,7 +205,7 @@ export function encodeToPort(message: ToPort, memo?: HeadMemo): Uint8Array {
             (message.traceparent === undefined ? 0 : IS_TRACED) +
             (message.client === undefined ? 0 : HAS_CLIENT),
         )
-      if (message.head !== undefined) writeKnownHead(out, message.head, memo)
+      if (message.head !== undefined) writeCachedHead(out, message.head, memo)
       if (message.traceparent !== undefined) out.text(message.traceparent)
       if (message.client !== undefined) out.u32(message.client)
       return out.sized(message.body).done()
@@ -227,22 +227,22 @@ export function encodeToPort(message: ToPort, memo?: HeadMemo): Uint8Array {
  *
  * @throws Fault link/malformed
  */
-export function decodeToPort(bytes: Uint8Array, memo?: HeadMemo): ToPort {
+export function decodeToServer(bytes: Uint8Array, memo?: HeadMemo): ToServer {
   const reader = new LinkReader(bytes)
-  const message = readToPort(reader, memo)
+  const message = readToServer(reader, memo)
   reader.end()
   return message
 }
 
-function readToPort(reader: LinkReader, memo: HeadMemo | undefined): ToPort {
-  const kind = reader.oneOf(TO_PORT)
+function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer {
+  const kind = reader.oneOf(TO_SERVER)
   switch (kind) {
     case 'request': {
       const id = reader.u32()
       const deadlineMs = reader.u32()
       const flags = reader.u8()
       if (flags > HAS_HEAD + IS_TRACED + HAS_CLIENT) throw malformed(`unknown request flags ${flags}`)
-      const head = (flags & HAS_HEAD) === 0 ? undefined : readKnownHead(reader, memo)
+      const head = (flags & HAS_HEAD) === 0 ? undefined : readCachedHead(reader, memo)
       const traced = (flags & IS_TRACED) === 0 ? undefined : { traceparent: reader.text() }
       const client = (flags & HAS_CLIENT) === 0 ? undefined : reader.u32()
       return { kind, id, deadlineMs, head, client, body: reader.sized(), ...traced }
@@ -270,7 +270,7 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
     case 'notHeld':
       return out.u32(message.id).done()
     case 'refused':
-      return out.u32(message.id).u8(REFUSALS.indexOf(message.why)).done()
+      return out.u32(message.id).u8(REJECT_REASONS.indexOf(message.why)).done()
     case 'feedEnd':
       return out.u32(message.nonce).u64(message.next).done()
     case 'headMoved':
@@ -282,7 +282,7 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
 }
 
 /** Encodes one piece of a response: an envelope, followed by `parts` without copying. */
-export function encodePiece(id: number, { last, parts }: PieceParts): Uint8Array[] {
+export function encodePiece(id: number, { last, parts }: OutgoingPiece): Uint8Array[] {
   const length = parts.reduce((sum, part) => sum + part.length, 0)
   const out = new LinkWriter(PIECE_ENVELOPE_BYTES).u8(TO_CALLER.indexOf('piece'))
   return [
@@ -320,7 +320,7 @@ function readToCaller(reader: LinkReader): ToCaller {
     case 'notHeld':
       return { kind, id: reader.u32() }
     case 'refused':
-      return { kind, id: reader.u32(), why: reader.oneOf(REFUSALS) }
+      return { kind, id: reader.u32(), why: reader.oneOf(REJECT_REASONS) }
     case 'feedEnd':
       return { kind, nonce: reader.u32(), next: reader.u64() }
     case 'headMoved':
@@ -337,8 +337,8 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
   out.u32(status.inFlight).u64(status.historyFrom).u64(status.chainFrom)
   out.optionalU64(status.feedFirst).optionalU64(status.feedCoverSeconds)
   out.optionalU64(status.feedSilentSeconds).codes(status.conditions)
-  writePassed(out, status.passed)
-  out.optionalU64(status.headAgeMs).u8(status.hasHoles === true ? 1 : 0)
+  writePassedHeads(out, status.passed)
+  out.optionalU64(status.headAgeMs).u8(status.hasPartialState === true ? 1 : 0)
   const { fills = [], joinFrom } = status
   out.optionalU64(joinFrom).optionalU64(status.olderFrom).u8(fills.length)
   for (const { what, permille, secondsLeft } of fills) out.text(what).u32(permille).u32(secondsLeft)
@@ -360,9 +360,9 @@ function readStatus(reader: LinkReader): ReplicaStatus {
     feedCoverSeconds: reader.optionalU64(),
     feedSilentSeconds: reader.optionalU64(),
     conditions: reader.codes(),
-    passed: readPassed(reader),
+    passed: readPassedHeads(reader),
     headAgeMs: reader.optionalU64(),
-    hasHoles: reader.flag(),
+    hasPartialState: reader.flag(),
     joinFrom: reader.optionalU64(),
     olderFrom: reader.optionalU64(),
     fills: Array.from({ length: reader.u8() }, () => ({

@@ -5,7 +5,7 @@
  */
 import { fromHex, type Hex } from '#lib/bytes.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
-import { type LinkHead, readHead, readPassed, writeHead, writePassed } from './head.ts'
+import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
 
 export interface MasterStatus {
   readonly kind: 'masterStatus'
@@ -18,7 +18,7 @@ export interface MasterStatus {
   readonly passed: readonly LinkHead[]
   /** Number of calls in flight to the execution client. */
   readonly inFlight: number
-  readonly client: ClientStanding
+  readonly client: ClientStatus
   /**
    * The master that publishes without delay, according to this master's view of the feed. Undefined if
    * unknown.
@@ -36,7 +36,7 @@ export interface DisputeReport {
   readonly text: string
 }
 
-export interface ClientStanding {
+export interface ClientStatus {
   readonly state: ClientState
   /** The client's head number, as last seen by the master. */
   readonly number: number
@@ -58,7 +58,7 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8A
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
   out.u8(head === undefined ? 0 : 1)
   if (head !== undefined) writeHead(out, head)
-  writePassed(out, status.passed)
+  writePassedHeads(out, status.passed)
   out.text(status.leader ?? '').codes(status.conditions)
   out.u8(dispute === undefined ? 0 : 1)
   if (dispute !== undefined) out.u64(dispute.block).text(dispute.text)
@@ -73,7 +73,7 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
     inFlight: reader.u32(),
     client: { state: reader.oneOf(CLIENT_STATES), number: reader.u64(), behind: reader.u64() },
     head: reader.flag() ? readHead(reader) : undefined,
-    passed: readPassed(reader),
+    passed: readPassedHeads(reader),
     leader: reader.text() || undefined,
     conditions: reader.codes(),
     ...(reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
@@ -81,7 +81,7 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
 }
 
 /** Maximum number of pending transactions per message. */
-export const PENDING_TOLD_MAX = 1_024
+export const PENDING_BATCH_MAX = 1_024
 /** Hash and age. */
 const ENTRY_BYTES = 32 + 4
 
@@ -99,7 +99,7 @@ export function writePending(out: LinkWriter, transactions: readonly PendingTran
 
 export function readPending(reader: LinkReader): readonly PendingTransaction[] {
   const count = reader.u32()
-  if (count > PENDING_TOLD_MAX || count * ENTRY_BYTES > reader.remaining())
+  if (count > PENDING_BATCH_MAX || count * ENTRY_BYTES > reader.remaining())
     throw malformed(`invalid number of pending transactions (${count})`)
   return Array.from({ length: count }, () => ({ hash: reader.hash(), ageMs: reader.u32() }))
 }
@@ -108,4 +108,4 @@ export function readPending(reader: LinkReader): readonly PendingTransaction[] {
  * A master's successful response is always this prefix, the JSON result, and `}`, so a gateway need not parse
  * it.
  */
-export const BEFORE_RESULT = '{"jsonrpc":"2.0","id":1,"result":'
+export const RESULT_PREFIX = '{"jsonrpc":"2.0","id":1,"result":'

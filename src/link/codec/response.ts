@@ -8,8 +8,8 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { concatBytes, fromUtf8, joinParts, type Parts, utf8 } from '#lib/bytes.ts'
-import type { Chunks } from '#lib/chunks.ts'
+import { concatBytes, fromUtf8, joinParts, type Deps, utf8 } from '#lib/bytes.ts'
+import type { BufferPool } from '#lib/chunks.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import { BlockMemo, LinkReader, LinkWriter, malformed } from './bytes.ts'
 
@@ -28,7 +28,7 @@ const COPIED_BYTES_MAX = 4_096
 export const CHUNK_BYTES = PIECE_BYTES_MAX / 2
 
 /** Mirrors `RpcResponse` of rpc/response.ts, which this layer may not import. */
-export interface LinkAnswer {
+export interface LinkResponse {
   readonly batch: boolean
   readonly items: readonly LinkItem[]
   readonly block?: BlockRef
@@ -45,7 +45,7 @@ export interface LinkAnswer {
  *
  * @returns undefined if the item carries no result or error to pass on, as with `retry`
  */
-export function responseText({ items: [item], free }: LinkAnswer): string | undefined {
+export function responseText({ items: [item], free }: LinkResponse): string | undefined {
   if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
   const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))
   free?.()
@@ -54,7 +54,7 @@ export function responseText({ items: [item], free }: LinkAnswer): string | unde
 
 export type LinkItem =
   | { readonly kind: 'answered'; readonly json: string }
-  | { readonly kind: 'encoded'; readonly parts: Parts }
+  | { readonly kind: 'encoded'; readonly parts: Deps }
   /** Always the only item of its response. */
   | { readonly kind: 'streamed'; readonly stream: ByteStream }
   | { readonly kind: 'silent' }
@@ -63,21 +63,21 @@ export type LinkItem =
 
 const KINDS = ['answered', 'silent', 'forward', 'retry', 'streamed'] as const
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
-export const WHOLE_BYTES_MAX = 1024 * 1024
+export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 
 /**
  * Encodes a response as consecutive byte arrays, without copying long encoded items. The bytes of a streamed
  * item follow these arrays, up to the last piece.
  */
-export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[] {
+export function encodeResponse(response: LinkResponse, memo?: BlockMemo): Uint8Array[] {
   const done: Uint8Array[] = []
-  let out = new LinkWriter(expectedBytes(answer))
-  out.u8(answer.batch ? 1 : 0)
-  out.u8(answer.block === undefined ? 0 : 1)
-  if (answer.block !== undefined) out.block(answer.block, memo)
-  out.optionalU64(answer.verifiedNumber)
-  out.u32(answer.items.length)
-  for (const item of answer.items) {
+  let out = new LinkWriter(expectedBytes(response))
+  out.u8(response.batch ? 1 : 0)
+  out.u8(response.block === undefined ? 0 : 1)
+  if (response.block !== undefined) out.block(response.block, memo)
+  out.optionalU64(response.verifiedNumber)
+  out.u32(response.items.length)
+  for (const item of response.items) {
     // Encoded and text items have the same wire format.
     out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'answered' : item.kind))
     if (item.kind === 'forward') out.text(item.request).text(item.otherwise)
@@ -99,7 +99,7 @@ export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[]
 }
 
 /** Estimates the encoded size, assuming ASCII text and excluding encoded items. */
-function expectedBytes({ items }: LinkAnswer): number {
+function expectedBytes({ items }: LinkResponse): number {
   let bytes = 64
   for (const item of items) bytes += item.kind === 'answered' ? 5 + item.json.length : 64
   return bytes
@@ -111,7 +111,11 @@ function expectedBytes({ items }: LinkAnswer): number {
  * @param keep copies an encoded item's bytes if `bytes` is borrowed
  * @throws Fault link/malformed
  */
-function decodeAnswer(bytes: Uint8Array, memo: BlockMemo, keep?: (bytes: Uint8Array) => Parts): LinkAnswer {
+function decodeResponse(
+  bytes: Uint8Array,
+  memo: BlockMemo,
+  keep?: (bytes: Uint8Array) => Deps,
+): LinkResponse {
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
   const count = reader.u32()
@@ -124,7 +128,7 @@ function decodeAnswer(bytes: Uint8Array, memo: BlockMemo, keep?: (bytes: Uint8Ar
   return block && verifiedNumber !== undefined ? { batch, block, verifiedNumber, items } : { ...head, items }
 }
 
-function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<LinkAnswer, 'items'> {
+function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<LinkResponse, 'items'> {
   const batch = reader.flag()
   const block = reader.flag() ? reader.block(memo) : undefined
   const verifiedNumber = reader.optionalU64()
@@ -136,20 +140,20 @@ function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<LinkAns
   }
 }
 
-function decodeItem(reader: LinkReader, keep = asItIs): LinkItem {
+function decodeItem(reader: LinkReader, keep = withoutCopy): LinkItem {
   const kind = reader.oneOf(KINDS)
   if (kind === 'silent') return { kind }
   if (kind === 'streamed') throw malformed('streamed item in a buffered response')
   if (kind === 'forward') return { kind, request: reader.text(), otherwise: reader.text() }
-  if (kind === 'answered' && reader.nextLength() > TEXT_BYTES_MAX)
+  if (kind === 'answered' && reader.peekLength() > TEXT_BYTES_MAX)
     return { kind: 'encoded', parts: keep(reader.sized()) }
   return { kind, json: reader.text() }
 }
-const asItIs = (bytes: Uint8Array): Parts => [bytes]
+const withoutCopy = (bytes: Uint8Array): Deps => [bytes]
 
 /** The start of a response that is too long to buffer. */
-export interface Begun {
-  readonly head: Omit<LinkAnswer, 'items'>
+export interface StreamStart {
+  readonly head: Omit<LinkResponse, 'items'>
   /** The first bytes of its only item, as a view into the piece. */
   readonly bytes: Uint8Array
 }
@@ -160,12 +164,12 @@ export interface Begun {
  *
  * @throws Fault link/malformed
  */
-export function readBegun(bytes: Uint8Array, memo: BlockMemo): Begun | undefined {
+export function readStreamStart(bytes: Uint8Array, memo: BlockMemo): StreamStart | undefined {
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
   if (reader.u32() !== 1) return undefined
   const kind = reader.oneOf(KINDS)
-  const isLong = kind === 'streamed' || (kind === 'answered' && reader.u32() > WHOLE_BYTES_MAX)
+  const isLong = kind === 'streamed' || (kind === 'answered' && reader.u32() > UNSTREAMED_BYTES_MAX)
   return isLong ? { head, bytes: bytes.subarray(reader.at()) } : undefined
 }
 
@@ -177,38 +181,38 @@ export interface Piece {
 }
 
 /** A piece to send, as views into the encoded response. */
-export interface PieceParts {
+export interface OutgoingPiece {
   readonly last: boolean
   readonly parts: readonly Uint8Array[]
 }
 
 /** Splits an encoded response into pieces. Yields at least one. */
-export function* piecesOf(answer: readonly Uint8Array[]): Generator<PieceParts> {
+export function* piecesOf(response: readonly Uint8Array[]): Generator<OutgoingPiece> {
   let parts: Uint8Array[] = []
-  let room = PIECE_BYTES_MAX
-  for (const whole of answer)
+  let remaining = PIECE_BYTES_MAX
+  for (const whole of response)
     for (let at = 0; at < whole.length; ) {
-      if (room === 0) {
+      if (remaining === 0) {
         yield { last: false, parts }
         parts = []
-        room = PIECE_BYTES_MAX
+        remaining = PIECE_BYTES_MAX
       }
-      const to = Math.min(whole.length, at + room)
+      const to = Math.min(whole.length, at + remaining)
       parts.push(whole.subarray(at, to))
-      room -= to - at
+      remaining -= to - at
       at = to
     }
   yield { last: true, parts }
 }
 
 /** Reassembles responses from the pieces received on one connection. */
-export interface AnswerCollector {
+export interface ResponseCollector {
   /**
    * Adds a piece, copying any bytes that must be retained, and returns the response if it is now complete.
    *
    * @throws Fault link/malformed if the incomplete responses together exceed the buffer limit
    */
-  add(piece: Piece): LinkAnswer | undefined
+  add(piece: Piece): LinkResponse | undefined
   /** Returns true if an earlier piece of this response is buffered. */
   has(id: number): boolean
   /** Returns the number of bytes buffered for an incomplete response. */
@@ -222,28 +226,28 @@ export interface AnswerCollector {
  *
  * @param chunks pool of CHUNK_BYTES buffers, which several collectors may share
  */
-export function createAnswerCollector(chunks: Chunks): AnswerCollector {
+export function createResponseCollector(chunks: BufferPool): ResponseCollector {
   const memo = new BlockMemo()
-  const unfinished = new TransientMap<number, Kept>()
+  const unfinished = new TransientMap<number, ChunkBuffer>()
   let collectedBytes = 0
   const drop = (id: number): void => {
-    const kept = unfinished.get(id)
-    if (kept === undefined) return
-    forget(id, kept)
-    kept.free()
+    const buffer = unfinished.get(id)
+    if (buffer === undefined) return
+    forget(id, buffer)
+    buffer.free()
   }
   /** Holds the long items of a single-piece response while it is decoded. */
-  let short: Kept | undefined
-  const keep = (item: Uint8Array): Parts => (short ??= new Kept(chunks)).add(item)
-  const decodeShort = (bytes: Uint8Array): LinkAnswer => {
-    const answer = decodeAnswer(bytes, memo, keep)
-    if (short === undefined) return answer
-    const kept = short
+  let short: ChunkBuffer | undefined
+  const keep = (item: Uint8Array): Deps => (short ??= new ChunkBuffer(chunks)).add(item)
+  const decodeShort = (bytes: Uint8Array): LinkResponse => {
+    const response = decodeResponse(bytes, memo, keep)
+    if (short === undefined) return response
+    const buffer = short
     short = undefined
-    return freeing(answer, kept)
+    return withFree(response, buffer)
   }
-  const forget = (id: number, kept: Kept): void => {
-    collectedBytes -= kept.length
+  const forget = (id: number, buffer: ChunkBuffer): void => {
+    collectedBytes -= buffer.length
     unfinished.delete(id)
   }
   return {
@@ -253,35 +257,35 @@ export function createAnswerCollector(chunks: Chunks): AnswerCollector {
     add({ id, last, bytes }) {
       const before = unfinished.get(id)
       if (last && before === undefined) return decodeShort(bytes)
-      const kept = before ?? new Kept(chunks)
+      const buffer = before ?? new ChunkBuffer(chunks)
       if (collectedBytes + bytes.length > COLLECTED_BYTES_MAX)
         throw malformed('incomplete responses exceed the buffer limit')
-      if (before === undefined) unfinished.set(id, kept)
-      kept.add(bytes)
+      if (before === undefined) unfinished.set(id, buffer)
+      buffer.add(bytes)
       collectedBytes += bytes.length
       if (!last) return undefined
-      forget(id, kept)
-      const single = decodeSingle(kept.parts, kept.length, memo)
-      if (single !== undefined) return freeing(single, kept)
-      const whole = concatBytes(...kept.parts)
-      kept.free()
-      return decodeAnswer(whole, memo)
+      forget(id, buffer)
+      const single = decodeSingle(buffer.parts, buffer.length, memo)
+      if (single !== undefined) return withFree(single, buffer)
+      const whole = concatBytes(...buffer.parts)
+      buffer.free()
+      return decodeResponse(whole, memo)
     },
   }
 }
 
-function freeing(answer: LinkAnswer, kept: Kept): LinkAnswer {
-  return Object.assign(answer, { free: () => kept.free() })
+function withFree(response: LinkResponse, buffer: ChunkBuffer): LinkResponse {
+  return Object.assign(response, { free: () => buffer.free() })
 }
 
 /** Holds the bytes of one response, copied from borrowed buffers into pooled chunks. */
-export class Kept {
+export class ChunkBuffer {
   readonly parts: Uint8Array[] = []
   length = 0
-  readonly #chunks: Chunks
+  readonly #chunks: BufferPool
   #taken: Uint8Array[] = []
 
-  constructor(chunks: Chunks) {
+  constructor(chunks: BufferPool) {
     this.#chunks = chunks
   }
 
@@ -298,13 +302,13 @@ export class Kept {
   free(): void {
     const taken = this.#taken
     this.#taken = []
-    for (const chunk of taken) this.#chunks.give(chunk)
+    for (const chunk of taken) this.#chunks.release(chunk)
   }
 
   /** Data shorter than half a chunk gets its own array, because it would waste the rest of the chunk. */
   #copy(bytes: Uint8Array): Uint8Array {
     if (bytes.length < this.#chunks.bytesEach / 2) return bytes.slice()
-    const chunk = this.#chunks.take()
+    const chunk = this.#chunks.acquire()
     this.#taken.push(chunk)
     chunk.set(bytes)
     return bytes.length === chunk.length ? chunk : chunk.subarray(0, bytes.length)
@@ -319,7 +323,7 @@ function decodeSingle(
   [first, ...others]: readonly Uint8Array[],
   length: number,
   memo: BlockMemo,
-): LinkAnswer | undefined {
+): LinkResponse | undefined {
   if (first === undefined) return undefined
   const reader = new LinkReader(first)
   const head = readHead(reader, memo)

@@ -84,7 +84,7 @@ const MESSAGES = {
    * `isBusy`.
    */
   getObject: {
-    request: { name: text, offset: number, taker: text },
+    request: { name: text, offset: number, callerName: text },
     response: { piece: bytes, isLast: flag, isBusy: flag },
   },
   /** Served by a master: the enode of its execution client. */
@@ -99,9 +99,9 @@ const MESSAGES = {
 type Name = keyof typeof MESSAGES
 type Fields = Readonly<Record<string, Field<unknown>>>
 type Values<F> = { readonly [K in keyof F]: F[K] extends Field<infer T> ? T : never }
-type Request<N extends Name> = Values<(typeof MESSAGES)[N]['request']>
-type Response<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
-export type OlderBlock = Response<'older'>
+type StateRequest<N extends Name> = Values<(typeof MESSAGES)[N]['request']>
+type StateResponse<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
+export type OlderBlock = StateResponse<'older'>
 type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
 /**
@@ -109,21 +109,21 @@ type Exchange = (request: Uint8Array) => Promise<Uint8Array>
  *
  * @throws Fault chain/rlp, chain/malformed, and the faults of the exchange
  */
-export type AskState = <N extends Name>(name: N, request: Request<N>) => Promise<Response<N>>
+export type StateRequester = <N extends Name>(name: N, request: StateRequest<N>) => Promise<StateResponse<N>>
 /**
  * Handlers by request name. A synchronous response is copied immediately, so its handler may reuse the
  * arrays.
  */
 export type StateHandlers = {
-  readonly [N in Name]?: (request: Request<N>) => Response<N> | Promise<Response<N>>
+  readonly [N in Name]?: (request: StateRequest<N>) => StateResponse<N> | Promise<StateResponse<N>>
 }
 
 /** Wraps a byte-level exchange in a typed function that encodes requests and decodes responses. */
-export function askingState(exchange: Exchange): AskState {
+export function createStateRequester(exchange: Exchange): StateRequester {
   return async (name, values) => {
     const { request, response } = MESSAGES[name]
-    const answer = await exchange(encodeRlp([utf8(name), write(request, values)]))
-    return read(response, decodeRlp(answer)) as Response<typeof name>
+    const result = await exchange(encodeRlp([utf8(name), write(request, values)]))
+    return read(response, decodeRlp(result)) as StateResponse<typeof name>
   }
 }
 
@@ -131,7 +131,7 @@ export function askingState(exchange: Exchange): AskState {
  * Creates a byte-level exchange that decodes each request, calls its handler and encodes the response. A
  * request without a handler fails with Fault handshake/protocol.
  */
-export function answeringState(handlers: StateHandlers): Exchange {
+export function createStateResponder(handlers: StateHandlers): Exchange {
   return async (message) => {
     const [first, values] = rlpList(decodeRlp(message), 'a request')
     const name = text.read(first, 'the name of a request') as Name
@@ -142,8 +142,8 @@ export function answeringState(handlers: StateHandlers): Exchange {
         `unsupported state request: this member serves only ${Object.keys(handlers).join(', ')}; check its address`,
       )
     const { request, response } = MESSAGES[name]
-    const answer: Values<Fields> | Promise<Values<Fields>> = handler(read(request, values) as never)
-    return encodeRlp(write(response, answer instanceof Promise ? await answer : answer))
+    const result: Values<Fields> | Promise<Values<Fields>> = handler(read(request, values) as never)
+    return encodeRlp(write(response, result instanceof Promise ? await result : result))
   }
 }
 

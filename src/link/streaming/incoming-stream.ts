@@ -6,11 +6,11 @@
  * until the link closes.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
-import type { Chunks } from '#lib/chunks.ts'
+import type { Deps } from '#lib/bytes.ts'
+import type { BufferPool } from '#lib/chunks.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import { Kept } from '#link/codec/response.ts'
+import { ChunkBuffer } from '#link/codec/response.ts'
 
 /** How long a streamed response may lack data or a reader. A page may wait 20 s for a compute thread. */
 export const STALL_TIMEOUT_MS = 30_000
@@ -19,86 +19,86 @@ export interface IncomingStream extends ByteStream {
   /** Copies the bytes of one piece. */
   push(bytes: Uint8Array, last: boolean): void
   /** Fails the stream. The reader first receives the bytes that have already arrived. */
-  breakOff(why: string): void
+  abort(why: string): void
 }
 
 export function createIncomingStream(
-  { chunks, clock }: { readonly chunks: Chunks; readonly clock: Clock },
-  events: { readonly taken: (bytes: number) => void; readonly cancelled: () => void },
+  { chunks, clock }: { readonly chunks: BufferPool; readonly clock: Clock },
+  events: { readonly onConsumed: (bytes: number) => void; readonly onCancel: () => void },
 ): IncomingStream {
-  let came = new Kept(chunks)
-  let inHand: Kept | undefined
+  let received = new ChunkBuffer(chunks)
+  let current: ChunkBuffer | undefined
   let state: 'open' | 'whole' | 'broken' = 'open'
   let why = ''
-  let reader: PromiseWithResolvers<Parts | undefined> | undefined
-  const giveUp = (cause: string) => (): void => {
-    events.cancelled()
-    breakOff(cause)
+  let reader: PromiseWithResolvers<Deps | undefined> | undefined
+  const timeOut = (cause: string) => (): void => {
+    events.onCancel()
+    abort(cause)
   }
   /** Idle timeout. It runs until the first read, and afterwards while a reader is waiting. */
-  let pause = clock.after(STALL_TIMEOUT_MS, giveUp('streamed response was not read in time'))
+  let timeout = clock.after(STALL_TIMEOUT_MS, timeOut('streamed response was not read in time'))
 
-  const take = (): Parts => {
-    inHand = came
-    came = new Kept(chunks)
-    return inHand.parts
+  const take = (): Deps => {
+    current = received
+    received = new ChunkBuffer(chunks)
+    return current.parts
   }
-  const tell = (): void => {
+  const wakeReader = (): void => {
     if (reader === undefined) return
     const { resolve, reject } = reader
-    if (came.length > 0) resolve(take())
+    if (received.length > 0) resolve(take())
     else if (state === 'whole') resolve(undefined)
     else if (state === 'broken') reject(new Fault('net/lost', why))
     else return
-    pause.cancel()
+    timeout.cancel()
     reader = undefined
   }
-  const breakOff = (cause: string): void => {
+  const abort = (cause: string): void => {
     if (state !== 'open') return
-    pause.cancel()
+    timeout.cancel()
     state = 'broken'
     why = cause
-    tell()
+    wakeReader()
   }
   const drop = (): void => {
-    pause.cancel()
-    came.free()
-    inHand?.free()
-    inHand = undefined
+    timeout.cancel()
+    received.free()
+    current?.free()
+    current = undefined
   }
   return {
     push(bytes, last) {
       if (state !== 'open') return
-      came.add(bytes)
+      received.add(bytes)
       if (last) {
-        pause.cancel()
+        timeout.cancel()
         state = 'whole'
       }
-      tell()
+      wakeReader()
     },
-    breakOff,
+    abort,
     next() {
-      pause.cancel()
-      if (inHand !== undefined) {
-        const { length } = inHand
-        inHand.free()
-        inHand = undefined
-        if (state === 'open') events.taken(length)
+      timeout.cancel()
+      if (current !== undefined) {
+        const { length } = current
+        current.free()
+        current = undefined
+        if (state === 'open') events.onConsumed(length)
       }
       // Bytes that arrived before the stream broke are still valid.
-      if (came.length > 0) return take()
+      if (received.length > 0) return take()
       if (state === 'whole') return undefined
       if (state === 'broken') throw new Fault('net/lost', why)
       reader = Promise.withResolvers()
-      pause = clock.after(
+      timeout = clock.after(
         STALL_TIMEOUT_MS,
-        giveUp('timed out waiting for the replica to continue a streamed response'),
+        timeOut('timed out waiting for the replica to continue a streamed response'),
       )
       return reader.promise
     },
     cancel() {
       drop()
-      if (state === 'open') events.cancelled()
+      if (state === 'open') events.onCancel()
       state = 'whole'
     },
   }

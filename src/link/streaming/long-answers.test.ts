@@ -3,19 +3,19 @@ import { test } from 'node:test'
 import '#test/support/core.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { concatBytes, type Parts, utf8 } from '#lib/bytes.ts'
-import { createChunks } from '#lib/chunks.ts'
+import { concatBytes, type Deps, utf8 } from '#lib/bytes.ts'
+import { createBufferPool } from '#lib/chunks.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { WINDOW_BYTES } from '#link/limits.ts'
 import { STALL_TIMEOUT_MS } from './incoming-stream.ts'
 import { OUTBOX_BYTES_MAX } from '#link/caller.ts'
 import { type Link, openLink } from '#link/client.ts'
-import { openLinkPort } from '#link/server.ts'
+import { startLinkServer } from '#link/server.ts'
 
 const PART = 100_000
 const block = { number: 5, hash: `0x${'0'.repeat(64)}` as BlockHash }
@@ -25,11 +25,11 @@ const head = { position: 1, head: block, safe: block, finalized: block }
  * Sets up an in-memory link whose server responds to every request with this item, both as a replica and as a
  * master.
  */
-async function rig(answer: () => AnswerItem) {
+async function rig(answer: () => ResponseItem) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const member = { cluster: 'c', chainId: 1, genesisHash: block.hash, generation: 1, streams: 1 }
-  const port = await openLinkPort(
+  const port = await startLinkServer(
     { address: 'r:1', secret: 'sesame', member: { ...member, role: 'replica', name: 'r', headOptions: {} } },
     {
       ...{
@@ -40,7 +40,7 @@ async function rig(answer: () => AnswerItem) {
         status: () => undefined,
         feedEnd: async () => 0,
       },
-      ...{ onChange: () => () => {}, answer: () => ({ batch: false, items: [answer()], block }) },
+      ...{ onChange: () => () => {}, handle: () => ({ batch: false, items: [answer()], block }) },
       forward: () => ({ batch: false, items: [answer()] }),
     },
   )
@@ -49,7 +49,7 @@ async function rig(answer: () => AnswerItem) {
     connection,
     { address: 'r:1', group: 'r:1', name: 'g', secret: 'sesame' },
     {
-      ...{ clock, random: createPrng(2), chunks: createChunks(CHUNK_BYTES, 100) },
+      ...{ clock, random: createPrng(2), chunks: createBufferPool(CHUNK_BYTES, 100) },
       ...{ onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} },
     },
   )
@@ -67,17 +67,17 @@ function counting(parts: number, breaksAt = Number.POSITIVE_INFINITY) {
     },
     cancel: () => void (made.cancelled = true),
   }
-  return { made, item: (): AnswerItem => ({ kind: 'streamed', stream }) }
+  return { made, item: (): ResponseItem => ({ kind: 'streamed', stream }) }
 }
 
-async function ask(link: Link, advance: () => Promise<void>): Promise<ByteStream> {
+async function requestStream(link: Link, advance: () => Promise<void>): Promise<ByteStream> {
   const signal = new AbortController().signal
-  const asked = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+  const asked = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
   await advance()
   const outcome = await asked
-  const [item] = outcome.kind === 'answer' ? outcome.answer.items : []
+  const [item] = outcome.kind === 'answer' ? outcome.response.items : []
   assert.equal(item?.kind, 'streamed')
-  return (item as Extract<AnswerItem, { kind: 'streamed' }>).stream
+  return (item as Extract<ResponseItem, { kind: 'streamed' }>).stream
 }
 
 async function readAll(stream: ByteStream, advance: () => Promise<void>): Promise<Uint8Array> {
@@ -86,7 +86,7 @@ async function readAll(stream: ByteStream, advance: () => Promise<void>): Promis
     const reading = Promise.resolve(stream.next())
     reading.catch(() => {}) // awaited below
     await advance()
-    const parts: Parts | undefined = await reading
+    const parts: Deps | undefined = await reading
     if (parts === undefined) return concatBytes(...all)
     for (const part of parts) all.push((part as Uint8Array).slice())
   }
@@ -96,7 +96,7 @@ test('a streamed response is produced no faster than it is read', async () => {
   const { made, item } = counting(50)
   const { clock, link } = await rig(item)
   const advance = () => clock.advance(20)
-  const stream = await ask(link, advance)
+  const stream = await requestStream(link, advance)
   assert.ok(
     made.parts * PART <= WINDOW_BYTES + 2 * PART,
     `${made.parts} parts were made before a byte was read`,
@@ -110,14 +110,14 @@ test('a streamed response is produced no faster than it is read', async () => {
 test('a streamed response that fails never looks complete to its reader', async () => {
   const { clock, link } = await rig(counting(50, 20).item)
   const advance = () => clock.advance(20)
-  const stream = await ask(link, advance)
+  const stream = await requestStream(link, advance)
   await assert.rejects(readAll(stream, advance), /failed to complete/)
 })
 
 test('cancelling a streamed response stops its producer and no other', async () => {
   const { made, item } = counting(50)
   const { clock, link } = await rig(item)
-  const stream = await ask(link, () => clock.advance(20))
+  const stream = await requestStream(link, () => clock.advance(20))
   stream.cancel()
   await clock.advance(20)
   assert.equal(made.cancelled, true)
@@ -126,7 +126,7 @@ test('cancelling a streamed response stops its producer and no other', async () 
 
 test('a streamed response fails when its link is lost', async () => {
   const { clock, link, connection } = await rig(counting(50).item)
-  const stream = await ask(link, () => clock.advance(20))
+  const stream = await requestStream(link, () => clock.advance(20))
   connection.close()
   await assert.rejects(
     readAll(stream, () => clock.advance(20)),
@@ -143,15 +143,15 @@ test('an encoded response is streamed above 1 MiB and buffered below', async () 
     const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
     const advance = () => clock.advance(20)
     const signal = new AbortController().signal
-    const asked = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+    const asked = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
     await advance()
     const outcome = await asked
-    const [item] = outcome.kind === 'answer' ? outcome.answer.items : []
+    const [item] = outcome.kind === 'answer' ? outcome.response.items : []
     assert.equal(item?.kind, kind)
     const got =
       item?.kind === 'streamed'
         ? await readAll(item.stream, advance)
-        : concatBytes(...((item as { parts: Parts }).parts as Uint8Array[]))
+        : concatBytes(...((item as { parts: Deps }).parts as Uint8Array[]))
     assert.deepEqual(got, bytes)
   }
 })
@@ -160,10 +160,10 @@ test("a master's long response is buffered, because the gateway reads it", async
   const bytes = new Uint8Array(3 * WINDOW_BYTES).map((_, i) => i % 251)
   const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
   const signal = new AbortController().signal
-  const asked = link.ask({ body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+  const asked = link.request({ body: utf8('{}'), deadlineMs: 1_000 }, { signal })
   await clock.advance(20)
   const outcome = await asked
-  const [item] = outcome.kind === 'answer' ? outcome.answer.items : []
+  const [item] = outcome.kind === 'answer' ? outcome.response.items : []
   assert.ok(item?.kind === 'encoded', item?.kind)
   assert.deepEqual(concatBytes(...(item.parts as Uint8Array[])), bytes)
 })
@@ -175,7 +175,7 @@ test('a streamed response times out if the replica stalls', async () => {
     cancel() {},
   }
   const { clock, link } = await rig(() => ({ kind: 'streamed', stream: stuck }))
-  const stream = await ask(link, () => clock.advance(20))
+  const stream = await requestStream(link, () => clock.advance(20))
   await assert.rejects(
     readAll(stream, () => clock.advance(STALL_TIMEOUT_MS + 1)),
     /timed out waiting for the replica/,
@@ -183,25 +183,25 @@ test('a streamed response times out if the replica stalls', async () => {
 })
 
 test('short responses are still sent while an unread response fills the outbox', async () => {
-  const items: AnswerItem[] = [
+  const items: ResponseItem[] = [
     { kind: 'encoded', parts: [new Uint8Array(OUTBOX_BYTES_MAX)] },
     { kind: 'answered', json: '1' },
   ]
-  const { clock, link } = await rig(() => items.shift() as AnswerItem)
-  await ask(link, () => clock.advance(20))
-  const short = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
+  const { clock, link } = await rig(() => items.shift() as ResponseItem)
+  await requestStream(link, () => clock.advance(20))
+  const short = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
   await clock.advance(20)
   assert.equal((await short).kind, 'answer')
 })
 
 test('a long response is rejected while an unread response fills the outbox', async () => {
-  const items: AnswerItem[] = [
+  const items: ResponseItem[] = [
     { kind: 'encoded', parts: [new Uint8Array(OUTBOX_BYTES_MAX)] },
     { kind: 'encoded', parts: [new Uint8Array(3 * WINDOW_BYTES)] },
   ]
-  const { clock, link } = await rig(() => items.shift() as AnswerItem)
-  await ask(link, () => clock.advance(20))
-  const long = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
+  const { clock, link } = await rig(() => items.shift() as ResponseItem)
+  await requestStream(link, () => clock.advance(20))
+  const long = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
   await clock.advance(20)
   assert.deepEqual(await long, { kind: 'refused', why: 'overloaded' })
 })
@@ -209,7 +209,7 @@ test('a long response is rejected while an unread response fills the outbox', as
 test('a streamed response that is never read is cancelled', async () => {
   const { made, item } = counting(50)
   const { clock, link } = await rig(item)
-  await ask(link, () => clock.advance(20))
+  await requestStream(link, () => clock.advance(20))
   await clock.advance(STALL_TIMEOUT_MS)
   assert.equal(made.cancelled, true)
 })

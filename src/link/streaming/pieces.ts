@@ -1,21 +1,21 @@
 /** Splits buffered and streamed responses into the pieces that a link sends. */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { type Parts, utf8 } from '#lib/bytes.ts'
-import { type PieceParts, piecesOf } from '#link/codec/response.ts'
+import { type Deps, utf8 } from '#lib/bytes.ts'
+import { type OutgoingPiece, piecesOf } from '#link/codec/response.ts'
 
 /**
  * Yields the pieces of one response in order. `next` returns undefined while the next piece is being
  * produced.
  */
 export interface Pieces {
-  next(): PieceParts | undefined
+  next(): OutgoingPiece | undefined
   /** Drops the remaining pieces. */
   cancel(): void
 }
 
-export function wholePieces(parts: readonly Uint8Array[]): Pieces {
+export function bufferedPieces(parts: readonly Uint8Array[]): Pieces {
   const pieces = piecesOf(parts)
-  return { next: () => pieces.next().value as PieceParts | undefined, cancel: () => {} }
+  return { next: () => pieces.next().value as OutgoingPiece | undefined, cancel: () => {} }
 }
 
 /**
@@ -30,41 +30,41 @@ export function streamedPieces(
   head: readonly Uint8Array[],
   stream: ByteStream,
   events: {
-    readonly left: () => Promise<void>
-    readonly ready: () => void
-    readonly broke: (thrown: unknown) => void
+    readonly drained: () => Promise<void>
+    readonly onReady: () => void
+    readonly onError: (error: unknown) => void
   },
 ): Pieces {
   /** Undefined while the stream is being read. */
-  let pieces: Iterator<PieceParts, void> | undefined = piecesOf(head)
-  let isOver = false
+  let pieces: Iterator<OutgoingPiece, void> | undefined = piecesOf(head)
+  let isDone = false
 
-  const makeMore = async (): Promise<void> => {
-    let parts: Parts | undefined
+  const readMore = async (): Promise<void> => {
+    let parts: Deps | undefined
     try {
-      await events.left()
-      if (!isOver) parts = await stream.next()
-    } catch (thrown) {
-      if (isOver) return
-      isOver = true
-      return events.broke(thrown)
+      await events.drained()
+      if (!isDone) parts = await stream.next()
+    } catch (error) {
+      if (isDone) return
+      isDone = true
+      return events.onError(error)
     }
-    if (isOver) return
-    isOver = parts === undefined
+    if (isDone) return
+    isDone = parts === undefined
     pieces = piecesOf((parts ?? []).map((part) => (typeof part === 'string' ? utf8(part) : part)))
-    events.ready()
+    events.onReady()
   }
   return {
     next() {
       const piece = pieces?.next().value
-      if (piece !== undefined) return { last: isOver, parts: piece.parts }
-      if (pieces !== undefined) void makeMore()
+      if (piece !== undefined) return { last: isDone, parts: piece.parts }
+      if (pieces !== undefined) void readMore()
       pieces = undefined
       return undefined
     },
     cancel() {
-      if (isOver) return
-      isOver = true
+      if (isDone) return
+      isDone = true
       stream.cancel()
     },
   }

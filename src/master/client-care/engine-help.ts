@@ -16,13 +16,13 @@ import type { BlockTime } from '#master/block-time.ts'
 import { BEHIND_BLOCKS_MAX } from '#master/session/watch-standing.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import type { FeedFrame } from '#master/execute/messages.ts'
-import type { FeedFrames } from '#master/feed/feed-frames.ts'
+import type { FrameReader } from '#master/feed/feed-frames.ts'
 import { isTransient } from '#master/feed/feed-link.ts'
 import { fetchRef } from '#master/client/fetch.ts'
-import { moveHead, refusalOf, WHAT } from './move-head.ts'
+import { moveHead, rejectionReason, ENGINE_CATCH_UP } from './move-head.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
-import { isClientTrouble, type Session } from '#master/session/session.ts'
+import { isTransientClientError, type Session } from '#master/session/session.ts'
 
 /** How long to wait for a block's parent in the master's store before restarting from the client's head. */
 const PARENT_TIMEOUT_MS = 30_000
@@ -30,13 +30,13 @@ const PARENT_TIMEOUT_MS = 30_000
 const BACKOFF_MAX_MS = 30_000
 const BEHIND_MS_MIN = masterLimits.clientLagTimeoutMs.value
 /** The client's head is updated after this many blocks, and after the last one. */
-const MOVED_EVERY_BLOCKS = 64
+const BATCH_BLOCKS = 64
 /** Interval at which to check whether the master's store has reached a block. */
-const OWN_LOOK_MS = 50
+const STORE_POLL_MS = 50
 
-export interface EngineHelpParts {
+export interface EngineCatchUpDeps {
   readonly readBack: ReadBack
-  readonly frames: FeedFrames
+  readonly frames: FrameReader
   readonly blockTime: BlockTime
 }
 
@@ -44,31 +44,34 @@ export interface EngineHelpParts {
  * Catches the client up whenever it lags, until the signal is aborted. Returns immediately without an Engine
  * API client.
  */
-export async function helpClient(
+export async function runEngineCatchUp(
   session: Session,
-  feed: EngineHelpParts,
+  feed: EngineCatchUpDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  const { engine, clock, log } = session.parts
+  const { engine, clock, log } = session.deps
   if (engine === undefined) return
   const { heartbeatMs } = session.options
   let pauseMs = heartbeatMs
-  let levelMs = clock.nowMs()
+  let inSyncAtMs = clock.nowMs()
   while (!signal.aborted) {
     try {
-      const behind = session.maintaining ? undefined : await lagOf(session, feed)
+      const behind = session.maintaining ? undefined : await laggingHead(session, feed)
       if (behind === undefined) {
-        levelMs = clock.nowMs()
+        inSyncAtMs = clock.nowMs()
         pauseMs = heartbeatMs
-      } else if (clock.nowMs() - levelMs >= BEHIND_MS_MIN) {
-        const isFurther = await feed.blockTime.without(() => helpOnce(session, engine, feed, behind, signal))
-        pauseMs = isFurther ? heartbeatMs : Math.min(2 * pauseMs, BACKOFF_MAX_MS)
+      } else if (clock.nowMs() - inSyncAtMs >= BEHIND_MS_MIN) {
+        const hasAdvanced = await feed.blockTime.pauseDuring(() =>
+          catchUpOnce(session, engine, feed, behind, signal),
+        )
+        pauseMs = hasAdvanced ? heartbeatMs : Math.min(2 * pauseMs, BACKOFF_MAX_MS)
       }
-    } catch (thrown) {
-      const isPassing = isClientTrouble(thrown) || isTransient(thrown) || faultCode(thrown) === 'feed/too-old'
-      if (signal.aborted || !isPassing) throw thrown
+    } catch (error) {
+      const isRetryable =
+        isTransientClientError(error) || isTransient(error) || faultCode(error) === 'feed/too-old'
+      if (signal.aborted || !isRetryable) throw error
       log.debug('cannot catch up execution client through the Engine API; retrying', {
-        reason: messageOf(thrown),
+        reason: messageOf(error),
       })
     }
     await clock.sleep(pauseMs, signal)
@@ -76,43 +79,46 @@ export async function helpClient(
 }
 
 /** Returns the client's head if it lags behind the feed, or undefined otherwise. */
-async function lagOf({ parts, aids }: Session, feed: EngineHelpParts): Promise<BlockRef | undefined> {
-  const start = await fetchRef(parts.client, 'latest')
+async function laggingHead(
+  { deps, clientCare }: Session,
+  feed: EngineCatchUpDeps,
+): Promise<BlockRef | undefined> {
+  const start = await fetchRef(deps.client, 'latest')
   const head = feed.readBack.heads()?.head
   if (start === undefined || head === undefined) return undefined
   if (head.number - start.number > BEHIND_BLOCKS_MAX) return start
-  aids.tell(WHAT, 'on: client is at the head', 'info')
+  clientCare.report(ENGINE_CATCH_UP, 'on: client is at the head', 'info')
   return undefined
 }
 
 /** Makes one catch-up attempt and returns whether the client's head advanced. */
-async function helpOnce(
+async function catchUpOnce(
   session: Session,
   engine: EngineClient,
-  feed: EngineHelpParts,
+  feed: EngineCatchUpDeps,
   start: BlockRef,
   signal: AbortSignal,
 ): Promise<boolean> {
-  const { log, clock, metrics } = session.parts
+  const { log, clock, metrics } = session.deps
   const startedMs = clock.nowMs()
-  const given = await giveAll(session, engine, feed, start, signal)
-  if (given.blocks === 0) return false
-  metrics.engineBlocks.add(given.blocks)
+  const sent = await sendBlocks(session, engine, feed, start, signal)
+  if (sent.blocks === 0) return false
+  metrics.engineBlocks.add(sent.blocks)
   log.info('sent blocks from the feed to execution client', {
-    ...{ from: describeBlock(start), to: describeBlock(given.to), blocks: given.blocks },
+    ...{ from: describeBlock(start), to: describeBlock(sent.to), blocks: sent.blocks },
     ms: Math.round(clock.nowMs() - startedMs),
   })
   return true
 }
 
-async function giveAll(
+async function sendBlocks(
   session: Session,
   engine: EngineClient,
-  feed: EngineHelpParts,
+  feed: EngineCatchUpDeps,
   start: BlockRef,
   signal: AbortSignal,
 ): Promise<{ readonly to: BlockRef; readonly blocks: number }> {
-  const { aids } = session
+  const { clientCare } = session
   let moved = start
   let at = start
   let blocks = 0
@@ -125,10 +131,10 @@ async function giveAll(
   }
   for (;;) {
     signal.throwIfAborted()
-    const positions = feed.readBack.index.above(at, MOVED_EVERY_BLOCKS)
+    const positions = feed.readBack.index.above(at, BATCH_BLOCKS)
     if (positions.length === 0 && sameBlock(at, start))
-      aids.tell(
-        WHAT,
+      clientCare.report(
+        ENGINE_CATCH_UP,
         'waiting: client is on a branch that is not on the feed, or is behind the start of the feed',
         'warn',
       )
@@ -138,12 +144,14 @@ async function giveAll(
       if (frame === undefined || frame.parent !== at.hash) break
       const call = await payloadOf(session, frame, move, signal)
       if ('why' in call) {
-        if (await move()) aids.tell(WHAT, `stopped below block ${frame.block.number}: ${call.why}`, 'warn')
+        if (await move())
+          clientCare.report(ENGINE_CATCH_UP, `stopped below block ${frame.block.number}: ${call.why}`, 'warn')
         return done()
       }
-      const why = refusalOf(await engine.ask(call.method, call.params), (result) => result)
+      const why = rejectionReason(await engine.request(call.method, call.params), (result) => result)
       if (why !== undefined) {
-        if (await move()) aids.tell(WHAT, `client rejected block ${frame.block.number}: ${why}`, 'warn')
+        if (await move())
+          clientCare.report(ENGINE_CATCH_UP, `client rejected block ${frame.block.number}: ${why}`, 'warn')
         return done()
       }
       at = frame.block
@@ -164,14 +172,14 @@ async function payloadOf(
   move: () => Promise<boolean>,
   signal: AbortSignal,
 ): Promise<{ method: string; params: readonly unknown[] } | { why: string }> {
-  const { executor, clock } = session.parts
+  const { executor, clock } = session.deps
   const endMs = clock.nowMs() + PARENT_TIMEOUT_MS
   for (let isMoved = false; ; ) {
-    const answer = await executor.ask('payload', frame)
+    const answer = await executor.request('payload', frame)
     if (answer.kind === 'payload') return answer
     if (answer.kind === 'never' || clock.nowMs() > endMs) return { why: answer.why }
     if (!isMoved && !(await move())) return { why: "another program is moving the client's head" }
     isMoved = true
-    await clock.sleep(OWN_LOOK_MS, signal)
+    await clock.sleep(STORE_POLL_MS, signal)
   }
 }

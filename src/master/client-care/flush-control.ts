@@ -12,12 +12,12 @@ import { messageOf } from '#lib/fault.ts'
 import type { RpcError } from '#master/client/calls.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'
-import { isClientTrouble, type Session } from '#master/session/session.ts'
+import { isTransientClientError, type Session } from '#master/session/session.ts'
 
 /** The reason recorded in the lease. After a restart it identifies a flush that this master started. */
 const REASON = 'a flush of the trie'
 /** The long interval, as a multiple of `--trie-flush-interval`. */
-const LONG_TIMES = 2
+const LONG_INTERVAL_FACTOR = 2
 /**
  * Heads to wait for. geth flushes at the first block that it imports after the interval is set, and the first
  * new head may have been imported earlier.
@@ -31,7 +31,7 @@ const RETRY_MS = 2_000
 const ALARM_AFTER_MS = 3_600_000
 const NOW = '0s'
 
-type Offer = { readonly kind: 'kept' } | { readonly kind: 'refused'; readonly why: string }
+type IntervalResult = { readonly kind: 'kept' } | { readonly kind: 'refused'; readonly why: string }
 
 /** Schedules flushes until the signal is aborted. Returns immediately without `--trie-flush-interval`. */
 export async function controlFlushes(
@@ -41,21 +41,21 @@ export async function controlFlushes(
 ): Promise<void> {
   const { flushEveryMs: everyMs, heartbeatMs } = session.options
   if (everyMs === undefined) return
-  const { client, clock, random, log, metrics } = session.parts
-  const { aids } = session
-  const long = `${LONG_TIMES * everyMs}ms`
+  const { client, clock, random, log, metrics } = session.deps
+  const { clientCare } = session
+  const long = `${LONG_INTERVAL_FACTOR * everyMs}ms`
 
   /**
    * Sets the long interval unless the client already has it.
    *
    * @throws the errors of ExecutionClient.request
    */
-  const keepLong = async (): Promise<Offer> => {
-    const found = await client.ask('debug_getTrieFlushInterval', [])
-    if ('error' in found) return { kind: 'refused', why: whyNot(found.error) }
-    if (goDurationMs(String(found.result)) === LONG_TIMES * everyMs) return { kind: 'kept' }
-    const set = await client.ask('debug_setTrieFlushInterval', [long])
-    return 'error' in set ? { kind: 'refused', why: whyNot(set.error) } : { kind: 'kept' }
+  const ensureLongInterval = async (): Promise<IntervalResult> => {
+    const found = await client.request('debug_getTrieFlushInterval', [])
+    if ('error' in found) return { kind: 'refused', why: describeRpcError(found.error) }
+    if (goDurationMs(String(found.result)) === LONG_INTERVAL_FACTOR * everyMs) return { kind: 'kept' }
+    const set = await client.request('debug_setTrieFlushInterval', [long])
+    return 'error' in set ? { kind: 'refused', why: describeRpcError(set.error) } : { kind: 'kept' }
   }
 
   /** Triggers a flush while the lease is held, and returns whether it completed. */
@@ -67,24 +67,24 @@ export async function controlFlushes(
       await clock.sleep(heartbeatMs, signal)
       // Each status call confirms the lease, which keeps it open.
       if (!maintenance.status(lease).open.some((one) => BigInt(`0x${one.lease}`) === lease)) return false
-      const head = await fetchRef(client, 'latest').catch(unlessTrouble)
+      const head = await fetchRef(client, 'latest').catch(ignoreClientError)
       if (head !== undefined && head.number >= from.number + HEADS_AFTER) return true
     }
   }
 
   /** Acquires a lease, flushes and ends the lease. Returns whether the flush completed. */
   const flushUnderLease = async (): Promise<boolean> => {
-    const wish = { reason: REASON, alarmAfterMs: ALARM_AFTER_MS, override: false }
-    const answer = await maintenance.begin(wish, signal)
-    if (answer.kind === 'refused') {
-      aids.tell('flush control', `waiting: ${answer.why}`, 'info')
+    const request = { reason: REASON, alarmAfterMs: ALARM_AFTER_MS, override: false }
+    const decision = await maintenance.begin(request, signal)
+    if (decision.kind === 'refused') {
+      clientCare.report('flush control', `waiting: ${decision.why}`, 'info')
       return false
     }
     try {
-      return await flush(answer.lease)
+      return await flush(decision.lease)
     } finally {
-      await keepLong().catch(unlessTrouble) // the next check retries a failure
-      if (!signal.aborted) maintenance.end(answer.lease)
+      await ensureLongInterval().catch(ignoreClientError) // the next check retries a failure
+      if (!signal.aborted) maintenance.end(decision.lease)
     }
   }
 
@@ -92,28 +92,28 @@ export async function controlFlushes(
   let dueMs = clock.nowMs() + everyMs * (0.5 + random.unit() / 2)
   for (let isFirst = true; ; ) {
     try {
-      const offer = await keepLong()
-      if (offer.kind === 'refused') {
-        aids.tell('flush control', `not supported by the client: ${offer.why}`, 'warn')
+      const result = await ensureLongInterval()
+      if (result.kind === 'refused') {
+        clientCare.report('flush control', `not supported by the client: ${result.why}`, 'warn')
         await clock.sleep(CHECK_INTERVAL_MS, signal)
         continue
       }
-      if (isFirst) endOfEarlierLife(session, maintenance)
+      if (isFirst) endStaleLease(session, maintenance)
       isFirst = false
       if (clock.nowMs() < dueMs || session.phase !== 'serving') {
-        if (clock.nowMs() < dueMs) aids.tell('flush control', 'on', 'info', { every: long })
+        if (clock.nowMs() < dueMs) clientCare.report('flush control', 'on', 'info', { every: long })
       } else if (await flushUnderLease()) {
         dueMs = clock.nowMs() + everyMs
-        aids.tell('flush control', 'on', 'info', { every: long })
+        clientCare.report('flush control', 'on', 'info', { every: long })
         metrics.trieFlushes.add(1)
         log.info('execution client flushed its trie')
       } else {
         await clock.sleep(RETRY_MS, signal)
         continue
       }
-    } catch (thrown) {
-      if (signal.aborted || !isClientTrouble(thrown)) throw thrown
-      log.debug('cannot check trie flush interval of execution client', { reason: messageOf(thrown) })
+    } catch (error) {
+      if (signal.aborted || !isTransientClientError(error)) throw error
+      log.debug('cannot check trie flush interval of execution client', { reason: messageOf(error) })
     }
     await clock.sleep(Math.min(CHECK_INTERVAL_MS, Math.max(dueMs - clock.nowMs(), RETRY_MS)), signal)
   }
@@ -123,19 +123,19 @@ export async function controlFlushes(
  * Ends a flush lease that this master held before it restarted. The long interval is restored by now, so the
  * client no longer stalls.
  */
-function endOfEarlierLife(session: Session, maintenance: Maintenance): void {
+function endStaleLease(session: Session, maintenance: Maintenance): void {
   const isOurs = maintenance
     .status()
     .open.some(({ holder, reason }) => holder === session.options.id && reason === REASON)
   if (isOurs) maintenance.end()
 }
 
-function unlessTrouble(thrown: unknown): undefined {
-  if (!isClientTrouble(thrown)) throw thrown
+function ignoreClientError(error: unknown): undefined {
+  if (!isTransientClientError(error)) throw error
   return undefined
 }
 
-function whyNot({ code, message }: RpcError): string {
+function describeRpcError({ code, message }: RpcError): string {
   return code === -32601 ? `${message} (enable geth's \`debug\` namespace on the --client endpoint)` : message
 }
 

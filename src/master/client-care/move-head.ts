@@ -15,7 +15,7 @@ import type { EngineClient } from '#master/client/engine-client.ts'
 
 const NO_BLOCK = `0x${'00'.repeat(32)}`
 /** The name of this client care task in the log and in `drover maintain --status`. */
-export const WHAT = 'engine catch-up'
+export const ENGINE_CATCH_UP = 'engine catch-up'
 
 /**
  * Moves the client's head from `from` to `to` with `engine_forkchoiceUpdatedV3`.
@@ -23,7 +23,7 @@ export const WHAT = 'engine catch-up'
  * @returns false if a consensus client moved the head in the meantime, or if the head did not move.
  */
 export async function moveHead(
-  { parts: { client }, aids }: Session,
+  { deps: { client }, clientCare }: Session,
   engine: EngineClient,
   readBack: ReadBack,
   from: BlockRef,
@@ -33,7 +33,7 @@ export async function moveHead(
     ['latest', 'safe', 'finalized'].map((tag) => fetchRef(client, tag)),
   )
   if (latest === undefined || !sameBlock(latest, from)) {
-    aids.tell(WHAT, "waiting: another program is moving the client's head", 'info')
+    clientCare.report(ENGINE_CATCH_UP, "waiting: another program is moving the client's head", 'info')
     return false
   }
   const heads = readBack.heads()
@@ -48,21 +48,25 @@ export async function moveHead(
     safeBlockHash: up(heads?.safe, safe),
     finalizedBlockHash: up(heads?.finalized, finalized),
   }
-  const outcome = await engine.ask('engine_forkchoiceUpdatedV3', [state, null])
-  const why = refusalOf(outcome, (result) => (result as { payloadStatus?: unknown } | null)?.payloadStatus)
+  const outcome = await engine.request('engine_forkchoiceUpdatedV3', [state, null])
+  const why = rejectionReason(
+    outcome,
+    (result) => (result as { payloadStatus?: unknown } | null)?.payloadStatus,
+  )
   if (why !== undefined) {
-    aids.tell(WHAT, `client rejected block ${to.number} as its head: ${why}`, 'warn')
+    clientCare.report(ENGINE_CATCH_UP, `client rejected block ${to.number} as its head: ${why}`, 'warn')
     return false
   }
   const now = await fetchRef(client, 'latest')
   if (now === undefined || sameBlock(now, from)) {
-    const whyNot = await forgetKnownBlocks(client, from)
+    const whyNot = await deleteBlocksAbove(client, from)
     const state = `client has blocks without state above its head ${from.number}`
-    if (whyNot === undefined) aids.tell(WHAT, `${state}: deleted them and will send them again`, 'info')
-    else aids.tell(WHAT, `stuck: ${state}; ${whyNot}`, 'warn')
+    if (whyNot === undefined)
+      clientCare.report(ENGINE_CATCH_UP, `${state}: deleted them and will send them again`, 'info')
+    else clientCare.report(ENGINE_CATCH_UP, `stuck: ${state}; ${whyNot}`, 'warn')
     return false
   }
-  aids.tell(WHAT, 'on: client is behind, sending blocks', 'info')
+  clientCare.report(ENGINE_CATCH_UP, 'on: client is behind, sending blocks', 'info')
   return true
 }
 
@@ -70,7 +74,10 @@ export async function moveHead(
  * Returns why an Engine API call failed, or undefined if its status is VALID. SYNCING and ACCEPTED mean that
  * the client lacks the ancestors or their state.
  */
-export function refusalOf(outcome: RpcOutcome, statusIn: (result: unknown) => unknown): string | undefined {
+export function rejectionReason(
+  outcome: RpcOutcome,
+  statusIn: (result: unknown) => unknown,
+): string | undefined {
   if ('error' in outcome) return outcome.error.message
   const { status, validationError } = (statusIn(outcome.result) ?? {}) as {
     status?: string
@@ -85,14 +92,14 @@ export function refusalOf(outcome: RpcOutcome, statusIn: (result: unknown) => un
  * Deletes the client's blocks above `head` with `debug_setHead`. Returns undefined on success, or else the
  * reason and the remedy.
  */
-export async function forgetKnownBlocks(
+export async function deleteBlocksAbove(
   client: ExecutionClient,
   head: BlockRef,
 ): Promise<string | undefined> {
   const number = `0x${head.number.toString(16)}`
   const now = await fetchRef(client, 'latest')
   if (now === undefined || !sameBlock(now, head)) return 'its head has just moved'
-  const outcome = await client.ask('debug_setHead', [number])
+  const outcome = await client.request('debug_setHead', [number])
   return 'error' in outcome
     ? `debug_setHead failed (${outcome.error.message}): enable the debug namespace on the --client endpoint, or run debug.setHead("${number}") in the client's console`
     : undefined

@@ -3,26 +3,29 @@ import test from 'node:test'
 import { silent } from '#io/logger.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { Beat } from '#feed/records/records.ts'
+import type { Heartbeat } from '#feed/records/records.ts'
 import type { Session } from '#master/session/session.ts'
-import { PEER_CHECK_INTERVAL_MS, peerClients, reachedAt } from './peering.ts'
+import { PEER_CHECK_INTERVAL_MS, peerClients, advertisedEnode } from './peering.ts'
 
 const KEY = 'ab'.repeat(64)
 const options = { host: undefined, clientHost: '10.0.0.7' }
 
 test('advertisedEnode replaces a loopback address with the host at which the master reaches the client', () => {
   for (const nowhere of ['127.0.0.1', '0.0.0.0', '[::]', '[::1]', 'localhost'])
-    assert.equal(reachedAt(`enode://${KEY}@${nowhere}:30303`, options), `enode://${KEY}@10.0.0.7:30303`)
+    assert.equal(advertisedEnode(`enode://${KEY}@${nowhere}:30303`, options), `enode://${KEY}@10.0.0.7:30303`)
   assert.equal(
-    reachedAt(`enode://${KEY}@127.0.0.1:30303?discport=0`, { ...options, clientHost: '[2001:db8::1]' }),
+    advertisedEnode(`enode://${KEY}@127.0.0.1:30303?discport=0`, { ...options, clientHost: '[2001:db8::1]' }),
     `enode://${KEY}@[2001:db8::1]:30303?discport=0`,
   )
 })
 
 test('advertisedEnode keeps a routable address unless the operator overrides it', () => {
   const enode = `enode://${KEY}@192.0.2.1:30303`
-  assert.equal(reachedAt(enode, options), enode)
-  assert.equal(reachedAt(enode, { ...options, host: 'geth.example' }), `enode://${KEY}@geth.example:30303`)
+  assert.equal(advertisedEnode(enode, options), enode)
+  assert.equal(
+    advertisedEnode(enode, { ...options, host: 'geth.example' }),
+    `enode://${KEY}@geth.example:30303`,
+  )
 })
 
 /** Starts a master whose client already has the peer `enodeAt(1)`. */
@@ -38,10 +41,10 @@ async function peered(scope: Scope) {
   }
   const session = {
     options: { clientId: 'own', peering: options },
-    parts: { clock, log: silent, client: { request: ask } },
-    ...{ clientCare: { report() {} }, beatNow() {} },
+    deps: { clock, log: silent, client: { request: ask } },
+    ...{ clientCare: { report() {} }, heartbeatNow() {} },
   } as unknown as Session
-  const clients = () => new Map([['other', { id: 'other', enode: other.enode } as Beat['client']]])
+  const clients = () => new Map([['other', { id: 'other', enode: other.enode } as Heartbeat['client']]])
   scope.spawn('peer the clients', (signal) => peerClients(session, clients, signal))
   await clock.advance(0)
   assert.deepEqual(orders.splice(0), [`admin_addPeer ${enodeAt(1)}`])

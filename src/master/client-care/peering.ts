@@ -8,8 +8,8 @@
  * moves, its old enode is removed.
  */
 import { messageOf } from '#lib/fault.ts'
-import type { Beat } from '#feed/records/records.ts'
-import { isClientTrouble, type PeeringOptions, type Session } from '#master/session/session.ts'
+import type { Heartbeat } from '#feed/records/records.ts'
+import { isTransientClientError, type PeeringOptions, type Session } from '#master/session/session.ts'
 
 /** How often the client's peers are checked, because a restart drops them. */
 export const PEER_CHECK_INTERVAL_MS = 2_000
@@ -20,7 +20,7 @@ export const PEER_CHECK_INTERVAL_MS = 2_000
 const ENODE =
   /^enode:\/\/([0-9a-f]{128})@(\[[0-9a-f:.]{2,60}\]|[a-z0-9._-]{1,253})(:[0-9]{1,5}(?:\?discport=[0-9]{1,5})?)$/i
 
-interface Given {
+interface AddedPeer {
   readonly enode: string
   /** Number of consecutive checks in which this peer was not connected. */
   readonly missed: number
@@ -39,19 +39,19 @@ const MISSED_BEFORE_BOTH_DIAL = 5
  */
 export async function peerClients(
   session: Session,
-  clients: () => ReadonlyMap<string, Beat['client']>,
+  clients: () => ReadonlyMap<string, Heartbeat['client']>,
   signal: AbortSignal,
 ): Promise<void> {
   const { peering } = session.options
   if (peering === undefined) return
-  const { clock, log } = session.parts
-  const given = new Map<string, Given>()
+  const { clock, log } = session.deps
+  const addedPeers = new Map<string, AddedPeer>()
   while (!signal.aborted) {
     try {
-      await look(session, peering, clients(), given)
-    } catch (thrown) {
-      if (signal.aborted || !isClientTrouble(thrown)) throw thrown
-      log.debug('cannot check peers of execution client', { reason: messageOf(thrown) })
+      await checkPeers(session, peering, clients(), addedPeers)
+    } catch (error) {
+      if (signal.aborted || !isTransientClientError(error)) throw error
+      log.debug('cannot check peers of execution client', { reason: messageOf(error) })
     }
     await clock.sleep(PEER_CHECK_INTERVAL_MS, signal)
   }
@@ -62,56 +62,60 @@ export async function peerClients(
  *
  * @param addedPeers the enodes added so far, by master
  */
-async function look(
+async function checkPeers(
   session: Session,
   peering: PeeringOptions,
-  clients: ReadonlyMap<string, Beat['client']>,
-  given: Map<string, Given>,
+  clients: ReadonlyMap<string, Heartbeat['client']>,
+  addedPeers: Map<string, AddedPeer>,
 ): Promise<void> {
-  const { client, log } = session.parts
-  const info = await client.ask('admin_nodeInfo', [])
+  const { client, log } = session.deps
+  const info = await client.request('admin_nodeInfo', [])
   const own = 'result' in info ? (info.result as { enode?: unknown } | null)?.enode : undefined
   if (typeof own !== 'string' || keyOf(own) === undefined) {
     const why = 'error' in info ? info.error.message : `its enode is ${JSON.stringify(own)}`
-    session.aids.tell(
+    session.clientCare.report(
       'peering',
       `not supported by the client: ${why} (enable geth's \`admin\` namespace)`,
       'warn',
     )
     return
   }
-  const reached = reachedAt(own, peering)
+  const reached = advertisedEnode(own, peering)
   if (reached !== session.enode) {
     session.enode = reached
-    session.beatNow()
+    session.heartbeatNow()
   }
   const peers = await peerKeys(session)
   const wanted = othersIn(clients, session.options.clientId, own)
   for (const [master, enode] of wanted) {
-    const before = given.get(master)
-    const isThere = peers.has(keyOf(enode) as string)
+    const before = addedPeers.get(master)
+    const isConnected = peers.has(keyOf(enode) as string)
     if (before !== undefined && before.enode !== enode) {
       // geth removes peers by key, so this would also close the connection that the moved client has opened.
-      if (isThere && keyOf(before.enode) === keyOf(enode)) continue
-      await client.ask('admin_removePeer', [before.enode])
+      if (isConnected && keyOf(before.enode) === keyOf(enode)) continue
+      await client.request('admin_removePeer', [before.enode])
     }
     if (before?.enode !== enode) log.info('adding peer to execution client', { master, enode })
-    const missed = isThere ? 0 : before?.enode === enode ? before.missed + 1 : 1
-    given.set(master, { enode, missed })
-    if (missed >= (dials(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
-      const added = await client.ask('admin_addPeer', [enode])
-      if ('error' in added) {
-        session.aids.tell('peering', `rejected by the client: ${added.error.message}`, 'warn')
+    const missed = isConnected ? 0 : before?.enode === enode ? before.missed + 1 : 1
+    addedPeers.set(master, { enode, missed })
+    if (missed >= (dialsFirst(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
+      const outcome = await client.request('admin_addPeer', [enode])
+      if ('error' in outcome) {
+        session.clientCare.report('peering', `rejected by the client: ${outcome.error.message}`, 'warn')
         return
       }
     }
   }
-  const there = [...wanted.values()].filter((enode) => peers.has(keyOf(enode) as string)).length
-  session.aids.tell('peering', `on: connected to ${there} of ${wanted.size} other clients`, 'info')
+  const connectedCount = [...wanted.values()].filter((enode) => peers.has(keyOf(enode) as string)).length
+  session.clientCare.report(
+    'peering',
+    `on: connected to ${connectedCount} of ${wanted.size} other clients`,
+    'info',
+  )
 }
 
-async function peerKeys({ parts: { client } }: Session): Promise<ReadonlySet<string>> {
-  const found = await client.ask('admin_peers', [])
+async function peerKeys({ deps: { client } }: Session): Promise<ReadonlySet<string>> {
+  const found = await client.request('admin_peers', [])
   const peers =
     'result' in found && Array.isArray(found.result) ? (found.result as { enode?: unknown }[]) : []
   return new Set(peers.flatMap(({ enode }) => keyOf(String(enode)) ?? []))
@@ -119,7 +123,7 @@ async function peerKeys({ parts: { client } }: Session): Promise<ReadonlySet<str
 
 /** Returns the enodes of the other masters' clients, by master. */
 function othersIn(
-  clients: ReadonlyMap<string, Beat['client']>,
+  clients: ReadonlyMap<string, Heartbeat['client']>,
   ownId: string,
   ownEnode: string,
 ): Map<string, string> {
@@ -131,7 +135,7 @@ function othersIn(
 }
 
 /** Returns whether `own` dials first: the client with the lower key does. */
-function dials(own: string, other: string): boolean {
+function dialsFirst(own: string, other: string): boolean {
   return (keyOf(own) as string) < (keyOf(other) as string)
 }
 
@@ -141,10 +145,10 @@ function keyOf(enode: string): string | undefined {
 }
 
 /** Rewrites the client's enode with a host that other clients can reach. */
-export function reachedAt(enode: string, { host, clientHost }: PeeringOptions): string {
-  const [, key, said = '', ports] = ENODE.exec(enode) ?? []
-  const isNowhere = said === 'localhost' || /^(127\.|0\.0\.0\.0|\[::1?\])/.test(said)
-  const reached = host ?? (isNowhere ? clientHost : said)
+export function advertisedEnode(enode: string, { host, clientHost }: PeeringOptions): string {
+  const [, key, reportedHost = '', ports] = ENODE.exec(enode) ?? []
+  const isLocalOnly = reportedHost === 'localhost' || /^(127\.|0\.0\.0\.0|\[::1?\])/.test(reportedHost)
+  const reached = host ?? (isLocalOnly ? clientHost : reportedHost)
   const written = reached.includes(':') && !reached.startsWith('[') ? `[${reached}]` : reached
   return `enode://${key}@${written}${ports}`
 }

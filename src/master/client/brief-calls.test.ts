@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Fault } from '#lib/fault.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { createBriefCalls } from './brief-calls.ts'
+import { createBestEffortCalls } from './brief-calls.ts'
 import type { ExecutionClient } from './client.ts'
 
 const TIME_MAX_MS = 1_000
@@ -13,15 +13,15 @@ const TIME_MAX_MS = 1_000
  */
 function client(onEnd: () => void): ExecutionClient {
   return {
-    ask: async (_, [how]) => {
+    request: async (_, [how]) => {
       if (how === 'slow') return new Promise(() => {})
       if (how === 'lost') throw new Fault('master/client-timeout', 'no answer')
       return how === 'fast' ? { result: 7 } : { error: { code: -32000, message: 'reverted' } }
     },
     call: () => assert.fail('a refusal is no fault here'),
     connected: () => true,
-    async run(onNews, signal) {
-      onNews()
+    async run(onHead, signal) {
+      onHead()
       await new Promise<void>((end) => signal.addEventListener('abort', () => end()))
       onEnd()
     },
@@ -32,8 +32,8 @@ test('BestEffortCalls closes the connection at the timeout and keeps the results
   for (const isDialled of [true, false]) {
     const clock = createVirtualClock()
     let ended = 0
-    const brief = createBriefCalls(() => client(() => ended++), { isDialled, clock })
-    const asked = brief.ask(
+    const brief = createBestEffortCalls(() => client(() => ended++), { isPersistent: isDialled, clock })
+    const asked = brief.request(
       'eth_createAccessList',
       [['fast'], ['slow'], ['wrong'], ['lost'], ['fast']],
       TIME_MAX_MS,
@@ -43,7 +43,7 @@ test('BestEffortCalls closes the connection at the timeout and keeps the results
     await clock.advance(1)
     assert.deepEqual(await asked, [7, undefined, undefined, undefined, 7])
     assert.equal(ended, isDialled ? 1 : 0)
-    assert.deepEqual(await brief.ask('eth_createAccessList', [['fast'], ['wrong']], TIME_MAX_MS), [
+    assert.deepEqual(await brief.request('eth_createAccessList', [['fast'], ['wrong']], TIME_MAX_MS), [
       7,
       undefined,
     ])

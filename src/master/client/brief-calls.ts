@@ -4,17 +4,21 @@
  * cores busy.
  */
 import { faultCode } from '#lib/fault.ts'
-import { aborted, firstOf } from '#lib/abort.ts'
+import { aborted, anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { RpcOutcome } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
-export interface BriefCalls {
+export interface BestEffortCalls {
   /**
    * Calls `method` once per parameter list. A result is undefined if the client rejected that call or did not
    * respond in time.
    */
-  ask(method: string, calls: readonly (readonly unknown[])[], timeMaxMs: number): Promise<readonly unknown[]>
+  request(
+    method: string,
+    calls: readonly (readonly unknown[])[],
+    timeMaxMs: number,
+  ): Promise<readonly unknown[]>
 }
 
 /**
@@ -24,31 +28,31 @@ export interface BriefCalls {
  * @param connect creates a client with the short call timeout
  * @param isPersistent false over HTTP, where each call has its own connection
  */
-export function createBriefCalls(
+export function createBestEffortCalls(
   connect: () => ExecutionClient,
-  { isDialled, clock }: { readonly isDialled: boolean; readonly clock: Clock },
-): BriefCalls {
+  { isPersistent, clock }: { readonly isPersistent: boolean; readonly clock: Clock },
+): BestEffortCalls {
   return {
-    async ask(method, calls, timeMaxMs) {
+    async request(method, calls, timeMaxMs) {
       if (calls.length === 0) return []
       const stop = new AbortController()
       const timer = clock.after(timeMaxMs, () => stop.abort())
       const ended = new Promise<void>((end) => stop.signal.addEventListener('abort', () => end()))
       const client = connect()
-      const answers: unknown[] = calls.map(() => undefined)
-      const askAll = async (): Promise<void> => {
+      const results: unknown[] = calls.map(() => undefined)
+      const requestAll = async (): Promise<void> => {
         await Promise.all(
           calls.map(async (params, i) => {
-            answers[i] = await answerOf(client, method, params)
+            results[i] = await resultOrUndefined(client, method, params)
           }),
         )
       }
-      const running = isDialled ? dialled(client, stop.signal) : undefined
-      await Promise.race([ended, (running?.connected ?? Promise.resolve()).then(askAll)])
+      const running = isPersistent ? openConnection(client, stop.signal) : undefined
+      await Promise.race([ended, (running?.connected ?? Promise.resolve()).then(requestAll)])
       timer.cancel()
       stop.abort()
       await running?.ended
-      return [...answers]
+      return [...results]
     },
   }
 }
@@ -57,7 +61,7 @@ export function createBriefCalls(
  * Like `ExecutionClient.request`, but the client stops working on the call when the signal is aborted or the
  * timeout expires.
  */
-export type AskApart = (
+export type CancellableRequest = (
   method: string,
   params: readonly unknown[],
   signal: AbortSignal,
@@ -67,16 +71,20 @@ export type AskApart = (
  * Creates a request function that opens a connection per call, and closes it on abort or after `timeMaxMs`.
  * Only IPC and WebSocket need this: over HTTP, geth ends a call by itself.
  */
-export function createAskApart(connect: () => ExecutionClient, timeMaxMs: number, clock: Clock): AskApart {
+export function createCancellableRequest(
+  connect: () => ExecutionClient,
+  timeMaxMs: number,
+  clock: Clock,
+): CancellableRequest {
   return async (method, params, signal) => {
     const stop = new AbortController()
     const timer = clock.after(timeMaxMs, () => stop.abort())
-    const until = firstOf(signal, stop.signal)
+    const until = anySignal(signal, stop.signal)
     const client = connect()
-    const running = dialled(client, until)
+    const running = openConnection(client, until)
     try {
       await Promise.race([running.connected, aborted(until)])
-      return await client.ask(method, params) // fails if the connection never opened
+      return await client.request(method, params) // fails if the connection never opened
     } finally {
       timer.cancel()
       stop.abort()
@@ -85,7 +93,7 @@ export function createAskApart(connect: () => ExecutionClient, timeMaxMs: number
   }
 }
 
-function dialled(
+function openConnection(
   client: ExecutionClient,
   signal: AbortSignal,
 ): { connected: Promise<void>; ended: Promise<void> } {
@@ -93,16 +101,16 @@ function dialled(
   return { connected, ended: client.run(() => resolve(), signal) }
 }
 
-async function answerOf(
+async function resultOrUndefined(
   client: ExecutionClient,
   method: string,
   params: readonly unknown[],
 ): Promise<unknown> {
   try {
-    const outcome = await client.ask(method, params)
+    const outcome = await client.request(method, params)
     return 'result' in outcome ? outcome.result : undefined
-  } catch (thrown) {
-    if (faultCode(thrown) === undefined) throw thrown
+  } catch (error) {
+    if (faultCode(error) === undefined) throw error
     return undefined
   }
 }

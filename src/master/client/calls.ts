@@ -5,7 +5,7 @@
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_WAITING_MAX } from '#master/client-limits.ts'
-import { Places } from '#lib/semaphore.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 
 export interface RpcError {
   readonly code: number
@@ -14,17 +14,17 @@ export interface RpcError {
 }
 export type RpcOutcome = { readonly result: unknown } | { readonly error: RpcError }
 
-export interface Calls {
+export interface CallTracker {
   /**
    * Sends a call and resolves with its result or JSON-RPC error.
    *
    * @throws Fault master/client-timeout, master/client-busy, or the error from `send` or `failAll`
    */
-  ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
+  request(method: string, params: readonly unknown[]): Promise<RpcOutcome>
   /** Handles one raw response. Pass `id` if the transport knows which call it belongs to. */
   receive(text: string, id?: number): void
   /** Fails every call in flight. */
-  loseAll(fault: Fault): void
+  failAll(fault: Fault): void
 }
 
 interface Pending {
@@ -32,27 +32,27 @@ interface Pending {
   fail(fault: unknown): void
 }
 
-export function createCalls(
+export function createCallTracker(
   timeoutMs: number,
   clock: Clock,
   send: (text: string, id: number) => Promise<void>,
-): Calls {
+): CallTracker {
   const pending = new Map<number, Pending>()
-  const places = new Places(CALLS_IN_FLIGHT_MAX)
+  const semaphore = new Semaphore(CALLS_IN_FLIGHT_MAX)
   let lastId = 0
 
   return {
-    async ask(method, params) {
-      if (places.waiting >= CALLS_WAITING_MAX)
+    async request(method, params) {
+      if (semaphore.waiting >= CALLS_WAITING_MAX)
         throw new Fault(
           'master/client-busy',
           `${CALLS_WAITING_MAX} calls are already queued for the execution client`,
         )
-      await places.enter()
+      await semaphore.acquire()
       const id = ++lastId
       const { promise, resolve, reject } = Promise.withResolvers<RpcOutcome>()
       pending.set(id, { settle: resolve, fail: reject })
-      const late = (): void =>
+      const onTimeout = (): void =>
         reject(
           new Fault(
             'master/client-timeout',
@@ -62,46 +62,46 @@ export function createCalls(
             },
           ),
         )
-      const timer = clock.after(timeoutMs, late)
+      const timer = clock.after(timeoutMs, onTimeout)
       send(JSON.stringify({ jsonrpc: '2.0', id, method, params }), id).catch(reject)
       try {
         return await promise
       } finally {
         timer.cancel()
         pending.delete(id)
-        places.leave()
+        semaphore.release()
       }
     },
     receive(text, id) {
       const response = parse(text)
-      const asked = pending.get(id ?? response?.id ?? 0)
-      if (asked === undefined) return
+      const pendingCall = pending.get(id ?? response?.id ?? 0)
+      if (pendingCall === undefined) return
       if (response === undefined)
-        asked.fail(
+        pendingCall.fail(
           new Fault(
             'master/client-bad-response',
             `invalid JSON-RPC response from execution client: ${text.slice(0, 200)}`,
           ),
         )
       // Some proxies send `"error":null` alongside a result.
-      else asked.settle(response.error ? { error: response.error } : { result: response.result })
+      else pendingCall.settle(response.error ? { error: response.error } : { result: response.result })
     },
-    loseAll(fault) {
+    failAll(fault) {
       for (const call of pending.values()) call.fail(fault)
     },
   }
 }
 
-export function isTimeout(thrown: unknown): boolean {
-  return faultCode(thrown) === 'master/client-timeout' || faultCode(thrown) === 'net/timeout'
+export function isTimeout(error: unknown): boolean {
+  return faultCode(error) === 'master/client-timeout' || faultCode(error) === 'net/timeout'
 }
 
 /**
  * Reports whether a call failed because of a response over the size limit. Such a response closes a WebSocket
  * and fails every call on it, so on a shared connection it may have been the response to another call.
  */
-export function isResponseTooLarge(thrown: unknown): boolean {
-  const cause = faultCode(thrown) === 'master/client-lost' ? (thrown as Fault).cause : thrown
+export function isResponseTooLarge(error: unknown): boolean {
+  const cause = faultCode(error) === 'master/client-lost' ? (error as Fault).cause : error
   return faultCode(cause) === 'net/response-too-large'
 }
 
@@ -109,7 +109,7 @@ export function isResponseTooLarge(thrown: unknown): boolean {
  * Parses an `eth_subscription` notification, or returns undefined for any other message. A substring search
  * is not enough, because a response may quote arbitrary text from a caller.
  */
-export function notificationIn(text: string): { readonly result: unknown } | undefined {
+export function parseNotification(text: string): { readonly result: unknown } | undefined {
   if (text.length > NOTIFICATION_CHARACTERS_MAX || !text.includes('"eth_subscription"')) return undefined
   const { method, params } = parse(text) ?? {}
   return method === 'eth_subscription' ? { result: params?.result } : undefined

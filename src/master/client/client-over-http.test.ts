@@ -20,7 +20,7 @@ class HttpOnly implements AsyncDisposable {
   proxyPage: string | undefined
   socket: 'none' | 'heads' | 'no subscriptions'
   /** Virtual times of the head notifications. */
-  readonly newsMs: number[] = []
+  readonly headTimesMs: number[] = []
   readonly pollsMs: number[] = []
   dials = 0
   subscribed: ((text: string) => void) | undefined
@@ -50,16 +50,16 @@ class HttpOnly implements AsyncDisposable {
         connect: async () => {
           this.dials++
           if (this.socket === 'none' || !this.isUp) throw new Fault('net/unreachable', 'no WebSocket')
-          let say = (_text: string): void => {}
+          let deliver = (_text: string): void => {}
           return {
             send: (text) => {
               const { id } = JSON.parse(text) as { id: number }
               const refused = { error: { code: -32601, message: 'notifications not supported' } }
               const answer = this.socket === 'heads' ? { result: '0x1' } : refused
-              say(JSON.stringify({ jsonrpc: '2.0', id, ...answer }))
-              if (this.socket === 'heads') this.subscribed = say
+              deliver(JSON.stringify({ jsonrpc: '2.0', id, ...answer }))
+              if (this.socket === 'heads') this.subscribed = deliver
             },
-            onMessage: (handler) => (say = handler),
+            onMessage: (handler) => (deliver = handler),
             onLost: (handler) => (this.loseSocket = handler),
             close: () => (this.subscribed = undefined),
           }
@@ -71,7 +71,7 @@ class HttpOnly implements AsyncDisposable {
 
   constructor(socket: HttpOnly['socket']) {
     this.socket = socket
-    this.#ended = this.client.run(() => this.newsMs.push(this.clock.nowMs()), this.stop.signal)
+    this.#ended = this.client.run(() => this.headTimesMs.push(this.clock.nowMs()), this.stop.signal)
   }
   async [Symbol.asyncDispose]() {
     this.stop.abort()
@@ -83,13 +83,13 @@ test('ExecutionClient polls without a WebSocket and reports each block within a 
   await using life = new HttpOnly('none')
   await life.clock.advance(20 * BLOCK_MS)
   assert.ok(life.client.connected())
-  const seen = life.newsMs.map((atMs) => Math.floor(atMs / BLOCK_MS))
+  const seen = life.headTimesMs.map((atMs) => Math.floor(atMs / BLOCK_MS))
   assert.deepEqual(
     seen,
     seen.map((_, number) => number),
   )
   assert.ok(seen.length >= 20)
-  for (const atMs of life.newsMs.slice(5))
+  for (const atMs of life.headTimesMs.slice(5))
     assert.ok(atMs % BLOCK_MS <= BLOCK_MS / 8, `head reported at ${atMs}`)
   const settled = life.pollsMs.filter((atMs) => atMs >= 10 * BLOCK_MS)
   assert.ok(settled.length >= 90 && settled.length <= 110, `${settled.length} polls in ten blocks`)
@@ -101,18 +101,18 @@ test('ExecutionClient is disconnected while the node is down, and reports a head
   life.isUp = false
   await life.clock.advance(BLOCK_MS)
   assert.ok(!life.client.connected())
-  const before = life.newsMs.length
+  const before = life.headTimesMs.length
   life.isUp = true
   await life.clock.advance(10_000)
   assert.ok(life.client.connected())
-  assert.ok(life.newsMs.length > before)
+  assert.ok(life.headTimesMs.length > before)
 })
 
 test('ExecutionClient falls back to polling if the WebSocket has no subscriptions', async () => {
   await using life = new HttpOnly('no subscriptions')
   await life.clock.advance(5 * BLOCK_MS)
   assert.ok(life.client.connected())
-  assert.ok(life.newsMs.length >= 4)
+  assert.ok(life.headTimesMs.length >= 4)
 })
 
 test('ExecutionClient does not poll while it has a WebSocket, and finds one that appears later', async () => {
@@ -125,9 +125,9 @@ test('ExecutionClient does not poll while it has a WebSocket, and finds one that
   const polls = life.pollsMs.length
   await life.clock.advance(10 * BLOCK_MS)
   assert.equal(life.pollsMs.length, polls)
-  const before = life.newsMs.length
+  const before = life.headTimesMs.length
   life.subscribed?.('{"method":"eth_subscription"}')
-  assert.equal(life.newsMs.length, before + 1)
+  assert.equal(life.headTimesMs.length, before + 1)
 })
 
 test('ExecutionClient redials a lost WebSocket that had delivered heads', async () => {

@@ -20,7 +20,7 @@ type Request = { id: number; method: string; params: unknown[] }
  * undefined.
  */
 function simulatedClient(answer: (request: Request) => unknown) {
-  const sockets: { say(text: string): void; lose(cause?: Error): void }[] = []
+  const sockets: { deliver(text: string): void; lose(cause?: Error): void }[] = []
   const seen: Request[] = []
   const webSocket: WebSocketClient = {
     async connect() {
@@ -44,7 +44,7 @@ function simulatedClient(answer: (request: Request) => unknown) {
         },
         close: () => {},
       }
-      sockets.push({ say: (text) => onMessage(text), lose: (cause = new Error('cut')) => onLost(cause) })
+      sockets.push({ deliver: (text) => onMessage(text), lose: (cause = new Error('cut')) => onLost(cause) })
       return connection
     },
   }
@@ -66,19 +66,19 @@ function running(answer: (request: Request) => unknown, timeoutMs = 2_000) {
     },
   )
   const stop = new AbortController()
-  let news = 0
+  let headCount = 0
   let wake = (): void => {}
   const ended = client.run(() => {
-    news++
+    headCount++
     wake()
   }, stop.signal)
-  const newsReached = async (count: number): Promise<void> => {
-    while (news < count) await new Promise<void>((resolve) => (wake = resolve))
+  const waitForHeads = async (count: number): Promise<void> => {
+    while (headCount < count) await new Promise<void>((resolve) => (wake = resolve))
   }
   return {
     ...simulated,
     client,
-    newsReached,
+    waitForHeads,
     async [Symbol.asyncDispose]() {
       stop.abort()
       await ended
@@ -90,24 +90,24 @@ test('ExecutionClient matches responses to calls and names the method in an erro
   await using life = running(({ method }) =>
     method === 'good' ? { result: 7 } : { error: { code: -32000, message: 'no' } },
   )
-  const { client, newsReached } = life
-  await newsReached(1)
+  const { client, waitForHeads } = life
+  await waitForHeads(1)
   assert.deepEqual(await Promise.all([client.call('good', []), client.call('good', [])]), [7, 7])
   await assert.rejects(client.call('bad', []), { code: 'master/client-error', message: /rejected bad: no/ })
-  assert.deepEqual(await client.ask('bad', []), { error: { code: -32000, message: 'no' } })
+  assert.deepEqual(await client.request('bad', []), { error: { code: -32000, message: 'no' } })
 })
 
 test('ExecutionClient does not mistake a response for a notification, or a null error for an error', async () => {
   const error = { code: 3, message: 'execution reverted', data: 'eth_subscription' }
   await using life = running(({ method }) => (method === 'good' ? { result: 7, error: null } : { error }))
-  await life.newsReached(1)
-  assert.deepEqual([await life.client.ask('bad', []), await life.client.call('good', [])], [{ error }, 7])
+  await life.waitForHeads(1)
+  assert.deepEqual([await life.client.request('bad', []), await life.client.call('good', [])], [{ error }, 7])
 })
 
 test('ExecutionClient times out a call without a response and releases its permit', async () => {
   await using life = running(({ method }) => (method === 'good' ? { result: 1 } : undefined), 20)
-  const { client, newsReached } = life
-  await newsReached(1)
+  const { client, waitForHeads } = life
+  await waitForHeads(1)
   const silentCalls = Array.from({ length: CALLS_IN_FLIGHT_MAX }, () => client.call('silence', []))
   const queued = client.call('good', [])
   const outcomes = await Promise.allSettled(silentCalls)
@@ -117,8 +117,8 @@ test('ExecutionClient times out a call without a response and releases its permi
 
 test('ExecutionClient limits the number of calls in flight', async () => {
   await using life = running(({ method }) => (method === 'good' ? undefined : { result: 1 }), 50)
-  const { client, newsReached, seen } = life
-  await newsReached(1)
+  const { client, waitForHeads, seen } = life
+  await waitForHeads(1)
   const calls = Array.from({ length: CALLS_IN_FLIGHT_MAX + 5 }, () => client.call('good', []).catch(() => {}))
   await new Promise((later) => setImmediate(later))
   assert.equal(seen.filter(({ method }) => method === 'good').length, CALLS_IN_FLIGHT_MAX)
@@ -127,20 +127,22 @@ test('ExecutionClient limits the number of calls in flight', async () => {
 
 test('ExecutionClient calls onHead for each new head and each new connection', async () => {
   await using life = running(() => undefined)
-  const { newsReached, sockets } = life
-  await newsReached(1)
-  sockets[0]?.say('{"jsonrpc":"2.0","method":"eth_subscription","params":{"subscription":"0x1","result":{}}}')
-  await newsReached(2)
+  const { waitForHeads, sockets } = life
+  await waitForHeads(1)
+  sockets[0]?.deliver(
+    '{"jsonrpc":"2.0","method":"eth_subscription","params":{"subscription":"0x1","result":{}}}',
+  )
+  await waitForHeads(2)
   sockets[0]?.lose()
-  await newsReached(3)
+  await waitForHeads(3)
   assert.equal(sockets.length, 2)
 })
 
 test('ExecutionClient fails calls in flight when the connection is lost, and sends later ones on the next', async () => {
   let quiet = true
   await using life = running(() => (quiet ? undefined : { result: 2 }))
-  const { client, newsReached, sockets } = life
-  await newsReached(1)
+  const { client, waitForHeads, sockets } = life
+  await waitForHeads(1)
   const call = client.call('slow', [])
   const failed = assert.rejects(call, { code: 'master/client-lost' })
   await new Promise((later) => setImmediate(later))
@@ -148,14 +150,14 @@ test('ExecutionClient fails calls in flight when the connection is lost, and sen
   await failed
   await assert.rejects(client.call('between', []), { code: 'master/client-lost' })
   quiet = false
-  await newsReached(2)
+  await waitForHeads(2)
   assert.equal(await client.call('again', []), 2)
 })
 
 test('after an oversized response, witnesses count as too large until the client has reconnected', async () => {
   await using life = running(() => undefined)
   const witness = () => fetchWitness(life.client, '0x01' as BlockHash)
-  await life.newsReached(1)
+  await life.waitForHeads(1)
   const inFlight = [witness(), witness()]
   await new Promise((later) => setImmediate(later))
   life.sockets[0]?.lose(new Fault('net/response-too-large', 'over the limit of 5 bytes'))
@@ -165,7 +167,7 @@ test('after an oversized response, witnesses count as too large until the client
     assert.match(outcome.error.message, /limit of 5 bytes/)
   }
   assert.equal(life.sockets.length, 1, 'it backs off before it reconnects')
-  await life.newsReached(2)
+  await life.waitForHeads(2)
   const interrupted = assert.rejects(witness(), { code: 'master/client-lost' })
   await new Promise((later) => setImmediate(later))
   life.sockets[1]?.lose()
@@ -191,24 +193,24 @@ test('createExecutionClient rejects an unsupported URL scheme', () => {
 
 test('ExecutionClient keeps passwords and API keys in its URL out of logs and errors', async () => {
   for (const scheme of ['http', 'ws']) {
-    const said: unknown[] = []
-    const tell: Logger['info'] = (...words) => said.push(words)
+    const logged: unknown[] = []
+    const record: Logger['info'] = (...words) => logged.push(words)
     const http = createHttpClient()
     const client = createExecutionClient(
       { url: `${scheme}://me:SECRET@127.0.0.1:1/SECRET`, timeoutMs: 1_000 },
       {
         ...{ clock: createClock(), random: createRandom(), http, webSocket: createWebSocketClient() },
-        log: { ...silent, debug: tell, info: tell, warn: tell, error: tell },
+        log: { ...silent, debug: record, info: record, warn: record, error: record },
       },
     )
     const stop = new AbortController()
     const ended = client.run(() => {}, stop.signal)
-    await assert.rejects(client.call('eth_chainId', []), (thrown) => said.push(messageOf(thrown)) > 0)
-    while (client.whyLost?.() === undefined) await createClock().sleep(5)
+    await assert.rejects(client.call('eth_chainId', []), (error) => logged.push(messageOf(error)) > 0)
+    while (client.disconnectReason?.() === undefined) await createClock().sleep(5)
     stop.abort()
     await ended
     http.close()
-    const all = JSON.stringify([said, client.whyLost?.()])
+    const all = JSON.stringify([logged, client.disconnectReason?.()])
     assert.match(all, /:\/\/••••@127\.0\.0\.1:1/)
     assert.doesNotMatch(all, /SECRET/)
   }
@@ -221,12 +223,12 @@ test('ExecutionClient sends only allowlisted methods over IPC', async () => {
     { clock: createClock(), random: createRandom(), http: noHttp, webSocket, log: silent },
   )
   const stop = new AbortController()
-  const { promise: connected, resolve: onNews } = Promise.withResolvers<void>()
-  const ended = client.run(() => onNews(), stop.signal)
+  const { promise: connected, resolve: onHead } = Promise.withResolvers<void>()
+  const ended = client.run(() => onHead(), stop.signal)
   await connected
   assert.equal(await client.call('eth_getBalance', []), 1)
   for (const method of ['miner_stop', 'debug_chaindbCompact', 'engine_forkchoiceUpdatedV3'])
-    await assert.rejects(client.ask(method, []), /only allowlisted methods/)
+    await assert.rejects(client.request(method, []), /only allowlisted methods/)
   assert.deepEqual(
     seen.map(({ method }) => method),
     ['eth_subscribe', 'eth_getBalance'],

@@ -8,7 +8,7 @@
  * new head, because heads may have been missed.
  */
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { withoutSecrets } from '#lib/shown-url.ts'
+import { redactUrl } from '#lib/shown-url.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpClient } from '#io/net/http.ts'
@@ -16,12 +16,18 @@ import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
 import * as limits from '#master/client-limits.ts'
-import { type Calls, createCalls, isResponseTooLarge, type RpcOutcome, notificationIn } from './calls.ts'
+import {
+  type CallTracker,
+  createCallTracker,
+  isResponseTooLarge,
+  type RpcOutcome,
+  parseNotification,
+} from './calls.ts'
 import { pollHeads } from './poll-heads.ts'
-import { checkSocketMethod } from './socket-methods.ts'
+import { assertIpcMethod } from './socket-methods.ts'
 
 /** Called when the head may have changed. `announced` is the new head's hash, if the client sent it. */
-type OnNews = (announced?: string) => void
+type OnHead = (announced?: string) => void
 
 export interface ExecutionClient {
   /**
@@ -32,15 +38,15 @@ export interface ExecutionClient {
    */
   call(method: string, params: readonly unknown[]): Promise<unknown>
   /** Like `call`, but returns a JSON-RPC error instead of throwing it, as forwarded calls require. */
-  ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
+  request(method: string, params: readonly unknown[]): Promise<RpcOutcome>
   connected(): boolean
   /** Returns why the last connection ended, or undefined while connected. */
-  whyLost?(): string | undefined
+  disconnectReason?(): string | undefined
   /**
    * Connects and stays connected until the signal is aborted. Calls `onHead` for each new head and each new
    * connection.
    */
-  run(onNews: OnNews, signal: AbortSignal): Promise<void>
+  run(onHead: OnHead, signal: AbortSignal): Promise<void>
 }
 
 export interface ClientOptions {
@@ -51,7 +57,7 @@ export interface ClientOptions {
   readonly timeoutMs: number
 }
 
-export interface ClientCollaborators {
+export interface ExecutionClientDeps {
   readonly clock: Clock
   readonly random: Random
   readonly http: HttpClient
@@ -68,10 +74,10 @@ const HEADS_ADDRESS = /^(wss?:\/\/|ipc:.)/
  *
  * @throws Fault master/client-url if a URL has an unsupported scheme
  */
-export function createExecutionClient(options: ClientOptions, parts: ClientCollaborators): ExecutionClient {
+export function createExecutionClient(options: ClientOptions, deps: ExecutionClientDeps): ExecutionClient {
   const overHttp = /^https?:/.test(options.url)
   const headsUrl = options.headsUrl ?? options.url.replace(/^http/, 'ws')
-  const [shown, shownHeads] = [withoutSecrets(options.url), withoutSecrets(headsUrl)]
+  const [shown, shownHeads] = [redactUrl(options.url), redactUrl(headsUrl)]
   if (!ADDRESS.test(options.url) || !HEADS_ADDRESS.test(headsUrl))
     throw new Fault(
       'master/client-url',
@@ -83,18 +89,18 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
   let oversized: unknown
   /** True while heads are polled and the last poll succeeded. */
   let polled = false
-  const calls = createCalls(options.timeoutMs, parts.clock, async (text, id) => {
-    if (overHttp) calls.receive(await post(parts.http, options, text), id)
+  const calls = createCallTracker(options.timeoutMs, deps.clock, async (text, id) => {
+    if (overHttp) calls.receive(await post(deps.http, options, text), id)
     else if (socket === undefined) throw lost(shown, oversized)
     else socket.send(text)
   })
   const isSocket = options.url.startsWith('ipc:')
-  const ask = async (method: string, params: readonly unknown[]): Promise<RpcOutcome> => {
-    if (isSocket) checkSocketMethod(method)
-    return calls.ask(method, params)
+  const request = async (method: string, params: readonly unknown[]): Promise<RpcOutcome> => {
+    if (isSocket) assertIpcMethod(method)
+    return calls.request(method, params)
   }
   const call = async (method: string, params: readonly unknown[]): Promise<unknown> => {
-    const outcome = await ask(method, params)
+    const outcome = await request(method, params)
     if ('result' in outcome) return outcome.result
     const { code, message } = outcome.error
     throw new Fault('master/client-error', `the execution client rejected ${method}: ${message}`, {
@@ -103,8 +109,8 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
     })
   }
   /** Subscribes to heads over WebSocket or IPC. Runs until the connection ends. */
-  const bySocket = async (onNews: OnNews, signal: AbortSignal): Promise<void> => {
-    const connection = await parts.webSocket
+  const subscribeHeads = async (onHead: OnHead, signal: AbortSignal): Promise<void> => {
+    const connection = await deps.webSocket
       .connect(headsUrl, {
         timeoutMs: limits.CONNECT_TIMEOUT_MS,
         messageBytesMax: limits.RESPONSE_BYTES_MAX,
@@ -114,68 +120,68 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
       if (signal.aborted) return
       socket = connection
       polled = false
-      parts.log.info('connected to the execution client', { client: shownHeads })
-      await listen(connection, overHttp ? headCalls(connection, options, parts) : calls, {
+      deps.log.info('connected to the execution client', { client: shownHeads })
+      await listen(connection, overHttp ? headCalls(connection, options, deps) : calls, {
         url: shownHeads,
-        onNews,
+        onHead,
         signal,
       })
-    } catch (thrown) {
-      if (isResponseTooLarge(thrown)) {
-        oversized = (thrown as Fault).cause
+    } catch (error) {
+      if (isResponseTooLarge(error)) {
+        oversized = (error as Fault).cause
         const fields = { client: shownHeads, limitBytes: limits.RESPONSE_BYTES_MAX }
-        parts.log.warn('execution client response is over the size limit; reconnecting', fields)
+        deps.log.warn('execution client response is over the size limit; reconnecting', fields)
       }
-      throw thrown
+      throw error
     } finally {
       socket = undefined
-      if (!overHttp) calls.loseAll(lost(shown, oversized))
+      if (!overHttp) calls.failAll(lost(shown, oversized))
       connection.close()
     }
   }
-  let dialAgainMs = Number.NEGATIVE_INFINITY
+  let redialAtMs = Number.NEGATIVE_INFINITY
   /** Subscribes to heads if possible. Otherwise polls, and retries the WebSocket periodically. */
-  const bySocketOrPoll = async (onNews: OnNews, signal: AbortSignal): Promise<void> => {
-    const refusal =
-      parts.clock.nowMs() < dialAgainMs
+  const subscribeOrPoll = async (onHead: OnHead, signal: AbortSignal): Promise<void> => {
+    const subscribeError =
+      deps.clock.nowMs() < redialAtMs
         ? undefined
-        : await refusalOf((onHeads) => bySocket(onHeads, signal), onNews)
-    let answered = false
+        : await trySubscribe((onHeads) => subscribeHeads(onHeads, signal), onHead)
+    let hasResponded = false
     const onAnswer = (): void => {
-      if (refusal !== undefined && !answered) {
-        dialAgainMs = parts.clock.nowMs() + limits.DIAL_AGAIN_MS
+      if (subscribeError !== undefined && !hasResponded) {
+        redialAtMs = deps.clock.nowMs() + limits.DIAL_AGAIN_MS
         if (!polled)
-          parts.log.info('execution client has no WebSocket subscription; polling for heads', {
+          deps.log.info('execution client has no WebSocket subscription; polling for heads', {
             client: shown,
-            reason: refusal,
+            reason: subscribeError,
           })
       }
-      answered = true
+      hasResponded = true
       polled = true
     }
     try {
-      const goOn = (): boolean => parts.clock.nowMs() < dialAgainMs
-      await pollHeads({ call, onAnswer, onNews, goOn }, parts.clock, signal)
-    } catch (thrown) {
+      const goOn = (): boolean => deps.clock.nowMs() < redialAtMs
+      await pollHeads({ call, onResponse: onAnswer, onHead, shouldContinue: goOn }, deps.clock, signal)
+    } catch (error) {
       polled = false
-      throw thrown
+      throw error
     }
   }
   const connected = (): boolean => socket !== undefined || polled
-  let whyLost: string | undefined
+  let disconnectReason: string | undefined
   const onLost = (why: string): void => {
-    whyLost = why
-    parts.log.debug('no connection to the execution client', { client: shownHeads, reason: why })
+    disconnectReason = why
+    deps.log.debug('no connection to the execution client', { client: shownHeads, reason: why })
   }
   return {
-    ask,
+    request,
     call,
     connected,
-    whyLost: () => (connected() ? undefined : whyLost),
-    run: (onNews, signal) =>
+    disconnectReason: () => (connected() ? undefined : disconnectReason),
+    run: (onHead, signal) =>
       overHttp && options.headsUrl === undefined
-        ? keepConnected(() => bySocketOrPoll(onNews, signal), onLost, parts, signal)
-        : keepConnected(() => bySocket(onNews, signal), onLost, parts, signal),
+        ? keepConnected(() => subscribeOrPoll(onHead, signal), onLost, deps, signal)
+        : keepConnected(() => subscribeHeads(onHead, signal), onLost, deps, signal),
   }
 }
 
@@ -186,25 +192,28 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
  */
 async function listen(
   connection: WebSocketConnection,
-  calls: Calls,
-  { url, onNews, signal }: { readonly url: string; readonly onNews: OnNews; readonly signal: AbortSignal },
+  calls: CallTracker,
+  { url, onHead, signal }: { readonly url: string; readonly onHead: OnHead; readonly signal: AbortSignal },
 ): Promise<void> {
   const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   connection.onLost((cause) => fail(lost(url, cause)))
   connection.onMessage((text) => {
-    const notification = notificationIn(text)
+    const notification = parseNotification(text)
     if (notification === undefined) return calls.receive(text)
     const hash = (notification.result as { readonly hash?: unknown } | null | undefined)?.hash
-    onNews(typeof hash === 'string' ? hash : undefined)
+    onHead(typeof hash === 'string' ? hash : undefined)
   })
-  const subscribed = await orAborted(Promise.race([ended, calls.ask('eth_subscribe', ['newHeads'])]), signal)
+  const subscribed = await orAborted(
+    Promise.race([ended, calls.request('eth_subscribe', ['newHeads'])]),
+    signal,
+  )
   if (subscribed !== undefined && 'error' in subscribed)
     throw new Fault(
       'master/no-heads',
       `cannot subscribe to newHeads at ${url}: ${subscribed.error.message}`,
       {},
     )
-  onNews()
+  onHead()
   await orAborted(ended, signal)
 }
 
@@ -214,20 +223,20 @@ async function listen(
  *
  * @throws the error that ended a connection which had delivered heads
  */
-async function refusalOf(
-  connect: (onNews: OnNews) => Promise<void>,
-  onNews: OnNews,
+async function trySubscribe(
+  connect: (onHead: OnHead) => Promise<void>,
+  onHead: OnHead,
 ): Promise<string | undefined> {
-  let gaveHeads = false
+  let hasDeliveredHeads = false
   try {
     await connect((announced) => {
-      gaveHeads = true
-      onNews(announced)
+      hasDeliveredHeads = true
+      onHead(announced)
     })
     return undefined
-  } catch (thrown) {
-    if (gaveHeads || faultCode(thrown) === undefined) throw thrown
-    return messageOf(thrown)
+  } catch (error) {
+    if (hasDeliveredHeads || faultCode(error) === undefined) throw error
+    return messageOf(error)
   }
 }
 
@@ -238,7 +247,7 @@ async function refusalOf(
 export async function keepConnected(
   connect: () => Promise<void>,
   onLost: (why: string) => void,
-  { clock, random }: Pick<ClientCollaborators, 'clock' | 'random'>,
+  { clock, random }: Pick<ExecutionClientDeps, 'clock' | 'random'>,
   signal: AbortSignal,
 ): Promise<void> {
   let pauseMs = limits.RECONNECT_MS_MIN
@@ -246,10 +255,10 @@ export async function keepConnected(
     const startedMs = clock.nowMs()
     try {
       await connect()
-    } catch (thrown) {
+    } catch (error) {
       if (signal.aborted) return
-      if (faultCode(thrown) === undefined) throw thrown
-      onLost(messageOf(thrown))
+      if (faultCode(error) === undefined) throw error
+      onLost(messageOf(error))
     }
     if (clock.nowMs() - startedMs > limits.RECONNECT_MS_MAX) pauseMs = limits.RECONNECT_MS_MIN
     await clock.sleep(pauseMs * (0.75 + random.unit() / 2), signal).catch(() => {})
@@ -261,9 +270,9 @@ export async function keepConnected(
 function headCalls(
   connection: WebSocketConnection,
   options: ClientOptions,
-  parts: ClientCollaborators,
-): Calls {
-  return createCalls(options.timeoutMs, parts.clock, async (text) => connection.send(text))
+  deps: ExecutionClientDeps,
+): CallTracker {
+  return createCallTracker(options.timeoutMs, deps.clock, async (text) => connection.send(text))
 }
 
 async function post(http: HttpClient, options: ClientOptions, text: string): Promise<string> {
@@ -277,7 +286,7 @@ async function post(http: HttpClient, options: ClientOptions, text: string): Pro
   const body = new TextDecoder().decode(response.body)
   // A proxy's error page says nothing about a block. Do not quote it: it may echo an API key from the URL.
   if (response.status !== 200 && !body.includes('"jsonrpc"'))
-    throw lost(withoutSecrets(options.url), `HTTP status ${response.status}`)
+    throw lost(redactUrl(options.url), `HTTP status ${response.status}`)
   return body
 }
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { toGethDialect } from './dialect.ts'
+import { toGethError } from './dialect.ts'
 
 /** Errors from anvil 1.7.1, each with geth 1.17's error for the same request. */
 const cases: readonly [number, string, number, string][] = [
@@ -30,12 +30,12 @@ const cases: readonly [number, string, number, string][] = [
 ]
 for (const [code, message, gethCode, gethMessage] of cases)
   test(`toGethError translates "${message}"`, () => {
-    assert.deepEqual(toGethDialect('eth_test', { code, message }), { code: gethCode, message: gethMessage })
+    assert.deepEqual(toGethError('eth_test', { code, message }), { code: gethCode, message: gethMessage })
   })
 
 test('toGethError passes revert data and unknown errors through unchanged', () => {
   const reverted = { code: 3, message: 'execution reverted', data: '0x1234' }
-  assert.deepEqual(toGethDialect('eth_call', reverted), reverted)
+  assert.deepEqual(toGethError('eth_call', reverted), reverted)
   const odd = { code: -39999, message: 'Something Else' }
-  assert.deepEqual(toGethDialect('eth_call', odd), odd)
+  assert.deepEqual(toGethError('eth_call', odd), odd)
 })

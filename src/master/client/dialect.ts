@@ -49,7 +49,7 @@ const UNKNOWN_TO_ANVIL = /did not match any variant of untagged enum EthRpcCall/
  * Returns the error that geth would have sent. `data` is unchanged, because revert data is the same in all
  * clients.
  */
-export function toGethDialect(method: string, error: RpcError): RpcError {
+export function toGethError(method: string, error: RpcError): RpcError {
   if (error.code === -32601 || UNKNOWN_TO_ANVIL.test(error.message)) return methodNotFound(method)
   const rewrite = REWRITES.find(({ from }) => from.test(error.message))
   if (rewrite === undefined) return error

@@ -2,7 +2,7 @@
  * Engine API client: JSON-RPC over HTTP to an execution client's authenticated port, with a fresh JWT for
  * each call (execution-apis, engine/authentication: HS256, `iat`).
  */
-import { goText } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/go-text.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpClient } from '#io/net/http.ts'
@@ -15,7 +15,7 @@ export interface EngineClient {
    *
    * @throws Fault net/unreachable, net/timeout, net/response-too-large, master/client-bad-response
    */
-  ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
+  request(method: string, params: readonly unknown[]): Promise<RpcOutcome>
 }
 
 /**
@@ -34,7 +34,7 @@ export function createEngineClient(
 ): EngineClient {
   let lastId = 0
   return {
-    async ask(method, params) {
+    async request(method, params) {
       const token = options.token(Math.floor(clock.wallMs() / 1_000))
       const response = await http.request(options.url, {
         method: 'POST',
@@ -43,7 +43,7 @@ export function createEngineClient(
         timeoutMs: options.timeoutMs,
         responseBytesMax: RESPONSE_BYTES_MAX,
       })
-      const text = goText(response.body)
+      const text = decodeUtf8Lossy(response.body)
       if (response.status !== 200)
         return {
           error: { code: -response.status, message: `HTTP ${response.status}: ${text.slice(0, 200)}` },

@@ -32,14 +32,14 @@ export async function fetchProofs(
   blockHash: BlockHash,
 ): Promise<FetchedProofs> {
   const calls = [...keys].flatMap(([address, slots]) =>
-    inPieces([...slots], SLOTS_MAX).map((piece) => [address, piece, { blockHash }] as const),
+    toChunks([...slots], SLOTS_MAX).map((chunk) => [address, chunk, { blockHash }] as const),
   )
   // Proofs share the nodes near the root. Keeping them as hex makes deduplication cheap.
   const nodes = new Set<string>()
   const codeHashes = new Map<Hex, Hex>()
-  await inTurns(calls, async (params) => {
+  await mapInBatches(calls, async (params) => {
     const proof = await client.call('eth_getProof', params)
-    decoded(params[0], () => {
+    decodeState(params[0], () => {
       const json = jsonObject(proof, 'a proof')
       const storage = jsonList(json['storageProof'] ?? [], 'storageProof')
       const lists = [
@@ -50,7 +50,10 @@ export async function fetchProofs(
       codeHashes.set(params[0], jsonHash(json['codeHash'], 'codeHash') as Hex)
     })
   })
-  return { nodes: decoded(blockHash, () => [...nodes].map((node) => jsonBytes(node, 'proof'))), codeHashes }
+  return {
+    nodes: decodeState(blockHash, () => [...nodes].map((node) => jsonBytes(node, 'proof'))),
+    codeHashes,
+  }
 }
 
 /**
@@ -63,26 +66,26 @@ export async function fetchCodes(
   addresses: readonly Hex[],
   blockHash: BlockHash,
 ): Promise<readonly Uint8Array[]> {
-  return inTurns(addresses, async (address) => {
+  return mapInBatches(addresses, async (address) => {
     const code = await client.call('eth_getCode', [address, { blockHash }])
-    return decoded(address, () => jsonBytes(code, 'code'))
+    return decodeState(address, () => jsonBytes(code, 'code'))
   })
 }
 
 /** Maps `items` through `send` in batches of limited concurrency, preserving their order. */
-export async function inTurns<T, R>(asked: readonly T[], ask: (one: T) => Promise<R>): Promise<R[]> {
-  const answers: R[] = []
-  for (const piece of inPieces(asked, CALLS_MAX)) answers.push(...(await Promise.all(piece.map(ask))))
-  return answers
+export async function mapInBatches<T, R>(items: readonly T[], send: (one: T) => Promise<R>): Promise<R[]> {
+  const results: R[] = []
+  for (const chunk of toChunks(items, CALLS_MAX)) results.push(...(await Promise.all(chunk.map(send))))
+  return results
 }
 
 /** Splits a list into chunks of at most `max` items. An empty list yields one empty chunk. */
-function inPieces<T>(all: readonly T[], max: number): readonly (readonly T[])[] {
+function toChunks<T>(all: readonly T[], max: number): readonly (readonly T[])[] {
   const count = Math.max(1, Math.ceil(all.length / max))
   return Array.from({ length: count }, (_, i) => all.slice(i * max, (i + 1) * max))
 }
 
-export function decoded<T>(what: string, decode: () => T): T {
+export function decodeState<T>(what: string, decode: () => T): T {
   try {
     return decode()
   } catch (cause) {

@@ -17,11 +17,11 @@ export type WitnessOutcome = { readonly witness: Witness } | { readonly error: R
  * @throws Fault master/client-bad-response, and the errors of ExecutionClient.request
  */
 export async function fetchWitness(client: ExecutionClient, hash: BlockHash): Promise<WitnessOutcome> {
-  const outcome = await client.ask('debug_executionWitness', [hash]).catch((thrown) => {
+  const outcome = await client.request('debug_executionWitness', [hash]).catch((error) => {
     // This includes the other witnesses on a WebSocket that an oversized one has closed. Retrying them together
     // would close it again, so they all fall back to proofs.
-    if (!isResponseTooLarge(thrown)) throw thrown
-    return { error: { code: CODE.tooLarge, message: messageOf(thrown) } }
+    if (!isResponseTooLarge(error)) throw error
+    return { error: { code: CODE.tooLarge, message: messageOf(error) } }
   })
   if ('error' in outcome) return outcome
   try {

@@ -3,7 +3,7 @@
  * for one number may come from different branches. Responses are only decoded here. The header must hash to
  * the requested hash, and the executor verifies everything else against the header.
  */
-import { blockFromJson, headerOf, needsRawBlock } from '#chain/block/block-json.ts'
+import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -31,7 +31,7 @@ export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Prom
 /** Fetches only a block's header, for following parent hashes. */
 export async function fetchHeader(client: ExecutionClient, hash: BlockHash): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, false])
-  return json === null ? undefined : decode(hash, () => headerOf(json, hash))
+  return json === null ? undefined : decode(hash, () => checkedHeaderFromJson(json, hash))
 }
 
 /**
@@ -39,10 +39,10 @@ export async function fetchHeader(client: ExecutionClient, hash: BlockHash): Pro
  * `finalized` before the first finality or on a dev chain.
  */
 export async function fetchRef(client: ExecutionClient, tag: string | number): Promise<BlockRef | undefined> {
-  const place = typeof tag === 'number' ? `0x${tag.toString(16)}` : tag
-  const outcome = await client.ask('eth_getBlockByNumber', [place, false])
+  const selector = typeof tag === 'number' ? `0x${tag.toString(16)}` : tag
+  const outcome = await client.request('eth_getBlockByNumber', [selector, false])
   if ('error' in outcome || outcome.result === null) return undefined
-  return decode(place, () => refIn(jsonObject(outcome.result, 'block')))
+  return decode(selector, () => refIn(jsonObject(outcome.result, 'block')))
 }
 
 function refIn(json: ReturnType<typeof jsonObject>): BlockRef {
@@ -57,10 +57,10 @@ export async function fetchHead(
   client: ExecutionClient,
   number?: number,
 ): Promise<(BlockRef & { readonly timestamp: number }) | undefined> {
-  const place = number === undefined ? 'latest' : `0x${number.toString(16)}`
-  const outcome = await client.ask('eth_getBlockByNumber', [place, false])
+  const selector = number === undefined ? 'latest' : `0x${number.toString(16)}`
+  const outcome = await client.request('eth_getBlockByNumber', [selector, false])
   if ('error' in outcome || outcome.result === null) return undefined
-  return decode(place, () => {
+  return decode(selector, () => {
     const json = jsonObject(outcome.result, 'block')
     return { ...refIn(json), timestamp: jsonNumber(json['timestamp'], 'timestamp') }
   })
@@ -83,11 +83,11 @@ export async function fetchGenesisHeader(client: ExecutionClient): Promise<Heade
   try {
     const header = await fetchHeaderAt(client, 0)
     if (header !== undefined) return header
-  } catch (thrown) {
-    if (faultCode(thrown) !== 'master/client-error') throw thrown
-    reason = messageOf(thrown)
+  } catch (error) {
+    if (faultCode(error) !== 'master/client-error') throw error
+    reason = messageOf(error)
   }
-  const outcome = await client.ask('eth_getHeaderByNumber', ['0x0'])
+  const outcome = await client.request('eth_getHeaderByNumber', ['0x0'])
   if ('error' in outcome || outcome.result === null)
     throw new Fault('master/client-error', `the execution client has no block 0: ${reason}`)
   return decode('0', () => headerFromJson(outcome.result))

@@ -18,11 +18,11 @@ const HEAD_POLL_MS_FIRST = 100
 export interface HeadPoll {
   readonly call: (method: string, params: readonly unknown[]) => Promise<unknown>
   /** Called after each response. */
-  readonly onAnswer: () => void
+  readonly onResponse: () => void
   /** Called for the first block number and whenever it changes. */
-  readonly onNews: () => void
+  readonly onHead: () => void
   /** Checked after each response. Polling stops when it returns false. */
-  readonly goOn: () => boolean
+  readonly shouldContinue: () => boolean
 }
 
 /**
@@ -31,7 +31,7 @@ export interface HeadPoll {
  * @throws Fault master/client-bad-response, and the errors of `call`
  */
 export async function pollHeads(
-  { call, onAnswer, onNews, goOn }: HeadPoll,
+  { call, onResponse, onHead, shouldContinue }: HeadPoll,
   clock: Clock,
   signal: AbortSignal,
 ): Promise<void> {
@@ -39,13 +39,13 @@ export async function pollHeads(
   let last: number | undefined
   while (!signal.aborted) {
     const number = blockNumber(await call('eth_blockNumber', []))
-    onAnswer()
+    onResponse()
     if (number !== last) {
-      blockTime.headArrived(clock.nowMs(), { number })
+      blockTime.recordHead(clock.nowMs(), { number })
       last = number
-      onNews()
+      onHead()
     }
-    if (!goOn()) return
+    if (!shouldContinue()) return
     await clock.sleep(pauseMs(blockTime.ms()), signal)
   }
 }

@@ -6,7 +6,7 @@
 import { assert } from '#lib/assert.ts'
 import { methodOf } from '#rpc/method-table.ts'
 
-const OWN: ReadonlySet<string> = new Set([
+const MASTER_METHODS: ReadonlySet<string> = new Set([
   'web3_clientVersion',
   'eth_chainId',
   'net_version',
@@ -30,9 +30,9 @@ const OWN: ReadonlySet<string> = new Set([
 ])
 
 /** Asserts that `method` is allowlisted here or marked as forwarded in the method table. */
-export function checkSocketMethod(method: string): void {
+export function assertIpcMethod(method: string): void {
   assert(
-    OWN.has(method) || methodOf(method)?.forwarded === true,
+    MASTER_METHODS.has(method) || methodOf(method)?.forwarded === true,
     'a master calls only allowlisted methods over IPC',
   )
 }

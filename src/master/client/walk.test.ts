@@ -8,12 +8,12 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { AnnouncedHeads } from '#master/announced-heads.ts'
-import type { Executed, ExecutorDoor, ToExecute } from '#master/execute/messages.ts'
+import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { headerJson } from '#rpc/encode/encode.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import type { ExecutionClient } from './client.ts'
-import { createWalk } from './walk.ts'
+import { createChainWalker } from './walk.ts'
 
 const refAt = (number: number): BlockRef => ({
   number,
@@ -25,8 +25,8 @@ test('ChainWalker waits for a crashed client whose head fell below the retained 
   const executor = {
     request: async (_: 'hashAt', { number }: { number: number }) =>
       number < 500 ? undefined : refAt(number).hash,
-  } as unknown as ExecutorDoor
-  const walk = createWalk(refAt(790), {
+  } as unknown as ExecutorClient
+  const walk = createChainWalker(refAt(790), {
     clock: createVirtualClock(),
     client: { call: () => assert.fail('no branch is followed') } as unknown as ExecutionClient,
     executor,
@@ -46,10 +46,10 @@ test('ChainWalker waits for a crashed client whose head fell below the retained 
 test('ChainWalker logs a missing parent block once', async () => {
   const missing: unknown[] = []
   const nothing = () => assert.fail('nothing is executed or named')
-  const walk = createWalk(refAt(7), {
+  const walk = createChainWalker(refAt(7), {
     clock: createVirtualClock(),
     client: { call: async () => null } as unknown as ExecutionClient,
-    executor: { ask: nothing, close: nothing },
+    executor: { request: nothing, close: nothing },
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing },
     log: { ...silent, warn: (_, facts) => void missing.push(facts?.['missing']) },
     metrics: createMasterMetrics(createMeterRegistry()),
@@ -66,12 +66,12 @@ test('ChainWalker reports a foreign chain when a branch from below the retained 
   const nothing = () => assert.fail('nothing is executed or named')
   const other = (number: unknown) => ({ number, hash: refAt(1e6 + Number(number)).hash })
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 500 ? undefined : refAt(number).hash)
-  const walk = createWalk(refAt(502), {
+  const walk = createChainWalker(refAt(502), {
     clock: createVirtualClock(),
     client: {
       request: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
     } as unknown as ExecutionClient,
-    executor: { request: hashAt } as unknown as ExecutorDoor,
+    executor: { request: hashAt } as unknown as ExecutorClient,
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
     metrics: createMasterMetrics(createMeterRegistry()),
   })
@@ -87,10 +87,10 @@ test('ChainWalker rejects a nearby head whose branch forks below the retained ch
   const call = async (_: string, [hash]: unknown[]) =>
     headers.map(headerJson).find((one) => one['hash'] === hash)
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 4 ? undefined : refAt(number).hash)
-  const walk = createWalk(refAt(4), {
+  const walk = createChainWalker(refAt(4), {
     clock: createVirtualClock(),
     client: { call } as unknown as ExecutionClient,
-    executor: { request: hashAt } as unknown as ExecutorDoor,
+    executor: { request: hashAt } as unknown as ExecutorClient,
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
     metrics: createMasterMetrics(createMeterRegistry()),
   })
@@ -103,12 +103,12 @@ test('ChainWalker rejects a nearby head whose branch forks below the retained ch
 test('ChainWalker does not mistake temporary errors of a client that is far ahead for a foreign chain', async () => {
   const nothing = () => assert.fail('nothing is executed or named')
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => refAt(number).hash
-  const walk = createWalk(refAt(502), {
+  const walk = createChainWalker(refAt(502), {
     clock: createVirtualClock(),
     client: {
       request: async () => ({ error: { code: -32005, message: 'rate limit' } }),
     } as unknown as ExecutionClient,
-    executor: { request: hashAt } as unknown as ExecutorDoor,
+    executor: { request: hashAt } as unknown as ExecutorClient,
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
     metrics: createMasterMetrics(createMeterRegistry()),
   })
@@ -125,14 +125,14 @@ test('ChainWalker publishes announced heads on the way, but none below the old h
   const announced = new AnnouncedHeads()
   for (const { number, hash } of headers) if (number !== 5) announced.add(hash)
   const named: number[] = []
-  const walk = createWalk(refAt(3), {
+  const walk = createChainWalker(refAt(3), {
     clock: createVirtualClock(),
     client: {
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
     } as unknown as ExecutionClient,
-    executor: { request: ask } as unknown as ExecutorDoor,
-    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ToExecute,
-    execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
+    executor: { request: ask } as unknown as ExecutorClient,
+    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ExecutionInput,
+    execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as ExecutionResult,
     async onFrame({ block }, role) {
       own.set(block.number, block.hash)
       if (role === 'head') named.push(block.number)
@@ -156,16 +156,16 @@ test('ChainWalker retries a rejected block after a delay, not for each new head'
   const own = new Map([[first.number, first.hash]])
   const outcomes: unknown[] = [{ refusal: {} }, 'gap']
   let executions = 0
-  const walk = createWalk(first, {
+  const walk = createChainWalker(first, {
     client: {
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
     } as unknown as ExecutionClient,
     executor: {
       request: async (_: string, { number }: BlockRef) => own.get(number),
-    } as unknown as ExecutorDoor,
-    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ToExecute,
+    } as unknown as ExecutorClient,
+    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ExecutionInput,
     execute: async ({ block }) =>
-      (outcomes[executions++] ?? { frame: { block: refOf(block.header) } }) as Executed,
+      (outcomes[executions++] ?? { frame: { block: refOf(block.header) } }) as ExecutionResult,
     onFrame: async ({ block }) => void own.set(block.number, block.hash),
     onHead: () => assert.fail('every head has a new frame'),
     ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
@@ -198,14 +198,14 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
       return first
     }
     let takings = 0
-    const walk = createWalk(first, {
+    const walk = createChainWalker(first, {
       client: {
         call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
       } as unknown as ExecutionClient,
-      executor: { request: ask } as unknown as ExecutorDoor,
+      executor: { request: ask } as unknown as ExecutorClient,
       fetch: async (hash) =>
-        hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ToExecute),
-      execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
+        hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ExecutionInput),
+      execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as ExecutionResult,
       async fromFeed(_, upTo) {
         assert.equal(upTo, fourth.number - 1, 'the head must be executed here')
         assert.equal(++takings, 1)

@@ -10,10 +10,15 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import { type Logger, logTrouble } from '#io/logger.ts'
+import { type Logger, createProblemLog } from '#io/logger.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchHeader, fetchRef } from './fetch.ts'
-import type { EncodedFrame, Executed, ExecutorDoor, ToExecute } from '#master/execute/messages.ts'
+import type {
+  EncodedFrame,
+  ExecutionResult,
+  ExecutorClient,
+  ExecutionInput,
+} from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from '#master/limits.ts'
 
@@ -26,11 +31,11 @@ const WINDOW_BLOCKS = 128
 /** The longest branch that is followed by parent hashes. It exceeds the depth that can be undone. */
 const WALK_BLOCKS_MAX = masterLimits.reorgDepthMax.value
 /** Full blocks that are prefetched while one executes. */
-const AHEAD_BLOCKS_MAX = 8
+const PREFETCH_BLOCKS_MAX = 8
 /** When further behind than this, or at a gap, blocks are applied from the feed as far as it has them. */
 const FROM_FEED_BLOCKS = 32
 /** A head event is published at least this often while a long branch is executed. */
-const NAMED_EVERY_BLOCKS = 32
+const HEAD_EVENT_EVERY_BLOCKS = 32
 /** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
 const REJECTED_BLOCKS_MAX = 64
 /**
@@ -46,17 +51,17 @@ const REJECTED_RETRY_MS = 30_000
  * - `gap`: the client no longer has the parent state of the next block.
  * - `held`: the next block is above the ceiling.
  */
-export type Advance = 'reached' | 'left' | 'refused' | 'gap' | 'held'
+export type AdvanceResult = 'reached' | 'left' | 'refused' | 'gap' | 'held'
 
-export interface WalkCollaborators {
+export interface ChainWalkerDeps {
   readonly client: ExecutionClient
-  readonly executor: ExecutorDoor
+  readonly executor: ExecutorClient
   /**
    * Fetches a block with everything needed to execute it. Resolves with undefined if the client does not have
    * it.
    */
-  readonly fetch: (hash: BlockHash) => Promise<ToExecute | 'gap' | undefined>
-  readonly execute: (fetched: ToExecute) => Promise<Executed | 'gap'>
+  readonly fetch: (hash: BlockHash) => Promise<ExecutionInput | 'gap' | undefined>
+  readonly execute: (fetched: ExecutionInput) => Promise<ExecutionResult | 'gap'>
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
@@ -66,7 +71,7 @@ export interface WalkCollaborators {
    */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
   /** Heads that the client announced while this master was busy. */
-  readonly announced?: { take(hash: BlockHash): boolean }
+  readonly announced?: { consume(hash: BlockHash): boolean }
   /** Returns the highest block number that may be executed now. */
   readonly ceiling?: () => number
   /** Applies blocks from the feed on top of the local head, up to `upTo`, and returns the new local head. */
@@ -78,33 +83,35 @@ export interface WalkCollaborators {
   readonly onHead: (head: BlockRef) => Promise<void>
 }
 
-export interface Walk {
+export interface ChainWalker {
   head(): BlockRef
   /**
    * Advances the local chain to `target`.
    *
    * @throws Fault master/foreign-chain, replica/reorg-too-deep, and the errors of ExecutionClient.call
    */
-  advance(target: BlockRef, signal: AbortSignal): Promise<Advance>
+  advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult>
   /** Resets the local head after the executor was reopened at this block. */
   restart(at: BlockRef): void
 }
 
-export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
-  const { client, executor, clock, log, metrics, ceiling = () => Number.POSITIVE_INFINITY } = parts
-  const orphaned = logTrouble(log, {
-    says: 'execution client is missing a block between its head and the local chain; retrying at the next poll',
-    over: "execution client's head connects to the local chain again",
+export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): ChainWalker {
+  const { client, executor, clock, log, metrics, ceiling = () => Number.POSITIVE_INFINITY } = deps
+  const missingBlock = createProblemLog(log, {
+    message:
+      'execution client is missing a block between its head and the local chain; retrying at the next poll',
+    resolved: "execution client's head connects to the local chain again",
   })
-  const astray = logTrouble(log, {
-    says: "execution client's branch forks below the oldest block that this master can undo; waiting for another head",
-    over: 'execution client is back on a branch that this master can follow',
+  const deepFork = createProblemLog(log, {
+    message:
+      "execution client's branch forks below the oldest block that this master can undo; waiting for another head",
+    resolved: 'execution client is back on a branch that this master can follow',
   })
   /** The time at which each rejected block may be retried. */
-  const refused = new Map<BlockHash, number>()
+  const rejected = new Map<BlockHash, number>()
   let own = start
   /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
-  let unnamed = 0
+  let blocksSinceHead = 0
   /** Since when the client has failed to serve what the child of `above` needs. */
   let failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
@@ -112,51 +119,55 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
    * Returns whether a block is below the retained chain. A crashed client may rewind thousands of blocks
    * before it catches up again, and a stateless executor does not remember that many.
    */
-  const isForgotten = async ({ number }: BlockRef): Promise<boolean> =>
-    number <= own.number && (await executor.ask('hashAt', { number })) === undefined
+  const isBelowRetained = async ({ number }: BlockRef): Promise<boolean> =>
+    number <= own.number && (await executor.request('hashAt', { number })) === undefined
 
-  const isOwn = async (ref: BlockRef): Promise<boolean> =>
-    ref.number <= own.number && (await executor.ask('hashAt', { number: ref.number })) === ref.hash
+  const isLocal = async (ref: BlockRef): Promise<boolean> =>
+    ref.number <= own.number && (await executor.request('hashAt', { number: ref.number })) === ref.hash
 
   /**
    * Follows parent hashes from `target`. Returns the common ancestor and the hashes above it, oldest first.
    */
-  const byParents = async (target: BlockRef): Promise<Found> => {
+  const byParents = async (target: BlockRef): Promise<BranchSearchResult> => {
     const hashes: BlockHash[] = []
     let cursor = target
-    while (!(await isOwn(cursor))) {
+    while (!(await isLocal(cursor))) {
       // A restarted client may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
-      if (await isForgotten(cursor)) {
-        astray.met({ head: describeBlock(target), own: describeBlock(own) })
+      if (await isBelowRetained(cursor)) {
+        deepFork.report({ head: describeBlock(target), own: describeBlock(own) })
         return 'refused'
       }
       if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       const header = await fetchHeader(client, cursor.hash)
       if (header === undefined) {
-        orphaned.met({ head: describeBlock(target), missing: describeBlock(cursor), own: describeBlock(own) })
+        missingBlock.report({
+          head: describeBlock(target),
+          missing: describeBlock(cursor),
+          own: describeBlock(own),
+        })
         return 'left'
       }
       hashes.push(cursor.hash)
       cursor = { number: header.number - 1, hash: header.parentHash }
     }
-    orphaned.over()
+    missingBlock.resolved()
     return { ancestor: cursor, hashes: hashes.reverse() }
   }
 
-  const byNumbers = async (target: BlockRef): Promise<Found> => {
+  const byNumbers = async (target: BlockRef): Promise<BranchSearchResult> => {
     let ancestor = own.number
     for (;;) {
       const theirs = await fetchRef(client, ancestor)
       // An error or a missing block is no evidence of another branch.
       if (theirs === undefined) {
-        orphaned.met({ head: describeBlock(target), missing: ancestor, own: describeBlock(own) })
+        missingBlock.report({ head: describeBlock(target), missing: ancestor, own: describeBlock(own) })
         return 'left'
       }
-      if (await isOwn(theirs)) break
+      if (await isLocal(theirs)) break
       if (ancestor === 0 || own.number - ancestor >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       ancestor--
     }
-    const hash = await executor.ask('hashAt', { number: ancestor })
+    const hash = await executor.request('hashAt', { number: ancestor })
     const numbers = Array.from({ length: WINDOW_BLOCKS }, (_, i) => ancestor + 1 + i)
     const refs = await Promise.all(numbers.map((number) => fetchRef(client, number)))
     const hashes = refs.flatMap((ref) => ref?.hash ?? [])
@@ -171,45 +182,45 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
       ancestor: describeBlock(ancestor),
     })
     metrics.reorgs.add(1)
-    own = await executor.ask('undoTo', { number: ancestor.number })
+    own = await executor.request('undoTo', { number: ancestor.number })
   }
 
-  const refuse = (hash: BlockHash): 'refused' => {
-    if (refused.size >= REJECTED_BLOCKS_MAX) refused.clear()
-    refused.set(hash, clock.nowMs() + REJECTED_RETRY_MS)
+  const reject = (hash: BlockHash): 'refused' => {
+    if (rejected.size >= REJECTED_BLOCKS_MAX) rejected.clear()
+    rejected.set(hash, clock.nowMs() + REJECTED_RETRY_MS)
     return 'refused'
   }
 
   /**
    * A rejected block is never skipped as a gap. Only an operator may decide that, by restarting the master.
    */
-  const executeUnlessRefused = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
-    const doubted = branch.hashes.find((hash) => refused.has(hash))
-    if (doubted === undefined) return execute(branch, signal)
-    if (clock.nowMs() < (refused.get(doubted) as number)) return 'refused'
+  const executeUnlessRejected = async (branch: Branch, signal: AbortSignal): Promise<AdvanceResult> => {
+    const suspect = branch.hashes.find((hash) => rejected.has(hash))
+    if (suspect === undefined) return execute(branch, signal)
+    if (clock.nowMs() < (rejected.get(suspect) as number)) return 'refused'
     const outcome = await execute(branch, signal)
-    return outcome === 'gap' && refused.has(doubted) ? refuse(doubted) : outcome
+    return outcome === 'gap' && rejected.has(suspect) ? reject(suspect) : outcome
   }
 
-  const execute = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
+  const execute = async (branch: Branch, signal: AbortSignal): Promise<AdvanceResult> => {
     const before = own.number
     await undoTo(branch.ancestor)
     const last = branch.hashes.at(-1)
-    for await (const fetched of fetchAhead(parts.fetch, branch.hashes)) {
+    for await (const fetched of fetchAhead(deps.fetch, branch.hashes)) {
       signal.throwIfAborted()
       if (own.number >= ceiling()) return 'held'
       if (fetched === 'gap') return 'gap'
       if (fetched?.block.header.parentHash !== own.hash) return 'left'
-      const outcome = await parts.execute(fetched)
+      const outcome = await deps.execute(fetched)
       if (outcome === 'gap') return 'gap'
-      if ('refusal' in outcome) return refuse(fetched.block.header.hash)
+      if ('refusal' in outcome) return reject(fetched.block.header.hash)
       own = outcome.frame.block
-      refused.delete(own.hash)
+      rejected.delete(own.hash)
       // A partly applied reorg must not lower the head.
-      const wasHead = parts.announced?.take(own.hash) === true && own.number >= before
-      const isNamed = ++unnamed === NAMED_EVERY_BLOCKS || own.hash === last || wasHead
-      if (isNamed) unnamed = 0
-      await parts.onFrame(outcome.frame, isNamed ? 'head' : 'passed')
+      const wasHead = deps.announced?.consume(own.hash) === true && own.number >= before
+      const isHead = ++blocksSinceHead === HEAD_EVENT_EVERY_BLOCKS || own.hash === last || wasHead
+      if (isHead) blocksSinceHead = 0
+      await deps.onFrame(outcome.frame, isHead ? 'head' : 'passed')
     }
     return 'reached'
   }
@@ -218,21 +229,21 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
    * Executes a branch. If it fails partway, its valid blocks still get a head event so that replicas apply
    * them.
    */
-  const executeGood = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
-    const nameOwn = async (): Promise<void> => {
-      if (unnamed === 0) return
-      unnamed = 0
-      await parts.onHead(own)
+  const executeValidPrefix = async (branch: Branch, signal: AbortSignal): Promise<AdvanceResult> => {
+    const publishLocalHead = async (): Promise<void> => {
+      if (blocksSinceHead === 0) return
+      blocksSinceHead = 0
+      await deps.onHead(own)
     }
     const before = own.number
     try {
-      const outcome = await executeUnlessRefused(branch, signal)
-      if (outcome !== 'left') await nameOwn()
+      const outcome = await executeUnlessRejected(branch, signal)
+      if (outcome !== 'left') await publishLocalHead()
       return outcome
-    } catch (thrown) {
+    } catch (error) {
       // The error may be transient, so a partly applied reorg must not lower the head.
-      if (thrown instanceof Fault && !signal.aborted && own.number > before) await nameOwn()
-      throw thrown
+      if (error instanceof Fault && !signal.aborted && own.number > before) await publishLocalHead()
+      throw error
     }
   }
 
@@ -240,9 +251,9 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
    * Applies blocks from the feed and returns whether there were any. It stops below the target, because a
    * master that cannot execute the head must not serve.
    */
-  const takeFromFeed = async (target: BlockRef, signal: AbortSignal): Promise<boolean> => {
+  const applyFromFeed = async (target: BlockRef, signal: AbortSignal): Promise<boolean> => {
     const before = own
-    own = (await parts.fromFeed?.(own, target.number - 1, signal)) ?? own
+    own = (await deps.fromFeed?.(own, target.number - 1, signal)) ?? own
     return own.number > before.number
   }
 
@@ -251,19 +262,19 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
    * while other masters have published those blocks. geth does not report such a gap but keeps failing, so
    * persistent errors count as a gap too. A single error is no reason to trust another master.
    */
-  const executeOrTake = async (
+  const executeOrApply = async (
     branch: Branch,
     take: () => Promise<boolean>,
     signal: AbortSignal,
-  ): Promise<Advance | 'taken'> => {
+  ): Promise<AdvanceResult | 'taken'> => {
     try {
-      const outcome = await executeGood(branch, signal)
+      const outcome = await executeValidPrefix(branch, signal)
       return outcome === 'gap' && (await take()) ? 'taken' : outcome
-    } catch (thrown) {
-      if (faultCode(thrown) !== 'master/client-error' || signal.aborted) throw thrown
+    } catch (error) {
+      if (faultCode(error) !== 'master/client-error' || signal.aborted) throw error
       if (failing?.above !== own.hash) failing = { above: own.hash, sinceMs: clock.nowMs() }
       if (clock.nowMs() - failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take())) return 'taken'
-      throw thrown
+      throw error
     }
   }
 
@@ -278,36 +289,36 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     head: () => own,
     restart(at) {
       own = at
-      unnamed = 0
+      blocksSinceHead = 0
     },
     async advance(target, signal) {
       let named = false
       // Only once: the feed may be on another branch, which the next round undoes.
-      let hasTaken = false
-      const take = async () => !hasTaken && (hasTaken = await takeFromFeed(target, signal))
-      if (await isForgotten(target)) return 'left'
-      while (!(await isOwn(target))) {
-        if (target.number > own.number + FROM_FEED_BLOCKS) await takeFromFeed(target, signal)
-        if (await isOwn(target)) break
+      let hasUsedFeed = false
+      const take = async () => !hasUsedFeed && (hasUsedFeed = await applyFromFeed(target, signal))
+      if (await isBelowRetained(target)) return 'left'
+      while (!(await isLocal(target))) {
+        if (target.number > own.number + FROM_FEED_BLOCKS) await applyFromFeed(target, signal)
+        if (await isLocal(target)) break
         if (await isAtCeiling()) return 'held'
         const far = target.number > own.number + FAR_BEHIND_BLOCKS
         const branch = far ? await byNumbers(target) : await byParents(target)
-        const outcome = typeof branch === 'string' ? branch : await executeOrTake(branch, take, signal)
+        const outcome = typeof branch === 'string' ? branch : await executeOrApply(branch, take, signal)
         if (outcome === 'taken') continue
         if (outcome !== 'reached') return outcome
         named = true
         if (far) log.info('catching up', { head: own.number, target: target.number })
       }
-      astray.over()
+      deepFork.resolved()
       // If the target is an ancestor (the client lost its newest blocks), the master keeps its state. Fork
       // choice decides whether this head counts.
-      if (!named) await parts.onHead(target)
+      if (!named) await deps.onHead(target)
       return 'reached'
     },
   }
 }
 
-type Found = Branch | 'left' | 'refused'
+type BranchSearchResult = Branch | 'left' | 'refused'
 
 interface Branch {
   readonly ancestor: BlockRef
@@ -316,14 +327,14 @@ interface Branch {
 
 /** Yields blocks in order, prefetching the next few while the caller executes the current one. */
 async function* fetchAhead(
-  fetch: WalkCollaborators['fetch'],
+  fetch: ChainWalkerDeps['fetch'],
   hashes: readonly BlockHash[],
-): AsyncGenerator<Awaited<ReturnType<WalkCollaborators['fetch']>>, void, undefined> {
-  const fetching: ReturnType<WalkCollaborators['fetch']>[] = []
-  let asked = 0
+): AsyncGenerator<Awaited<ReturnType<ChainWalkerDeps['fetch']>>, void, undefined> {
+  const fetching: ReturnType<ChainWalkerDeps['fetch']>[] = []
+  let requested = 0
   for (let i = 0; i < hashes.length; i++) {
-    for (; asked < hashes.length && asked < i + AHEAD_BLOCKS_MAX; asked++) {
-      const fetched = fetch(hashes[asked] as BlockHash)
+    for (; requested < hashes.length && requested < i + PREFETCH_BLOCKS_MAX; requested++) {
+      const fetched = fetch(hashes[requested] as BlockHash)
       fetched.catch(() => {}) // rethrown when awaited, or dropped if the branch is abandoned
       fetching.push(fetched)
     }

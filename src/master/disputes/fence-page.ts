@@ -9,18 +9,20 @@ import type { ReadBack } from '#master/feed/read-back.ts'
 import type { Publisher } from '#master/publish/publisher.ts'
 
 /** Publishes a fence. Resolves with undefined once it is on the feed, or with the reason for rejecting it. */
-export type Fencing = (fence: Fence) => Promise<string | undefined>
+export type PublishFence = (fence: Fence) => Promise<string | undefined>
 
-export function fencingBy(
+export function createFencePublisher(
   id: string,
-  { readBack, publisher }: { readonly readBack: ReadBack; readonly publisher: Pick<Publisher, 'say'> },
-): Fencing {
+  { readBack, publisher }: { readonly readBack: ReadBack; readonly publisher: Pick<Publisher, 'append'> },
+): PublishFence {
   return async (fence) => {
     if (fence.master === id)
       return `${id} cannot fence itself: set --master to the address of a master that stays in service`
-    const why = readBack.trust().whyNotFence(fence)
+    const why = readBack.trust().validateFence(fence)
     if (why !== undefined) return why
-    return (await publisher.say(fence)) ? undefined : 'too many requests are queued for the feed: try again'
+    return (await publisher.append(fence))
+      ? undefined
+      : 'too many requests are queued for the feed: try again'
   }
 }
 
@@ -29,18 +31,21 @@ export function fencingBy(
  *
  * @param fencing undefined while the master is starting
  */
-export async function fencePage(request: HttpRequest, fencing: Fencing | undefined): Promise<HttpResponse> {
+export async function handleFenceRequest(
+  request: HttpRequest,
+  fencing: PublishFence | undefined,
+): Promise<HttpResponse> {
   // CSRF protection: a web page in a local browser cannot send this content type.
   if (request.method !== 'POST' || !(request.headers['content-type'] ?? '').startsWith('application/json'))
     return plain(415, '/fence requires POST with content-type application/json')
-  const fence = readFence(request.body)
+  const fence = parseFence(request.body)
   if (fence === undefined) return plain(400, 'the body must be {"master": ID, "from": BLOCK NUMBER}')
   if (fencing === undefined) return plain(503, 'this master is starting: try again')
   const why = await fencing(fence)
   return why === undefined ? plain(200, 'fenced') : plain(409, why)
 }
 
-function readFence(body: Uint8Array): Fence | undefined {
+function parseFence(body: Uint8Array): Fence | undefined {
   try {
     const { master, from } = JSON.parse(fromUtf8(body))
     const isValid = typeof master === 'string' && Number.isSafeInteger(from) && from >= 0

@@ -4,18 +4,18 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { KEPT_BLOCKS } from '#feed/fork-choice/tree.ts'
-import type { Walk } from '#master/client/walk.ts'
-import { backToCanonical, type FromFeedParts } from '#master/feed/from-feed.ts'
+import type { ChainWalker } from '#master/client/walk.ts'
+import { rewindToCanonical, type FromFeedDeps } from '#master/feed/from-feed.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { Publisher } from '#master/publish/publisher.ts'
 
 /** Blocks executed above the cluster's head while waiting for a quorum of masters. */
 const UNCONFIRMED_BLOCKS_MAX = 128
 
-type Parts = Pick<FromFeedParts, 'index' | 'executor' | 'log'> & { readonly readBack: ReadBack }
+type Deps = Pick<FromFeedDeps, 'index' | 'executor' | 'log'> & { readonly readBack: ReadBack }
 
 /** Returns the highest block number that a master may execute now. */
-export function ceilingOf(readBack: ReadBack): number {
+export function executionCeiling(readBack: ReadBack): number {
   const trust = readBack.trust()
   if (trust.dispute() !== undefined) return 0
   if (trust.agree() === 1) return Number.POSITIVE_INFINITY
@@ -23,15 +23,19 @@ export function ceilingOf(readBack: ReadBack): number {
 }
 
 /** Wraps a chain walker so that it pauses during a dispute, and first rewinds if a fence requires it. */
-export function obeyFences(walk: Walk, publisher: Pick<Publisher, 'restart'>, parts: Parts): Walk {
-  const { readBack } = parts
+export function enforceFences(
+  walk: ChainWalker,
+  publisher: Pick<Publisher, 'restart'>,
+  deps: Deps,
+): ChainWalker {
+  const { readBack } = deps
   return {
     ...walk,
     async advance(target, signal) {
       if (readBack.trust().dispute() !== undefined) return 'held'
       if (readBack.redo() !== undefined) {
         publisher.restart()
-        walk.restart(await backToTrusted(walk.head(), parts))
+        walk.restart(await rewindToTrusted(walk.head(), deps))
       }
       return walk.advance(target, signal)
     },
@@ -43,8 +47,8 @@ export function obeyFences(walk: Walk, publisher: Pick<Publisher, 'restart'>, pa
  * local head. It also runs at startup, because the previous process may have exited before it handled a fence
  * or voted for its newest blocks.
  */
-export async function backToTrusted(own: BlockRef, parts: Parts): Promise<BlockRef> {
-  const { readBack, executor, log } = parts
+export async function rewindToTrusted(own: BlockRef, deps: Deps): Promise<BlockRef> {
+  const { readBack, executor, log } = deps
   const redo = readBack.redo()
   let number = own.number
   if (readBack.trust().agree() > 1) number = Math.min(number, readBack.heads()?.head.number ?? 0)
@@ -56,10 +60,10 @@ export async function backToTrusted(own: BlockRef, parts: Parts): Promise<BlockR
     log.warn('a master was fenced; deriving blocks again', { from: redo.from })
     number = Math.min(number, redo.from - 1)
   }
-  const head = await backToCanonical(
-    number < own.number ? await executor.ask('undoTo', { number }) : own,
-    parts,
+  const head = await rewindToCanonical(
+    number < own.number ? await executor.request('undoTo', { number }) : own,
+    deps,
   )
-  if (redo !== undefined) readBack.redone(redo)
+  if (redo !== undefined) readBack.completeRedo(redo)
   return head
 }

@@ -10,8 +10,8 @@ import { createReadBack } from '#master/feed/read-back.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import type { Session } from '#master/session/session.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
-import { ceilingOf } from './obey.ts'
-import { watchTrust } from './watch.ts'
+import { executionCeiling } from './obey.ts'
+import { watchAgreement } from './watch.ts'
 
 test('watchAgreement reports missing votes, and reports a dispute even without its frames', async () => {
   const [clock, history, abort] = [createVirtualClock(), new History(), new AbortController()]
@@ -20,16 +20,16 @@ test('watchAgreement reports missing votes, and reports a dispute even without i
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
   })
-  const session = { conditions, options: { heartbeatMs: 1_000 }, parts: { clock } } as unknown as Session
+  const session = { conditions, options: { heartbeatMs: 1_000 }, deps: { clock } } as unknown as Session
   const after = async (ms: number, ...commands: readonly string[]) => {
     for (const record of commands.flatMap((command) => history.command(command)))
-      readBack.take({ position: history.records.indexOf(record), bytes: encodeRecord(record) })
+      readBack.apply({ position: history.records.indexOf(record), bytes: encodeRecord(record) })
     await clock.advance(ms)
-    return [ceilingOf(readBack), ...conditions.all()]
+    return [executionCeiling(readBack), ...conditions.all()]
   }
-  const watching = watchTrust(
+  const watching = watchAgreement(
     session,
-    { readBack, frames: { at: async () => undefined }, ownNumber: () => 1 },
+    { readBack, frames: { at: async () => undefined }, localHeadNumber: () => 1 },
     abort.signal,
   )
   await after(0, 'generation m1 agree=2', 'frame m1 1 0')

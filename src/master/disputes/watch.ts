@@ -6,7 +6,7 @@
 import { faultCode } from '#lib/fault.ts'
 import type { Dispute } from '#feed/fork-choice/effects.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
-import type { FeedFrames } from '#master/feed/feed-frames.ts'
+import type { FrameReader } from '#master/feed/feed-frames.ts'
 import { isTransient } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -16,44 +16,44 @@ import type { Session } from '#master/session/session.ts'
  * Attempts to find the differing key of a dispute. The feed may be unreachable, or the second frame may still
  * be incomplete.
  */
-const LOOKS_MAX = 5
+const ATTEMPTS_MAX = 5
 
-interface Parts {
+interface Deps {
   readonly readBack: ReadBack
-  readonly frames: FeedFrames
+  readonly frames: FrameReader
   /** Number of the last block that this master has executed. */
-  readonly ownNumber: () => number
+  readonly localHeadNumber: () => number
 }
 
 /** Checks for disputes and missing votes once per heartbeat interval, until the signal is aborted. */
-export async function watchTrust(session: Session, parts: Parts, signal: AbortSignal): Promise<void> {
-  const lookAtDispute = disputeWatch(session, parts)
-  const lookAtVotes = votesWatch(session, parts)
+export async function watchAgreement(session: Session, deps: Deps, signal: AbortSignal): Promise<void> {
+  const checkDispute = disputeWatch(session, deps)
+  const checkVotes = votesWatch(session, deps)
   while (!signal.aborted) {
-    await lookAtDispute()
-    lookAtVotes()
-    if (parts.readBack.redo() !== undefined || parts.readBack.isBaseWanted()) {
-      session.settledHead = undefined // the walker has work even if the client has no new block
-      session.news.ring()
+    await checkDispute()
+    checkVotes()
+    if (deps.readBack.redo() !== undefined || deps.readBack.isRebaseVoteNeeded()) {
+      session.processedHead = undefined // the walker has work even if the client has no new block
+      session.headChanged.notify()
     }
-    await session.parts.clock.sleep(session.options.heartbeatMs, signal)
+    await session.deps.clock.sleep(session.options.heartbeatMs, signal)
   }
 }
 
-function disputeWatch(session: Session, parts: Parts): () => Promise<void> {
+function disputeWatch(session: Session, deps: Deps): () => Promise<void> {
   let known: Dispute | undefined
-  let looks = 0
+  let attempts = 0
   return async () => {
-    const dispute = parts.readBack.trust().dispute()
+    const dispute = deps.readBack.trust().dispute()
     if (dispute !== known) {
       known = dispute
-      looks = 0
+      attempts = 0
       session.dispute = undefined
       session.conditions.set('feed/disputed', false)
     }
     if (dispute === undefined || session.dispute !== undefined) return
-    const key = await describeKey(dispute, session, parts)
-    if (key === undefined && ++looks < LOOKS_MAX) return
+    const key = await describeKey(dispute, session, deps)
+    if (key === undefined && ++attempts < ATTEMPTS_MAX) return
     const text = `${describeDispute(dispute)}${key ?? '; cannot read both frames from the feed'}`
     session.dispute = { block: dispute.block.number, text }
     session.conditions.set('feed/disputed', true, { dispute: text })
@@ -63,27 +63,30 @@ function disputeWatch(session: Session, parts: Parts): () => Promise<void> {
 async function describeKey(
   dispute: Dispute,
   session: Session,
-  { readBack, frames }: Parts,
+  { readBack, frames }: Deps,
 ): Promise<string | undefined> {
   try {
     const [first, second] = readBack.index.disputed()
     if (first === undefined || second === undefined) return undefined
     const [one, other] = [await frames.at(first), await frames.at(second)]
-    const found = one && other && (await session.parts.executor.ask('compare', [one, other]))
+    const found = one && other && (await session.deps.executor.request('compare', [one, other]))
     if (found === undefined) return undefined
     return `, first in ${found.key}: ${dispute.against} has ${found.values[0]}; ${dispute.producer} has ${found.values[1]}`
-  } catch (thrown) {
-    if (isTransient(thrown) || faultCode(thrown) === 'feed/too-old') return undefined
-    throw thrown
+  } catch (error) {
+    if (isTransient(error) || faultCode(error) === 'feed/too-old') return undefined
+    throw error
   }
 }
 
-function votesWatch({ conditions, parts: { clock } }: Session, { readBack, ownNumber }: Parts): () => void {
+function votesWatch(
+  { conditions, deps: { clock } }: Session,
+  { readBack, localHeadNumber }: Deps,
+): () => void {
   let since = { head: 0, ms: clock.nowMs() }
   return () => {
     const trust = readBack.trust()
     const head = readBack.heads()?.head.number ?? 0
-    const isWaiting = trust.agree() > 1 && trust.dispute() === undefined && ownNumber() > head
+    const isWaiting = trust.agree() > 1 && trust.dispute() === undefined && localHeadNumber() > head
     if (!isWaiting || head !== since.head) since = { head, ms: clock.nowMs() }
     const isLong = clock.nowMs() - since.ms > masterLimits.quorumTimeoutMs.value
     conditions.set('feed/unconfirmed', isLong, { head, agree: trust.agree() })

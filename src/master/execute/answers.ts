@@ -9,18 +9,18 @@ import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { depositsIn } from '#evm/block/requests.ts'
 import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import { checkFrame } from '#feed/codec/frame-check.ts'
-import { newPayload, type OutsideFrame, whyNoPayload } from './engine-payload.ts'
-import type { EncodedFrame, FeedFrame, PayloadAnswer, Refusal } from './messages.ts'
+import { newPayload, type PayloadExtras, whyNoPayload } from './engine-payload.ts'
+import type { EncodedFrame, FeedFrame, PayloadResult, BlockRejection } from './messages.ts'
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 
 /** Encodes and compresses a frame for the feed, and attaches the metadata that its records carry. */
-export function encodedFrame(frame: Frame, compress: Compress): EncodedFrame {
+export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame {
   const { header } = frame.block
   return {
     block: refOf(header),
@@ -35,29 +35,32 @@ const WRONG_BLOCK = 'block does not match its header; not publishing it, and sta
 const WRONG_WITNESS = 'witness from execution client lacks state that the block reads; staying at its parent'
 
 /** Logs and counts a rejected block. */
-export function refuse(
-  refusal: Refusal,
+export function rejectBlock(
+  refusal: BlockRejection,
   { log, metrics }: { readonly log: Logger; readonly metrics: MasterMetrics },
-): { refusal: Refusal } {
+): { refusal: BlockRejection } {
   metrics.blocksRejected.add(1)
   const { block, field, expected, computed } = refusal
-  const facts = { block: describeBlock(block), field, expected, computed }
-  log.error(field === 'witness' ? WRONG_WITNESS : WRONG_BLOCK, facts)
+  const fields = { block: describeBlock(block), field, expected, computed }
+  log.error(field === 'witness' ? WRONG_WITNESS : WRONG_BLOCK, fields)
   return { refusal }
 }
 
 /** Checks and decodes another master's frame, or returns why it cannot be applied. */
-export function provenFrame(
-  named: FeedFrame,
-  compress: Compress,
+export function checkFeedFrame(
+  feedFrame: FeedFrame,
+  compress: Compressor,
 ): { readonly frame: Frame } | { readonly why: string } {
-  const verdict = checkFrame(named.bytes, named, 'strict', compress)
+  const verdict = checkFrame(feedFrame.bytes, feedFrame, 'strict', compress)
   if (verdict.kind === 'bad') return { why: verdict.why }
-  return named.level === 'none' ? { why: 'no master has verified it' } : { frame: verdict.frame }
+  return feedFrame.level === 'none' ? { why: 'no master has verified it' } : { frame: verdict.frame }
 }
 
-export function compareFrames(frames: readonly FeedFrame[], compress: Compress): DeltaDifference | undefined {
-  const [one, other] = frames.map((named) => checkFrame(named.bytes, named, 'digest', compress))
+export function compareFrames(
+  frames: readonly FeedFrame[],
+  compress: Compressor,
+): DeltaDifference | undefined {
+  const [one, other] = frames.map((feedFrame) => checkFrame(feedFrame.bytes, feedFrame, 'digest', compress))
   if (one?.kind !== 'good' || other?.kind !== 'good') return undefined
   return firstDifference(one.frame.delta, other.frame.delta)
 }
@@ -68,16 +71,16 @@ export function compareFrames(frames: readonly FeedFrame[], compress: Compress):
  * @param deps.execute returns the fields that require executing the block
  * @param deps.unknown the result if `execute` cannot provide them
  */
-export function payloadOf(
-  named: FeedFrame,
+export function buildPayload(
+  feedFrame: FeedFrame,
   parts: {
     readonly config: ChainConfig
-    readonly compress: Compress
-    readonly execute: (block: Block) => OutsideFrame | undefined
-    readonly unknown: PayloadAnswer
+    readonly compress: Compressor
+    readonly execute: (block: Block) => PayloadExtras | undefined
+    readonly unknown: PayloadResult
   },
-): PayloadAnswer {
-  const verdict = checkFrame(named.bytes, named, 'strict', parts.compress)
+): PayloadResult {
+  const verdict = checkFrame(feedFrame.bytes, feedFrame, 'strict', parts.compress)
   if (verdict.kind === 'bad') return { kind: 'never', why: verdict.why }
   const { block, receipts } = verdict.frame
   const isUnknown = parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
@@ -99,7 +102,7 @@ function withoutExecution(
   { header }: Block,
   receipts: readonly Receipt[],
   config: ChainConfig,
-): OutsideFrame | undefined {
+): PayloadExtras | undefined {
   if (header.requestsHash === undefined) return {}
   if (header.blockAccessListHash !== undefined) return undefined
   const deposits = depositsIn(
@@ -114,7 +117,7 @@ function withoutExecution(
  * Creates a chain config parser that memoizes its last result. Each block comes with its client's config,
  * which rarely changes.
  */
-export function rememberConfig(): (text: string) => ChainConfig {
+export function createConfigParser(): (text: string) => ChainConfig {
   let last: { readonly text: string; readonly config: ChainConfig } | undefined
   return (text) => {
     if (last?.text !== text) last = { text, config: parseChainConfig(JSON.parse(text)) }

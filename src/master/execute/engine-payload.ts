@@ -17,7 +17,7 @@ export function whyNoPayload({ header }: Block): string | undefined {
 }
 
 /** The payload fields that a frame does not carry. */
-export interface OutsideFrame {
+export interface PayloadExtras {
   /** Each is type ‖ data, including those with empty data. Since Prague (EIP-7685). */
   readonly requests?: readonly Uint8Array[] | undefined
   /** RLP-encoded. Since Amsterdam (EIP-7928). */
@@ -29,7 +29,7 @@ export interface OutsideFrame {
 /** Builds the `engine_newPayload` call, V2 to V5, that matches the block's fork. */
 export function newPayload(
   block: Block,
-  { requests, accessList, withdrawalsRoot }: OutsideFrame,
+  { requests, accessList, withdrawalsRoot }: PayloadExtras,
 ): EngineCall {
   const { header } = block
   const payload = { ...payloadOf(block), ...(withdrawalsRoot && { withdrawalsRoot: toHex(withdrawalsRoot) }) }

@@ -6,45 +6,49 @@ import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { deriveByWord, type Told } from '#evm/stateless/derive-by-word.ts'
+import { deriveUnproven, type UnprovenState } from '#evm/stateless/derive-by-word.ts'
 import type { MissingState } from '#evm/stateless/guessed-state.ts'
 import { compareBytes, toHex } from '#lib/bytes.ts'
-import type { Refusal } from './messages.ts'
+import type { BlockRejection } from './messages.ts'
 
 /**
  * Derives a block's frame from unproven state, or returns the mismatch or the state that is still missing.
  *
  * @param hasCode whether the local store has the code with this hash
  */
-export function executeTold(
+export function executeUnproven(
   block: Block,
-  { rules, told, hasCode }: { rules: Rules; told: Told; hasCode: (hash: Uint8Array) => boolean },
-): { readonly frame: Frame } | { readonly refusal: Refusal } | { readonly missing: MissingState } {
-  const outcome = deriveByWord(block, rules, told)
+  {
+    rules,
+    unprovenState,
+    hasCode,
+  }: { rules: Rules; unprovenState: UnprovenState; hasCode: (hash: Uint8Array) => boolean },
+): { readonly frame: Frame } | { readonly refusal: BlockRejection } | { readonly missing: MissingState } {
+  const outcome = deriveUnproven(block, rules, unprovenState)
   if ('difference' in outcome) return { refusal: { block: refOf(block.header), ...outcome.difference } }
-  return 'frame' in outcome ? { frame: withNewCodes(outcome.frame, told, hasCode) } : outcome
+  return 'frame' in outcome ? { frame: withNewCodes(outcome.frame, unprovenState, hasCode) } : outcome
 }
 
 /** Adds code that was set outside any block to the frame of the first block that changes its account. */
-function withNewCodes(frame: Frame, { codes }: Told, hasCode: (hash: Uint8Array) => boolean): Frame {
+function withNewCodes(frame: Frame, { codes }: UnprovenState, hasCode: (hash: Uint8Array) => boolean): Frame {
   const { accounts, codes: own } = frame.delta
-  const named = new Set(
+  const referenced = new Set(
     Array.from({ length: accounts.count }, (_, i) =>
       toHex(accounts.codeHashes.subarray(32 * i, 32 * i + 32)),
     ),
   )
   const listed = new Set(own.map(({ hash }) => toHex(hash)))
-  const further = codes.flatMap((code) => {
+  const extraCodes = codes.flatMap((code) => {
     const hash = keccak256(code)
     const text = toHex(hash)
-    if (code.length === 0 || !named.has(text) || listed.has(text) || hasCode(hash)) return []
+    if (code.length === 0 || !referenced.has(text) || listed.has(text) || hasCode(hash)) return []
     listed.add(text)
     return [{ hash, code }]
   })
-  if (further.length === 0) return frame
+  if (extraCodes.length === 0) return frame
   const delta = {
     ...frame.delta,
-    codes: [...own, ...further].toSorted((a, b) => compareBytes(a.hash, b.hash)),
+    codes: [...own, ...extraCodes].toSorted((a, b) => compareBytes(a.hash, b.hash)),
   }
   return { ...frame, delta, deltaHash: deltaHash(delta) }
 }

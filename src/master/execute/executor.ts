@@ -18,15 +18,22 @@ import { checkBlock } from '#evm/block/check-block.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse, rememberConfig } from './answers.ts'
-import type { OutsideFrame } from './engine-payload.ts'
-import { executeTold } from './execute-told.ts'
-import { type ExecutorReply, type ExecutorRequest, type Refusal, serveExecutor } from './messages.ts'
+import {
+  compareFrames,
+  toEncodedFrame,
+  buildPayload,
+  checkFeedFrame,
+  rejectBlock,
+  createConfigParser,
+} from './answers.ts'
+import type { PayloadExtras } from './engine-payload.ts'
+import { executeUnproven } from './execute-told.ts'
+import { type ExecutorReply, type ExecutorRequest, type BlockRejection, serveExecutor } from './messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 
 /** The master's store can always undo at least this many blocks, finalized or not. */
@@ -34,10 +41,10 @@ const HISTORY_BLOCKS = 1_024
 /** History rows pruned per block. It is more than a block adds, so that pruning keeps up. */
 const PRUNED_ROWS_MAX = 20_000
 
-export interface ExecutorCollaborators {
+export interface ExecutorDeps {
   readonly store: Store
   readonly genesis: Genesis
-  readonly compress: Compress
+  readonly compress: Compressor
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
@@ -54,58 +61,59 @@ const NEEDS_PARENT = {
 /**
  * Starts the stateful executor, which serves the follower's requests from `mailbox` until the thread exits.
  */
-export function createExecutor(
-  mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
-  given: ExecutorCollaborators,
-): void {
+export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>, given: ExecutorDeps): void {
   // Copied, because its config is updated with forks that the client scheduled after the file was written.
-  const parts = { ...given, genesis: { ...given.genesis } }
-  const configOf = rememberConfig()
-  const { store, genesis, metrics } = parts
-  let finalNumber = 0
+  const deps = { ...given, genesis: { ...given.genesis } }
+  const configOf = createConfigParser()
+  const { store, genesis, metrics } = deps
+  let finalizedNumber = 0
   serveExecutor(mailbox, {
     open({ identity, baseHeader }) {
       store.initialise(identity, { ...genesis, header: headerFromRlp(baseHeader) })
       return headOf(store)
     },
-    execute({ block, told, mayBeTold, chainConfig, ...more }) {
+    execute({ block, unprovenState, hasFallback, chainConfig, ...more }) {
       genesis.config = chainConfig === undefined ? given.genesis.config : configOf(chainConfig)
-      const startedMs = parts.clock.nowMs()
+      const startedMs = deps.clock.nowMs()
       const outcome =
-        told === undefined
-          ? prove(block, { ...CLAIMED, ...more }, parts)
-          : reading(store, (snapshot) => {
+        unprovenState === undefined
+          ? verifyBlock(block, { ...CLAIMED, ...more }, deps)
+          : withSnapshot(store, (snapshot) => {
               const { number, timestamp } = block.header
               const view = snapshot.stateAt(number - 1)
               const hasCode = (hash: Uint8Array): boolean => view.code(hash) !== undefined
-              return executeTold(block, { rules: genesis.config.rulesAt(number, timestamp), told, hasCode })
+              return executeUnproven(block, {
+                rules: genesis.config.rulesAt(number, timestamp),
+                unprovenState,
+                hasCode,
+              })
             })
       if ('missing' in outcome) return outcome
-      if ('refusal' in outcome && mayBeTold) return outcome
-      if ('refusal' in outcome) return refuse(outcome.refusal, parts)
+      if ('refusal' in outcome && hasFallback) return outcome
+      if ('refusal' in outcome) return rejectBlock(outcome.refusal, deps)
       const { frame } = outcome
-      const unproven = commit(frame, store, finalNumber)
-      if (unproven !== undefined) return refuse(unproven, parts)
+      const mismatch = commit(frame, store, finalizedNumber)
+      if (mismatch !== undefined) return rejectBlock(mismatch, deps)
       metrics.blocksExecuted.add(1)
       metrics.head.set(block.header.number)
-      metrics.blockExecutionDuration.observe((parts.clock.nowMs() - startedMs) / 1_000)
-      return { frame: encodedFrame(frame, parts.compress) }
+      metrics.blockExecutionDuration.observe((deps.clock.nowMs() - startedMs) / 1_000)
+      return { frame: toEncodedFrame(frame, deps.compress) }
     },
     apply(named) {
-      const taken = provenFrame(named, parts.compress)
-      if ('why' in taken) return taken
-      const unproven = commit(taken.frame, store, finalNumber)
-      if (unproven !== undefined) return { why: `its state root is ${unproven.computed}` }
+      const checked = checkFeedFrame(named, deps.compress)
+      if ('why' in checked) return checked
+      const mismatch = commit(checked.frame, store, finalizedNumber)
+      if (mismatch !== undefined) return { why: `its state root is ${mismatch.computed}` }
       metrics.blocksImported.add(1)
       metrics.head.set(named.block.number)
       return {}
     },
     payload: (named) =>
-      payloadOf(named, {
-        ...{ config: genesis.config, compress: parts.compress, unknown: NEEDS_PARENT },
-        execute: (block) => executeAgain(block, parts),
+      buildPayload(named, {
+        ...{ config: genesis.config, compress: deps.compress, unknown: NEEDS_PARENT },
+        execute: (block) => reexecute(block, deps),
       }),
-    compare: (frames) => compareFrames(frames, parts.compress),
+    compare: (frames) => compareFrames(frames, deps.compress),
     undoTo({ number }) {
       while (headOf(store).number > number) {
         store.commit((writer) => void writer.undo())
@@ -114,27 +122,27 @@ export function createExecutor(
       metrics.head.set(number)
       return headOf(store)
     },
-    hashAt: ({ number }) => reading(store, (snapshot) => snapshot.hashAt(number)),
+    hashAt: ({ number }) => withSnapshot(store, (snapshot) => snapshot.hashAt(number)),
     finalize({ number }) {
-      finalNumber = Math.max(finalNumber, number)
+      finalizedNumber = Math.max(finalizedNumber, number)
       return undefined
     },
   })
 }
 
 /** Commits a frame to the store, or returns a rejection if the state root does not match. */
-function commit(frame: Frame, store: Store, finalNumber: number): Refusal | undefined {
+function commit(frame: Frame, store: Store, finalizedNumber: number): BlockRejection | undefined {
   const { header } = frame.block
   try {
     store.commit((writer) => {
       writer.apply(frame)
-      const keepFrom = Math.min(header.number - HISTORY_BLOCKS, finalNumber)
+      const keepFrom = Math.min(header.number - HISTORY_BLOCKS, finalizedNumber)
       if (keepFrom > 0) writer.pruneHistory(keepFrom, PRUNED_ROWS_MAX)
     })
     return undefined
-  } catch (thrown) {
-    if (!(thrown instanceof Fault) || thrown.code !== 'store/state-root') throw thrown
-    const { expected, computed } = thrown.detail
+  } catch (error) {
+    if (!(error instanceof Fault) || error.code !== 'store/state-root') throw error
+    const { expected, computed } = error.detail
     return {
       block: refOf(header),
       field: 'stateRoot',
@@ -148,13 +156,13 @@ function commit(frame: Frame, store: Store, finalNumber: number): Refusal | unde
  * Executes a block on the store's head and checks it against its header. An invalid block is a normal result;
  * an exception means a bug or a corrupt store.
  */
-function prove(
+function verifyBlock(
   block: Block,
-  told: Pick<Frame, 'senders' | 'source'>,
-  { store, genesis }: ExecutorCollaborators,
-): { frame: Frame } | { refusal: Refusal } {
+  origin: Pick<Frame, 'senders' | 'source'>,
+  { store, genesis }: ExecutorDeps,
+): { frame: Frame } | { refusal: BlockRejection } {
   const { header } = block
-  return reading(store, (snapshot) => {
+  return withSnapshot(store, (snapshot) => {
     const { head } = snapshot.heads
     const checked = checkBlock(block, genesis.config.rulesAt(header.number, header.timestamp), {
       parent: head,
@@ -167,7 +175,7 @@ function prove(
       receipts: checked.receipts,
       delta: checked.delta,
       deltaHash: checked.deltaHash,
-      ...told,
+      ...origin,
       // The state root is verified when the frame is committed.
       level: snapshot.trieRows() === undefined ? 'receipts' : 'root',
     }
@@ -179,10 +187,10 @@ function prove(
  * Re-executes a block to obtain the payload fields that its frame lacks. Returns undefined if the store does
  * not have the parent state.
  */
-function executeAgain(block: Block, { store, genesis }: ExecutorCollaborators): OutsideFrame | undefined {
+function reexecute(block: Block, { store, genesis }: ExecutorDeps): PayloadExtras | undefined {
   const { header } = block
   const rules = genesis.config.rulesAt(header.number, header.timestamp)
-  return reading(store, (snapshot) => {
+  return withSnapshot(store, (snapshot) => {
     const parent = header.number - 1
     if (snapshot.hashAt(parent) !== header.parentHash || parent < snapshot.historyFrom) return undefined
     const executed = executeBlock(block, rules, snapshot.stateAt(parent), {
@@ -194,10 +202,10 @@ function executeAgain(block: Block, { store, genesis }: ExecutorCollaborators): 
 }
 
 function headOf(store: Store): BlockRef {
-  return reading(store, (snapshot) => snapshot.heads.head)
+  return withSnapshot(store, (snapshot) => snapshot.heads.head)
 }
 
-function reading<T>(store: Store, read: (snapshot: Snapshot) => T): T {
+function withSnapshot<T>(store: Store, read: (snapshot: Snapshot) => T): T {
   const snapshot = store.snapshot()
   try {
     return read(snapshot)

@@ -4,7 +4,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Block, Level } from '#chain/block/frame.ts'
-import type { Told } from '#evm/stateless/derive-by-word.ts'
+import type { UnprovenState } from '#evm/stateless/derive-by-word.ts'
 import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
 import type { MissingState } from '#evm/stateless/guessed-state.ts'
 import { assert } from '#lib/assert.ts'
@@ -33,14 +33,14 @@ export type FeedFrame = Omit<FramePart, 'kind' | 'index' | 'count'>
  * text. Two values of `field` do not mean that the block is invalid: `witness` reports state that its witness
  * lacks, and `fork` a fork that is too old for witnesses.
  */
-export interface Refusal {
+export interface BlockRejection {
   readonly block: BlockRef
   readonly field: string
   readonly expected: string
   readonly computed: string
 }
 
-export interface ToExecute {
+export interface ExecutionInput {
   readonly block: Block
   /** If unset, the senders came with the block, and executing it verifies them. */
   readonly senders?: 'recovered'
@@ -48,49 +48,49 @@ export interface ToExecute {
   /** The parent state, for a stateless executor. It may be incomplete if `source` is `bal` or `proofs`. */
   readonly witness?: Proofs
   /** The parent state without proofs, from a dev node (source `trace`) or a replica (source `execute`). */
-  readonly told?: Told
+  readonly unprovenState?: UnprovenState
   /** The current chain config as in {@link StatelessStart}, if it may have changed since the start. */
   readonly chainConfig?: string
   /**
    * Set if the caller will fetch state from the client when the local state or the witness does not fit the
    * block. A rejection is then not logged as an error.
    */
-  readonly mayBeTold?: true
+  readonly hasFallback?: true
 }
 
-export type Executed = { readonly frame: EncodedFrame } | { readonly refusal: Refusal }
+export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly refusal: BlockRejection }
 
 /** The starting point of a stateless executor, each time it is opened. */
-export interface LivingStart {
+export interface StatelessStart {
   /** `config` of the chain's genesis in geth's format, as JSON text. */
   readonly chainConfig: string
   /** The newest blocks of the cluster's chain in ascending order. The last is the head. */
   readonly chain: readonly BlockRef[]
 }
 
-export type PayloadAnswer =
+export type PayloadResult =
   | ({ readonly kind: 'payload' } & EngineCall)
   | { readonly kind: 'never' | 'later'; readonly why: string }
 
 /** The parameters and the result of each kind of request. */
-interface Exchanges {
+interface ExecutorMethods {
   /** Initialises an empty store, or checks that the store is of this chain. `baseHeader` is RLP. */
   open: {
-    params: { identity: StoreIdentity; baseHeader: Uint8Array; living?: LivingStart }
+    params: { identity: StoreIdentity; baseHeader: Uint8Array; statelessStart?: StatelessStart }
     result: BlockRef
   }
   /**
    * Executes a block. `missing` means: send it again with this state added. Only sources `bal`, `proofs` and
    * `trace` cause it.
    */
-  execute: { params: ToExecute; result: Executed | { missing: MissingState } }
+  execute: { params: ExecutionInput; result: ExecutionResult | { missing: MissingState } }
   /** Applies another master's verified frame on top of the head. `why` is set if it was rejected. */
   apply: { params: FeedFrame; result: { why?: string } }
   /**
    * Builds the Engine API call that sends this block to a client. `later` means that the local store needs
    * the parent first.
    */
-  payload: { params: FeedFrame; result: PayloadAnswer }
+  payload: { params: FeedFrame; result: PayloadResult }
   /** Finds the first key in which two frames of one block differ. Undefined if either cannot be decoded. */
   compare: { params: readonly [FeedFrame, FeedFrame]; result: DeltaDifference | undefined }
   /** Undoes blocks down to `number`, which becomes the head. */
@@ -100,9 +100,11 @@ interface Exchanges {
   /** Records the client's finalized block. History below it is pruned gradually. */
   finalize: { params: { number: number }; result: undefined }
 }
-type Kind = keyof Exchanges
+type Kind = keyof ExecutorMethods
 
-export type ExecutorRequest = { [K in Kind]: { id: number; kind: K; params: Exchanges[K]['params'] } }[Kind]
+export type ExecutorRequest = {
+  [K in Kind]: { id: number; kind: K; params: ExecutorMethods[K]['params'] }
+}[Kind]
 export type ExecutorReply =
   | { readonly id: number; readonly result: unknown }
   | {
@@ -115,22 +117,28 @@ export type ExecutorReply =
     }
 
 export type ExecutorHandlers = {
-  [K in Kind]: (params: Exchanges[K]['params']) => Exchanges[K]['result']
+  [K in Kind]: (params: ExecutorMethods[K]['params']) => ExecutorMethods[K]['result']
 }
 
 /**
  * The follower's handle to the executor. If the executor throws a Fault, the request rejects with the same
  * Fault.
  */
-export interface ExecutorDoor {
-  ask<K extends Kind>(kind: K, params: Exchanges[K]['params']): Promise<Exchanges[K]['result']>
+export interface ExecutorClient {
+  request<K extends Kind>(
+    kind: K,
+    params: ExecutorMethods[K]['params'],
+  ): Promise<ExecutorMethods[K]['result']>
   /** Rejects all pending and future requests, because the executor may exit before it replies. */
   close(): void
 }
 
 /** Executes a block that comes with all the state that it needs. */
-export async function executeWhole(asked: ToExecute, executor: ExecutorDoor): Promise<Executed> {
-  const outcome = await executor.ask('execute', asked)
+export async function executeComplete(
+  input: ExecutionInput,
+  executor: ExecutorClient,
+): Promise<ExecutionResult> {
+  const outcome = await executor.request('execute', input)
   assert(!('missing' in outcome), 'only a block that comes with proofs can have missing state')
   return outcome
 }
@@ -139,21 +147,21 @@ export async function executeWhole(asked: ToExecute, executor: ExecutorDoor): Pr
  * Creates the follower's handle to an executor, which sends requests over `mailbox` and matches replies by
  * id.
  */
-export function openExecutorDoor(mailbox: Mailbox<ExecutorRequest, ExecutorReply>): ExecutorDoor {
-  const pending = new Map<number, { settle(result: unknown): void; fail(thrown: unknown): void }>()
+export function createExecutorClient(mailbox: Mailbox<ExecutorRequest, ExecutorReply>): ExecutorClient {
+  const pending = new Map<number, { settle(result: unknown): void; fail(error: unknown): void }>()
   const closed = new Fault('scope/closed', 'the executor client is closed')
   let isClosed = false
   let lastId = 0
   mailbox.onMessage((reply) => {
-    const asked = pending.get(reply.id)
+    const entry = pending.get(reply.id)
     pending.delete(reply.id)
-    if ('result' in reply) asked?.settle(reply.result)
-    else asked?.fail(revive(reply.failed))
+    if ('result' in reply) entry?.settle(reply.result)
+    else entry?.fail(deserializeError(reply.failed))
   })
   return {
-    ask<K extends Kind>(kind: K, params: Exchanges[K]['params']) {
+    request<K extends Kind>(kind: K, params: ExecutorMethods[K]['params']) {
       if (isClosed) return Promise.reject(closed)
-      const { promise, resolve, reject } = Promise.withResolvers<Exchanges[K]['result']>()
+      const { promise, resolve, reject } = Promise.withResolvers<ExecutorMethods[K]['result']>()
       pending.set(++lastId, { settle: resolve as (result: unknown) => void, fail: reject })
       mailbox.post({ id: lastId, kind, params } as ExecutorRequest)
       return promise
@@ -174,14 +182,14 @@ export function serveExecutor(
   mailbox.onMessage(({ id, kind, params }) => {
     try {
       mailbox.post({ id, result: handlers[kind](params as never) })
-    } catch (thrown) {
-      const detail = thrown instanceof Fault ? thrown.detail : {}
-      mailbox.post({ id, failed: { code: faultCode(thrown), message: messageOf(thrown), detail } })
+    } catch (error) {
+      const detail = error instanceof Fault ? error.detail : {}
+      mailbox.post({ id, failed: { code: faultCode(error), message: messageOf(error), detail } })
     }
   })
 }
 
-function revive(failed: { code: string | undefined; message: string; detail: object }): Error {
+function deserializeError(failed: { code: string | undefined; message: string; detail: object }): Error {
   if (failed.code === undefined) return new Error(failed.message) // a bug in the executor stays a bug in the follower
   return new Fault(failed.code, failed.message, failed.detail as Record<string, unknown>)
 }

@@ -5,14 +5,14 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
-import type { ExecutorDoor } from './messages.ts'
-import { patientExecutor } from './patient-executor.ts'
+import type { ExecutorClient } from './messages.ts'
+import { retryOnDiskFull } from './patient-executor.ts'
 
 function rig(outcomes: (Fault | string)[]) {
   const clock = createVirtualClock()
   const errors: string[] = []
-  const door: ExecutorDoor = {
-    ask: () => {
+  const inner: ExecutorClient = {
+    request: () => {
       const next = outcomes.shift()
       return next instanceof Fault ? Promise.reject(next) : Promise.resolve(next as never)
     },
@@ -20,13 +20,13 @@ function rig(outcomes: (Fault | string)[]) {
   }
   const log = { ...silent, error: (line: string) => errors.push(line) }
   const conditions = createMasterConditions({ log, metrics: createMasterMetrics(createMeterRegistry()) })
-  return { executor: patientExecutor(door, { clock, conditions }), clock, errors, outcomes, conditions }
+  return { executor: retryOnDiskFull(inner, { clock, conditions }), clock, errors, outcomes, conditions }
 }
 const full = new Fault('store/disk-low', 'no room')
 
 test('retryOnDiskFull repeats a request while the disk is full and logs it once', async () => {
   const { executor, clock, errors, conditions } = rig([full, full, full, '0x1'])
-  const asked = executor.ask('hashAt', { number: 1 })
+  const asked = executor.request('hashAt', { number: 1 })
   await clock.advance(500)
   assert.deepEqual(conditions.all(), ['store/disk-low'])
   await clock.advance(5_000)
@@ -37,6 +37,6 @@ test('retryOnDiskFull repeats a request while the disk is full and logs it once'
 
 test('retryOnDiskFull rethrows any other error', async () => {
   const { executor, outcomes } = rig([new Fault('store/damaged', 'broken'), '0x1'])
-  await assert.rejects(executor.ask('hashAt', { number: 1 }), { code: 'store/damaged' })
+  await assert.rejects(executor.request('hashAt', { number: 1 }), { code: 'store/damaged' })
   assert.equal(outcomes.length, 1)
 })

@@ -5,28 +5,28 @@
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MasterConditions } from '#master/metrics.ts'
-import type { ExecutorDoor } from './messages.ts'
+import type { ExecutorClient } from './messages.ts'
 
 const DISK_LOW_PAUSE_MS = 1_000
 
-export function patientExecutor(
-  door: ExecutorDoor,
+export function retryOnDiskFull(
+  inner: ExecutorClient,
   { clock, conditions }: { readonly clock: Clock; readonly conditions: MasterConditions },
-): ExecutorDoor {
+): ExecutorClient {
   /** Writes that are waiting for disk space. Read-only requests are still served. */
   let waiting = 0
   return {
-    async ask(kind, ask) {
+    async request(kind, ask) {
       let isWaiting = false
       try {
         for (;;) {
           try {
-            return await door.ask(kind, ask)
-          } catch (thrown) {
-            if (faultCode(thrown) !== 'store/disk-low') throw thrown
+            return await inner.request(kind, ask)
+          } catch (error) {
+            if (faultCode(error) !== 'store/disk-low') throw error
             if (!isWaiting) waiting++
             isWaiting = true
-            conditions.set('store/disk-low', true, { reason: messageOf(thrown) })
+            conditions.set('store/disk-low', true, { reason: messageOf(error) })
             await clock.sleep(DISK_LOW_PAUSE_MS)
           }
         }
@@ -34,6 +34,6 @@ export function patientExecutor(
         if (isWaiting) conditions.set('store/disk-low', --waiting > 0)
       }
     },
-    close: () => door.close(),
+    close: () => inner.close(),
   }
 }

@@ -28,7 +28,7 @@ export class RecentChain {
   }
 
   hashAt(number: number): BlockHash | undefined {
-    return this.#blocks[this.#placeOf(number)]?.hash
+    return this.#blocks[this.#indexOf(number)]?.hash
   }
 
   add(block: BlockRef): void {
@@ -43,17 +43,17 @@ export class RecentChain {
    * @throws Fault replica/reorg-too-deep if that block is no longer retained
    */
   undoTo(number: number): void {
-    const place = this.#placeOf(number)
-    if (place < 0)
+    const index = this.#indexOf(number)
+    if (index < 0)
       throw new Fault(
         'replica/reorg-too-deep',
         `cannot undo to block ${number}: only ${BLOCKS_MAX} blocks up to the local head ${describeBlock(this.head)} are retained`,
         { number, head: this.head.number },
       )
-    this.#blocks.length = Math.min(this.#blocks.length, place + 1)
+    this.#blocks.length = Math.min(this.#blocks.length, index + 1)
   }
 
-  #placeOf(number: number): number {
+  #indexOf(number: number): number {
     return number - (this.#blocks[0] as BlockRef).number
   }
 }

@@ -4,7 +4,7 @@ import '#test/support/core.ts'
 import { type Block, refOf } from '#chain/block/frame.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
-import { sealBlock, wholeWitness } from '#evm/testing/witness.ts'
+import { sealBlock, fullWitness } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -15,13 +15,13 @@ import { stored } from '#store/testing/stored.ts'
 import { decodeFrame, frameDigestOf } from '#feed/codec/frame.ts'
 import {
   type EncodedFrame,
-  type ExecutorDoor,
+  type ExecutorClient,
   type ExecutorReply,
   type ExecutorRequest,
   type FeedFrame,
-  type ToExecute,
-  executeWhole,
-  openExecutorDoor,
+  type ExecutionInput,
+  executeComplete,
+  createExecutorClient,
 } from './messages.ts'
 import { createStatelessExecutor } from './stateless-executor.ts'
 
@@ -31,7 +31,7 @@ const chainConfig = JSON.stringify({
   ...Object.fromEntries(FORKS),
 })
 
-function createExecutor(): ExecutorDoor {
+function createExecutor(): ExecutorClient {
   const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
   createStatelessExecutor(theirs, {
     compress: stored,
@@ -39,7 +39,7 @@ function createExecutor(): ExecutorDoor {
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
   })
-  return openExecutorDoor(mine)
+  return createExecutorClient(mine)
 }
 
 /** Blocks whose withdrawals change balances, each with its witness. */
@@ -49,7 +49,7 @@ function createChain(length: number) {
   let { header } = world
   for (let i = 0; i < length; i++) {
     const withdrawals = [{ index: BigInt(i), validatorIndex: 0n, address: address(2 + i), amount: 5n }]
-    const witness = wholeWitness(header, world.view)
+    const witness = fullWitness(header, world.view)
     const block = sealBlock(nextBlock({ ...world, header }, [], withdrawals), world)
     blocks.push({ block, witness })
     header = block.header
@@ -57,18 +57,21 @@ function createChain(length: number) {
   return { base: refOf(world.header), baseHeader: world.header.rlp, blocks, genesisHash: world.header.hash }
 }
 
-function begin(executor: ExecutorDoor, { base, baseHeader, genesisHash }: ReturnType<typeof createChain>) {
+function begin(executor: ExecutorClient, { base, baseHeader, genesisHash }: ReturnType<typeof createChain>) {
   const identity = { cluster: 'test', chainId: 1n, genesisHash, generation: 1, feed: 'test-feed' }
-  return executor.ask('open', { identity, baseHeader, living: { chainConfig, chain: [base] } })
+  return executor.request('open', { identity, baseHeader, statelessStart: { chainConfig, chain: [base] } })
 }
 
-async function frameOf(executor: ExecutorDoor, asked: ToExecute | undefined): Promise<EncodedFrame> {
-  assert.ok(asked)
-  const outcome = await executeWhole(asked, executor)
+async function frameOf(executor: ExecutorClient, input: ExecutionInput | undefined): Promise<EncodedFrame> {
+  assert.ok(input)
+  const outcome = await executeComplete(input, executor)
   if ('refusal' in outcome) assert.fail(JSON.stringify(outcome.refusal))
   return outcome.frame
 }
-const named = (frame: EncodedFrame): FeedFrame => ({ ...frame, frameDigest: frameDigestOf(frame.bytes) })
+const toFeedFrame = (frame: EncodedFrame): FeedFrame => ({
+  ...frame,
+  frameDigest: frameDigestOf(frame.bytes),
+})
 
 test('the stateless executor verifies blocks, undoes them and applies frames of other masters', async () => {
   const chain = createChain(3)
@@ -82,20 +85,20 @@ test('the stateless executor verifies blocks, undoes them and applies frames of 
   assert.ok(delta.accounts.count > 0)
   assert.equal(source, 'witness')
 
-  assert.equal(await executor.ask('hashAt', { number: 2 }), frames[1]?.block.hash)
-  assert.equal(await executor.ask('hashAt', { number: 4 }), undefined)
-  assert.deepEqual(await executor.ask('undoTo', { number: 1 }), frames[0]?.block)
-  assert.equal(await executor.ask('hashAt', { number: 2 }), undefined)
+  assert.equal(await executor.request('hashAt', { number: 2 }), frames[1]?.block.hash)
+  assert.equal(await executor.request('hashAt', { number: 4 }), undefined)
+  assert.deepEqual(await executor.request('undoTo', { number: 1 }), frames[0]?.block)
+  assert.equal(await executor.request('hashAt', { number: 2 }), undefined)
 
-  const second = named(frames[1] as EncodedFrame)
-  assert.match((await executor.ask('apply', { ...second, frameDigest: '0x00' })).why ?? '', /digest/)
+  const second = toFeedFrame(frames[1] as EncodedFrame)
+  assert.match((await executor.request('apply', { ...second, frameDigest: '0x00' })).why ?? '', /digest/)
   assert.match(
-    (await executor.ask('apply', { ...second, level: 'none' })).why ?? '',
+    (await executor.request('apply', { ...second, level: 'none' })).why ?? '',
     /no master has verified/,
   )
-  assert.deepEqual(await executor.ask('apply', second), {})
+  assert.deepEqual(await executor.request('apply', second), {})
   assert.deepEqual(await frameOf(executor, chain.blocks[2]), last)
-  await assert.rejects(executor.ask('undoTo', { number: -1 }), { code: 'replica/reorg-too-deep' })
+  await assert.rejects(executor.request('undoTo', { number: -1 }), { code: 'replica/reorg-too-deep' })
 })
 
 test('the stateless executor stays at the parent of a rejected block', async () => {
@@ -105,11 +108,11 @@ test('the stateless executor stays at the parent of a rejected block', async () 
   const executor = createExecutor()
   await begin(executor, chain)
   const header = headerFromFields({ ...one.block.header, stateRoot: new Uint8Array(32) })
-  for (const [field, asked] of [
+  for (const [field, input] of [
     ['stateRoot', { ...one, block: { ...one.block, header } }],
     ['witness', { ...one, witness: { ...one.witness, state: [] } }],
   ] as const) {
-    const outcome = await executeWhole(asked, executor)
+    const outcome = await executeComplete(input, executor)
     assert.equal('refusal' in outcome && outcome.refusal.field, field)
   }
   assert.deepEqual((await frameOf(executor, one)).block, refOf(one.block.header))
@@ -119,7 +122,7 @@ test('the stateless executor builds a payload that needs no execution', async ()
   const chain = createChain(1)
   const executor = createExecutor()
   await begin(executor, chain)
-  const answer = await executor.ask('payload', named(await frameOf(executor, chain.blocks[0])))
+  const answer = await executor.request('payload', toFeedFrame(await frameOf(executor, chain.blocks[0])))
   assert.equal(answer.kind === 'payload' ? answer.method : answer.why, 'engine_newPayloadV4')
 })
 
@@ -130,7 +133,7 @@ test('the stateless executor uses the chain config that comes with a block', asy
   const executor = createExecutor()
   await begin(executor, chain)
   const old = JSON.stringify({ ...JSON.parse(chainConfig), cancunTime: 9e9, pragueTime: 9e9, osakaTime: 9e9 })
-  const outcome = await executeWhole({ ...one, chainConfig: old }, executor)
+  const outcome = await executeComplete({ ...one, chainConfig: old }, executor)
   assert.equal('refusal' in outcome && outcome.refusal.field, 'fork')
   await frameOf(executor, { ...one, chainConfig })
 })

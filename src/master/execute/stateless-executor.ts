@@ -7,19 +7,26 @@ import { refOf } from '#chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
 import { deriveBlock } from '#evm/block/derive-block.ts'
 import { deriveByProofs } from '#evm/stateless/derive-by-proofs.ts'
-import { deriveByWord } from '#evm/stateless/derive-by-word.ts'
+import { deriveUnproven } from '#evm/stateless/derive-by-word.ts'
 import { assert } from '#lib/assert.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
-import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse, rememberConfig } from './answers.ts'
-import { type ExecutorReply, type ExecutorRequest, serveExecutor, type ToExecute } from './messages.ts'
+import {
+  compareFrames,
+  toEncodedFrame,
+  buildPayload,
+  checkFeedFrame,
+  rejectBlock,
+  createConfigParser,
+} from './answers.ts'
+import { type ExecutorReply, type ExecutorRequest, serveExecutor, type ExecutionInput } from './messages.ts'
 import { RecentChain } from './recent-chain.ts'
 
-export interface StatelessExecutorCollaborators {
-  readonly compress: Compress
+export interface StatelessExecutorDeps {
+  readonly compress: Compressor
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
@@ -35,27 +42,27 @@ const NEEDS_STORE = {
  */
 export function createStatelessExecutor(
   mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
-  parts: StatelessExecutorCollaborators,
+  deps: StatelessExecutorDeps,
 ): void {
-  const { clock, compress, metrics } = parts
+  const { clock, compress, metrics } = deps
   let opened: { readonly config: ChainConfig; readonly chain: RecentChain } | undefined
-  const configOf = rememberConfig()
-  const own = (): { readonly config: ChainConfig; readonly chain: RecentChain } => {
+  const configOf = createConfigParser()
+  const current = (): { readonly config: ChainConfig; readonly chain: RecentChain } => {
     assert(opened !== undefined, 'the executor is opened before any other request')
     return opened
   }
   serveExecutor(mailbox, {
-    open({ living }) {
-      assert(living !== undefined, 'a stateless executor is opened with a starting point')
-      const chain = new RecentChain(living.chain)
-      opened = { config: configOf(living.chainConfig), chain }
+    open({ statelessStart }) {
+      assert(statelessStart !== undefined, 'a stateless executor is opened with a starting point')
+      const chain = new RecentChain(statelessStart.chain)
+      opened = { config: configOf(statelessStart.chainConfig), chain }
       metrics.head.set(chain.head.number)
       return chain.head
     },
     execute({ chainConfig, ...asked }) {
-      const { chain } = own()
+      const { chain } = current()
       if (chainConfig !== undefined) opened = { config: configOf(chainConfig), chain }
-      const { config } = own()
+      const { config } = current()
       const { header } = asked.block
       assert(header.parentHash === chain.head.hash, 'a block is executed on its parent')
       const startedMs = clock.nowMs()
@@ -63,45 +70,50 @@ export function createStatelessExecutor(
       if ('missing' in outcome) return outcome
       if ('difference' in outcome) {
         const refusal = { block: refOf(header), ...outcome.difference }
-        return asked.mayBeTold && refusal.field === 'witness' ? { refusal } : refuse(refusal, parts)
+        return asked.hasFallback && refusal.field === 'witness' ? { refusal } : rejectBlock(refusal, deps)
       }
-      const frame = encodedFrame(outcome.frame, compress)
+      const frame = toEncodedFrame(outcome.frame, compress)
       chain.add(frame.block)
       metrics.blocksExecuted.add(1)
       metrics.head.set(header.number)
       metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
       return { frame }
     },
-    apply(named) {
-      const { chain } = own()
-      const taken = provenFrame(named, compress)
-      if ('why' in taken) return taken
-      assert(named.parent === chain.head.hash, 'a frame is applied on its parent')
-      chain.add(named.block)
+    apply(feedFrame) {
+      const { chain } = current()
+      const checked = checkFeedFrame(feedFrame, compress)
+      if ('why' in checked) return checked
+      assert(feedFrame.parent === chain.head.hash, 'a frame is applied on its parent')
+      chain.add(feedFrame.block)
       metrics.blocksImported.add(1)
-      metrics.head.set(named.block.number)
+      metrics.head.set(feedFrame.block.number)
       return {}
     },
-    payload: (named) =>
-      payloadOf(named, { config: own().config, compress, execute: () => undefined, unknown: NEEDS_STORE }),
-    compare: (frames) => compareFrames(frames, parts.compress),
+    payload: (feedFrame) =>
+      buildPayload(feedFrame, {
+        config: current().config,
+        compress,
+        execute: () => undefined,
+        unknown: NEEDS_STORE,
+      }),
+    compare: (frames) => compareFrames(frames, deps.compress),
     undoTo({ number }) {
-      const { chain } = own()
+      const { chain } = current()
       const from = chain.head.number
       chain.undoTo(number)
       metrics.blocksReverted.add(from - chain.head.number)
       metrics.head.set(chain.head.number)
       return chain.head
     },
-    hashAt: ({ number }) => own().chain.hashAt(number),
+    hashAt: ({ number }) => current().chain.hashAt(number),
     finalize: () => undefined, // the retained chain has a fixed length, regardless of finality
   })
 }
 
 /** Executes a block on the state that came with it. */
-function derive({ block, witness, told, source }: ToExecute, rules: Rules) {
-  if (told !== undefined) {
-    const outcome = deriveByWord(block, rules, told)
+function derive({ block, witness, unprovenState, source }: ExecutionInput, rules: Rules) {
+  if (unprovenState !== undefined) {
+    const outcome = deriveUnproven(block, rules, unprovenState)
     return 'frame' in outcome && source === 'execute' ? { frame: { ...outcome.frame, source } } : outcome
   }
   assert(witness !== undefined, 'a stateless executor receives each block with the state that it reads')

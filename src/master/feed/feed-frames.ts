@@ -11,7 +11,7 @@ import type { FeedFrame } from '#master/execute/messages.ts'
 /** Size of one read from the feed, plus at most one record. */
 const READ_BYTES_MAX = 4 * 1024 * 1024
 
-export interface FeedFrames {
+export interface FrameReader {
   /**
    * Reads the frame that starts at `position`. Resolves with undefined if none starts there or the feed has
    * dropped it.
@@ -26,17 +26,17 @@ export interface FeedFrames {
  *
  * @param read returns records from a position onwards, at least one if any exists
  */
-export function createFeedFrames(
+export function createFrameReader(
   read: (from: number, options: { readonly maxBytes: number }) => Promise<readonly LogRecord[]>,
-): FeedFrames {
+): FrameReader {
   /** The records of the last read, cached because frames are usually read in sequence. */
-  let kept: readonly LogRecord[] = []
+  let cached: readonly LogRecord[] = []
   const recordAt = async (position: number): Promise<LogRecord | undefined> => {
-    const first = kept[0]?.position ?? 0
-    const found = kept[position - first]
+    const first = cached[0]?.position ?? 0
+    const found = cached[position - first]
     if (found?.position === position) return found
-    kept = await read(position, { maxBytes: READ_BYTES_MAX })
-    return kept[0]?.position === position ? kept[0] : undefined
+    cached = await read(position, { maxBytes: READ_BYTES_MAX })
+    return cached[0]?.position === position ? cached[0] : undefined
   }
   return {
     async at(position) {

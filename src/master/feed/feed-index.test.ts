@@ -7,13 +7,13 @@ import { toHex } from '#lib/bytes.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { createFeedMachine } from '#feed/fork-choice/machine.ts'
 import type { Generation, RecordBody } from '#feed/records/records.ts'
-import { WholeFrames } from '#feed/records/whole-frames.ts'
+import { CompleteFrames } from '#feed/records/whole-frames.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { stored } from '#store/testing/stored.ts'
 import { encodeFrame, splitFrame } from '#feed/codec/frame.ts'
 import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
 import type { FeedFrame } from '#master/execute/messages.ts'
-import { createFeedFrames } from './feed-frames.ts'
+import { createFrameReader } from './feed-frames.ts'
 import { FeedIndex } from './feed-index.ts'
 
 /** A feed that indexes each record as it is appended. */
@@ -22,20 +22,20 @@ class Feed {
   readonly log = createMemoryRecordLog()
   readonly index = new FeedIndex()
   readonly base = refOf(this.chain.genesis.header)
-  readonly #frames = createFeedFrames(this.log.read)
+  readonly #frames = createFrameReader(this.log.read)
   readonly #machine = createFeedMachine()
-  readonly #whole = new WholeFrames()
+  readonly #whole = new CompleteFrames()
   #sequence = 0
 
   async begin(): Promise<void> {
     const { header, config } = this.chain.genesis
     const stateRoot = toHex(header.stateRoot)
-    await this.say('m1', {
+    await this.append('m1', {
       ...{ kind: 'generation', chainId: config.chainId, genesisHash: header.hash, generation: 1 },
       ...{ base: this.base, baseHeader: header.rlp, baseStateRoot: stateRoot, settings: { agree: 1 } },
     })
   }
-  async say(producer: string, body: RecordBody): Promise<void> {
+  async append(producer: string, body: RecordBody): Promise<void> {
     this.#sequence++
     const life = { epoch: 1, incarnation: 1n, sequence: this.#sequence }
     const envelope = { schema: 1, cluster: 'test', producer, ...life }
@@ -43,23 +43,23 @@ class Feed {
     assert.ok(position !== undefined)
     const record = decodeRecord(encodeRecord({ ...envelope, body }))
     const effects = this.#machine.step(position, record)
-    this.#whole.take(record)
+    this.#whole.step(record)
     const heads = this.#machine.heads()
     assert.ok(heads)
-    this.#whole.judged(heads)
-    this.index.take(position, record, effects, heads, this.#whole.settledNumber())
+    this.#whole.setHeads(heads)
+    this.index.add(position, record, effects, heads, this.#whole.settledNumber())
   }
   /** Publishes a frame from both masters, with their parts interleaved. */
   async publish(frame: Frame, partBytes = 900_000): Promise<void> {
     const parts = partsOf(frame, partBytes)
     for (const part of parts) {
-      await this.say('m1', part)
-      await this.say('m2', part)
+      await this.append('m1', part)
+      await this.append('m2', part)
     }
   }
   head(frame: Frame, finalized?: Frame): Promise<void> {
     const marks = finalized && { finalized: refOf(finalized.block.header) }
-    return this.say('m1', { kind: 'headEvent', head: refOf(frame.block.header), checked: [], ...marks })
+    return this.append('m1', { kind: 'headEvent', head: refOf(frame.block.header), checked: [], ...marks })
   }
   async above(from: { number: number; hash: string }, count = 10_000): Promise<FeedFrame[]> {
     const found: FeedFrame[] = []
@@ -124,7 +124,7 @@ test('FeedIndex returns the positions of finalized blocks, followed by those tha
   for (let i = 0; i < 1_300; i++) {
     const frame = feed.chain.next()
     frames.push(frame)
-    for (const part of partsOf(frame, 900_000)) await feed.say('m1', part)
+    for (const part of partsOf(frame, 900_000)) await feed.append('m1', part)
     if (i % 50 === 49) await feed.head(frame, frames[i - 20])
   }
   assert.ok(feed.index.settledTo() > 700)
@@ -146,16 +146,16 @@ test('FeedIndex handles 200,000 blocks that are finalized in one step, as in an 
   }
   const by = { schema: 1, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
   const here = { head: base, safe: base, finalized: base }
-  index.take(0, { ...by, body: generation }, [{ kind: 'adopted', cluster: 'test', generation }], here, 0)
+  index.add(0, { ...by, body: generation }, [{ kind: 'adopted', cluster: 'test', generation }], here, 0)
   for (let number = 1; number <= 200_000; number++) {
     const named = { block: ref(number), parent: hash(number - 1), level: 'receipts' } as const
     const frame = { ...named, producer: 'm1', frameDigest: base.hash, deltaHash: base.hash }
     const part = { ...frame, kind: 'framePart', index: 0, count: 1, bytes: new Uint8Array() } as const
-    index.take(number, { ...by, body: part }, [{ kind: 'frameComplete', frame }], here, 0)
+    index.add(number, { ...by, body: part }, [{ kind: 'frameComplete', frame }], here, 0)
   }
   const head = ref(200_000)
   const event = { kind: 'headEvent', head, checked: [], finalized: head } as const
-  index.take(200_001, { ...by, body: event }, [], { head, safe: head, finalized: head }, head.number)
+  index.add(200_001, { ...by, body: event }, [], { head, safe: head, finalized: head }, head.number)
   assert.equal(index.settledTo(), 200_000)
   assert.deepEqual(index.above(ref(150_000), 3), [150_001, 150_002, 150_003])
 })

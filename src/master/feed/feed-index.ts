@@ -9,11 +9,11 @@ import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
 
 /** Finalized blocks are compacted in batches, because each compaction walks all unfinalized blocks. */
-const SETTLED_TOGETHER = 512
+const COMPACT_BATCH_BLOCKS = 512
 /** Finalized blocks whose feed position is indexed. Older ones are fetched from the client. */
 const INDEXED_BLOCKS_MAX = 1_048_576
 
-interface Near {
+interface RecentBlock {
   readonly block: BlockRef
   readonly parent: BlockHash
   readonly position: number
@@ -28,7 +28,7 @@ export interface Heads {
 /** The index as plain data, with only the newest finalized blocks. */
 export interface FeedIndexState {
   readonly begins: readonly (readonly [string, number])[]
-  readonly near: readonly Near[]
+  readonly near: readonly RecentBlock[]
   readonly base: BlockRef | undefined
   readonly head: BlockRef | undefined
   readonly settled: readonly number[]
@@ -37,8 +37,8 @@ export interface FeedIndexState {
 }
 
 export class FeedIndex {
-  readonly #begins = new Map<string, number>()
-  readonly #near = new Map<BlockHash, Near>()
+  readonly #frameStarts = new Map<string, number>()
+  readonly #recent = new Map<BlockHash, RecentBlock>()
   #base: BlockRef | undefined
   #head: BlockRef | undefined
   /** Entry `i` is the position of block `base + 1 + i`. Only the newest `INDEXED_BLOCKS_MAX` are kept. */
@@ -49,8 +49,8 @@ export class FeedIndex {
   /** @param state a saved index, or undefined at the start of a feed */
   constructor(state?: FeedIndexState) {
     if (state === undefined) return
-    for (const [producer, position] of state.begins) this.#begins.set(producer, position)
-    for (const near of state.near) this.#near.set(near.block.hash, near)
+    for (const [producer, position] of state.begins) this.#frameStarts.set(producer, position)
+    for (const near of state.near) this.#recent.set(near.block.hash, near)
     this.#base = state.base
     this.#head = state.head
     this.#settled = [...state.settled]
@@ -61,8 +61,8 @@ export class FeedIndex {
   /** Returns the index as plain data, with the positions of at most `settledMax` finalized blocks. */
   state(settledMax: number): FeedIndexState {
     return {
-      begins: [...this.#begins],
-      near: [...this.#near.values()],
+      begins: [...this.#frameStarts],
+      near: [...this.#recent.values()],
       ...{ base: this.#base, head: this.#head },
       settled: this.#settled.slice(-settledMax),
       settledTo: this.#settledTo,
@@ -75,7 +75,7 @@ export class FeedIndex {
    *
    * @param settledNumber blocks up to this number can no longer reorg
    */
-  take(
+  add(
     position: number,
     record: FeedRecord,
     effects: readonly FeedEffect[],
@@ -83,7 +83,7 @@ export class FeedIndex {
     settledNumber: number,
   ): void {
     const { body, producer } = record
-    if (body.kind === 'framePart' && body.index === 0) this.#begins.set(producer, position)
+    if (body.kind === 'framePart' && body.index === 0) this.#frameStarts.set(producer, position)
     for (const effect of effects) {
       if (effect.kind === 'adopted') {
         this.#base = effect.generation.base
@@ -91,17 +91,17 @@ export class FeedIndex {
       }
       if (effect.kind === 'rebased') this.#restart(effect.rebase.base)
       if (effect.kind === 'alarm' && effect.alarm.code === 'dispute') {
-        const both = [this.#near.get(effect.alarm.block.hash)?.position, this.#begins.get(producer)]
+        const both = [this.#recent.get(effect.alarm.block.hash)?.position, this.#frameStarts.get(producer)]
         this.#disputed = body.kind === 'framePart' ? both.flatMap((begins) => begins ?? []) : []
       }
       if (effect.kind !== 'frameComplete') continue
       const { block, parent } = effect.frame
-      const begins = this.#begins.get(effect.frame.producer)
+      const begins = this.#frameStarts.get(effect.frame.producer)
       assert(begins !== undefined, 'a complete frame has a first part')
-      this.#near.set(block.hash, { block, parent, position: begins })
+      this.#recent.set(block.hash, { block, parent, position: begins })
     }
     this.#head = heads.head
-    if (settledNumber - this.#settledTo >= SETTLED_TOGETHER) this.#settle(settledNumber)
+    if (settledNumber - this.#settledTo >= COMPACT_BATCH_BLOCKS) this.#compact(settledNumber)
   }
 
   /**
@@ -143,10 +143,10 @@ export class FeedIndex {
   }
 
   /** Returns the blocks from the head down to `number`, newest first, or none if any of them is missing. */
-  #walk(number: number): Near[] {
-    const blocks: Near[] = []
+  #walk(number: number): RecentBlock[] {
+    const blocks: RecentBlock[] = []
     for (let hash = this.#head?.hash; hash !== undefined; ) {
-      const near = this.#near.get(hash)
+      const near = this.#recent.get(hash)
       if (near === undefined) return []
       blocks.push(near)
       if (near.block.number <= number) return blocks
@@ -156,19 +156,20 @@ export class FeedIndex {
   }
 
   #restart(base: BlockRef): void {
-    this.#near.clear()
+    this.#recent.clear()
     this.#settled = []
     this.#base = base
     this.#settledTo = base.number
   }
 
-  #settle(to: number): void {
+  #compact(to: number): void {
     const blocks = this.#walk(this.#settledTo + 1)
       .reverse()
       .filter(({ block }) => block.number <= to)
     // Not `push(...blocks)`: an import can finalize more blocks in one step than a call can take arguments.
     this.#settled = [...this.#settled, ...blocks.map(({ position }) => position)].slice(-INDEXED_BLOCKS_MAX)
     this.#settledTo = blocks.at(-1)?.block.number ?? this.#settledTo
-    for (const [hash, { block }] of this.#near) if (block.number <= this.#settledTo) this.#near.delete(hash)
+    for (const [hash, { block }] of this.#recent)
+      if (block.number <= this.#settledTo) this.#recent.delete(hash)
   }
 }

@@ -6,7 +6,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { type FeedLinkCollaborators, openFeedLink } from './feed-link.ts'
+import { type FeedLinkDeps, openFeedLink } from './feed-link.ts'
 
 for (const step of ['openFeedLink', 'recover'])
   test(`${step} ends on abort while the feed is unreachable, and closes a log that opens later`, async () => {
@@ -21,18 +21,18 @@ for (const step of ['openFeedLink', 'recover'])
         close: async () => void closed.push(name),
       }) as unknown as RecordLog
     const reachable = step === 'recover' ? [logNamed('first')] : []
-    const parts = {
+    const deps = {
       openLog: async () => reachable.pop() ?? late.promise,
       clock,
       log: silent,
       metrics: createMasterMetrics(createMeterRegistry()),
       conditions: new Map(),
-    } as unknown as FeedLinkCollaborators
-    const opening = openFeedLink(() => {}, parts, stop.signal)
+    } as unknown as FeedLinkDeps
+    const opening = openFeedLink(() => {}, deps, stop.signal)
     const waiting = step === 'recover' ? (await opening).recover(stop.signal) : opening
     let outcome: unknown = 'pending'
-    waiting.catch((thrown: unknown) => {
-      outcome = thrown
+    waiting.catch((error: unknown) => {
+      outcome = error
     })
     await clock.advance(1_000)
 

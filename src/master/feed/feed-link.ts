@@ -57,7 +57,7 @@ export interface FeedLink {
   close(): Promise<void>
 }
 
-export interface FeedLinkCollaborators {
+export interface FeedLinkDeps {
   readonly openLog: () => Promise<RecordLog>
   readonly clock: Clock
   readonly random: Random
@@ -67,9 +67,9 @@ export interface FeedLinkCollaborators {
 }
 
 /** Chooses the first position to read, before any record is read. */
-export type WhereFrom = (log: RecordLog, identity: string) => Promise<number>
+export type ChooseStartPosition = (log: RecordLog, identity: string) => Promise<number>
 
-const fromTheFirst: WhereFrom = () => Promise.resolve(0)
+const fromFirstRecord: ChooseStartPosition = () => Promise.resolve(0)
 
 /**
  * Opens the feed and reads it to the end, retrying until that succeeds. `onRecord` receives each record once
@@ -79,10 +79,10 @@ const fromTheFirst: WhereFrom = () => Promise.resolve(0)
  *   and the signal's reason
  */
 export async function openFeedLink(
-  take: (record: LogRecord) => void,
-  parts: FeedLinkCollaborators,
+  onRecord: (record: LogRecord) => void,
+  deps: FeedLinkDeps,
   signal: AbortSignal,
-  whereFrom: WhereFrom = fromTheFirst,
+  chooseStart: ChooseStartPosition = fromFirstRecord,
 ): Promise<FeedLink> {
   let current: RecordLog | undefined
   let identity: string | undefined
@@ -92,12 +92,12 @@ export async function openFeedLink(
   let recovering: Promise<void> | undefined
 
   /** Delivers records, skipping duplicates: two readers may overlap after a recovery. */
-  const takeNew = (records: readonly LogRecord[]): void => {
+  const deliverNew = (records: readonly LogRecord[]): void => {
     for (const record of records) {
       if (record.position < next) continue
       next = record.position + 1
       last = record
-      take(record)
+      onRecord(record)
     }
   }
   const log = (): RecordLog => {
@@ -112,20 +112,20 @@ export async function openFeedLink(
         `the feed starts at position ${bounds.first}, but this master needs it from ${next}, so the cluster's history is lost: copy the data directory of a healthy master, or start with --snapshots`,
         { from: next, first: bounds.first },
       )
-    while (next < bounds.next) takeNew(await log().read(next, { maxBytes: READ_BYTES_MAX }))
+    while (next < bounds.next) deliverNew(await log().read(next, { maxBytes: READ_BYTES_MAX }))
   }
   const discard = async (unused: RecordLog | undefined): Promise<void> => {
-    await unused?.close().catch((thrown: unknown) => {
-      parts.log.debug('cannot close lost feed connection', { reason: messageOf(thrown) })
+    await unused?.close().catch((error: unknown) => {
+      deps.log.debug('cannot close lost feed connection', { reason: messageOf(error) })
     })
   }
   const reopen = async (signal: AbortSignal): Promise<void> => {
     await discard(current)
-    const opened = await parts.openLog()
+    const opened = await deps.openLog()
     if (signal.aborted) return discard(opened) // the caller has left, so nobody else would close it
     current = opened
     const found = await current.identity()
-    if (identity === undefined) next = await whereFrom(current, found)
+    if (identity === undefined) next = await chooseStart(current, found)
     identity ??= found
     if (found !== identity)
       throw new Fault(
@@ -136,9 +136,9 @@ export async function openFeedLink(
           found,
         },
       )
-    if (last !== undefined) await findAgain(last, current)
+    if (last !== undefined) await verifyLastRecord(last, current)
     await readToEnd()
-    openSinceMs = parts.clock.nowMs()
+    openSinceMs = deps.clock.nowMs()
   }
   const reopenUntilDone = async (signal: AbortSignal): Promise<void> => {
     for (let pauseMs = REOPEN_MS_MIN; ; pauseMs = Math.min(2 * pauseMs, REOPEN_MS_MAX)) {
@@ -146,62 +146,62 @@ export async function openFeedLink(
         // An unreachable feed may not answer for a long time. A shutdown must not wait for it.
         await orAborted(reopen(signal), signal)
         return signal.throwIfAborted()
-      } catch (thrown) {
-        if (!isTransient(thrown)) throw thrown
-        parts.conditions.set('feed/unreachable', true, { reason: messageOf(thrown) })
+      } catch (error) {
+        if (!isTransient(error)) throw error
+        deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
       }
-      await parts.clock.sleep(pauseMs * (0.75 + parts.random.unit() / 2), signal)
+      await deps.clock.sleep(pauseMs * (0.75 + deps.random.unit() / 2), signal)
     }
   }
   /**
    * Waits before reopening, because a host may accept connections but reject appends, for example when its
    * disk is full.
    */
-  const reopenAgain = async (signal: AbortSignal): Promise<void> => {
-    const sinceMs = parts.clock.nowMs() - openSinceMs
-    if (sinceMs < REOPEN_MS_MIN) await parts.clock.sleep(REOPEN_MS_MIN - sinceMs, signal)
+  const reopenAfterDelay = async (signal: AbortSignal): Promise<void> => {
+    const sinceMs = deps.clock.nowMs() - openSinceMs
+    if (sinceMs < REOPEN_MS_MIN) await deps.clock.sleep(REOPEN_MS_MIN - sinceMs, signal)
     await reopenUntilDone(signal)
   }
   const recover = (signal: AbortSignal): Promise<void> => {
-    if (recovering === undefined) parts.metrics.feedReconnects.add(1)
-    recovering ??= reopenAgain(signal).finally(() => {
+    if (recovering === undefined) deps.metrics.feedReconnects.add(1)
+    recovering ??= reopenAfterDelay(signal).finally(() => {
       recovering = undefined
     })
     return recovering
   }
 
-  const refuseWhileRecovering = (): void => {
+  const rejectWhileRecovering = (): void => {
     if (recovering !== undefined) throw new Fault('feed/lost', 'reconnecting to the feed')
   }
 
   try {
     await reopenUntilDone(signal)
-  } catch (thrown) {
+  } catch (error) {
     await discard(current)
-    throw thrown
+    throw error
   }
-  parts.conditions.set('feed/unreachable', false)
+  deps.conditions.set('feed/unreachable', false)
   assert(identity !== undefined, 'an opened feed has an identity')
   return {
     identity,
     async append(records) {
       // The records to append were chosen before the recovery read the newest ones.
-      refuseWhileRecovering()
+      rejectWhileRecovering()
       try {
         const positions = await log().append(records)
-        parts.conditions.set('feed/unreachable', false)
+        deps.conditions.set('feed/unreachable', false)
         return positions.at(-1) ?? next
-      } catch (thrown) {
+      } catch (error) {
         // A host that rejects appends still accepts connections, so the condition lasts until an append
         // succeeds.
-        if (isTransient(thrown)) parts.conditions.set('feed/unreachable', true, { reason: messageOf(thrown) })
-        throw thrown
+        if (isTransient(error)) deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
+        throw error
       }
     },
     position: () => next,
     openSinceMs: () => openSinceMs,
     async readToEnd() {
-      refuseWhileRecovering() // the new log may not be checked yet
+      rejectWhileRecovering() // the new log may not be checked yet
       await readToEnd()
     },
     read: (from, options) => log().read(from, options),
@@ -210,10 +210,10 @@ export async function openFeedLink(
       while (!signal.aborted) {
         const followed = log()
         try {
-          for await (const records of followed.tail(next, signal)) takeNew(records)
-        } catch (thrown) {
+          for await (const records of followed.tail(next, signal)) deliverNew(records)
+        } catch (error) {
           if (signal.aborted) return
-          if (!isTransient(thrown)) throw thrown
+          if (!isTransient(error)) throw error
           if (followed === current || recovering !== undefined) await recover(signal)
         }
       }
@@ -228,7 +228,7 @@ export async function openFeedLink(
  *
  * @throws Fault feed/damaged, feed/replaced
  */
-async function findAgain({ position, bytes }: LogRecord, log: RecordLog): Promise<void> {
+async function verifyLastRecord({ position, bytes }: LogRecord, log: RecordLog): Promise<void> {
   if (position < (await log.bounds()).first) return
   const [found] = await log.read(position, { maxBytes: 1 })
   if (found === undefined)
@@ -249,9 +249,9 @@ async function findAgain({ position, bytes }: LogRecord, log: RecordLog): Promis
  * Returns whether reconnecting can fix an error. It fixes faults of the connection and of the host's disk,
  * but not a wrong feed or position, bad records, or bugs.
  */
-export function isTransient(thrown: unknown): boolean {
-  const code = faultCode(thrown) ?? ''
-  return TRANSIENT.some((area) => code.startsWith(area)) && !FINAL.includes(code)
+export function isTransient(error: unknown): boolean {
+  const code = faultCode(error) ?? ''
+  return TRANSIENT.some((area) => code.startsWith(area)) && !PERMANENT.includes(code)
 }
 const TRANSIENT: readonly string[] = ['feed/', 'net/', 'disk/']
-const FINAL: readonly string[] = ['feed/replaced', 'feed/too-old', 'feed/foreign']
+const PERMANENT: readonly string[] = ['feed/replaced', 'feed/too-old', 'feed/foreign']

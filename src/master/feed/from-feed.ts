@@ -9,17 +9,17 @@ import { describeBlock } from '#chain/block/block-ref.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import { isTransient } from './feed-link.ts'
-import type { FeedFrames } from './feed-frames.ts'
+import type { FrameReader } from './feed-frames.ts'
 import type { FeedIndex } from './feed-index.ts'
-import type { ExecutorDoor } from '#master/execute/messages.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
 
 /** Positions requested from the index at a time. */
-const STRETCH_BLOCKS = 256
+const BATCH_BLOCKS = 256
 
-export interface FromFeedParts {
+export interface FromFeedDeps {
   readonly index: FeedIndex
-  readonly frames: FeedFrames
-  readonly executor: ExecutorDoor
+  readonly frames: FrameReader
+  readonly executor: ExecutorClient
   readonly log: Logger
   /** Returns the cluster's finalized block number. No history is kept below it for blocks from the feed. */
   readonly finalizedNumber: () => number
@@ -29,58 +29,58 @@ export interface FromFeedParts {
  * Applies the canonical blocks above `own` that are on the feed, up to `upTo`, and returns the new local
  * head. If the feed connection is lost, it stops early and the remaining blocks come from the client.
  */
-export async function takeFromFeed(
+export async function applyFromFeed(
   own: BlockRef,
   upTo: number,
-  { index, frames, executor, log, finalizedNumber }: FromFeedParts,
+  { index, frames, executor, log, finalizedNumber }: FromFeedDeps,
   signal: AbortSignal,
 ): Promise<BlockRef> {
   const start = own
   try {
-    for (let positions = index.above(own, STRETCH_BLOCKS); positions.length > 0; ) {
-      await executor.ask('finalize', { number: finalizedNumber() })
+    for (let positions = index.above(own, BATCH_BLOCKS); positions.length > 0; ) {
+      await executor.request('finalize', { number: finalizedNumber() })
       for (const position of positions) {
         signal.throwIfAborted()
         const frame = await frames.at(position)
         if (frame === undefined || frame.block.number > upTo || frame.parent !== own.hash)
-          return told(start, own, log)
-        const { why } = await executor.ask('apply', frame)
+          return logProgress(start, own, log)
+        const { why } = await executor.request('apply', frame)
         if (why !== undefined) {
-          const facts = { block: describeBlock(frame.block), why }
-          log.error('invalid frame on the feed; fetching the block from execution client instead', facts)
-          return told(start, own, log)
+          const fields = { block: describeBlock(frame.block), why }
+          log.error('invalid frame on the feed; fetching the block from execution client instead', fields)
+          return logProgress(start, own, log)
         }
         own = frame.block
       }
-      positions = index.above(own, STRETCH_BLOCKS)
+      positions = index.above(own, BATCH_BLOCKS)
     }
-  } catch (thrown) {
-    if (signal.aborted || (!isTransient(thrown) && faultCode(thrown) !== 'feed/too-old')) throw thrown
+  } catch (error) {
+    if (signal.aborted || (!isTransient(error) && faultCode(error) !== 'feed/too-old')) throw error
     log.warn('lost feed connection during catch-up; fetching blocks from execution client instead', {
-      reason: messageOf(thrown),
+      reason: messageOf(error),
     })
   }
-  return told(start, own, log)
+  return logProgress(start, own, log)
 }
 
 /**
  * Rewinds a starting master to its common ancestor with the cluster's chain, if it is on another branch. This
  * works as far back as the master keeps history.
  */
-export async function backToCanonical(
+export async function rewindToCanonical(
   own: BlockRef,
-  { index, executor }: Pick<FromFeedParts, 'index' | 'executor'>,
+  { index, executor }: Pick<FromFeedDeps, 'index' | 'executor'>,
 ): Promise<BlockRef> {
   let { number } = own
   for (; number > index.settledTo(); number--) {
     const canonical = index.hashAt(number)
     if (canonical === undefined) return own // above the cluster's head, or nothing is known
-    if (canonical === (await executor.ask('hashAt', { number }))) break
+    if (canonical === (await executor.request('hashAt', { number }))) break
   }
-  return number === own.number ? own : executor.ask('undoTo', { number })
+  return number === own.number ? own : executor.request('undoTo', { number })
 }
 
-function told(from: BlockRef, to: BlockRef, log: Logger): BlockRef {
+function logProgress(from: BlockRef, to: BlockRef, log: Logger): BlockRef {
   if (to.number > from.number)
     log.info('applied blocks from the feed', { from: describeBlock(from), to: describeBlock(to) })
   return to

@@ -21,8 +21,8 @@ import {
   type FeedMachine,
   restoreFeedMachine,
 } from '#feed/fork-choice/machine.ts'
-import type { Beat, FeedRecord, Generation, Rebase, RecordBody } from '#feed/records/records.ts'
-import { WholeFrames, type WholeFramesState } from '#feed/records/whole-frames.ts'
+import type { Heartbeat, FeedRecord, Generation, Rebase, RecordBody } from '#feed/records/records.ts'
+import { CompleteFrames, type CompleteFramesState } from '#feed/records/whole-frames.ts'
 import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
@@ -38,13 +38,13 @@ const DECISIONS_KEPT = PASSED_HEADS_MAX + 1
 const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'finalityMoved', 'rebased']
 
 /** The current maintenance leases according to the feed. */
-export interface LeaseBook {
+export interface LeaseView {
   open(): readonly OpenLease[]
-  standing(): ReturnType<Leases['standing']>
+  statuses(): ReturnType<Leases['clientStatuses']>
   /** Returns why a lease for `client` would be denied now, or undefined if it would be granted. */
   whyNot(client: string, others: number): string | undefined
   /** Returns how many clients the head needs: the feed's `--master-quorum`. */
-  needed(): number
+  requiredClients(): number
 }
 
 /** Everything read so far, as plain data. Resuming from it is the same as reading the feed from the start. */
@@ -55,10 +55,10 @@ export interface ReadBackState {
   readonly rebase?: Hex | undefined
   readonly machine: string
   readonly canonical: readonly BlockRef[]
-  readonly frames: WholeFramesState
+  readonly frames: CompleteFramesState
   readonly leases: LeasesState
   readonly index: FeedIndexState
-  readonly clients: readonly (readonly [string, Beat['client']])[]
+  readonly clients: readonly (readonly [string, Heartbeat['client']])[]
   readonly redo?: Redo | undefined
 }
 
@@ -67,7 +67,7 @@ export interface Redo {
   readonly from: number
 }
 
-export type Base = Pick<Generation, 'base' | 'baseHeader' | 'living'>
+export type Base = Pick<Generation, 'base' | 'baseHeader' | 'startBlock'>
 
 export interface ReadBack {
   /** Returns the state for a checkpoint, or undefined until the feed has a generation. */
@@ -81,13 +81,13 @@ export interface ReadBack {
    *
    * @throws Fault master/duplicate-id, master/fenced, and the errors of decodeRecord
    */
-  take(record: LogRecord): void
+  apply(record: LogRecord): void
   /**
    * Claims the next epoch of this master's id. Call it once the feed has been read to its end.
    *
    * @throws Fault master/fenced
    */
-  begin(): void
+  claimEpoch(): void
   /** Returns the first generation record and the cluster that it founded. */
   generation(): { readonly cluster: string; readonly body: Generation } | undefined
   /** Returns the parent block of the feed's first frame, or of the first frame after the latest gap. */
@@ -97,14 +97,14 @@ export interface ReadBack {
    * counts head changes, and frames from masters that are not serving yet. Frames from serving masters do not
    * count, because they may wait forever for this master's vote.
    */
-  progressOfPeers(): number | undefined
+  peerProgress(): number | undefined
   /** Returns whether a rebase from this master would be accepted now. */
   mayRebase(): boolean
   /**
    * Returns whether another master has proposed a new base and this master's rebase would count as a vote.
    * Only applies when masters must agree.
    */
-  isBaseWanted(): boolean
+  isRebaseVoteNeeded(): boolean
   /** Returns the base that this master has proposed, while it still lacks votes. */
   proposedBase(): BlockHash | undefined
   /** Returns the bases that any master has proposed. */
@@ -124,7 +124,7 @@ export interface ReadBack {
    */
   rank(): number | undefined
   /** Returns the master that publishes first. */
-  first(): string | undefined
+  leader(): string | undefined
   /** Returns the heads according to fork choice, or undefined until the feed has a generation. */
   heads(): FeedHeads | undefined
   /**
@@ -133,14 +133,14 @@ export interface ReadBack {
    */
   canonical(): readonly BlockRef[]
   /** Returns the number of the start block, or undefined if the feed starts at genesis. */
-  livingFrom(): number | undefined
-  trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'whyNotFence'>
+  startBlockNumber(): number | undefined
+  trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'validateFence'>
   /**
    * Returns the blocks to derive again after a fence, if any. Checkpoints keep this until it is passed to
    * `completeRedo`, because the store may hold voided frames until then.
    */
   redo(): Redo | undefined
-  redone(done: Redo): void
+  completeRedo(done: Redo): void
   /**
    * Returns the newest head decisions with their feed positions, in order. Empty after a restart, until the
    * next decision.
@@ -150,12 +150,12 @@ export interface ReadBack {
   readonly index: FeedIndex
   /** Returns whether the feed lacks a complete frame of this block and delta, and would still accept one. */
   needs(block: BlockRef, deltaHash: Hex): boolean
-  hasWhole(hash: BlockHash): boolean
+  hasCompleteFrame(hash: BlockHash): boolean
   /** Returns the number up to which every canonical block has a complete frame. */
   settledNumber(): number
-  readonly leases: LeaseBook
+  readonly leases: LeaseView
   /** Returns each master's client and its enode, from that master's latest heartbeat. */
-  clients(): ReadonlyMap<string, Beat['client']>
+  clients(): ReadonlyMap<string, Heartbeat['client']>
 }
 
 /**
@@ -165,13 +165,13 @@ export interface ReadBack {
 export function createReadBack(
   id: string,
   random: Random,
-  told: { readonly onAlarm: (alarm: Alarm) => void; readonly onLease: (effect: LeaseEffect) => void },
+  callbacks: { readonly onAlarm: (alarm: Alarm) => void; readonly onLease: (effect: LeaseEffect) => void },
 ): ReadBack {
   let machine = createFeedMachine()
-  let frames = new WholeFrames()
+  let frames = new CompleteFrames()
   let leases = new Leases()
   let index = new FeedIndex()
-  let clients = new Map<string, Beat['client']>()
+  let clients = new Map<string, Heartbeat['client']>()
   let newest: LogRecord | undefined
   const decided: (Heads & { readonly position: number })[] = []
   const incarnation = bigintFrom(random.bytes(8))
@@ -192,7 +192,7 @@ export function createReadBack(
     record.producer === id && record.epoch === epoch && record.incarnation === incarnation
 
   /** Records a master's client. Above the limit, the master with the oldest heartbeat is evicted. */
-  const keep = (master: string, client: Beat['client']): void => {
+  const trackClient = (master: string, client: Heartbeat['client']): void => {
     clients.delete(master)
     clients.set(master, client)
     if (clients.size > CLIENTS_MAX) clients.delete(clients.keys().next().value as string)
@@ -219,22 +219,22 @@ export function createReadBack(
       founded = { cluster, body, bytes }
       if (state.rebase !== undefined) rebased = rebaseIn(fromHex(state.rebase))
       machine = restoreFeedMachine(utf8(state.machine), state.canonical)
-      frames = new WholeFrames(state.frames)
+      frames = new CompleteFrames(state.frames)
       leases = new Leases(state.leases)
       index = new FeedIndex(state.index)
       clients = new Map(state.clients)
       redo = state.redo
     },
     last: () => newest,
-    take(taken) {
-      const { position, bytes } = taken
-      newest = taken
+    apply(logRecord) {
+      const { position, bytes } = logRecord
+      newest = logRecord
       const record = decodeRecord(bytes)
       if (record.body.kind === 'generation') founded ??= { cluster: record.cluster, body: record.body, bytes }
       if (record.cluster !== founded?.cluster) return
       const effects = machine.step(position, record)
       for (const effect of effects) {
-        if (effect.kind === 'alarm') told.onAlarm(effect.alarm)
+        if (effect.kind === 'alarm') callbacks.onAlarm(effect.alarm)
         if (
           effect.kind === 'headMoved' ||
           (effect.kind === 'frameComplete' && isFilling(effect.frame.producer))
@@ -254,11 +254,11 @@ export function createReadBack(
       const isDecision = effects.some(({ kind }) => DECISIONS.includes(kind))
       if (now !== undefined && isDecision && decided.push({ position, ...now }) > DECISIONS_KEPT)
         decided.shift()
-      if (now !== undefined) index.take(position, record, effects, withoutVoid(now), frames.settledNumber())
+      if (now !== undefined) index.add(position, record, effects, withoutVoid(now), frames.settledNumber())
       if (record.body.kind === 'schemaRaise') return // from an operator, not a master
       if (epoch !== undefined && machine.isFenced(id)) throw fenced(id)
       if (machine.isFenced(record.producer)) return
-      if (!frames.take(record)) return
+      if (!frames.step(record)) return
       if (record.producer === id && epoch !== undefined && record.epoch >= epoch && !isOurs(record))
         throw new Fault(
           'master/duplicate-id',
@@ -267,14 +267,14 @@ export function createReadBack(
         )
       const heads = machine.heads()
       if (heads === undefined) return
-      frames.judged(heads)
-      for (const effect of leases.take(position, record, heads.head.number)) told.onLease(effect)
-      if (record.body.kind === 'beat') keep(record.producer, record.body.client)
+      frames.setHeads(heads)
+      for (const effect of leases.step(position, record, heads.head.number)) callbacks.onLease(effect)
+      if (record.body.kind === 'beat') trackClient(record.producer, record.body.client)
     },
-    begin() {
+    claimEpoch() {
       assert(epoch === undefined, 'a process claims only one epoch')
       if (machine.isFenced(id)) throw fenced(id)
-      epoch = (frames.life(id)?.epoch ?? 0) + 1
+      epoch = (frames.incarnationOf(id)?.epoch ?? 0) + 1
     },
     generation: () => founded,
     base() {
@@ -282,9 +282,10 @@ export function createReadBack(
       assert(base !== undefined, 'a feed has a base from its generation on')
       return base
     },
-    progressOfPeers: () => (clients.size > (clients.has(id) ? 1 : 0) ? progress : undefined),
+    peerProgress: () => (clients.size > (clients.has(id) ? 1 : 0) ? progress : undefined),
     mayRebase: () => machine.mayRebase(id),
-    isBaseWanted: () => machine.proposals().some(({ producer }) => producer !== id) && machine.mayRebase(id),
+    isRebaseVoteNeeded: () =>
+      machine.proposals().some(({ producer }) => producer !== id) && machine.mayRebase(id),
     proposedBases: () => machine.proposals().map(({ base }) => base),
     proposedBase: () => machine.proposals().find(({ producer }) => producer === id)?.base,
     schema: () => machine.schema(),
@@ -297,17 +298,17 @@ export function createReadBack(
       return { schema, cluster, producer: id, epoch, incarnation, sequence: ++sequence, body }
     },
     resumeSequence() {
-      const own = frames.life(id)
+      const own = frames.incarnationOf(id)
       sequence = own !== undefined && own.epoch === epoch ? own.sequence : 0
     },
     rank: () => machine.rank(id),
-    first: () => machine.first(id),
+    leader: () => machine.first(id),
     heads: () => machine.heads(),
     canonical,
-    livingFrom: () => machine.livingFrom(),
+    startBlockNumber: () => machine.startBlockNumber(),
     trust: () => machine,
     redo: () => redo,
-    redone(done) {
+    completeRedo(done) {
       if (redo === done) redo = undefined
     },
     decided: () => decided,
@@ -315,14 +316,14 @@ export function createReadBack(
       return index
     },
     needs: (block, deltaHash) => frames.needs(block, deltaHash),
-    hasWhole: (hash) => frames.has(hash),
+    hasCompleteFrame: (hash) => frames.has(hash),
     settledNumber: () => frames.settledNumber(),
     clients: () => clients,
     leases: {
       open: () => leases.open(),
-      standing: () => leases.standing(headNumber()),
-      needed: () => machine.agree(),
-      whyNot: (client, others) => leases.whyNot(id, client, others, headNumber()),
+      statuses: () => leases.clientStatuses(headNumber()),
+      requiredClients: () => machine.agree(),
+      whyNot: (client, others) => leases.rejectionReason(id, client, others, headNumber()),
     },
   }
 }

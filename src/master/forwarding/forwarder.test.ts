@@ -6,26 +6,39 @@ import { aborted } from '#lib/abort.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { ClientState } from '#link/codec/master-status.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { type AskApart, createAskApart } from '#master/client/brief-calls.ts'
-import { createCalls, type RpcOutcome } from '#master/client/calls.ts'
+import { type CancellableRequest, createCancellableRequest } from '#master/client/brief-calls.ts'
+import { createCallTracker, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { masterLimits } from '#master/limits.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createForwarder } from './forwarder.ts'
 
-interface Said {
+interface ForwardResult {
   readonly kind: string
   readonly result?: unknown
   readonly error?: { readonly code: number; readonly message: string }
 }
-type Ask = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
+type SendRequest = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
 
-function forwarderTo(ask: Ask, state: ClientState = 'there', askApart?: AskApart) {
+function forwarderTo(
+  ask: SendRequest,
+  state: ClientState = 'there',
+  cancellableRequest?: CancellableRequest,
+) {
   const metrics = createMasterMetrics(createMeterRegistry())
-  const forwarder = createForwarder({ client: { ask }, askApart, clientState: () => state, metrics })
-  return async (body: unknown, signal = new AbortController().signal, client?: number): Promise<Said> => {
+  const forwarder = createForwarder({
+    client: { request: ask },
+    cancellableRequest,
+    clientState: () => state,
+    metrics,
+  })
+  return async (
+    body: unknown,
+    signal = new AbortController().signal,
+    client?: number,
+  ): Promise<ForwardResult> => {
     const text = utf8(typeof body === 'string' ? body : JSON.stringify(body))
-    const answer = await forwarder(text, { head: undefined, client, signal, keepPlace() {} })
+    const answer = await forwarder(text, { head: undefined, client, signal, holdPermit() {} })
     if ('kind' in answer) return { kind: answer.kind }
     const [item] = answer.items
     assert(item?.kind === 'answered' || item?.kind === 'retry')
@@ -33,7 +46,7 @@ function forwarderTo(ask: Ask, state: ClientState = 'there', askApart?: AskApart
   }
 }
 
-const echo: Ask = async (method, params) => ({ result: [method, ...params] })
+const echo: SendRequest = async (method, params) => ({ result: [method, ...params] })
 const call = (method: string, params: unknown = []) => ({ jsonrpc: '2.0', id: 1, method, params })
 
 test('the forwarder passes only methods that the method table marks as forwarded', async () => {
@@ -47,10 +60,10 @@ test('the forwarder passes only methods that the method table marks as forwarded
 })
 
 test("the forwarder returns a retryable error if the client is unreachable, and translates client errors to geth's", async () => {
-  const away = forwarderTo(async () => {
+  const unreachable = forwarderTo(async () => {
     throw new Fault('master/client-lost', 'away')
   })
-  const { kind, error } = await away(call('eth_call'))
+  const { kind, error } = await unreachable(call('eth_call'))
   assert.deepEqual([kind, error?.code], ['retry', -32005])
   const anvil = forwarderTo(async () => ({
     error: { code: -32003, message: 'transaction already imported' },
@@ -119,11 +132,11 @@ test('the forwarder fetches missing state for a replica at a block hash', async 
 test("slow forwarded calls leave capacity for the master's own calls", async () => {
   const clock = createVirtualClock()
   const sent: string[] = []
-  const calls = createCalls(10_000, clock, async (text) => void sent.push(text))
-  const ask = forwarderTo((method, params) => calls.ask(method, params))
+  const calls = createCallTracker(10_000, clock, async (text) => void sent.push(text))
+  const ask = forwarderTo((method, params) => calls.request(method, params))
   for (let i = 0; i < 200; i++) void ask(call('eth_call'))
   await clock.advance(1)
-  void calls.ask('eth_getBlockByHash', [])
+  void calls.request('eth_getBlockByHash', [])
   await clock.advance(1)
   assert.match(sent.at(-1) ?? '', /eth_getBlockByHash/)
 })
@@ -159,18 +172,18 @@ test('a log range query uses its own connection, which closes on response, cance
   const connect = () => {
     const lost = Promise.withResolvers<never>()
     lost.promise.catch(() => {}) // a completed call does not await it
-    const run: ExecutionClient['run'] = async (onNews, signal) => {
+    const run: ExecutionClient['run'] = async (onHead, signal) => {
       open++
-      onNews()
+      onHead()
       await aborted(signal)
       open--
       lost.reject(new Fault('master/client-lost', 'closed'))
     }
-    const ask: Ask = (_, [how]) => (how === 'fast' ? Promise.resolve({ result: [] }) : lost.promise)
-    return { run, ask } as ExecutionClient
+    const ask: SendRequest = (_, [how]) => (how === 'fast' ? Promise.resolve({ result: [] }) : lost.promise)
+    return { run, request: ask } as ExecutionClient
   }
-  const onChain: Ask = async () => ({ result: { hash: '0xaa' } })
-  const forward = forwarderTo(onChain, 'there', createAskApart(connect, 1_000, clock))
+  const onChain: SendRequest = async () => ({ result: { hash: '0xaa' } })
+  const forward = forwarderTo(onChain, 'there', createCancellableRequest(connect, 1_000, clock))
   const search = (how: string, signal?: AbortSignal) =>
     forward({ ...call('eth_getLogs', [how]), at: { number: '0x1', hash: '0xaa' } }, signal)
   assert.deepEqual([(await search('fast')).result, open], [[], 0])
@@ -185,7 +198,7 @@ test('a log range query uses its own connection, which closes on response, cance
 
 test('an oversized response is reported only to the call that has the connection to itself', async () => {
   const cause = new Fault('net/response-too-large', 'over the limit')
-  const closed: Ask = () => Promise.reject(new Fault('master/client-lost', 'closed', {}, { cause }))
+  const closed: SendRequest = () => Promise.reject(new Fault('master/client-lost', 'closed', {}, { cause }))
   const dedicated = forwarderTo(() => assert.fail('it used the shared connection'), 'there', closed)
   for (const method of ['debug_traceCall', 'trace_filter', 'eth_getLogs', 'txpool_content'])
     assert.deepEqual((await dedicated(call(method))).error, { code: -32003, message: 'response too large' })

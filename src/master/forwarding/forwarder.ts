@@ -8,20 +8,20 @@
  */
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { Answering } from '#link/server-deps.ts'
-import type { Answer } from '#rpc/answer.ts'
+import type { LinkHandler } from '#link/server-deps.ts'
+import type { RpcResponse } from '#rpc/answer.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import { BEFORE_RESULT, type ClientState } from '#link/codec/master-status.ts'
-import type { AskApart } from '#master/client/brief-calls.ts'
+import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
+import type { CancellableRequest } from '#master/client/brief-calls.ts'
 import { isResponseTooLarge, type RpcError } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { methodNotFound, toGethDialect } from '#master/client/dialect.ts'
-import { Places } from '#lib/semaphore.ts'
+import { methodNotFound, toGethError } from '#master/client/dialect.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import { USERS_IN_FLIGHT_MAX } from '#master/client-limits.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
-import { Lane } from './lane.ts'
+import { CallLimiter } from './lane.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
 /** Methods that replicas need to trace blocks. Gateways do not forward them for callers. */
@@ -39,16 +39,16 @@ interface Call {
   readonly at?: { readonly number?: unknown; readonly hash?: unknown }
 }
 
-export function createForwarder(parts: {
-  readonly client: Pick<ExecutionClient, 'ask'>
+export function createForwarder(deps: {
+  readonly client: Pick<ExecutionClient, 'request'>
   /** Sends a call on a dedicated connection. Closing that connection is also the only way to cancel a log search in geth. */
-  readonly askApart?: AskApart | undefined
+  readonly cancellableRequest?: CancellableRequest | undefined
   readonly clientState: () => ClientState
   readonly metrics: MasterMetrics
-}): Answering<undefined> {
-  const { client, askApart, clientState, metrics } = parts
-  const places = new Places(USERS_IN_FLIGHT_MAX)
-  const lanes = { reads: new Lane(), transactions: new Lane() }
+}): LinkHandler<undefined> {
+  const { client, cancellableRequest, clientState, metrics } = deps
+  const semaphore = new Semaphore(USERS_IN_FLIGHT_MAX)
+  const limiters = { reads: new CallLimiter(), transactions: new CallLimiter() }
   return async (body, work) => {
     const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
@@ -62,30 +62,30 @@ export function createForwarder(parts: {
     const state = clientState()
     if (state !== 'there') return retryLater(`the execution client is ${state}`)
     const isTransaction = method.startsWith('eth_send')
-    const lane = isTransaction ? lanes.transactions : lanes.reads
-    if (!lane.admits(work.client)) return { kind: 'overloaded' }
+    const limiter = isTransaction ? limiters.transactions : limiters.reads
+    if (!limiter.admits(work.client)) return { kind: 'overloaded' }
     metrics.forwardedCalls.add(1)
-    await lane.enter(work.client)
-    await places.enter()
+    await limiter.acquire(work.client)
+    await semaphore.acquire()
     try {
       // A transaction is still sent to this client if another master has responded first.
       if (work.signal.aborted && !isTransaction) return retryLater('the call was cancelled')
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
-      const isDedicated = askApart !== undefined && UNBOUNDED_RESPONSE.test(method)
+      const isDedicated = cancellableRequest !== undefined && UNBOUNDED_RESPONSE.test(method)
       const outcome = isDedicated
-        ? await askApart(method, list, work.signal).catch(rejectIfTooLarge)
-        : await client.ask(method, list)
+        ? await cancellableRequest(method, list, work.signal).catch(rejectIfTooLarge)
+        : await client.request(method, list)
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       return 'error' in outcome
-        ? failure(toGethDialect(method, outcome.error))
-        : answer('answered', `${BEFORE_RESULT}${JSON.stringify(outcome.result ?? null)}}`)
-    } catch (thrown) {
-      if (faultCode(thrown) === undefined) throw thrown
-      if (faultCode(thrown) === 'net/response-too-large') return failure(TOO_LARGE)
-      return retryLater(messageOf(thrown)) // the client is unreachable or slow
+        ? failure(toGethError(method, outcome.error))
+        : toResponse('answered', `${RESULT_PREFIX}${JSON.stringify(outcome.result ?? null)}}`)
+    } catch (error) {
+      if (faultCode(error) === undefined) throw error
+      if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
+      return retryLater(messageOf(error)) // the client is unreachable or slow
     } finally {
-      places.leave()
-      lane.leave(work.client)
+      semaphore.release()
+      limiter.release(work.client)
     }
   }
 }
@@ -94,13 +94,13 @@ const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large'
 const OTHER_CHAIN = "the served head is not on the execution client's canonical chain"
 
 /** On a dedicated connection, an oversized response can only belong to the one call. */
-function rejectIfTooLarge(thrown: unknown): never {
-  throw isResponseTooLarge(thrown) ? new Fault('net/response-too-large', messageOf(thrown)) : thrown
+function rejectIfTooLarge(error: unknown): never {
+  throw isResponseTooLarge(error) ? new Fault('net/response-too-large', messageOf(error)) : error
 }
 
-async function isOnChain(client: Pick<ExecutionClient, 'ask'>, at: Call['at']): Promise<boolean> {
+async function isOnChain(client: Pick<ExecutionClient, 'request'>, at: Call['at']): Promise<boolean> {
   if (at === undefined) return true
-  const outcome = await client.ask('eth_getBlockByNumber', [at.number, false])
+  const outcome = await client.request('eth_getBlockByNumber', [at.number, false])
   return 'result' in outcome && (outcome.result as { readonly hash?: unknown } | null)?.hash === at.hash
 }
 
@@ -113,17 +113,17 @@ function parse(body: Uint8Array): Call | undefined {
   }
 }
 
-function answer(kind: 'answered' | 'retry', json: string): Answer {
+function toResponse(kind: 'answered' | 'retry', json: string): RpcResponse {
   return { batch: false, items: [{ kind, json }] }
 }
 
-function failure(error: RpcError): Answer {
-  return answer('answered', errorResponse(error))
+function failure(error: RpcError): RpcResponse {
+  return toResponse('answered', errorResponse(error))
 }
 
 /** Builds a response that makes the gateway retry on another master. */
-function retryLater(message: string): Answer {
-  return answer('retry', errorResponse({ code: -32005, message }))
+function retryLater(message: string): RpcResponse {
+  return toResponse('retry', errorResponse({ code: -32005, message }))
 }
 
 function errorResponse(error: RpcError): string {

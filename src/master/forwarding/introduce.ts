@@ -8,18 +8,18 @@ import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { answeringState } from '#link/codec/state-sync.ts'
+import { createStateResponder } from '#link/codec/state-sync.ts'
 
-export function introduceClient(client: Pick<ExecutionClient, 'ask'>, log: Logger): Exchange {
+export function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger): Exchange {
   const call = async (method: string, ...params: string[]): Promise<unknown> => {
-    const outcome = await client.ask(method, params)
+    const outcome = await client.request(method, params)
     if ('result' in outcome) return outcome.result
     throw new Fault(
       'master/client-error',
       `the execution client rejected ${method} (${outcome.error.message}): connect the master over IPC, or start the replica with --state-sync-enode enode://…`,
     )
   }
-  return answeringState({
+  return createStateResponder({
     enode: async () => ({ enode: String(jsonObject(await call('admin_nodeInfo'), 'node info')['enode']) }),
     async admit({ id }) {
       const enode = `enode://${toHex(id).slice(2)}`

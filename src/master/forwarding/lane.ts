@@ -3,37 +3,37 @@
  * the permits for forwarded calls, so slow reads cannot starve a transaction. Each caller gets a share of the
  * permits, and queued callers are served round-robin.
  */
-import { ClientQueue } from '#lib/fairness/client-queue.ts'
-import { type ClientKey, Room } from '#lib/fairness/room.ts'
+import { RoundRobinQueue } from '#lib/fairness/client-queue.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
 import { masterLimits } from '#master/limits.ts'
 
 /** Forwarded reads, or transactions, in flight. Below USERS_IN_FLIGHT_MAX, so neither starves the other. */
 const FORWARDS_IN_FLIGHT_MAX = 20
 
-export class Lane {
-  readonly #admitted = new Room(masterLimits.forwardRequestsMax.value)
-  readonly #running = new Room(FORWARDS_IN_FLIGHT_MAX)
-  readonly #queue = new ClientQueue<() => void>()
+export class CallLimiter {
+  readonly #admitted = new FairShareQuota(masterLimits.forwardRequestsMax.value)
+  readonly #running = new FairShareQuota(FORWARDS_IN_FLIGHT_MAX)
+  readonly #queue = new RoundRobinQueue<() => void>()
 
-  admits(user: ClientKey): boolean {
-    return this.#admitted.admits(user)
+  admits(caller: CallerKey): boolean {
+    return this.#admitted.admits(caller)
   }
 
-  async enter(user: ClientKey): Promise<void> {
-    this.#admitted.enter(user)
-    if (this.#running.admits(user)) return this.#running.enter(user)
+  async acquire(caller: CallerKey): Promise<void> {
+    this.#admitted.acquire(caller)
+    if (this.#running.admits(caller)) return this.#running.acquire(caller)
     const { promise, resolve } = Promise.withResolvers<void>()
-    this.#queue.add(user, () => {
-      this.#running.enter(user)
+    this.#queue.add(caller, () => {
+      this.#running.acquire(caller)
       resolve()
     })
     await promise
   }
 
-  leave(user: ClientKey): void {
-    this.#admitted.leave(user)
-    this.#running.leave(user)
-    const hasShare = (next: ClientKey): boolean => this.#running.admits(next)
+  release(caller: CallerKey): void {
+    this.#admitted.release(caller)
+    this.#running.release(caller)
+    const hasShare = (next: CallerKey): boolean => this.#running.admits(next)
     for (let start = this.#queue.take(hasShare); start; start = this.#queue.take(hasShare)) start()
   }
 }

@@ -3,8 +3,8 @@
  * forwards calls to the client. It starts listening only after the master has joined its feed, because the
  * handshake includes the cluster id.
  */
-import { refuseOpen } from '#net/listen.ts'
-import { openLinkPort } from '#link/server.ts'
+import { requireSecretUnlessLocal } from '#net/listen.ts'
+import { startLinkServer } from '#link/server.ts'
 import type { PendingSource } from '#link/server-deps.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
@@ -12,13 +12,13 @@ import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Scope } from '#lib/scope.ts'
-import { FOR_DEVELOPMENT } from '#link/codec/hello.ts'
+import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
 import type { ClientState, MasterStatus } from '#link/codec/master-status.ts'
-import type { AskApart } from '#master/client/brief-calls.ts'
+import type { CancellableRequest } from '#master/client/brief-calls.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { createForwarder } from './forwarder.ts'
-import { introduceClient } from './introduce.ts'
-import type { OwnFacts } from './standing.ts'
+import { serveClientEnode } from './introduce.ts'
+import type { MasterStatusSource } from './standing.ts'
 import type { WatchedClient } from './watched-client.ts'
 
 export interface MasterLinkOptions {
@@ -28,10 +28,10 @@ export interface MasterLinkOptions {
   readonly secret: string | undefined
 }
 
-export interface MasterLinkParts {
-  readonly standing: OwnFacts
+export interface MasterLinkDeps {
+  readonly statusSource: MasterStatusSource
   readonly client: WatchedClient
-  readonly askApart?: AskApart | undefined
+  readonly cancellableRequest?: CancellableRequest | undefined
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -46,16 +46,16 @@ export interface MasterLinkParts {
  *
  * @throws Fault handshake/secret-required if it would listen on a non-local address without a secret
  */
-export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkParts, scope: Scope): void {
-  refuseOpen(options.link, options.secret)
-  const { standing, client } = parts
+export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps, scope: Scope): void {
+  requireSecretUnlessLocal(options.link, options.secret)
+  const { statusSource, client } = deps
   const clientState = (): ClientState => {
-    if (standing.now()?.isMaintained === true) return 'maintained'
+    if (statusSource.now()?.isMaintained === true) return 'maintained'
     if (!client.connected()) return 'away'
     return client.isSilent() ? 'silent' : 'there'
   }
   const status = (): Omit<MasterStatus, 'inFlight'> | undefined => {
-    const now = standing.now()
+    const now = statusSource.now()
     return (
       now && {
         kind: 'masterStatus',
@@ -69,28 +69,28 @@ export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkPar
     )
   }
   scope.spawn('open the link', async (signal) => {
-    const identity = await orAborted(standing.joined, signal)
+    const identity = await orAborted(statusSource.joined, signal)
     if (identity === undefined) return
     const { cluster, chainId, genesisHash, generation } = identity
-    const port = await openLinkPort(
+    const port = await startLinkServer(
       {
         address: options.link,
         secret: options.secret,
         member: {
           ...{ role: 'master', name: options.id, streams: 1 },
-          headOptions: standing.now()?.isForDevelopment ? FOR_DEVELOPMENT : {},
+          headOptions: statusSource.now()?.isDevNode ? DEV_NODE_OPTIONS : {},
           ...{ cluster, chainId: Number(chainId), genesisHash, generation },
         },
       },
       {
-        ...parts,
-        forward: createForwarder({ ...parts, clientState }),
-        state: introduceClient(client, parts.log),
+        ...deps,
+        forward: createForwarder({ ...deps, clientState }),
+        state: serveClientEnode(client, deps.log),
         status,
-        onChange: standing.onChange,
+        onChange: statusSource.onChange,
       },
     )
     scope.defer(() => port.close())
-    parts.log.info('listening for gateways', { link: port.address })
+    deps.log.info('listening for gateways', { link: port.address })
   })
 }

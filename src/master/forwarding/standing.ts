@@ -8,16 +8,16 @@ import type { LinkHead } from '#link/codec/head.ts'
 import type { Session } from '#master/session/session.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 
-export interface OwnFacts {
+export interface MasterStatusSource {
   /** Resolves once this master has joined its feed. */
   readonly joined: Promise<StoreIdentity>
   /** Returns the current status, or undefined until the master has joined its feed. */
-  now(): Facts | undefined
+  now(): MasterStatusSnapshot | undefined
   /** Subscribes to status changes and returns a function that unsubscribes. */
   onChange(changed: () => void): () => void
 }
 
-export interface Facts {
+export interface MasterStatusSnapshot {
   readonly isDraining: boolean
   readonly applied: number
   /** The newest heads that fork choice decided, in order. */
@@ -28,19 +28,19 @@ export interface Facts {
   /** True if the client may stall, because one of its masters holds or has requested a maintenance lease. */
   readonly isMaintained: boolean
   /** True if the client is a dev node, which can change its state without a block. */
-  readonly isForDevelopment: boolean
+  readonly isDevNode: boolean
   /** The master that publishes first. */
   readonly leader: string | undefined
   readonly conditions: readonly ConditionCode[]
   readonly dispute?: Session['dispute']
 }
 
-export interface OwnStanding extends OwnFacts {
+export interface StatusTracker extends MasterStatusSource {
   join(identity: StoreIdentity, readBack: ReadBack): void
   changed(): void
 }
 
-export function createStanding(session: () => Session): OwnStanding {
+export function createStatusTracker(session: () => Session): StatusTracker {
   const joined = Promise.withResolvers<StoreIdentity>()
   const listeners = new Set<() => void>()
   let readBack: ReadBack | undefined
@@ -59,13 +59,13 @@ export function createStanding(session: () => Session): OwnStanding {
     },
     now() {
       if (readBack === undefined) return undefined
-      const { phase, maintaining, clientHead, options, isForDevelopment, conditions } = session()
+      const { phase, maintaining, clientHead, options, isDevNode, conditions } = session()
       const clientNumber = clientHead?.number ?? 0
       const highest = readBack.heads()?.head.number ?? 0
       return {
         isDraining: phase === 'draining',
-        isForDevelopment,
-        leader: readBack.first(),
+        isDevNode,
+        leader: readBack.leader(),
         conditions: conditions.all(),
         dispute: session().dispute,
         applied: (readBack.last()?.position ?? -1) + 1,

@@ -8,7 +8,7 @@ test('watchClient reports a client as silent after a second without any response
   const clock = createVirtualClock()
   const waiting: PromiseWithResolvers<{ result: unknown }>[] = []
   const execution: ExecutionClient = {
-    ask() {
+    request() {
       const call = Promise.withResolvers<{ result: unknown }>()
       waiting.push(call)
       return call.promise
@@ -16,7 +16,7 @@ test('watchClient reports a client as silent after a second without any response
     ...{ call: async () => 1, connected: () => true, run: async () => {} },
   }
   const client = watchClient(execution, clock)
-  const first = client.ask('eth_call', [])
+  const first = client.request('eth_call', [])
   await clock.advance(900)
   await client.call('eth_chainId', [])
   await clock.advance(900)
@@ -34,6 +34,10 @@ test('watchClient reports a client as silent after a second without any response
 
 test('watchClient passes on the disconnect reason', () => {
   const nothing = { request: async () => ({ result: 1 }), call: async () => 1, run: async () => {} }
-  const execution: ExecutionClient = { ...nothing, connected: () => false, whyLost: () => 'no such file' }
-  assert.equal(watchClient(execution, createVirtualClock()).whyLost?.(), 'no such file')
+  const execution: ExecutionClient = {
+    ...nothing,
+    connected: () => false,
+    disconnectReason: () => 'no such file',
+  }
+  assert.equal(watchClient(execution, createVirtualClock()).disconnectReason?.(), 'no such file')
 })

@@ -22,21 +22,21 @@ export function watchClient(client: ExecutionClient, clock: Clock): WatchedClien
   const watched = async <T>(call: () => Promise<T>): Promise<T> => {
     sinceMs ??= clock.nowMs()
     waiting++
-    let answered = false
+    let hasResponded = false
     try {
-      const answer = await call()
-      answered = true
-      return answer
+      const result = await call()
+      hasResponded = true
+      return result
     } finally {
       waiting--
-      if (answered) sinceMs = waiting === 0 ? undefined : clock.nowMs()
+      if (hasResponded) sinceMs = waiting === 0 ? undefined : clock.nowMs()
     }
   }
   return {
-    ask: (method, params) => watched(() => client.ask(method, params)),
+    request: (method, params) => watched(() => client.request(method, params)),
     call: (method, params) => watched(() => client.call(method, params)),
     connected: client.connected,
-    whyLost: () => client.whyLost?.(),
+    disconnectReason: () => client.disconnectReason?.(),
     run: client.run,
     isSilent: () => sinceMs !== undefined && clock.nowMs() - sinceMs > SILENT_MS,
   }

@@ -35,7 +35,7 @@ const LONG_LIST_PREFIX = 0xf7
  *
  * @throws Fault import/malformed if the file is truncated or is not a sequence of RLP lists
  */
-export async function* blocksIn(file: ReadableFile): AsyncGenerator<FileBlock, void, undefined> {
+export async function* readFileBlocks(file: ReadableFile): AsyncGenerator<FileBlock, void, undefined> {
   const size = await file.size()
   let buffer: Uint8Array = new Uint8Array(0)
   /** Offsets of the buffer in the file, and of the next block in the buffer. */
@@ -82,7 +82,7 @@ function lengthOf(bytes: Uint8Array, at: number): number | undefined {
  * @param number the expected block number, if known, for error messages
  * @throws Fault import/malformed
  */
-export function headerIn({ at, rlp }: FileBlock, number?: number): Header {
+export function decodeFileHeader({ at, rlp }: FileBlock, number?: number): Header {
   return decoding(at, number, () => {
     const prefix = rlp[0] as number
     const from = prefix <= LONG_LIST_PREFIX ? 1 : 1 + prefix - LONG_LIST_PREFIX
@@ -95,7 +95,7 @@ export function headerIn({ at, rlp }: FileBlock, number?: number): Header {
  *
  * @throws Fault import/malformed
  */
-export function blockIn({ at, rlp }: FileBlock, number: number): SenderlessBlock {
+export function decodeFileBlock({ at, rlp }: FileBlock, number: number): SenderlessBlock {
   return decoding(at, number, () => blockFromRlp(decodeRlp(rlp)))
 }
 

@@ -12,21 +12,21 @@ import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Phase } from '#feed/records/records.ts'
 import type { StoreIdentity } from '#store/identity.ts'
-import { createBell } from '#master/bell.ts'
+import { createNotify } from '#master/bell.ts'
 import { openFeedLink } from '#master/feed/feed-link.ts'
 import { joinFeed } from '#master/publish/join.ts'
-import type { EncodedFrame, ExecutorDoor } from '#master/execute/messages.ts'
+import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import { createMasterConditions, type MasterMetrics } from '#master/metrics.ts'
 import { createPublisher } from '#master/publish/publisher.ts'
 import { createReadBack } from '#master/feed/read-back.ts'
 import { feedFromGenesis } from '#master/source/execute.ts'
-import { lineUp } from '#master/source/line-up.ts'
+import { rewindUnpublished } from '#master/source/line-up.ts'
 
 export interface FeedSink {
   /** Queues a frame and resolves when there is capacity for the next one. */
   frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void>
   /** Marks a block as safe and finalized. */
-  final(block: BlockRef): void
+  finalize(block: BlockRef): void
   /** Finalizes the last block of an earlier import, which may have been killed before it did so. */
   finish(block: BlockRef): Promise<void>
   /** Resolves when everything queued is on the feed. */
@@ -43,9 +43,9 @@ export interface SinkOptions {
   readonly heartbeatMs: number
 }
 
-export interface SinkParts {
+export interface SinkDeps {
   readonly openLog: () => Promise<RecordLog>
-  readonly executor: ExecutorDoor
+  readonly executor: ExecutorClient
   readonly genesis: Genesis
   readonly clock: Clock
   readonly random: Random
@@ -64,28 +64,32 @@ const VERSION = 'file/1'
  */
 export async function openFeedSink(
   options: SinkOptions,
-  parts: SinkParts,
+  deps: SinkDeps,
   scope: Scope,
 ): Promise<{ sink: FeedSink; start: BlockRef }> {
-  const { executor, genesis, clock } = parts
-  const readBack = createReadBack(options.id, parts.random, {
+  const { executor, genesis, clock } = deps
+  const readBack = createReadBack(options.id, deps.random, {
     onAlarm: ({ code, ...facts }) =>
-      parts.log.error('fork choice found conflicting records on the feed', {
+      deps.log.error('fork choice found conflicting records on the feed', {
         alarm: code,
         facts: JSON.stringify(facts),
       }),
     onLease() {}, // a file does not stall
   })
-  const work = createBell()
-  const take = (record: LogRecord): void => {
-    readBack.take(record)
-    work.ring()
+  const work = createNotify()
+  const onRecord = (record: LogRecord): void => {
+    readBack.apply(record)
+    work.notify()
   }
-  const link = await openFeedLink(take, { ...parts, conditions: createMasterConditions(parts) }, scope.signal)
+  const link = await openFeedLink(
+    onRecord,
+    { ...deps, conditions: createMasterConditions(deps) },
+    scope.signal,
+  )
   scope.defer(() => link.close())
-  readBack.begin()
+  readBack.claimEpoch()
   const chain = feedFromGenesis(genesis, genesis.header)
-  const identity = await joinFeed(options, { link, readBack, chain, random: parts.random })
+  const identity = await joinFeed(options, { link, readBack, chain, random: deps.random })
   const agree = readBack.trust().agree()
   if (agree > 1)
     throw new Fault(
@@ -93,46 +97,46 @@ export async function openFeedSink(
       `the feed was created with --master-quorum ${agree}, so blocks from a file alone can never become its head: import into a new feed`,
       { agree },
     )
-  const publisher = createPublisher({ ...parts, link, readBack, work })
-  const start = await lineUp(
-    await executor.ask('open', { identity, baseHeader: genesis.header.rlp }),
+  const publisher = createPublisher({ ...deps, link, readBack, work })
+  const start = await rewindUnpublished(
+    await executor.request('open', { identity, baseHeader: genesis.header.rlp }),
     executor,
     readBack,
   )
   let head = start
   let phase: Phase = 'syncing'
-  const beat = (): void =>
-    publisher.beat({ kind: 'beat', phase, head, client: { id: 'file', version: VERSION } })
+  const heartbeat = (): void =>
+    publisher.heartbeat({ kind: 'beat', phase, head, client: { id: 'file', version: VERSION } })
   scope.spawn('follow feed', (until) => link.follow(until))
   scope.spawn('publish', (until) => publisher.run(until))
   scope.spawn('beat', async (until) => {
-    for (; !until.aborted; await clock.sleep(options.heartbeatMs, until)) beat()
+    for (; !until.aborted; await clock.sleep(options.heartbeatMs, until)) heartbeat()
   })
   const sink: FeedSink = {
     frame(frame, role) {
       head = frame.block
       return publisher.frame(frame, role)
     },
-    final: (block) => publisher.marks(block, block),
+    finalize: (block) => publisher.setFinality(block, block),
     async finish(block) {
       const heads = readBack.heads()
       if (heads === undefined || heads.head.number > block.number || heads.finalized.number >= block.number)
         return
-      publisher.marks(block, block)
+      publisher.setFinality(block, block)
       await publisher.head(block)
     },
     flushed: () => publisher.flushed(),
     phase(next) {
       phase = next
-      beat()
+      heartbeat()
     },
   }
   return { sink, start }
 }
 
 /** Opens the executor and returns a sink that discards frames, for an import into a store without a feed. */
-export async function openNoSink(
-  executor: ExecutorDoor,
+export async function openNullSink(
+  executor: ExecutorClient,
   genesis: Genesis,
 ): Promise<{ sink: FeedSink; start: BlockRef }> {
   const identity: StoreIdentity = {
@@ -142,7 +146,7 @@ export async function openNoSink(
     generation: 1,
     feed: 'none',
   }
-  const start = await executor.ask('open', { identity, baseHeader: genesis.header.rlp })
+  const start = await executor.request('open', { identity, baseHeader: genesis.header.rlp })
   const done = async (): Promise<void> => {}
-  return { sink: { frame: done, final() {}, finish: done, flushed: done, phase() {} }, start }
+  return { sink: { frame: done, finalize() {}, finish: done, flushed: done, phase() {} }, start }
 }

@@ -24,16 +24,16 @@ import { stored } from '#store/testing/stored.ts'
 import { needs, testData } from '#test/support/needs.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
-import { blocksIn, type ReadableFile } from './chain-file.ts'
+import { readFileBlocks, type ReadableFile } from './chain-file.ts'
 import { createExecutor } from '#master/execute/executor.ts'
-import { type FeedSink, openFeedSink, openNoSink } from './feed-sink.ts'
+import { type FeedSink, openFeedSink, openNullSink } from './feed-sink.ts'
 import { importChain } from './importer.ts'
 import { mailboxPair } from '#io/mailbox.ts'
-import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
+import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 
 const SUITE = testData('execution-apis')
-const FLIPS_PER_BLOCK = 6
+const CORRUPTIONS_PER_BLOCK = 6
 
 function fileOf(bytes: Uint8Array): ReadableFile {
   return {
@@ -53,14 +53,14 @@ function createImports(genesis: Genesis) {
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
   })
-  const executor = openExecutorDoor(mine)
+  const executor = createExecutorClient(mine)
   const frames: Frame[] = []
   return {
     frames,
     executor,
-    undoTo: (number: number) => executor.ask('undoTo', { number }),
+    undoTo: (number: number) => executor.request('undoTo', { number }),
     async take(bytes: Uint8Array, into?: { sink: FeedSink; start: BlockRef }): Promise<BlockRef> {
-      const { sink, start } = into ?? (await openNoSink(executor, genesis))
+      const { sink, start } = into ?? (await openNullSink(executor, genesis))
       return importChain(
         {
           file: fileOf(bytes),
@@ -85,12 +85,12 @@ function createImports(genesis: Genesis) {
   }
 }
 
-async function refusalOf(taking: Promise<unknown>): Promise<string> {
+async function rejectionOf(importing: Promise<unknown>): Promise<string> {
   try {
-    await taking
-  } catch (thrown) {
-    if (!(thrown instanceof Fault)) throw thrown
-    return `${thrown.code}: ${thrown.message}`
+    await importing
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return `${error.code}: ${error.message}`
   }
   return 'taken'
 }
@@ -98,7 +98,7 @@ async function refusalOf(taking: Promise<unknown>): Promise<string> {
 const load = async () => {
   const text = readFileSync(join(SUITE, 'genesis.json'), 'utf8')
   const blocks: Uint8Array[] = []
-  for await (const { rlp } of blocksIn(fileOf(readFileSync(join(SUITE, 'chain.rlp'))))) blocks.push(rlp)
+  for await (const { rlp } of readFileBlocks(fileOf(readFileSync(join(SUITE, 'chain.rlp'))))) blocks.push(rlp)
   return { text, genesis: parseGenesis(text), blocks }
 }
 
@@ -112,12 +112,12 @@ test(
     const fields = new Set<string>()
     for (const [i, rlp] of blocks.entries()) {
       const before = i === 0 ? [] : [blocks[i - 1] as Uint8Array]
-      for (let n = 0; n < FLIPS_PER_BLOCK; n++) {
-        const flipped = rlp.slice()
+      for (let n = 0; n < CORRUPTIONS_PER_BLOCK; n++) {
+        const corrupted = rlp.slice()
         const at = prng.between(0, rlp.length - 1)
-        flipped[at] = (flipped[at] as number) ^ (1 << prng.between(0, 7))
-        const refusal = await refusalOf(
-          imports.take(concatBytes(...before, flipped, ...blocks.slice(i + 1, i + 2))),
+        corrupted[at] = (corrupted[at] as number) ^ (1 << prng.between(0, 7))
+        const refusal = await rejectionOf(
+          imports.take(concatBytes(...before, corrupted, ...blocks.slice(i + 1, i + 2))),
         )
         await imports.undoTo(i) // a change that only the child reveals was accepted
         const what = `block ${i + 1}, byte ${at}: ${refusal}`
@@ -154,24 +154,24 @@ test(
       account.balance = `0x${(BigInt(account.balance ?? '0x0') ^ 1n).toString(16)}`
       const imports = createImports(parseGenesis(JSON.stringify(other)))
       assert.match(
-        await refusalOf(imports.take(blocks[0] as Uint8Array)),
+        await rejectionOf(imports.take(blocks[0] as Uint8Array)),
         /^import\/rejected: block 1 .*: parentHash: /,
         address,
       )
     }
     const imports = createImports(genesis)
     assert.equal((await imports.take(concatBytes(...blocks))).number, 54)
-    let flips = 0
+    let corruptions = 0
     for (const { block, receipts } of imports.frames) {
       assert.equal(receiptsDifference(block, receipts), undefined)
       const at = block.header.number % Math.max(receipts.length, 1)
       const receipt = receipts[at]
       if (receipt === undefined) continue
-      const flipped = receipts.with(at, { ...receipt, cumulativeGasUsed: receipt.cumulativeGasUsed ^ 1n })
-      assert.match(receiptsDifference(block, flipped)?.field ?? '', /^(gasUsed|receiptsRoot)$/)
-      flips++
+      const corrupted = receipts.with(at, { ...receipt, cumulativeGasUsed: receipt.cumulativeGasUsed ^ 1n })
+      assert.match(receiptsDifference(block, corrupted)?.field ?? '', /^(gasUsed|receiptsRoot)$/)
+      corruptions++
     }
-    assert.ok(flips > 40)
+    assert.ok(corruptions > 40)
   },
 )
 
@@ -185,13 +185,13 @@ test(
     /** Returns the finalized blocks of all head events so far. */
     const run = async (lost: Partial<FeedSink> = {}, count = 3) => {
       const [scope, clock] = [openScope('import'), createVirtualClock()]
-      const parts = { executor, genesis, clock, log: silent, random: createPrng((await log.bounds()).next) }
+      const deps = { executor, genesis, clock, log: silent, random: createPrng((await log.bounds()).next) }
       const openLog = async () => ({ ...log, close: async () => {} })
       const metrics = createMasterMetrics(createMeterRegistry())
       let isOver = false
       const taken = openFeedSink(
         { id: 'file', cluster: undefined, generation: 1, heartbeatMs: 500 },
-        { ...parts, openLog, metrics },
+        { ...deps, openLog, metrics },
         scope,
       )
         .then(({ sink, start }) =>
@@ -207,7 +207,7 @@ test(
           bodies.push(decodeRecord(bytes).body)
       return bodies.flatMap((body) => (body.kind === 'headEvent' ? [body.finalized?.number] : []))
     }
-    assert.deepEqual(await run({ final() {} }), [undefined])
+    assert.deepEqual(await run({ finalize() {} }), [undefined])
     assert.deepEqual(await run({}, 2), [undefined], 'a block beyond the file is not final')
     assert.deepEqual(await run(), [undefined, 3])
     assert.deepEqual(await run(), [undefined, 3], 'a third one changes nothing')
@@ -223,11 +223,11 @@ test(
     const open = async (log: RecordLog): Promise<void> => {
       await using stack = new AsyncDisposableStack()
       const scope = stack.adopt(openScope('import'), (one) => one.close())
-      const parts = { executor, genesis, clock: createVirtualClock(), log: silent, random: createPrng(1) }
+      const deps = { executor, genesis, clock: createVirtualClock(), log: silent, random: createPrng(1) }
       const openLog = async () => ({ ...log, close: async () => {} })
       const metrics = createMasterMetrics(createMeterRegistry())
       const options = { id: 'file', cluster: undefined, generation: 2, heartbeatMs: 500 }
-      await openFeedSink(options, { ...parts, openLog, metrics }, scope)
+      await openFeedSink(options, { ...deps, openLog, metrics }, scope)
     }
     const [fresh, agreeing] = [createMemoryRecordLog(), createMemoryRecordLog()]
     await open(fresh)

@@ -13,12 +13,18 @@ import { headerDifference } from '#chain/header/header-rules.ts'
 import type { Fork } from '#chain/fork/rules.ts'
 import type { Difference } from '#chain/block/verify-block.ts'
 import { Fault } from '#lib/fault.ts'
-import { blockIn, blocksIn, type FileBlock, headerIn, type ReadableFile } from './chain-file.ts'
+import {
+  decodeFileBlock,
+  readFileBlocks,
+  type FileBlock,
+  decodeFileHeader,
+  type ReadableFile,
+} from './chain-file.ts'
 import type { FeedSink } from './feed-sink.ts'
-import { type ExecutorDoor, executeWhole } from '#master/execute/messages.ts'
+import { type ExecutorClient, executeComplete } from '#master/execute/messages.ts'
 
 /** A head event is published at least this often. */
-const NAMED_EVERY_BLOCKS = 32
+const HEAD_EVENT_EVERY_BLOCKS = 32
 /** Blocks of a chain file that are read ahead of execution. */
 const AHEAD_BLOCKS_MAX = 64
 /** The same limit in bytes; at least one block is always read. */
@@ -31,13 +37,13 @@ export interface ImportProgress {
   readonly gasUsed: bigint
   /** The bytes read so far, and the size of the file. */
   readonly bytes: number
-  readonly ofBytes: number
+  readonly totalBytes: number
 }
 
-export interface ImportParts {
+export interface ImportDeps {
   readonly file: ReadableFile
   readonly genesis: Genesis
-  readonly executor: ExecutorDoor
+  readonly executor: ExecutorClient
   readonly sink: FeedSink
   /**
    * Recovers the sender of each transaction as n × 20 bytes. Resolves with undefined if any signature is
@@ -57,15 +63,11 @@ export interface ImportParts {
  * @throws Fault import/malformed, import/rejected, import/chain-mismatch, import/gap, and the errors of the
  *   executor and the feed
  */
-export async function importChain(
-  parts: ImportParts,
-  start: BlockRef,
-  signal: AbortSignal,
-): Promise<BlockRef> {
-  const { executor, sink, genesis } = parts
-  const ofBytes = await parts.file.size()
+export async function importChain(deps: ImportDeps, start: BlockRef, signal: AbortSignal): Promise<BlockRef> {
+  const { executor, sink, genesis } = deps
+  const totalBytes = await deps.file.size()
   let hasStart = false
-  const reading = readFrom(parts, start, () => (hasStart = true))
+  const reading = readFrom(deps, start, () => (hasStart = true))
   const ahead: Prepared[] = []
   let aheadBytes = 0
   let ended = false
@@ -86,20 +88,20 @@ export async function importChain(
     const { read, senders, bytes, end } = ahead.shift() as Prepared
     aheadBytes -= bytes
     const block = withSenders(read, await senders)
-    const executing = executeWhole({ block, senders: 'recovered', source: 'file' }, executor)
+    const executing = executeComplete({ block, senders: 'recovered', source: 'file' }, executor)
     // Read the next blocks and recover their senders while this one executes. A failure of either surfaces
     // below.
     const [outcome] = await Promise.all([executing, fill()])
-    if ('refusal' in outcome) throw refused(outcome.refusal.block, outcome.refusal)
+    if ('refusal' in outcome) throw invalidBlock(outcome.refusal.block, outcome.refusal)
     head = outcome.frame.block
-    const isNamed = ++blocks % NAMED_EVERY_BLOCKS === 0 || ahead.length === 0
-    await sink.frame(outcome.frame, isNamed ? 'head' : 'passed')
-    if (isNamed) {
-      sink.final(head)
-      await executor.ask('finalize', { number: head.number })
+    const isHead = ++blocks % HEAD_EVENT_EVERY_BLOCKS === 0 || ahead.length === 0
+    await sink.frame(outcome.frame, isHead ? 'head' : 'passed')
+    if (isHead) {
+      sink.finalize(head)
+      await executor.request('finalize', { number: head.number })
     }
     gasUsed += block.header.gasUsed
-    parts.onProgress({ block: head, blocks, gasUsed, bytes: end, ofBytes })
+    deps.onProgress({ block: head, blocks, gasUsed, bytes: end, totalBytes })
   }
   // A master may have continued past the end of the file, and its blocks are not finalized.
   if (blocks === 0 && hasStart && start.number > genesis.header.number) await sink.finish(start)
@@ -116,25 +118,25 @@ interface Prepared {
 
 /** Yields the file's blocks above `start`, with their headers validated and sender recovery started. */
 async function* readFrom(
-  { file, genesis, recoverSenders }: ImportParts,
+  { file, genesis, recoverSenders }: ImportDeps,
   start: BlockRef,
-  metStart: () => void,
+  onStartBlock: () => void,
 ): AsyncGenerator<Prepared, void, undefined> {
   let parent: Header | undefined = start.number === genesis.header.number ? genesis.header : undefined
-  for await (const found of blocksIn(file)) {
-    const said = headerIn(found, parent && parent.number + 1)
-    if (passesOver(said, start, genesis)) {
-      if (said.number !== start.number) continue
-      parent = said
-      metStart()
+  for await (const found of readFileBlocks(file)) {
+    const fileHeader = decodeFileHeader(found, parent && parent.number + 1)
+    if (shouldSkip(fileHeader, start, genesis)) {
+      if (fileHeader.number !== start.number) continue
+      parent = fileHeader
+      onStartBlock()
       continue
     }
     if (parent === undefined) throw gap(found, start)
-    const read = blockIn(found, parent.number + 1)
+    const read = decodeFileBlock(found, parent.number + 1)
     const { header } = read
     const rules = genesis.config.rulesAt(header.number, header.timestamp)
     const difference = headerDifference(header, parent, rules)
-    if (difference !== undefined) throw refused(header, difference)
+    if (difference !== undefined) throw invalidBlock(header, difference)
     const senders = recoverSenders(read.transactions, rules.fork)
     senders.catch(() => {}) // rethrown when awaited
     parent = header
@@ -143,7 +145,7 @@ async function* readFrom(
 }
 
 /** Returns whether to skip a block, because it is the genesis or the store already has it. */
-function passesOver(header: Header, start: BlockRef, genesis: Genesis): boolean {
+function shouldSkip(header: Header, start: BlockRef, genesis: Genesis): boolean {
   if (header.number > start.number) return false
   const own = header.number === genesis.header.number ? genesis.header.hash : undefined
   const hash = header.number === start.number ? start.hash : own
@@ -158,7 +160,7 @@ function passesOver(header: Header, start: BlockRef, genesis: Genesis): boolean 
 
 function withSenders(read: SenderlessBlock, senders: Uint8Array | undefined): Block {
   if (senders === undefined)
-    throw refused(read.header, {
+    throw invalidBlock(read.header, {
       field: 'transactions',
       expected: 'signed',
       computed: 'one with an invalid signature',
@@ -169,7 +171,7 @@ function withSenders(read: SenderlessBlock, senders: Uint8Array | undefined): Bl
   }
 }
 
-function refused(block: BlockRef, { field, expected, computed }: Difference): Fault {
+function invalidBlock(block: BlockRef, { field, expected, computed }: Difference): Fault {
   return new Fault(
     'import/rejected',
     `block ${describeBlock(block)} is not valid: ${field}: the file has ${expected}, computed ${computed}`,

@@ -6,7 +6,7 @@ import * as v from 'valibot'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { boundedString, integer, matching, parse } from '#lib/schema.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
-import { leaseText } from '#feed/records/records.ts'
+import { formatLeaseId } from '#feed/records/records.ts'
 import type { Maintenance } from './maintenance.ts'
 
 const PATH = '/maintenance'
@@ -30,14 +30,14 @@ const requestSchema = v.variant('do', [
   v.object({ do: v.literal('end'), lease: v.optional(lease) }),
   v.object({ do: v.literal('release'), lease }),
 ])
-type Wish = v.InferOutput<typeof requestSchema>
+type MaintenanceCommand = v.InferOutput<typeof requestSchema>
 
 /**
  * Handles a request to `/maintenance`, or returns undefined for any other path.
  *
  * @param maintenance undefined while the master is starting
  */
-export function maintenancePage(
+export function handleMaintenanceRequest(
   request: HttpRequest,
   maintenance: Maintenance | undefined,
 ): HttpResponse | Promise<HttpResponse> | undefined {
@@ -48,13 +48,13 @@ export function maintenancePage(
   // CSRF protection: a web page in a local browser cannot send this content type.
   if (!(request.headers['content-type'] ?? '').startsWith('application/json'))
     return json(415, { error: 'content-type must be application/json' })
-  const wish = readWish(request.body)
-  if (typeof wish === 'string') return json(400, { error: wish })
-  return carryOut(wish, maintenance, request.signal)
+  const command = parseCommand(request.body)
+  if (typeof command === 'string') return json(400, { error: command })
+  return runCommand(command, maintenance, request.signal)
 }
 
 /** Handles `GET /ready`. Responds with 503 while this master's client should not receive calls. */
-export function readyPage(maintenance: Maintenance | undefined): HttpResponse {
+export function handleReadyRequest(maintenance: Maintenance | undefined): HttpResponse {
   const why = maintenance === undefined ? 'this master is starting' : maintenance.whyNotReady()
   const headers = { 'content-type': 'text/plain' }
   return why === undefined
@@ -67,31 +67,35 @@ function leaseIn(target: string): bigint | undefined {
   return text === undefined ? undefined : BigInt(`0x${text}`)
 }
 
-async function carryOut(wish: Wish, maintenance: Maintenance, signal: AbortSignal): Promise<HttpResponse> {
-  switch (wish.do) {
+async function runCommand(
+  command: MaintenanceCommand,
+  maintenance: Maintenance,
+  signal: AbortSignal,
+): Promise<HttpResponse> {
+  switch (command.do) {
     case 'begin': {
-      const answer = await maintenance.begin(wish, signal)
-      return answer.kind === 'granted'
-        ? json(200, { lease: leaseText(answer.lease) })
-        : json(409, { error: answer.why })
+      const decision = await maintenance.begin(command, signal)
+      return decision.kind === 'granted'
+        ? json(200, { lease: formatLeaseId(decision.lease) })
+        : json(409, { error: decision.why })
     }
     case 'end':
-      return maintenance.end(wish.lease)
+      return maintenance.end(command.lease)
         ? json(200, {})
         : json(409, { error: 'this master does not hold that maintenance lease' })
     case 'release':
-      return (await maintenance.release(wish.lease))
+      return (await maintenance.release(command.lease))
         ? json(200, {})
-        : json(409, { error: `maintenance lease ${leaseText(wish.lease)} is not open` })
+        : json(409, { error: `maintenance lease ${formatLeaseId(command.lease)} is not open` })
   }
 }
 
 /** Parses a request body into a command, or returns an error message. */
-function readWish(body: Uint8Array): Wish | string {
+function parseCommand(body: Uint8Array): MaintenanceCommand | string {
   try {
     return parse(requestSchema, JSON.parse(fromUtf8(body)), (problem) => new RangeError(`body${problem}`))
-  } catch (thrown) {
-    return thrown instanceof RangeError ? thrown.message : 'the body is not JSON'
+  } catch (error) {
+    return error instanceof RangeError ? error.message : 'the body is not JSON'
   }
 }
 

@@ -8,46 +8,46 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { OpenLease } from '#feed/fork-choice/leases.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import type { Session } from '#master/session/session.ts'
-import { createMaintenance, type MaintenanceLines } from './maintenance.ts'
-import { maintenancePage } from './maintenance-page.ts'
+import { createMaintenance, type MaintenanceFeed } from './maintenance.ts'
+import { handleMaintenanceRequest } from './maintenance-page.ts'
 
 /** Creates a master whose feed grants every lease. */
 function master() {
-  const parts = { log: silent, metrics: createMasterMetrics(createMeterRegistry()) }
+  const deps = { log: silent, metrics: createMasterMetrics(createMeterRegistry()) }
   const session = {
     options: { id: 'm1', clientId: 'c1' },
-    parts: { ...parts, clock: createVirtualClock(), random: createPrng(1) },
-    conditions: createMasterConditions(parts),
+    deps: { ...deps, clock: createVirtualClock(), random: createPrng(1) },
+    conditions: createMasterConditions(deps),
     ...{
       phase: 'syncing',
       maintaining: false,
-      beatNow() {},
+      heartbeatNow() {},
       statusChanged() {},
       headChanged: { notify() {} },
     },
   } as unknown as Session
   const open: OpenLease[] = []
-  const lines: MaintenanceLines = {
-    book: { open: () => open, whyNot: () => undefined, standing: () => [], needed: () => 2 },
-    async say(body) {
+  const lines: MaintenanceFeed = {
+    leases: { open: () => open, whyNot: () => undefined, statuses: () => [], requiredClients: () => 2 },
+    async append(body) {
       assert.ok(body.kind === 'maintenanceLease')
       open[0] = { ...body, id: body.lease, holder: 'm1', position: 1 }
-      maintenance.take({ kind: 'granted', lease: open[0] })
+      maintenance.apply({ kind: 'granted', lease: open[0] })
       return true
     },
   }
   const maintenance = createMaintenance(session, () => lines)
-  const post = async (wish: object) => {
+  const post = async (command: object) => {
     const { signal } = new AbortController()
     const request = { method: 'POST', target: '/maintenance', remote: '192.0.2.1', signal }
     const headers = { 'content-type': 'application/json' }
-    const answer = await maintenancePage(
-      { ...request, headers, body: utf8(JSON.stringify(wish)) },
+    const response = await handleMaintenanceRequest(
+      { ...request, headers, body: utf8(JSON.stringify(command)) },
       maintenance,
     )
-    return { status: answer?.status, ...(JSON.parse(String(answer?.body)) as { lease?: string }) }
+    return { status: response?.status, ...(JSON.parse(String(response?.body)) as { lease?: string }) }
   }
-  const release = () => maintenance.take({ kind: 'ended', lease: open.pop() as OpenLease, by: 'operator' })
+  const release = () => maintenance.apply({ kind: 'ended', lease: open.pop() as OpenLease, by: 'operator' })
   return { session, post, release, open }
 }
 

@@ -11,15 +11,15 @@ import type { Source } from '#chain/block/frame.ts'
 import { bigintFrom } from '#lib/bytes.ts'
 import type { Timer } from '#io/clock.ts'
 import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
-import { leaseText, type RecordBody } from '#feed/records/records.ts'
-import type { Aid } from '#master/session/aids.ts'
+import { formatLeaseId, type RecordBody } from '#feed/records/records.ts'
+import type { ClientCareStatus } from '#master/session/aids.ts'
 import { aborted } from '#lib/abort.ts'
 import { whyNotReady } from '#master/session/watch-standing.ts'
 import { masterLimits } from '#master/limits.ts'
-import type { LeaseBook } from '#master/feed/read-back.ts'
+import type { LeaseView } from '#master/feed/read-back.ts'
 import { type Session, setPhase } from '#master/session/session.ts'
 
-export interface MaintenanceWish {
+export interface MaintenanceRequest {
   readonly reason: string
   /** How many other clients must keep serving at the head. Defaults to as many as the head needs. */
   readonly others?: number | undefined
@@ -27,7 +27,7 @@ export interface MaintenanceWish {
   readonly override: boolean
 }
 
-export type MaintenanceAnswer =
+export type MaintenanceDecision =
   | { readonly kind: 'granted'; readonly lease: bigint }
   | { readonly kind: 'refused'; readonly why: string }
 
@@ -52,7 +52,7 @@ export interface MaintenanceStatus {
     readonly why: string | null
   }[]
   /** The state of each client care task that is enabled on this master. */
-  readonly aids: readonly Aid[]
+  readonly clientCare: readonly ClientCareStatus[]
   /** The conditions of this master only (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
 }
@@ -64,7 +64,7 @@ export interface Maintenance {
    * Requests a lease and resolves with the feed's decision. If the signal is aborted first, a lease that is
    * granted later is ended immediately.
    */
-  begin(wish: MaintenanceWish, signal: AbortSignal): Promise<MaintenanceAnswer>
+  begin(request: MaintenanceRequest, signal: AbortSignal): Promise<MaintenanceDecision>
   /**
    * Marks the work as done. The lease ends once the client is seen to work again. Returns false if no lease
    * is held.
@@ -85,42 +85,42 @@ export interface Maintenance {
    * Applies a lease effect. Effects arrive in feed order, and are ignored until the master has joined its
    * feed.
    */
-  take(effect: LeaseEffect): void
+  apply(effect: LeaseEffect): void
 }
 
-export interface MaintenanceLines {
+export interface MaintenanceFeed {
   /** Appends a record. Resolves with true once it is on the feed, or with false if too many are queued. */
-  readonly say: (body: RecordBody) => Promise<boolean>
-  readonly book: LeaseBook
+  readonly append: (body: RecordBody) => Promise<boolean>
+  readonly leases: LeaseView
 }
 
-const NOT_YET: MaintenanceAnswer = {
+const NOT_READY: MaintenanceDecision = {
   kind: 'refused',
   why: 'this master has not read the feed to its end yet: try again',
 }
-const CROWDED: MaintenanceAnswer = {
+const QUEUE_FULL: MaintenanceDecision = {
   kind: 'refused',
   why: 'too many requests are queued for the feed: try again',
 }
 const LEASE_BYTES = 8
-const UNHEARD_MS = masterLimits.maintenanceKeepAliveMs.value
+const CONFIRM_TIMEOUT_MS = masterLimits.maintenanceKeepAliveMs.value
 
 /**
  * Creates the master's lease manager.
  *
  * @param getFeed returns undefined while there is no connection to the feed
  */
-export function createMaintenance(session: Session, lines: () => MaintenanceLines | undefined): Maintenance {
-  const { options, parts } = session
-  const { log, metrics, clock, random } = parts
-  const judged = new Map<bigint, (answer: MaintenanceAnswer) => void>()
+export function createMaintenance(session: Session, getFeed: () => MaintenanceFeed | undefined): Maintenance {
+  const { options, deps } = session
+  const { log, metrics, clock, random } = deps
+  const pendingDecisions = new Map<bigint, (decision: MaintenanceDecision) => void>()
   const alone = new Set<bigint>()
   const alarms = new Map<bigint, Timer>()
-  const tooLong = new Set<bigint>()
-  const tellLong = (): void => session.conditions.set('maintenance/overdue', tooLong.size > 0)
+  const overdue = new Set<bigint>()
+  const updateOverdueCondition = (): void => session.conditions.set('maintenance/overdue', overdue.size > 0)
   let held: bigint | undefined
-  let heardMs: number | undefined
-  let unheard: Timer | undefined
+  let confirmedAtMs: number | undefined
+  let confirmTimer: Timer | undefined
 
   /**
    * Holds a lease until it ends or is not confirmed in time. The operator's tool must confirm a new lease
@@ -129,70 +129,74 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
    */
   const hold = (lease: bigint, until: 'confirmed' | 'ended'): void => {
     held = lease
-    heardMs = undefined
+    confirmedAtMs = undefined
     const sinceMs = clock.nowMs()
-    const look = (): void => {
-      if (held !== lease || (until === 'confirmed' && heardMs !== undefined)) return
-      const leftMs = (heardMs ?? sinceMs) + UNHEARD_MS - clock.nowMs()
-      if (leftMs > 0) unheard = clock.after(leftMs, look)
+    const check = (): void => {
+      if (held !== lease || (until === 'confirmed' && confirmedAtMs !== undefined)) return
+      const leftMs = (confirmedAtMs ?? sinceMs) + CONFIRM_TIMEOUT_MS - clock.nowMs()
+      if (leftMs > 0) confirmTimer = clock.after(leftMs, check)
       else serveAgain()
     }
-    look()
+    check()
   }
   const resume = (lease: bigint): void => {
     session.maintaining = true
-    session.beatNow()
+    session.heartbeatNow()
     hold(lease, 'ended')
   }
 
   const serveAgain = (): void => {
     session.maintaining = false
     held = undefined
-    unheard?.cancel()
+    confirmTimer?.cancel()
     // The client may have stalled, so it must respond before heartbeats report `serving`.
-    delete session.settledHead
+    delete session.processedHead
     setPhase(session, 'syncing')
-    session.beatNow()
-    session.news.ring()
+    session.heartbeatNow()
+    session.headChanged.notify()
   }
-  const ask = async (
+  const requestLease = async (
     lease: bigint,
-    { reason, others, alarmAfterMs, override }: MaintenanceWish & { readonly others: number },
-    to: MaintenanceLines,
+    { reason, others, alarmAfterMs, override }: MaintenanceRequest & { readonly others: number },
+    feed: MaintenanceFeed,
   ) => {
-    const { promise, resolve } = Promise.withResolvers<MaintenanceAnswer>()
-    judged.set(lease, resolve)
+    const { promise, resolve } = Promise.withResolvers<MaintenanceDecision>()
+    pendingDecisions.set(lease, resolve)
     const client = options.clientId
     const body = { kind: 'maintenanceLease', lease, client, reason, others, alarmAfterMs, override } as const
-    if (await to.say(body)) return promise
-    judged.delete(lease)
-    return CROWDED
+    if (await feed.append(body)) return promise
+    pendingDecisions.delete(lease)
+    return QUEUE_FULL
   }
-  const settle = (answer: MaintenanceAnswer): MaintenanceAnswer => {
-    if (answer.kind === 'granted') hold(answer.lease, 'confirmed')
+  const settle = (decision: MaintenanceDecision): MaintenanceDecision => {
+    if (decision.kind === 'granted') hold(decision.lease, 'confirmed')
     else {
       session.maintaining = false
-      session.beatNow()
+      session.heartbeatNow()
     }
-    return answer
+    return decision
   }
 
   return {
     whyNotReady: () => whyNotReady(session),
-    async begin(wish, signal) {
-      const to = lines()
-      if (to === undefined) return NOT_YET
+    async begin(request, signal) {
+      const feed = getFeed()
+      if (feed === undefined) return NOT_READY
       if (session.maintaining) return { kind: 'refused', why: 'this master is under maintenance already' }
       // A leader loses its rank by requesting a lease, so do not request one that would be denied.
-      const others = wish.others ?? to.book.needed()
-      const why = wish.override ? undefined : to.book.whyNot(options.clientId, others)
+      const others = request.others ?? feed.leases.requiredClients()
+      const why = request.override ? undefined : feed.leases.whyNot(options.clientId, others)
       if (why !== undefined) return { kind: 'refused', why }
       session.maintaining = true
-      session.beatNow()
-      const asking = ask(bigintFrom(random.bytes(LEASE_BYTES)), { ...wish, others }, to).then(settle)
-      const answer = await Promise.race([asking, aborted(signal).then(() => undefined)])
-      if (answer !== undefined) return answer
-      void asking.then(({ kind }) => {
+      session.heartbeatNow()
+      const requesting = requestLease(
+        bigintFrom(random.bytes(LEASE_BYTES)),
+        { ...request, others },
+        feed,
+      ).then(settle)
+      const decision = await Promise.race([requesting, aborted(signal).then(() => undefined)])
+      if (decision !== undefined) return decision
+      void requesting.then(({ kind }) => {
         if (kind === 'granted') serveAgain()
       })
       return { kind: 'refused', why: 'the caller stopped waiting' }
@@ -203,65 +207,65 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
       return true
     },
     async release(lease) {
-      const to = lines()
-      if (to?.book.open().some(({ id }) => id === lease) !== true) return false
-      return to.say({ kind: 'maintenanceRelease', lease })
+      const feed = getFeed()
+      if (feed?.leases.open().some(({ id }) => id === lease) !== true) return false
+      return feed.append({ kind: 'maintenanceRelease', lease })
     },
     status(lease) {
-      if (lease === held) heardMs = clock.nowMs()
-      const to = lines()
+      if (lease === held) confirmedAtMs = clock.nowMs()
+      const feed = getFeed()
       return {
         master: options.id,
-        ready: to !== undefined,
+        ready: feed !== undefined,
         source: session.source ?? null,
-        open: (to?.book.open() ?? []).map(({ id, holder, client, reason }) => ({
-          ...{ lease: leaseText(id), holder, client, reason },
+        open: (feed?.leases.open() ?? []).map(({ id, holder, client, reason }) => ({
+          ...{ lease: formatLeaseId(id), holder, client, reason },
           alone: alone.has(id),
         })),
-        masters: (to?.book.standing() ?? []).map(({ master, client, why }) => ({
+        masters: (feed?.leases.statuses() ?? []).map(({ master, client, why }) => ({
           master,
           client,
           why: why ?? null,
         })),
-        aids: session.aids.all(),
+        clientCare: session.clientCare.all(),
         conditions: session.conditions.all(),
       }
     },
-    take(effect) {
-      if (lines() === undefined) return // from before this master started
+    apply(effect) {
+      if (getFeed() === undefined) return // from before this master started
       switch (effect.kind) {
         case 'granted': {
           const { id, holder, client, reason, alarmAfterMs } = effect.lease
-          log.info('maintenance started', { lease: leaseText(id), holder, client, reason })
+          log.info('maintenance started', { lease: formatLeaseId(id), holder, client, reason })
           const alarm = (): void => {
             log.error('maintenance is taking longer than announced', {
-              lease: leaseText(id),
+              lease: formatLeaseId(id),
               holder,
               reason,
             })
             metrics.maintenanceAlarms.add(1, { reason: 'overdue' })
-            tooLong.add(id)
-            tellLong()
+            overdue.add(id)
+            updateOverdueCondition()
           }
           alarms.set(id, clock.after(alarmAfterMs, alarm))
-          if (holder === options.id && !judged.has(id)) resume(id)
-          judged.get(id)?.({ kind: 'granted', lease: id })
-          judged.delete(id)
+          if (holder === options.id && !pendingDecisions.has(id)) resume(id)
+          pendingDecisions.get(id)?.({ kind: 'granted', lease: id })
+          pendingDecisions.delete(id)
           break
         }
         case 'refused':
           log.info('maintenance request denied', { holder: effect.holder, why: effect.why })
-          judged.get(effect.id)?.({ kind: 'refused', why: effect.why })
-          judged.delete(effect.id)
+          pendingDecisions.get(effect.id)?.({ kind: 'refused', why: effect.why })
+          pendingDecisions.delete(effect.id)
           break
         case 'ended': {
           const { id, holder } = effect.lease
-          log.info('maintenance ended', { lease: leaseText(id), holder, by: effect.by })
+          log.info('maintenance ended', { lease: formatLeaseId(id), holder, by: effect.by })
           alarms.get(id)?.cancel()
           alarms.delete(id)
           alone.delete(id)
-          tooLong.delete(id)
-          tellLong()
+          overdue.delete(id)
+          updateOverdueCondition()
           if (held === id) serveAgain() // released by an operator
           break
         }
@@ -269,13 +273,13 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
           const { id, holder, others } = effect.lease
           alone.add(id)
           log.error('too few execution clients are serving while one is under maintenance', {
-            ...{ lease: leaseText(id), holder, serving: effect.serving, wanted: others },
+            ...{ lease: formatLeaseId(id), holder, serving: effect.serving, wanted: others },
           })
           metrics.maintenanceAlarms.add(1, { reason: 'too_few_clients' })
           break
         }
       }
-      metrics.maintenanceLeases.set(lines()?.book.open().length ?? 0)
+      metrics.maintenanceLeases.set(getFeed()?.leases.open().length ?? 0)
     },
   }
 }

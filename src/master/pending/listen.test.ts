@@ -13,11 +13,11 @@ test('the pending listener keeps redialling a client that rejects subscriptions,
   const webSocket: WebSocketClient = {
     async connect() {
       dialled++
-      let hear = (_text: string): void => {}
+      let deliver = (_text: string): void => {}
       return {
         send: (text) =>
-          hear(JSON.stringify({ id: JSON.parse(text).id, error: { code: -32601, message: 'no' } })),
-        onMessage: (handler) => void (hear = handler),
+          deliver(JSON.stringify({ id: JSON.parse(text).id, error: { code: -32601, message: 'no' } })),
+        onMessage: (handler) => void (deliver = handler),
         onLost() {},
         close() {},
       }
@@ -26,11 +26,11 @@ test('the pending listener keeps redialling a client that rejects subscriptions,
   const virtual = createVirtualClock()
   const clock = { ...virtual, sleep: (ms: number) => virtual.sleep(ms) } // its pauses would add listeners
   const options = { url: 'ws://client', timeoutMs: 1_000 }
-  const parts = { clock, random: createPrng(1), webSocket, log: silent }
-  const client = createExecutionClient(options, { ...parts, http: { request: () => assert.fail('no HTTP') } })
+  const deps = { clock, random: createPrng(1), webSocket, log: silent }
+  const client = createExecutionClient(options, { ...deps, http: { request: () => assert.fail('no HTTP') } })
   const { signal } = new AbortController()
   void client.run(() => {}, signal)
-  void createPendingListener(options, { ...parts, client })({ begun() {}, announced() {} }, signal)
+  void createPendingListener(options, { ...deps, client })({ onSubscribed() {}, onTransaction() {} }, signal)
   await clock.advance(60_000)
   assert(dialled > 20)
   assert.equal(getEventListeners(signal, 'abort').length, 0)

@@ -5,11 +5,11 @@
  */
 import type { Hex } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { withoutSecrets } from '#lib/shown-url.ts'
+import { redactUrl } from '#lib/shown-url.ts'
 import { orAborted } from '#lib/abort.ts'
-import { createCalls, notificationIn } from '#master/client/calls.ts'
+import { createCallTracker, parseNotification } from '#master/client/calls.ts'
 import {
-  type ClientCollaborators,
+  type ExecutionClientDeps,
   type ClientOptions,
   type ExecutionClient,
   keepConnected,
@@ -22,14 +22,14 @@ const HASH = /^0x[0-9a-f]{64}$/
 
 export interface PendingEvents {
   /** Called when the subscription starts, and again after each reconnect. */
-  readonly begun: () => void
-  readonly announced: (hash: Hex) => void
+  readonly onSubscribed: () => void
+  readonly onTransaction: (hash: Hex) => void
 }
 
 /** Listens for pending transactions until the signal is aborted. */
 export type ListenPending = (events: PendingEvents, signal: AbortSignal) => Promise<void>
 
-export interface ListenParts extends Pick<ClientCollaborators, 'clock' | 'random' | 'webSocket' | 'log'> {
+export interface ListenDeps extends Pick<ExecutionClientDeps, 'clock' | 'random' | 'webSocket' | 'log'> {
   /** Used to poll the filter if the client's URL is http://. */
   readonly client: Pick<ExecutionClient, 'call'>
 }
@@ -38,25 +38,25 @@ export interface ListenParts extends Pick<ClientCollaborators, 'clock' | 'random
  * Creates a listener for the hashes of pending transactions. It reconnects with backoff, and logs a failure
  * only when its reason changes.
  */
-export function createPendingListener(options: ClientOptions, parts: ListenParts): ListenPending {
+export function createPendingListener(options: ClientOptions, deps: ListenDeps): ListenPending {
   const isHttp = /^https?:/.test(options.url)
   const url = options.headsUrl ?? options.url.replace(/^http/, 'ws')
-  let told = ''
+  let lastReason = ''
   const onLost = (reason: string): void => {
-    if (reason !== told)
-      parts.log.warn('cannot subscribe to pending transactions of execution client; retrying', { reason })
-    told = reason
+    if (reason !== lastReason)
+      deps.log.warn('cannot subscribe to pending transactions of execution client; retrying', { reason })
+    lastReason = reason
   }
   return (events, signal) => {
     const connect = async (): Promise<void> => {
       try {
-        await subscribe(url, { ...parts, timeoutMs: options.timeoutMs }, events, signal)
-      } catch (thrown) {
-        if (!isHttp || faultCode(thrown) === undefined || signal.aborted) throw thrown
-        await poll(parts, events, signal)
+        await subscribe(url, { ...deps, timeoutMs: options.timeoutMs }, events, signal)
+      } catch (error) {
+        if (!isHttp || faultCode(error) === undefined || signal.aborted) throw error
+        await poll(deps, events, signal)
       }
     }
-    return keepConnected(connect, onLost, parts, signal)
+    return keepConnected(connect, onLost, deps, signal)
   }
 }
 
@@ -67,11 +67,11 @@ export function createPendingListener(options: ClientOptions, parts: ListenParts
  */
 async function subscribe(
   url: string,
-  { webSocket, clock, timeoutMs }: ListenParts & { readonly timeoutMs: number },
+  { webSocket, clock, timeoutMs }: ListenDeps & { readonly timeoutMs: number },
   events: PendingEvents,
   signal: AbortSignal,
 ): Promise<void> {
-  const shown = withoutSecrets(url)
+  const shown = redactUrl(url)
   const connection = await webSocket.connect(url, {
     timeoutMs: limits.CONNECT_TIMEOUT_MS,
     messageBytesMax: limits.RESPONSE_BYTES_MAX,
@@ -82,20 +82,20 @@ async function subscribe(
     connection.onLost((cause) =>
       fail(new Fault('master/client-lost', `lost connection to ${shown}: ${messageOf(cause)}`)),
     )
-    const calls = createCalls(timeoutMs, clock, async (text) => connection.send(text))
+    const calls = createCallTracker(timeoutMs, clock, async (text) => connection.send(text))
     connection.onMessage((text) => {
-      const hash = announcedIn(text)
+      const hash = parseAnnouncement(text)
       if (hash === undefined) calls.receive(text)
-      else events.announced(hash)
+      else events.onTransaction(hash)
     })
-    const asked = calls.ask('eth_subscribe', ['newPendingTransactions'])
-    const subscribed = await orAborted(Promise.race([ended, asked]), signal)
+    const subscribing = calls.request('eth_subscribe', ['newPendingTransactions'])
+    const subscribed = await orAborted(Promise.race([ended, subscribing]), signal)
     if (subscribed !== undefined && 'error' in subscribed)
       throw new Fault(
         'master/no-pending',
         `cannot subscribe to newPendingTransactions at ${shown}: ${subscribed.error.message}`,
       )
-    events.begun()
+    events.onSubscribed()
     await orAborted(ended, signal)
   } finally {
     connection.close()
@@ -103,8 +103,8 @@ async function subscribe(
 }
 
 /** Returns the transaction hash in a notification, or undefined for any other message. */
-function announcedIn(text: string): Hex | undefined {
-  const result = notificationIn(text)?.result
+function parseAnnouncement(text: string): Hex | undefined {
+  const result = parseNotification(text)?.result
   return isHash(result) ? result : undefined
 }
 
@@ -114,15 +114,15 @@ function announcedIn(text: string): Hex | undefined {
  * @throws the errors of ExecutionClient.call
  */
 async function poll(
-  { client, clock }: ListenParts,
+  { client, clock }: ListenDeps,
   events: PendingEvents,
   signal: AbortSignal,
 ): Promise<void> {
   const filter = await client.call('eth_newPendingTransactionFilter', [])
-  events.begun()
+  events.onSubscribed()
   while (!signal.aborted) {
     const hashes = await client.call('eth_getFilterChanges', [filter])
-    if (Array.isArray(hashes)) for (const hash of hashes) if (isHash(hash)) events.announced(hash)
+    if (Array.isArray(hashes)) for (const hash of hashes) if (isHash(hash)) events.onTransaction(hash)
     await clock.sleep(POLL_MS, signal).catch(() => {}) // aborted: the loop ends
   }
   await client.call('eth_uninstallFilter', [filter])

@@ -12,32 +12,32 @@ test("PendingSource listens from the first gateway's subscription until a few mi
   let listening = 0
   let announce = (_hash: Hex): void => {}
   const source = createPendingSource(
-    async ({ begun, announced }, signal) => {
+    async ({ onSubscribed, onTransaction }, signal) => {
       listening++
-      announce = announced
-      begun()
+      announce = onTransaction
+      onSubscribed()
       signal.addEventListener('abort', () => listening--)
     },
     { clock, metrics: createMasterMetrics(createMeterRegistry()) },
     (task) => void task(life.signal),
   )
-  const heard: number[] = []
+  const received: number[] = []
   const follow = (): (() => void) =>
-    source.follow({ take: (some) => heard.push(...some.map(({ hash }) => Number(hash))) > 0 })
+    source.follow({ onTransactions: (some) => received.push(...some.map(({ hash }) => Number(hash))) > 0 })
   const [leave, leaveToo] = [follow(), follow()]
   assert.equal(listening, 1)
   leave()
   leaveToo()
   announce('0x1')
   await clock.advance(PENDING_TTL_MS / 2)
-  assert.deepEqual(heard, [])
+  assert.deepEqual(received, [])
   const leaveAgain = follow()
-  assert.deepEqual(heard, [1], 'it was announced while no gateway was subscribed')
+  assert.deepEqual(received, [1], 'it was announced while no gateway was subscribed')
   await clock.advance(2 * PENDING_TTL_MS)
   assert.equal(listening, 1)
   leaveAgain()
   await clock.advance(PENDING_TTL_MS)
   assert.equal(listening, 0)
   follow()()
-  assert.deepEqual([listening, heard], [1, [1]], 'too old')
+  assert.deepEqual([listening, received], [1, [1]], 'too old')
 })

@@ -6,14 +6,14 @@
  */
 import type { Hex } from '#lib/bytes.ts'
 import type { PendingReader, PendingSource } from '#link/server-deps.ts'
-import { firstOf } from '#lib/abort.ts'
+import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
-import { PENDING_TOLD_MAX } from '#link/codec/master-status.ts'
+import { PENDING_BATCH_MAX } from '#link/codec/master-status.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ListenPending } from './listen.ts'
 
-const TURN_MS = masterLimits.pendingWindowMs.value
+const BATCH_INTERVAL_MS = masterLimits.pendingWindowMs.value
 /** Recent pending transactions kept for gateways that connect later. */
 const KEPT_MAX = 16_384
 /** How long pending transactions and an unused subscription are kept: the lifetime of an unpolled filter. */
@@ -35,59 +35,63 @@ export function createPendingSource(
   spawn: (task: (signal: AbortSignal) => Promise<void>) => void,
 ): PendingSource {
   const readers = new Set<PendingReader>()
-  let kept: Announced[] = []
+  let buffered: Announced[] = []
   /** The current batch, not sent yet. */
-  let fresh: Announced[] = []
-  let turn: Timer | undefined
+  let batch: Announced[] = []
+  let batchTimer: Timer | undefined
   let listening: AbortController | undefined
-  let hasBegun = false
-  let leave: Timer | undefined
+  let isSubscribed = false
+  let idleTimer: Timer | undefined
 
-  const tell = (reader: PendingReader, announced: readonly Announced[]): void => {
+  const send = (reader: PendingReader, announced: readonly Announced[]): void => {
     const nowMs = clock.nowMs()
-    const isTold = reader.take(announced.map(({ hash, atMs }) => ({ hash, ageMs: Math.floor(nowMs - atMs) })))
-    if (!isTold) metrics.pendingTransactionsDropped.add(announced.length)
+    const isSent = reader.onTransactions(
+      announced.map(({ hash, atMs }) => ({ hash, ageMs: Math.floor(nowMs - atMs) })),
+    )
+    if (!isSent) metrics.pendingTransactionsDropped.add(announced.length)
   }
-  const endTurn = (): void => {
-    turn = undefined
-    for (const reader of readers) tell(reader, fresh)
-    kept.push(...fresh)
-    fresh = []
-    if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // trim rarely, because it copies the buffer
+  const flushBatch = (): void => {
+    batchTimer = undefined
+    for (const reader of readers) send(reader, batch)
+    buffered.push(...batch)
+    batch = []
+    if (buffered.length > 2 * KEPT_MAX) buffered = buffered.slice(-KEPT_MAX) // trim rarely, because it copies the buffer
   }
   const begun = (): void => {
-    hasBegun = true
-    for (const reader of readers) tell(reader, [])
+    isSubscribed = true
+    for (const reader of readers) send(reader, [])
   }
   const announced = (hash: Hex): void => {
-    if (fresh.length >= PENDING_TOLD_MAX) return metrics.pendingTransactionsDropped.add(1)
+    if (batch.length >= PENDING_BATCH_MAX) return metrics.pendingTransactionsDropped.add(1)
     metrics.pendingTransactions.add(1)
-    fresh.push({ hash, atMs: clock.nowMs() })
-    turn ??= clock.after(TURN_MS, endTurn)
+    batch.push({ hash, atMs: clock.nowMs() })
+    batchTimer ??= clock.after(BATCH_INTERVAL_MS, flushBatch)
   }
   const begin = (): void => {
-    leave?.cancel()
+    idleTimer?.cancel()
     if (listening !== undefined) return
     const over = new AbortController()
     listening = over
-    spawn((signal) => listen({ begun, announced }, firstOf(signal, over.signal)))
+    spawn((signal) =>
+      listen({ onSubscribed: begun, onTransaction: announced }, anySignal(signal, over.signal)),
+    )
   }
   const end = (): void => {
     listening?.abort()
     listening = undefined
-    hasBegun = false
-    kept = []
+    isSubscribed = false
+    buffered = []
   }
   return {
     follow(reader) {
       begin()
       const sinceMs = clock.nowMs() - PENDING_TTL_MS
-      const still = kept.slice(-KEPT_MAX).filter(({ atMs }) => atMs >= sinceMs)
-      for (let at = 0; at < still.length || (at === 0 && hasBegun); at += PENDING_TOLD_MAX)
-        tell(reader, still.slice(at, at + PENDING_TOLD_MAX))
+      const recent = buffered.slice(-KEPT_MAX).filter(({ atMs }) => atMs >= sinceMs)
+      for (let at = 0; at < recent.length || (at === 0 && isSubscribed); at += PENDING_BATCH_MAX)
+        send(reader, recent.slice(at, at + PENDING_BATCH_MAX))
       readers.add(reader)
       return () => {
-        if (readers.delete(reader) && readers.size === 0) leave = clock.after(PENDING_TTL_MS, end)
+        if (readers.delete(reader) && readers.size === 0) idleTimer = clock.after(PENDING_TTL_MS, end)
       }
     },
   }

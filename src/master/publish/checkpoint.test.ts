@@ -13,7 +13,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { hashOf, History, refNamed } from '#feed/fork-choice/testing/history.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
-import { decodeCheckpoint, encodeCheckpoint, keepCheckpoints, resume } from './checkpoint.ts'
+import { decodeCheckpoint, encodeCheckpoint, saveCheckpoints, resumeFromCheckpoint } from './checkpoint.ts'
 import { createReadBack, type ReadBack } from '#master/feed/read-back.ts'
 
 const MASTERS = ['m1', 'm2', 'm3']
@@ -68,16 +68,16 @@ const histories = fc
 
 interface Reader {
   readonly readBack: ReadBack
-  readonly told: unknown[]
+  readonly events: unknown[]
 }
 
 function reader(): Reader {
-  const told: unknown[] = []
+  const events: unknown[] = []
   const readBack = createReadBack('m2', createPrng(1), {
-    onAlarm: (alarm) => void told.push(alarm),
-    onLease: (effect) => void told.push(effect),
+    onAlarm: (alarm) => void events.push(alarm),
+    onLease: (effect) => void events.push(effect),
   })
-  return { readBack, told }
+  return { readBack, events }
 }
 
 /** Returns the results of all queries that a master makes. */
@@ -91,11 +91,11 @@ function known({ readBack }: Reader): unknown {
     base: readBack.base(),
     schema: readBack.schema(),
     needs: BLOCKS.map((name) => [
-      readBack.hasWhole(hashOf(name)),
+      readBack.hasCompleteFrame(hashOf(name)),
       readBack.needs(refNamed(name), hashOf('d')),
     ]),
     others: BLOCKS.map((name) => readBack.needs(refNamed(name), hashOf('other'))),
-    leases: [leases.open(), leases.standing(), leases.whyNot('a', 1)],
+    leases: [leases.open(), leases.statuses(), leases.whyNot('a', 1)],
     places: ['0', ...BLOCKS].map((name) => index.above(refNamed(name), 10)),
     canonical: [0, 1, 2, 3, 4, 5].map((number) => index.hashAt(number)),
     clients: [...readBack.clients()],
@@ -120,23 +120,23 @@ test('resuming from a checkpoint at any record is equivalent to reading the feed
   fc.assert(
     fc.property(histories, fc.nat(), (commands, at) => {
       const records = bytesOf(commands)
-      const place = 1 + (at % records.length)
+      const splitAt = 1 + (at % records.length)
       const through = reader()
-      for (const [position, bytes] of records.slice(0, place).entries())
-        through.readBack.take({ position, bytes })
+      for (const [position, bytes] of records.slice(0, splitAt).entries())
+        through.readBack.apply({ position, bytes })
       const state = through.readBack.state()
       assert.ok(state !== undefined)
-      const checkpoint = { identity: 'feed', position: place - 1, digest: hashOf('d'), state }
+      const checkpoint = { identity: 'feed', position: splitAt - 1, digest: hashOf('d'), state }
       const kept = decodeCheckpoint(encodeCheckpoint(checkpoint))
       assert.ok(kept !== undefined)
       const resumed = reader()
       resumed.readBack.restore(kept.state)
       assert.deepEqual(known(resumed), known(through))
-      through.told.length = 0
-      for (const [i, bytes] of records.slice(place).entries()) {
-        for (const { readBack } of [through, resumed]) readBack.take({ position: place + i, bytes })
+      through.events.length = 0
+      for (const [i, bytes] of records.slice(splitAt).entries()) {
+        for (const { readBack } of [through, resumed]) readBack.apply({ position: splitAt + i, bytes })
         assert.deepEqual(known(resumed), known(through))
-        assert.deepEqual(resumed.told, through.told)
+        assert.deepEqual(resumed.events, through.events)
       }
       assert.deepEqual(keptBy(resumed), keptBy(through))
     }),
@@ -149,21 +149,21 @@ test('a checkpoint of a long chain keeps finalized blocks indexed and stays smal
   for (let at = 1; at <= 3_000; at += 100)
     commands.push(`chain m1 ${at} ${at + 99}`, `head m1 ${at + 99} final=${Math.max(0, at - 40)}`, 'beat m1')
   const records = bytesOf(commands)
-  const place = Math.floor(records.length * 0.8)
+  const splitAt = Math.floor(records.length * 0.8)
   const through = reader()
-  for (const [position, bytes] of records.slice(0, place).entries())
-    through.readBack.take({ position, bytes })
+  for (const [position, bytes] of records.slice(0, splitAt).entries())
+    through.readBack.apply({ position, bytes })
   const state = through.readBack.state()
   assert.ok(state !== undefined)
-  const bytes = encodeCheckpoint({ identity: 'feed', position: place - 1, digest: hashOf('d'), state })
+  const bytes = encodeCheckpoint({ identity: 'feed', position: splitAt - 1, digest: hashOf('d'), state })
   assert.ok(bytes.length < 2_000_000, `${bytes.length} bytes`)
   assert.equal(decodeCheckpoint(bytes.with(100, 0xff)), undefined)
   const kept = decodeCheckpoint(bytes)
   assert.ok(kept !== undefined)
   const resumed = reader()
   resumed.readBack.restore(kept.state)
-  for (const [i, taken] of records.slice(place).entries())
-    for (const { readBack } of [through, resumed]) readBack.take({ position: place + i, bytes: taken })
+  for (const [i, taken] of records.slice(splitAt).entries())
+    for (const { readBack } of [through, resumed]) readBack.apply({ position: splitAt + i, bytes: taken })
   assert.ok(through.readBack.index.settledTo() > 2_000)
   for (const number of [0, 1, 700, 2_000, 2_400, 2_990, 3_000]) {
     const from = refNamed(String(number))
@@ -180,7 +180,7 @@ function memoryFolder(): { folder: Disk; files: Map<string, Uint8Array>; refuse(
   let refused = false
   const never = (): never => assert.fail('only whole files are read and replaced')
   const folder: Disk = {
-    ...{ list: never, open: never, remove: never, syncNames: never },
+    ...{ list: never, open: never, remove: never, syncDirectory: never },
     readAll: async (name) => files.get(name),
     async replace(name, bytes) {
       if (refused) throw new Error('the disk is full')
@@ -197,12 +197,12 @@ async function keptFeed() {
   await feed.append(bytesOf(COMMANDS))
   const { folder, files, refuse } = memoryFolder()
   const first = reader()
-  for (const record of await feed.read(0, { maxBytes: 1_000_000 })) first.readBack.take(record)
+  for (const record of await feed.read(0, { maxBytes: 1_000_000 })) first.readBack.apply(record)
   const clock = createVirtualClock()
   const stop = new AbortController()
   const metrics = createMasterMetrics(createMeterRegistry())
-  const parts = { folder, readBack: first.readBack, log: silent, clock, metrics }
-  const keeping = keepCheckpoints(await feed.identity(), parts, stop.signal).catch(() => {})
+  const deps = { folder, readBack: first.readBack, log: silent, clock, metrics }
+  const keeping = saveCheckpoints(await feed.identity(), deps, stop.signal).catch(() => {})
   await clock.advance(0)
   return {
     ...{ feed, folder, files, refuse, first, clock },
@@ -215,7 +215,7 @@ async function keptFeed() {
 
 async function positionAfter(folder: Disk, feed: RecordLog, identity?: string): Promise<[number, Reader]> {
   const next = reader()
-  const from = resume({ folder, readBack: next.readBack, log: silent })
+  const from = resumeFromCheckpoint({ folder, readBack: next.readBack, log: silent })
   return [await from(feed, identity ?? (await feed.identity())), next]
 }
 
@@ -242,9 +242,9 @@ test('resumeFromCheckpoint ignores a checkpoint that is corrupt, from another fe
   await other.append(bytesOf([...COMMANDS.slice(0, -1), 'beat m1 syncing', 'beat m1 serving']))
   assert.equal((await positionAfter(folder, other, await feed.identity()))[0], 0)
   for (let at = 0; at < bytes.length; at += 97) {
-    const flipped = bytes.slice()
-    flipped[at] = (flipped[at] as number) ^ 1
-    files.set(name, flipped)
+    const corrupted = bytes.slice()
+    corrupted[at] = (corrupted[at] as number) ^ 1
+    files.set(name, corrupted)
     assert.equal((await positionAfter(folder, feed))[0], 0, `byte ${at}`)
   }
   files.set(name, bytes.slice(0, -1))
@@ -260,7 +260,7 @@ test('saveCheckpoints retries after a disk error and writes nothing while no rec
   await clock.advance(60_000)
   assert.equal([...files.values()][0], before)
   const [position] = await feed.append(bytesOf(['generation m1', 'beat m2 serving']).slice(1))
-  for (const record of await feed.read(position as number, { maxBytes: 1_000 })) first.readBack.take(record)
+  for (const record of await feed.read(position as number, { maxBytes: 1_000 })) first.readBack.apply(record)
   refuse(true)
   await clock.advance(60_000)
   assert.equal([...files.values()][0], before)

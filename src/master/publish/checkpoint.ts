@@ -8,14 +8,14 @@
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { type Hex, toHex, utf8 } from '#lib/bytes.ts'
-import { goText } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/go-text.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Disk } from '#io/storage/disk.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
-import type { WhereFrom } from '#master/feed/feed-link.ts'
+import type { ChooseStartPosition } from '#master/feed/feed-link.ts'
 import type { ReadBack, ReadBackState } from '#master/feed/read-back.ts'
 
 export const CHECKPOINT_FILE = 'feed-checkpoint'
@@ -42,7 +42,7 @@ export function encodeCheckpoint(checkpoint: Checkpoint): Uint8Array {
 
 /** Parses a checkpoint file. Returns undefined if it is corrupt or has a different format version. */
 export function decodeCheckpoint(bytes: Uint8Array): Checkpoint | undefined {
-  const text = goText(bytes)
+  const text = decodeUtf8Lossy(bytes)
   const body = text.slice(text.indexOf('\n') + 1)
   if (text !== `${digestOf(utf8(body))}\n${body}`) return undefined
   const { version, ...checkpoint } = JSON.parse(body, (_, value: { readonly bigint?: unknown } | null) =>
@@ -51,7 +51,7 @@ export function decodeCheckpoint(bytes: Uint8Array): Checkpoint | undefined {
   return version === VERSION ? checkpoint : undefined
 }
 
-interface Parts {
+interface Deps {
   /** The master's data directory. */
   readonly folder: Disk
   readonly readBack: ReadBack
@@ -62,13 +62,15 @@ interface Parts {
  * Returns a start position chooser that restores the saved checkpoint if it matches the feed, and otherwise
  * starts at 0.
  */
-export function resume({ folder, readBack, log }: Parts): WhereFrom {
+export function resumeFromCheckpoint({ folder, readBack, log }: Deps): ChooseStartPosition {
   return async (feed: RecordLog, identity: string) => {
     const bytes = await folder.readAll(CHECKPOINT_FILE)
     if (bytes === undefined) return 0
     const found = decodeCheckpoint(bytes)
     const why =
-      found === undefined ? 'it is corrupt, or from another release' : await whyNot(found, feed, identity)
+      found === undefined
+        ? 'it is corrupt, or from another release'
+        : await mismatchReason(found, feed, identity)
     if (found === undefined || why !== undefined) {
       log.warn('ignoring feed checkpoint; reading the feed from the start', { why })
       return 0
@@ -79,7 +81,7 @@ export function resume({ folder, readBack, log }: Parts): WhereFrom {
   }
 }
 
-async function whyNot(
+async function mismatchReason(
   { identity, position, digest }: Checkpoint,
   feed: RecordLog,
   found: string,
@@ -97,7 +99,7 @@ async function whyNot(
  * Saves a checkpoint now and then periodically, until the signal is aborted. A disk error is retried at the
  * next interval.
  */
-export async function keepCheckpoints(
+export async function saveCheckpoints(
   identity: string,
   {
     folder,
@@ -105,20 +107,24 @@ export async function keepCheckpoints(
     log,
     clock,
     metrics,
-  }: Parts & { readonly clock: Clock; readonly metrics: MasterMetrics },
+  }: Deps & { readonly clock: Clock; readonly metrics: MasterMetrics },
   signal: AbortSignal,
 ): Promise<void> {
-  for (let kept: number | undefined; !signal.aborted; await clock.sleep(CHECKPOINT_INTERVAL_MS, signal)) {
-    const checkpoint = checkpointOf(identity, readBack)
-    if (checkpoint === undefined || checkpoint.position === kept) continue
+  for (
+    let savedPosition: number | undefined;
+    !signal.aborted;
+    await clock.sleep(CHECKPOINT_INTERVAL_MS, signal)
+  ) {
+    const checkpoint = createCheckpoint(identity, readBack)
+    if (checkpoint === undefined || checkpoint.position === savedPosition) continue
     try {
       const { position } = checkpoint
       await folder.replace(CHECKPOINT_FILE, encodeCheckpoint(checkpoint))
-      kept = position
+      savedPosition = position
       metrics.checkpoint.set(position)
-    } catch (thrown) {
+    } catch (error) {
       log.warn('cannot save feed checkpoint; retrying', {
-        reason: messageOf(thrown),
+        reason: messageOf(error),
       })
     }
   }
@@ -128,7 +134,7 @@ export async function keepCheckpoints(
  * Captures a checkpoint of `readBack`. Returns undefined until a record has been read and the feed has a
  * generation.
  */
-export function checkpointOf(identity: string, readBack: ReadBack): Checkpoint | undefined {
+export function createCheckpoint(identity: string, readBack: ReadBack): Checkpoint | undefined {
   const [last, state] = [readBack.last(), readBack.state()]
   return last && state && { identity, position: last.position, digest: digestOf(last.bytes), state }
 }

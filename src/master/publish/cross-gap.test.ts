@@ -7,10 +7,10 @@ import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Generation, RecordBody } from '#feed/records/records.ts'
 import { History, refNamed } from '#feed/fork-choice/testing/history.ts'
-import type { Advance, Walk } from '#master/client/walk.ts'
+import type { AdvanceResult, ChainWalker } from '#master/client/walk.ts'
 import { createReadBack } from '#master/feed/read-back.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
-import { crossGaps, type GapParts } from './cross-gap.ts'
+import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
 
 const { signal } = new AbortController()
 
@@ -23,31 +23,31 @@ function masterAfter(...commands: readonly string[]) {
   const readBack = createReadBack('m2', createPrng(1), { onAlarm: () => {}, onLease: () => {} })
   const read = (command: string): void => {
     for (const record of history.command(command))
-      readBack.take({ position: history.records.indexOf(record), bytes: encodeRecord(record) })
+      readBack.apply({ position: history.records.indexOf(record), bytes: encodeRecord(record) })
   }
   for (const command of commands) read(command)
-  const said: RecordBody[] = []
+  const published: RecordBody[] = []
   const lines: string[] = []
   const done: string[] = []
   const offered: string[] = []
   let own: BlockRef = refNamed('14')
-  const walk: Walk = {
+  const walk: ChainWalker = {
     head: () => own,
     restart: (at) => (own = at),
-    advance: async (target): Promise<Advance> => (target.number - own.number > 128 ? 'gap' : 'reached'),
+    advance: async (target): Promise<AdvanceResult> => (target.number - own.number > 128 ? 'gap' : 'reached'),
   }
   const clock = createVirtualClock()
-  const living = { chainConfig: '{}', hashesBelow: new Uint8Array() }
+  const startBlock = { chainConfig: '{}', hashesBelow: new Uint8Array() }
   const { advance } = crossGaps(walk, {
     chain: {
       async newFeed(proposed: readonly string[]) {
         offered.push(...proposed)
-        return { base: refNamed('400'), baseHeader: new Uint8Array(), living } as unknown as Generation
+        return { base: refNamed('400'), baseHeader: new Uint8Array(), startBlock } as unknown as Generation
       },
       open: async () => (done.push('opened'), readBack.base().base),
     },
     publisher: {
-      append: async (body: RecordBody) => said.push(body) > 0,
+      append: async (body: RecordBody) => published.push(body) > 0,
       restart: () => void done.push('queue dropped'),
     },
     log: {
@@ -55,26 +55,26 @@ function masterAfter(...commands: readonly string[]) {
       warn: (line: string, facts: object) => void lines.push(`${line} ${JSON.stringify(facts)}`),
     },
     ...{ readBack, clock },
-  } as unknown as GapParts)
+  } as unknown as CrossGapDeps)
   const once = () => advance(refNamed('420'), signal)
   /**
    * Advances, and again after `waitMs` if there is a gap. The default is the time that a master waits for its
    * peers.
    */
-  const patiently = async (waitMs = 30_000): Promise<Advance> => {
+  const advanceWithRetry = async (waitMs = 30_000): Promise<AdvanceResult> => {
     const outcome = await once()
-    if (outcome !== 'gap' || said.length > 0) return outcome
+    if (outcome !== 'gap' || published.length > 0) return outcome
     await clock.advance(waitMs)
     return once()
   }
-  return { read, said, lines, done, offered, walk, once, advance: patiently }
+  return { read, published, lines, done, offered, walk, once, advance: advanceWithRetry }
 }
 
 test('crossGaps writes a rebase and logs why if no master can fill the gap', async () => {
-  const { read, said, lines, done, walk, advance } = master('beat m1 syncing', 'beat m2 syncing')
+  const { read, published, lines, done, walk, advance } = master('beat m1 syncing', 'beat m2 syncing')
   assert.equal(await advance(), 'gap')
   assert.deepEqual(
-    said.map((body) => body.kind === 'rebase' && [body.after.number, body.base.number]),
+    published.map((body) => body.kind === 'rebase' && [body.after.number, body.base.number]),
     [[14, 400]],
   )
   assert.match(lines.join(), /no master has the state to execute the next blocks.*"skippedBlocks":385/)
@@ -86,7 +86,7 @@ test('crossGaps writes a rebase and logs why if no master can fill the gap', asy
 })
 
 test('crossGaps waits for the frames of serving peers and skips no block', async () => {
-  const { read, said, lines, advance } = master('beat m1 serving', 'beat m2 syncing')
+  const { read, published, lines, advance } = master('beat m1 serving', 'beat m2 syncing')
   for (let i = 0; i < 2; i++) assert.equal(await advance(), 'gap')
   assert.match(lines.join(), /^execution client lacks the state for the next blocks; waiting[^,]*$/)
   // The other master's frames are applied from the feed first.
@@ -94,55 +94,55 @@ test('crossGaps waits for the frames of serving peers and skips no block', async
   read('head m1 15')
   for (let i = 0; i < 3; i++) read('beat m2 syncing')
   await advance()
-  assert.deepEqual(said, [])
+  assert.deepEqual(published, [])
 })
 
 test('crossGaps rebases alone if its only peer misses three heartbeats', async () => {
-  const { read, said, advance } = master('beat m1 serving', 'beat m2 syncing', 'beat m2 syncing')
+  const { read, published, advance } = master('beat m1 serving', 'beat m2 syncing', 'beat m2 syncing')
   await advance()
-  assert.deepEqual(said, [])
+  assert.deepEqual(published, [])
   read('beat m2 syncing')
   await advance()
-  assert.equal(said.length, 1)
+  assert.equal(published.length, 1)
 })
 
 test('crossGaps also rebases if the client has reorged away from the end of the feed', async () => {
-  const { said, walk, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
+  const { published, walk, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
   walk.restart(refNamed('13')) // the fork point
   await once()
-  assert.equal(said.length, 0, 'the feed may have the next blocks')
+  assert.equal(published.length, 0, 'the feed may have the next blocks')
   await advance()
   assert.deepEqual(
-    said.map((body) => body.kind === 'rebase' && body.after.number),
+    published.map((body) => body.kind === 'rebase' && body.after.number),
     [14],
   )
 })
 
 test('crossGaps skips no block while a syncing peer fills the gap', async () => {
-  const { read, said, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
+  const { read, published, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
   await advance(20_000)
   for (const number of [15, 16, 17]) {
     read(`frame m1 ${number} ${number - 1}`)
     await advance(20_000)
   }
   await once()
-  assert.deepEqual(said, [])
+  assert.deepEqual(published, [])
   await advance(10_000)
-  assert.equal(said.length, 1)
+  assert.equal(published.length, 1)
 })
 
 test("crossGaps does not wait forever for a peer whose frames need this master's vote", async () => {
-  const { read, said, advance } = masterAfter(
+  const { read, published, advance } = masterAfter(
     'generation m1 agree=2 base=14',
     'beat m1 serving',
     'beat m2 syncing',
   )
   for (const number of [15, 16]) {
-    assert.deepEqual(said, [])
+    assert.deepEqual(published, [])
     read(`frame m1 ${number} ${number - 1}`)
     await advance(20_000)
   }
-  assert.equal(said.length, 1)
+  assert.equal(published.length, 1)
 })
 
 test("crossGaps passes a peer's proposal to the choice of the start block", async () => {
@@ -156,7 +156,7 @@ test("crossGaps passes a peer's proposal to the choice of the start block", asyn
 })
 
 test('crossGaps does not wait if there is no peer', async () => {
-  const { said, once } = master('beat m2 syncing', 'beat m2 syncing', 'beat m2 syncing')
+  const { published, once } = master('beat m2 syncing', 'beat m2 syncing', 'beat m2 syncing')
   await once()
-  assert.equal(said.length, 1)
+  assert.equal(published.length, 1)
 })

@@ -11,7 +11,7 @@ import { encodeRecord } from '#feed/codec/record.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
 import type { FeedLink } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
-import type { KnownChain } from '#master/source/source.ts'
+import type { ChainSource } from '#master/source/source.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 
 const CLUSTER_ID_BYTES = 8
@@ -36,7 +36,7 @@ export async function joinFeed(
   }: {
     readonly link: FeedLink
     readonly readBack: ReadBack
-    readonly chain: Pick<KnownChain, 'newFeed' | 'accept'>
+    readonly chain: Pick<ChainSource, 'newFeed' | 'accept'>
     readonly random: Random
   },
 ): Promise<StoreIdentity> {
@@ -50,8 +50,8 @@ export async function joinFeed(
   const found = readBack.generation()
   assert(found !== undefined, 'an appended generation is read back')
   await chain.accept(found.body)
-  refuseOldSchema(readBack.schema())
-  refuseOtherAgreement(found.body.settings.agree, options.agree)
+  checkSchema(readBack.schema())
+  checkAgreement(found.body.settings.agree, options.agree)
   if (options.cluster !== undefined && options.cluster !== found.cluster)
     throw new Fault(
       'master/foreign-cluster',
@@ -73,7 +73,7 @@ export async function joinFeed(
 /**
  * Rejects a feed whose schema is too old. A schema that is too new is rejected when its first record is read.
  */
-function refuseOldSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
+function checkSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
   if (isWithin(schema, RECORD_VERSIONS_WRITTEN)) return
   throw new Fault(
     'master/old-schema',
@@ -82,7 +82,7 @@ function refuseOldSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
   )
 }
 
-function refuseOtherAgreement(feed: number, wanted = feed): void {
+function checkAgreement(feed: number, wanted = feed): void {
   if (wanted === feed) return
   throw new Fault(
     'master/agree-mismatch',

@@ -9,12 +9,12 @@ import { messageOf } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import { ReadBackTimes } from '#feed/fork-choice/grace.ts'
-import { type Item, Publishing, type Situation } from '#feed/fork-choice/publishing.ts'
-import type { Beat, FeedRecord, RecordBody } from '#feed/records/records.ts'
+import { type QueueItem, PublishQueue, type PublishContext } from '#feed/fork-choice/publishing.ts'
+import type { Heartbeat, FeedRecord, RecordBody } from '#feed/records/records.ts'
 import { splitFrame } from '#feed/codec/frame.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { orAborted } from '#lib/abort.ts'
-import type { Bell } from '#master/bell.ts'
+import type { Notify } from '#master/bell.ts'
 import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
@@ -37,13 +37,13 @@ export interface Publisher {
    */
   head(head: BlockRef): Promise<void>
   /** Sets the client's safe and finalized blocks. A change is published together with the last head. */
-  marks(safe: BlockRef | undefined, finalized: BlockRef | undefined): void
-  beat(beat: Beat): void
+  setFinality(safe: BlockRef | undefined, finalized: BlockRef | undefined): void
+  heartbeat(heartbeat: Heartbeat): void
   /**
    * Appends a record such as an operator's request. Resolves with true once it is on the feed, or immediately
    * with false if too many are queued.
    */
-  say(body: RecordBody): Promise<boolean>
+  append(body: RecordBody): Promise<boolean>
   /**
    * Drops the queued frames and head events after a rebase or a fence. Blocks that are still needed are
    * verified again.
@@ -55,11 +55,11 @@ export interface Publisher {
   flushed(): Promise<void>
 }
 
-export interface PublisherCollaborators {
+export interface PublisherDeps {
   readonly link: FeedLink
   readonly readBack: ReadBack
   /** Notified for each record that is read back. */
-  readonly work: Bell
+  readonly work: Notify
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
@@ -72,39 +72,39 @@ export interface PublisherCollaborators {
    * Returns when the client's head was received, in Unix milliseconds, or undefined if it is no longer the
    * head.
    */
-  readonly heardAtMs?: (head: BlockRef) => number | undefined
+  readonly receivedAtMs?: (head: BlockRef) => number | undefined
 }
 
-export function createPublisher(parts: PublisherCollaborators): Publisher {
-  const { link, readBack, work, clock, metrics } = parts
-  let publishing = new Publishing<EncodedFrame>()
-  const room = createWaiters()
-  const readBacks = createReadBackWatch(parts)
-  let waitingBeat: Beat | undefined
+export function createPublisher(deps: PublisherDeps): Publisher {
+  const { link, readBack, work, clock, metrics } = deps
+  let publishing = new PublishQueue<EncodedFrame>()
+  const capacity = createWaiters()
+  const readBacks = createReadBackWatch(deps)
+  let waitingHeartbeat: Heartbeat | undefined
   /**
    * Records queued by `append`. They are resent if the outcome is unknown; readers count only the first copy.
    */
-  let words: readonly { readonly body: RecordBody; readonly said: () => void }[] = []
+  let queuedRecords: readonly { readonly body: RecordBody; readonly onAppended: () => void }[] = []
   let timer: Timer | undefined
 
-  const standing = (): Situation => {
+  const situation = (): PublishContext => {
     const rank = readBack.rank()
     metrics.rank.set(rank ?? -1)
     return {
       nowMs: clock.nowMs(),
-      ...{ rank, graceMs: readBacks.graceMs(parts.blockTimeMs?.()), openSinceMs: link.openSinceMs() },
+      ...{ rank, graceMs: readBacks.graceMs(deps.blockTimeMs?.()), openSinceMs: link.openSinceMs() },
       needs: readBack.needs,
     }
   }
-  const timed = (body: RecordBody): FeedRecord => {
-    const heardAtMs = body.kind === 'headEvent' ? parts.heardAtMs?.(body.head) : undefined
+  const toRecord = (body: RecordBody): FeedRecord => {
+    const receivedAtMs = body.kind === 'headEvent' ? deps.receivedAtMs?.(body.head) : undefined
     const isVote = (body.kind === 'headEvent' || body.kind === 'rebase') && readBack.trust().agree() > 1
-    const said = {
+    const annotated = {
       ...body,
-      ...(heardAtMs !== undefined && { heardAtMs }),
-      ...(isVote && { client: parts.clientId }),
+      ...(receivedAtMs !== undefined && { receivedAtMs }),
+      ...(isVote && { client: deps.clientId }),
     } as RecordBody
-    return { ...readBack.envelope(said), writtenAtMs: Math.floor(clock.wallMs()) }
+    return { ...readBack.envelope(annotated), writtenAtMs: Math.floor(clock.wallMs()) }
   }
   /**
    * Appends everything that may be published now, with the newest heartbeat. Returns false if there was
@@ -113,45 +113,45 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
   const publishSome = async (): Promise<boolean> => {
     readBacks.look()
     timer?.cancel()
-    const at = standing()
-    metrics.framesSuppressed.add(publishing.settle(at))
-    room.wake()
+    const at = situation()
+    metrics.framesSuppressed.add(publishing.dropPublished(at))
+    capacity.wake()
     const next = publishing.next(at)
     if (next.kind === 'catchUp') {
       await link.readToEnd()
-      publishing.looked(at.nowMs)
+      publishing.caughtUp(at.nowMs)
       return true
     }
-    const beat = waitingBeat
+    const heartbeat = waitingHeartbeat
     const bodies: RecordBody[] =
-      next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, parts.partBytesMax)) : []
-    const saying = words
-    bodies.push(...saying.map(({ body }) => body))
-    if (beat !== undefined) bodies.push(beat)
+      next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, deps.partBytesMax)) : []
+    const sending = queuedRecords
+    bodies.push(...sending.map(({ body }) => body))
+    if (heartbeat !== undefined) bodies.push(heartbeat)
     if (bodies.length === 0) {
       if (next.kind === 'wait' && next.untilMs < Number.POSITIVE_INFINITY)
-        timer = clock.after(next.untilMs - at.nowMs, work.ring)
+        timer = clock.after(next.untilMs - at.nowMs, work.notify)
       return false
     }
-    const last = await link.append(bodies.map((body) => encodeRecord(timed(body))))
+    const last = await link.append(bodies.map((body) => encodeRecord(toRecord(body))))
     readBacks.appended(last, at.nowMs)
     publishing.appended()
-    if (waitingBeat === beat) waitingBeat = undefined
-    words = words.slice(saying.length)
-    for (const { said } of saying) said()
+    if (waitingHeartbeat === heartbeat) waitingHeartbeat = undefined
+    queuedRecords = queuedRecords.slice(sending.length)
+    for (const { onAppended } of sending) onAppended()
     count(bodies, metrics)
-    room.wake()
+    capacity.wake()
     return true
   }
   const publishAll = async (signal: AbortSignal): Promise<void> => {
     for (let more = true; more && !signal.aborted; ) {
       try {
         more = (await orAborted(publishSome(), signal)) === true
-      } catch (thrown) {
+      } catch (error) {
         if (signal.aborted) return
-        if (!isTransient(thrown)) throw thrown
-        parts.log.debug('lost feed connection while publishing; missing records will be resent', {
-          reason: messageOf(thrown),
+        if (!isTransient(error)) throw error
+        deps.log.debug('lost feed connection while publishing; missing records will be resent', {
+          reason: messageOf(error),
         })
         await link.recover(signal)
         readBack.resumeSequence()
@@ -163,47 +163,50 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
 
   return {
     async frame(frame, role) {
-      publishing.proven(frame, clock.nowMs())
+      publishing.addFrame(frame, clock.nowMs())
       if (readBack.needs(frame.block, frame.deltaHash) && readBack.rank() !== 0) metrics.framesDeferred.add(1)
-      if (role === 'head') publishing.named(frame.block)
-      work.ring()
-      await room.until(() => !publishing.isFull())
+      if (role === 'head') publishing.addHead(frame.block)
+      work.notify()
+      await capacity.until(() => !publishing.isFull())
     },
     async head(head) {
-      publishing.named(head)
-      work.ring()
-      await room.until(() => !publishing.isFull())
+      publishing.addHead(head)
+      work.notify()
+      await capacity.until(() => !publishing.isFull())
     },
-    marks(safe, finalized) {
-      publishing.marks(safe, finalized)
-      work.ring()
+    setFinality(safe, finalized) {
+      publishing.setFinality(safe, finalized)
+      work.notify()
     },
-    beat(beat) {
-      const livingFrom = readBack.livingFrom()
-      waitingBeat = livingFrom === undefined ? beat : { ...beat, livingFrom, readTo: link.position() }
-      work.ring()
+    heartbeat(heartbeat) {
+      const startBlockNumber = readBack.startBlockNumber()
+      waitingHeartbeat =
+        startBlockNumber === undefined
+          ? heartbeat
+          : { ...heartbeat, startBlockNumber, readTo: link.position() }
+      work.notify()
     },
-    say(body) {
+    append(body) {
       const { promise, resolve } = Promise.withResolvers<boolean>()
-      if (words.length >= MAINTENANCE_QUEUE_MAX) return Promise.resolve(false)
-      words = [...words, { body, said: () => resolve(true) }]
-      work.ring()
+      if (queuedRecords.length >= MAINTENANCE_QUEUE_MAX) return Promise.resolve(false)
+      queuedRecords = [...queuedRecords, { body, onAppended: () => resolve(true) }]
+      work.notify()
       return promise
     },
     restart() {
-      publishing = new Publishing()
-      room.wake()
+      publishing = new PublishQueue()
+      capacity.wake()
     },
-    flushed: () => room.until(() => publishing.isEmpty() && waitingBeat === undefined),
+    flushed: () => capacity.until(() => publishing.isEmpty() && waitingHeartbeat === undefined),
     async run(signal) {
       try {
         while (!signal.aborted) {
-          await work.hear(signal)
+          await work.wait(signal)
           await publishAll(signal)
         }
       } finally {
         timer?.cancel()
-        room.close()
+        capacity.close()
       }
     },
   }
@@ -231,10 +234,10 @@ function createWaiters() {
 }
 
 /** Measures how long appends take to be read back. */
-function createReadBackWatch({ link, clock, metrics }: PublisherCollaborators) {
+function createReadBackWatch({ link, clock, metrics }: PublisherDeps) {
   const times = new ReadBackTimes()
   let awaited: { readonly position: number; readonly startedMs: number }[] = []
-  const look = (): void => {
+  const sample = (): void => {
     if (awaited.every(({ position }) => position >= link.position())) return
     for (const { position, startedMs } of awaited)
       if (position < link.position()) times.add(clock.nowMs() - startedMs)
@@ -242,7 +245,7 @@ function createReadBackWatch({ link, clock, metrics }: PublisherCollaborators) {
     metrics.feedRoundTripP99.set(times.p99Ms() / 1_000)
   }
   return {
-    look,
+    look: sample,
     appended(position: number, startedMs: number): void {
       awaited = [...awaited.slice(1 - AWAITED_MAX), { position, startedMs }]
     },
@@ -254,7 +257,7 @@ function createReadBackWatch({ link, clock, metrics }: PublisherCollaborators) {
   }
 }
 
-function bodiesOf(item: Item<EncodedFrame>, partBytesMax: number | undefined): readonly RecordBody[] {
+function bodiesOf(item: QueueItem<EncodedFrame>, partBytesMax: number | undefined): readonly RecordBody[] {
   return item.kind === 'head' ? [item.event] : splitFrame(item.frame, partBytesMax)
 }
 

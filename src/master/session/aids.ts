@@ -5,28 +5,28 @@
  */
 import type { Fields, Logger } from '#io/logger.ts'
 
-export type AidName = 'flush control' | 'peering' | 'engine catch-up'
+export type ClientCareTask = 'flush control' | 'peering' | 'engine catch-up'
 
-export interface Aid {
-  readonly what: AidName
+export interface ClientCareStatus {
+  readonly task: ClientCareTask
   /** A human-readable description. */
   readonly state: string
 }
 
-export interface Aids {
+export interface ClientCareTracker {
   /** Records a task's state, and logs it if it has changed. */
-  tell(what: AidName, state: string, level: 'info' | 'warn', facts?: Fields): void
-  all(): readonly Aid[]
+  report(task: ClientCareTask, state: string, level: 'info' | 'warn', fields?: Fields): void
+  all(): readonly ClientCareStatus[]
 }
 
-export function createAids(log: Logger): Aids {
-  const states = new Map<AidName, string>()
+export function createClientCareTracker(log: Logger): ClientCareTracker {
+  const states = new Map<ClientCareTask, string>()
   return {
-    tell(what, state, level, facts) {
-      if (states.get(what) === state) return
-      states.set(what, state)
-      log[level](what, { state, ...facts })
+    report(task, state, level, fields) {
+      if (states.get(task) === state) return
+      states.set(task, state)
+      log[level](task, { state, ...fields })
     },
-    all: () => [...states].map(([what, state]) => ({ what, state })),
+    all: () => [...states].map(([task, state]) => ({ task, state })),
   }
 }

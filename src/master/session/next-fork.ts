@@ -7,17 +7,17 @@ import { describeFork } from '#chain/fork/later-forks.ts'
 import { hasReached, type ScheduledFork } from '#chain/fork/rules.ts'
 import { Fault } from '#lib/fault.ts'
 import { fetchHead } from '#master/client/fetch.ts'
-import { isClientTrouble, type Session } from './session.ts'
+import { isTransientClientError, type Session } from './session.ts'
 
-const LOOK_EVERY_MS = 5_000
+const CHECK_INTERVAL_MS = 5_000
 
 /** Refreshes the client's fork schedule and updates the fork conditions, until the signal is aborted. */
 export async function watchForks(session: Session, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
-    tell(session)
-    await session.parts.clock.sleep(LOOK_EVERY_MS, signal)
-    await session.rules?.refresh().catch((thrown: unknown) => {
-      if (!isClientTrouble(thrown)) throw thrown // `pollClient` reports an unreachable client
+    reportForks(session)
+    await session.deps.clock.sleep(CHECK_INTERVAL_MS, signal)
+    await session.rules?.refresh().catch((error: unknown) => {
+      if (!isTransientClientError(error)) throw error // `pollClient` reports an unreachable client
     })
   }
 }
@@ -28,14 +28,14 @@ export async function watchForks(session: Session, signal: AbortSignal): Promise
  *
  * @throws Fault master/client-error, and the errors of ExecutionClient.request
  */
-export async function lastKnownBlock(
+export async function lastSupportedBlock(
   session: Session,
   head: BlockRef & { readonly timestamp: number },
 ): Promise<BlockRef> {
   const fork = session.rules?.now().config.unknownForks.find((one) => hasReached(head, one))
   const last = fork === undefined ? head : await lastBefore(session, fork, head.number)
-  session.refusedFork = fork
-  tell(session)
+  session.unsupportedFork = fork
+  reportForks(session)
   return last
 }
 
@@ -43,12 +43,12 @@ export async function lastKnownBlock(
  * Finds the last block before a fork. It searches backwards exponentially and then bisects, because the
  * client may have pruned old blocks.
  */
-async function lastBefore({ parts }: Session, fork: ScheduledFork, reached: number): Promise<BlockRef> {
+async function lastBefore({ deps }: Session, fork: ScheduledFork, reached: number): Promise<BlockRef> {
   let [before, after]: [BlockRef | undefined, number] = [undefined, reached]
   while (before?.number !== after - 1) {
     const number: number =
       before === undefined ? Math.max(0, 2 * after - reached - 1) : Math.floor((before.number + after) / 2)
-    const block = after === 0 ? undefined : await fetchHead(parts.client, number)
+    const block = after === 0 ? undefined : await fetchHead(deps.client, number)
     if (block?.number !== number)
       throw new Fault('master/client-error', `the execution client has no block before ${describeFork(fork)}`)
     if (hasReached(block, fork)) after = number
@@ -57,19 +57,19 @@ async function lastBefore({ parts }: Session, fork: ScheduledFork, reached: numb
   return before
 }
 
-function tell({ rules, refusedFork, conditions, parts }: Session): void {
+function reportForks({ rules, unsupportedFork, conditions, deps }: Session): void {
   const unknown = rules?.now().config.unknownForks ?? []
   const [next] = unknown
   conditions.set(
     'fork/ahead',
-    next !== undefined && refusedFork === undefined,
+    next !== undefined && unsupportedFork === undefined,
     next && { fork: describeFork(next) },
   )
   conditions.set(
     'fork/stopped',
-    refusedFork !== undefined,
-    refusedFork && { fork: describeFork(refusedFork) },
+    unsupportedFork !== undefined,
+    unsupportedFork && { fork: describeFork(unsupportedFork) },
   )
-  parts.metrics.unknownForkSeconds.set(unknown.find(({ key }) => key.endsWith('Time'))?.at ?? 0)
-  parts.metrics.unknownForkBlock.set(unknown.find(({ key }) => key.endsWith('Block'))?.at ?? 0)
+  deps.metrics.unknownForkSeconds.set(unknown.find(({ key }) => key.endsWith('Time'))?.at ?? 0)
+  deps.metrics.unknownForkBlock.set(unknown.find(({ key }) => key.endsWith('Block'))?.at ?? 0)
 }

@@ -6,8 +6,8 @@ import { type Session, setPhase } from './session.ts'
 
 test('setPhase never leaves draining', () => {
   const announced: string[] = []
-  const beatNow = () => announced.push(session.phase)
-  const session: Session = { phase: 'syncing', parts: { log: silent }, beatNow } as unknown as Session
+  const heartbeatNow = () => announced.push(session.phase)
+  const session: Session = { phase: 'syncing', deps: { log: silent }, heartbeatNow } as unknown as Session
   for (const phase of ['serving', 'draining', ...PHASES] as const) setPhase(session, phase)
   assert.equal(session.phase, 'draining')
   assert.deepEqual(announced, ['serving', 'draining'])

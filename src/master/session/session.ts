@@ -11,16 +11,16 @@ import type { Random } from '#io/random.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Disk } from '#io/storage/disk.ts'
 import type { Phase } from '#feed/records/records.ts'
-import type { Aids } from './aids.ts'
-import type { Bell } from '#master/bell.ts'
+import type { ClientCareTracker } from './aids.ts'
+import type { Notify } from '#master/bell.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
-import type { ExecutorDoor } from '#master/execute/messages.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { Source } from '#master/source/source.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
-import type { FollowedRules } from '#master/source/chain-config.ts'
+import type { RulesTracker } from '#master/source/chain-config.ts'
 
 export interface FollowerOptions {
   readonly id: string
@@ -50,9 +50,9 @@ export interface PeeringOptions {
   readonly clientHost: string
 }
 
-export interface FollowerCollaborators {
+export interface FollowerDeps {
   readonly client: ExecutionClient
-  readonly executor: ExecutorDoor
+  readonly executor: ExecutorClient
   readonly source: Source
   /** The client's Engine API, if the master may send it blocks from the feed. */
   readonly engine?: EngineClient | undefined
@@ -67,15 +67,15 @@ export interface FollowerCollaborators {
 
 export interface Session {
   readonly options: FollowerOptions
-  readonly parts: FollowerCollaborators
+  readonly deps: FollowerDeps
   /** Notified when the client's head may have changed. */
-  readonly news: Bell
-  readonly aids: Aids
+  readonly headChanged: Notify
+  readonly clientCare: ClientCareTracker
   readonly conditions: MasterConditions
   /** Number of the cluster's head, once there is a connection to the feed. */
   clusterHead: () => number | undefined
   /** When the last feed record was received, including this master's own. */
-  heardMs: number
+  lastRecordAtMs: number
   /** Only `setPhase` changes it. */
   readonly phase: Phase
   /**
@@ -86,7 +86,7 @@ export interface Session {
   /** The source of the state on which blocks are executed, once it is chosen. */
   source?: FrameSource
   /** True if the client is a dev node, which can change its state without a block (source/dev-node.ts). */
-  isForDevelopment: boolean
+  isDevNode: boolean
   /** The client's head as last seen. */
   clientHead?: BlockRef
   /** When `clientHead` was received, in Unix milliseconds. */
@@ -94,40 +94,40 @@ export interface Session {
   /** The enode at which other clients reach this one, once it is known. */
   enode?: string
   /** The last head that was processed, whether it was reached or rejected. */
-  settledHead?: BlockRef | undefined
+  processedHead?: BlockRef | undefined
   /** The chain's rules, once the feed is open. */
-  rules?: FollowedRules
+  rules?: RulesTracker
   /** The unsupported fork that the client has reached, if any. */
-  refusedFork?: ScheduledFork | undefined
+  unsupportedFork?: ScheduledFork | undefined
   /** The dispute that is stalling the head, if any. */
   dispute?: DisputeReport | undefined
   /** Sends a heartbeat immediately, if the feed is connected. */
-  beatNow: () => void
+  heartbeatNow: () => void
   /** Pushes this master's new status to gateways immediately. */
-  standingChanged: () => void
+  statusChanged: () => void
   /**
    * Waits until the last records, which announce the shutdown, are on the feed. Does nothing if the feed is
    * not connected.
    */
-  farewell: () => Promise<void>
+  flushBeforeExit: () => Promise<void>
 }
 
 /** Changes the phase and announces it. `draining` is final: work that ends during the shutdown cannot undo it. */
 export function setPhase(session: Session, phase: Phase): void {
   if (phase === session.phase || session.phase === 'draining') return
-  session.parts.log.info('master phase changed', { from: session.phase, to: phase })
+  session.deps.log.info('master phase changed', { from: session.phase, to: phase })
   Object.assign(session, { phase })
-  session.beatNow() // the other masters' ranks depend on it
+  session.heartbeatNow() // the other masters' ranks depend on it
 }
 
 /**
  * Returns whether an error may be gone by the client's next head: the client is unreachable, slow or briefly
  * inconsistent.
  */
-export function isClientTrouble(thrown: unknown): boolean {
-  return CLIENT_TROUBLE.has(faultCode(thrown) ?? '')
+export function isTransientClientError(error: unknown): boolean {
+  return TRANSIENT_CLIENT_ERRORS.has(faultCode(error) ?? '')
 }
-const CLIENT_TROUBLE: ReadonlySet<string> = new Set([
+const TRANSIENT_CLIENT_ERRORS: ReadonlySet<string> = new Set([
   'chain/unknown-fork', // discovered in the middle of a branch; the next attempt stops before it
   'master/client-lost',
   'master/client-timeout',

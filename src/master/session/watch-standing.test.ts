@@ -6,9 +6,9 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Session } from './session.ts'
 import { createMaintenance } from '#master/maintenance/maintenance.ts'
-import { readyPage } from '#master/maintenance/maintenance-page.ts'
+import { handleReadyRequest } from '#master/maintenance/maintenance-page.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
-import { watchStanding } from './watch-standing.ts'
+import { watchHealth } from './watch-standing.ts'
 
 /** Creates a serving master whose client and feed the test controls. */
 function master() {
@@ -18,10 +18,10 @@ function master() {
   const write = (message: string): void => void lines.push(message)
   const metrics = createMasterMetrics(createMeterRegistry())
   const log = { ...silent, warn: write, info: write }
-  const seen = { client: 100, cluster: 100, connected: true, heard: true }
+  const seen = { client: 100, cluster: 100, connected: true, isReceiving: true }
   const session = {
     options: { heartbeatMs: 500 },
-    parts: {
+    deps: {
       clock,
       log,
       metrics,
@@ -36,15 +36,15 @@ function master() {
       return { number: seen.client, hash: '0x' as BlockHash }
     },
   } as unknown as Session
-  void watchStanding(session, stop.signal)
+  void watchHealth(session, stop.signal)
   const maintenance = createMaintenance(session, () => undefined)
   const ready = (): string => {
-    const response = readyPage(maintenance)
+    const response = handleReadyRequest(maintenance)
     return `${response.status} ${response.body as string}`
   }
   const pass = async (ms: number): Promise<void> => {
     for (let at = 0; at < ms; at += 500) {
-      if (seen.heard) session.heardMs = clock.nowMs()
+      if (seen.isReceiving) session.lastRecordAtMs = clock.nowMs()
       await clock.advance(500)
     }
   }
@@ -75,7 +75,7 @@ test('/ready is 503 while the client lags or is unreachable, and each change is 
 test('watchHealth reports a silent feed if no heartbeat is read back, and /ready stays 200', async () => {
   const { seen, lines, ready, pass, end } = master()
   await pass(2_000)
-  seen.heard = false
+  seen.isReceiving = false
   await pass(20_000)
   assert.deepEqual(lines, ['the feed is silent: no records from any master'])
   assert.equal(ready(), '200 ready')
@@ -85,7 +85,7 @@ test('watchHealth reports a silent feed if no heartbeat is read back, and /ready
 test('watchHealth does not count a pause of its own process against the feed or the client', async () => {
   const { clock, seen, lines, pass, end } = master()
   await pass(2_000)
-  Object.assign(seen, { heard: false, cluster: 120 })
+  Object.assign(seen, { isReceiving: false, cluster: 120 })
   clock.pause(60_000)
   await pass(1_000)
   assert.deepEqual(lines, [])

@@ -3,7 +3,7 @@
  * the feed still delivers records, such as the master's own heartbeats. A client that lags only briefly is
  * not reported.
  */
-import { whyAway } from '#telemetry/condition-table.ts'
+import { notReadyReason } from '#telemetry/condition-table.ts'
 import type { Session } from './session.ts'
 import { masterLimits } from '#master/limits.ts'
 
@@ -16,29 +16,29 @@ const SILENT_MS_MAX = masterLimits.feedSilenceTimeoutMs.value
 const BEHIND_MS_MAX = masterLimits.clientLagTimeoutMs.value
 
 /** Updates the health conditions once per heartbeat interval, until the signal is aborted. */
-export async function watchStanding(session: Session, signal: AbortSignal): Promise<void> {
-  const { conditions, options, parts } = session
-  const { client, clock } = parts
-  let levelMs = clock.nowMs()
+export async function watchHealth(session: Session, signal: AbortSignal): Promise<void> {
+  const { conditions, options, deps } = session
+  const { client, clock } = deps
+  let inSyncAtMs = clock.nowMs()
   while (!signal.aborted) {
     const dueMs = clock.nowMs() + options.heartbeatMs
     await clock.sleep(options.heartbeatMs, signal).catch(() => {})
     if (signal.aborted) return
     // A late check means that this process was paused, which is not the fault of the feed or the client.
     const lateMs = Math.max(0, clock.nowMs() - dueMs - options.heartbeatMs)
-    session.heardMs = Math.min(clock.nowMs(), session.heardMs + lateMs)
-    levelMs += lateMs
-    const reason = client.whyLost?.()
+    session.lastRecordAtMs = Math.min(clock.nowMs(), session.lastRecordAtMs + lateMs)
+    inSyncAtMs += lateMs
+    const reason = client.disconnectReason?.()
     conditions.set('master/client-unreachable', !client.connected(), reason === undefined ? {} : { reason })
     const behind = session.phase === 'serving' ? (session.clusterHead() ?? 0) - clientNumber(session) : 0
-    if (behind <= BEHIND_BLOCKS_MAX) levelMs = clock.nowMs()
-    const isBehind = clock.nowMs() - levelMs > BEHIND_MS_MAX
+    if (behind <= BEHIND_BLOCKS_MAX) inSyncAtMs = clock.nowMs()
+    const isBehind = clock.nowMs() - inSyncAtMs > BEHIND_MS_MAX
     conditions.set('master/client-behind', isBehind, { blocks: behind })
     // No records arrive before the feed is connected or while it is unreachable. Do not also report it as
     // silent.
     if (session.clusterHead() === undefined || conditions.has('feed/unreachable'))
-      session.heardMs = clock.nowMs()
-    conditions.set('feed/silent', clock.nowMs() - session.heardMs > SILENT_MS_MAX)
+      session.lastRecordAtMs = clock.nowMs()
+    conditions.set('feed/silent', clock.nowMs() - session.lastRecordAtMs > SILENT_MS_MAX)
   }
 }
 
@@ -49,5 +49,5 @@ function clientNumber({ clientHead }: Session): number {
 /** Returns the body of a 503 response to `/ready`, or undefined if this master's client can receive calls. */
 export function whyNotReady({ phase, maintaining, conditions }: Session): string | undefined {
   if (maintaining) return 'the execution client of this master is under maintenance'
-  return whyAway(conditions.all()) ?? (phase === 'serving' ? undefined : `this master is ${phase}`)
+  return notReadyReason(conditions.all()) ?? (phase === 'serving' ? undefined : `this master is ${phase}`)
 }

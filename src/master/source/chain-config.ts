@@ -14,9 +14,9 @@ import type { ChainConfig, ScheduledFork } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { type Logger, logTrouble } from '#io/logger.ts'
+import { type Logger, createProblemLog } from '#io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { shownConfig } from './dev-client.ts'
+import { inferConfig } from './dev-client.ts'
 
 export interface ClientRules {
   readonly config: ChainConfig
@@ -28,7 +28,7 @@ export interface ClientRules {
   readonly forks: readonly ScheduledFork[]
 }
 
-export interface FollowedRules {
+export interface RulesTracker {
   now(): ClientRules
   /**
    * Fetches the current rules from the client.
@@ -49,17 +49,21 @@ interface Start {
   readonly takes: 'config' | 'forks' | 'nothing'
 }
 
-export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, log: Logger): FollowedRules {
+export function trackRules(
+  client: Pick<ExecutionClient, 'request'>,
+  start: Start,
+  log: Logger,
+): RulesTracker {
   const { config, base, takes } = start
-  const trouble = logTrouble(log, {
-    says: 'cannot read fork schedule from execution client; a new fork would activate without warning',
-    over: 'fork schedule of execution client is readable again',
+  const problem = createProblemLog(log, {
+    message: 'cannot read fork schedule from execution client; a new fork would activate without warning',
+    resolved: 'fork schedule of execution client is readable again',
   })
   const isReported = !config.rulesAt(base.number, base.timestamp).set.forwarded.includes('eth_config')
   // Other chains schedule more than forks, such as the contracts that bor replaces.
   const read = createReader(isReported ? start : { ...start, takes: 'config' })
   let rules = read(undefined, undefined)
-  let heard = ''
+  let lastResponse = ''
   return {
     now: () => rules,
     async refresh() {
@@ -67,14 +71,14 @@ export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, 
       try {
         const own = await ownConfig(client)
         const report = own === undefined && isReported ? await objectFrom(client, 'eth_config') : undefined
-        const text = JSON.stringify(own ?? report) ?? heard
-        if (text !== heard) rules = read(own, report)
-        heard = text
-        if (own ?? report) trouble.over()
-        else trouble.met({ reason: 'the client does not expose it: connect over IPC (--client ipc:PATH)' })
-      } catch (thrown) {
-        if (!faultCode(thrown)?.startsWith('chain/')) throw thrown
-        trouble.met({ reason: messageOf(thrown) })
+        const text = JSON.stringify(own ?? report) ?? lastResponse
+        if (text !== lastResponse) rules = read(own, report)
+        lastResponse = text
+        if (own ?? report) problem.resolved()
+        else problem.report({ reason: 'the client does not expose it: connect over IPC (--client ipc:PATH)' })
+      } catch (error) {
+        if (!faultCode(error)?.startsWith('chain/')) throw error
+        problem.report({ reason: messageOf(error) })
       }
       return rules
     },
@@ -83,15 +87,17 @@ export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, 
 
 function createReader({ config, base, takes }: Start) {
   /** Forks that have activated. `eth_config` omits a fork once the next one is active. */
-  const settled = forksAfter(config.json, base)
+  const activated = forksAfter(config.json, base)
   const reported = (...entries: unknown[]) =>
-    reportedForks(entries, withForks(config, settled), base.timestamp)
+    reportedForks(entries, withForks(config, activated), base.timestamp)
   return (own: JsonObject | undefined, report: JsonObject | undefined): ClientRules => {
     if (own) checkEip170(own) // beside a genesis file, nothing else would look at these keys
-    settled.push(...reported(report?.['current']))
-    const forks = own ? forksAfter(own, base) : [...settled, ...reported(report?.['next'], report?.['last'])]
-    const whole = own && takes === 'config' ? parseChainConfig(own) : withForks(config, forks)
-    return { config: whole, text: configText(whole.json), isChanged: whole !== config, forks }
+    activated.push(...reported(report?.['current']))
+    const forks = own
+      ? forksAfter(own, base)
+      : [...activated, ...reported(report?.['next'], report?.['last'])]
+    const merged = own && takes === 'config' ? parseChainConfig(own) : withForks(config, forks)
+    return { config: merged, text: configText(merged.json), isChanged: merged !== config, forks }
   }
 }
 
@@ -107,8 +113,8 @@ export async function fetchChainConfig(
   chain: { readonly chainId: bigint; readonly genesisHash: BlockHash; readonly isDev: boolean },
 ): Promise<ChainConfig> {
   const { chainId, genesisHash, isDev } = chain
-  const said = (await ownConfig(client)) ?? presetOf(genesisHash) ?? (await currentConfig(client))
-  const json = said ?? (isDev ? await shownConfig(client, chainId) : undefined)
+  const known = (await ownConfig(client)) ?? presetOf(genesisHash) ?? (await currentConfig(client))
+  const json = known ?? (isDev ? await inferConfig(client, chainId) : undefined)
   const config = json && parseChainConfig(json)
   if (config?.chainId === chainId) return config
   throw new Fault(
@@ -122,7 +128,7 @@ export async function fetchChainConfig(
  * Fetches the client's own config. geth and bor expose it in the `admin` namespace, and op-geth also in
  * `debug`.
  */
-async function ownConfig(client: Pick<ExecutionClient, 'ask'>): Promise<JsonObject | undefined> {
+async function ownConfig(client: Pick<ExecutionClient, 'request'>): Promise<JsonObject | undefined> {
   const info = (await objectFrom(client, 'admin_nodeInfo')) as
     | { protocols?: { eth?: { config?: unknown } } }
     | undefined
@@ -146,10 +152,10 @@ async function currentConfig(client: ExecutionClient): Promise<JsonObject | unde
 const EXTRA_DIGITS_MAX = 66
 
 async function objectFrom(
-  client: Pick<ExecutionClient, 'ask'>,
+  client: Pick<ExecutionClient, 'request'>,
   method: string,
   params: readonly unknown[] = [],
 ): Promise<JsonObject | undefined> {
-  const outcome = await client.ask(method, params)
+  const outcome = await client.request(method, params)
   return 'error' in outcome || outcome.result === null ? undefined : jsonObject(outcome.result, method)
 }

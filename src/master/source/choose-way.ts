@@ -11,20 +11,20 @@ import { CODE } from '#rpc/errors.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader, fetchRef } from '#master/client/fetch.ts'
 import { fetchWitness } from '#master/client/fetch-witness.ts'
-import { fetchListedKeys, type ListingClient } from './proofs/listed-keys.ts'
-import { type ProofParts, proofsWay } from './proofs/proofs-way.ts'
-import { wordWay } from './proofs/word-way.ts'
-import type { Way } from './source.ts'
-import { witnessWay } from './witness.ts'
+import { fetchAccessListKeys, type AccessListSource } from './proofs/listed-keys.ts'
+import { type ProofDeps, proofsStrategy } from './proofs/proofs-way.ts'
+import { unprovenStrategy } from './proofs/word-way.ts'
+import type { StateStrategy } from './source.ts'
+import { witnessStrategy } from './witness.ts'
 
-export interface WayParts extends ProofParts {
+export interface StrategyDeps extends ProofDeps {
   /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
   readonly heavy: ExecutionClient
   readonly log: Logger
 }
 
-const NO_METHOD = -32601
-const NOBODY = `0x${'00'.repeat(20)}`
+const METHOD_NOT_FOUND = -32601
+const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
 
 /**
  * Probes the client and returns the best strategy that it supports.
@@ -32,28 +32,37 @@ const NOBODY = `0x${'00'.repeat(20)}`
  * @param isDev whether the client is a dev node (dev-node.ts)
  * @throws Fault master/no-state, and the errors of ExecutionClient.request
  */
-export async function chooseWay(client: ExecutionClient, parts: WayParts, isDev: boolean): Promise<Way> {
-  const { log, heavy } = parts
+export async function chooseStrategy(
+  client: ExecutionClient,
+  deps: StrategyDeps,
+  isDev: boolean,
+): Promise<StateStrategy> {
+  const { log, heavy } = deps
   if (isDev) {
     log.info('execution client is a dev node; executing blocks on unproven state', {
       source: 'trace',
     })
-    return wordWay(client, parts)
+    return unprovenStrategy(client, deps)
   }
   const noWitnesses = await whyNoWitness(client, heavy)
   if (noWitnesses === undefined) {
     log.info('verifying blocks with witnesses from execution client', { source: 'witness' })
-    return witnessWay(client, { heavy, proofs: proofsWay(client, 'proofs', parts), clock: parts.clock, log })
+    return witnessStrategy(client, {
+      heavy,
+      proofs: proofsStrategy(client, 'proofs', deps),
+      clock: deps.clock,
+      log,
+    })
   }
   const noProofs = await whyNoProofs(client)
   if (noProofs === undefined) {
     const why = `debug_executionWitness: ${noWitnesses}`
-    const source = (await givesAccessLists({ client, engine: parts.engine })) ? 'bal' : 'proofs'
+    const source = (await servesAccessLists({ client, engine: deps.engine })) ? 'bal' : 'proofs'
     log.info('verifying blocks with eth_getProof, which loads execution client more than witnesses', {
       source,
       why,
     })
-    return proofsWay(client, source, parts)
+    return proofsStrategy(client, source, deps)
   }
   throw new Fault(
     'master/no-state',
@@ -68,11 +77,11 @@ export async function chooseWay(client: ExecutionClient, parts: WayParts, isDev:
  * @throws Fault master/client-error if it has the method but cannot produce a witness at the moment
  */
 async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Promise<string | undefined> {
-  const head = await newest(client)
+  const head = await fetchLatest(client)
   const outcome = await fetchWitness(heavy, head.hash)
   if ('witness' in outcome) return undefined
   // bor's method of this name takes no hash.
-  if (outcome.error.code === NO_METHOD || outcome.error.code === CODE.invalidParams)
+  if (outcome.error.code === METHOD_NOT_FOUND || outcome.error.code === CODE.invalidParams)
     return outcome.error.message
   // The method exists. The genesis block has no parent, and therefore no witness.
   if (head.number === 0 || outcome.error.code === CODE.tooLarge) return undefined
@@ -86,8 +95,8 @@ async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Pr
  * Returns why `eth_getProof` is unusable, or undefined if its proofs lead to the latest block's state root.
  */
 async function whyNoProofs(client: ExecutionClient): Promise<string | undefined> {
-  const { hash } = await newest(client)
-  const outcome = await client.ask('eth_getProof', [NOBODY, [], { blockHash: hash }])
+  const { hash } = await fetchLatest(client)
+  const outcome = await client.request('eth_getProof', [ZERO_ADDRESS, [], { blockHash: hash }])
   if ('error' in outcome) return outcome.error.message
   const header = await fetchHeader(client, hash)
   if (header === undefined) return 'its latest block is no longer available'
@@ -96,18 +105,18 @@ async function whyNoProofs(client: ExecutionClient): Promise<string | undefined>
     const found = root === undefined ? undefined : keccak256(jsonBytes(root, 'a node'))
     if (found !== undefined && equalBytes(found, header.stateRoot)) return undefined
     return 'its proofs do not lead to the state root'
-  } catch (thrown) {
-    if (!(thrown instanceof Fault)) throw thrown
-    return messageOf(thrown)
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return messageOf(error)
   }
 }
 
-async function givesAccessLists(from: ListingClient): Promise<boolean> {
-  const header = await fetchHeader(from.client, (await newest(from.client)).hash)
-  return header !== undefined && (await fetchListedKeys(from, header)) !== undefined
+async function servesAccessLists(from: AccessListSource): Promise<boolean> {
+  const header = await fetchHeader(from.client, (await fetchLatest(from.client)).hash)
+  return header !== undefined && (await fetchAccessListKeys(from, header)) !== undefined
 }
 
-async function newest(client: ExecutionClient) {
+async function fetchLatest(client: ExecutionClient) {
   const head = await fetchRef(client, 'latest')
   if (head === undefined)
     throw new Fault('master/client-error', 'the execution client returned no latest block')

@@ -4,7 +4,7 @@
  */
 
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { configOf, type ReportedFork } from '#chain/fork/reported-rules.ts'
+import { configAtFork, type ReportedFork } from '#chain/fork/reported-rules.ts'
 import { jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
@@ -13,48 +13,54 @@ import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 const COUNT_ZEROS = '0x60011e5f5260205ff3'
 
 /** How far tests may revert to their snapshots. A new feed starts at this depth. */
-const BLOCKS_BELOW = 256
+const REVERT_DEPTH_BLOCKS = 256
 
 /** Returns whether a `web3_clientVersion` string belongs to anvil or hardhat. */
-export function isForDevelopment(version: string): boolean {
+export function isDevNodeVersion(version: string): boolean {
   return /^(anvil|HardhatNetwork)\//.test(version)
 }
 
 /** Returns whether the client's finalized block is so deep that the user will not revert below it. */
-export function isOutOfReach(finalized: BlockRef | undefined, head: BlockRef | undefined): boolean {
-  return finalized !== undefined && head !== undefined && head.number - finalized.number >= BLOCKS_BELOW
+export function isBeyondRevertDepth(finalized: BlockRef | undefined, head: BlockRef | undefined): boolean {
+  return (
+    finalized !== undefined && head !== undefined && head.number - finalized.number >= REVERT_DEPTH_BLOCKS
+  )
 }
 
 /**
  * Infers the chain config from the latest header and the EVM's behaviour, because hardhat does not report it.
  * Returns undefined for forks before Cancun.
  */
-export async function shownConfig(client: ExecutionClient, chainId: bigint): Promise<JsonObject | undefined> {
+export async function inferConfig(client: ExecutionClient, chainId: bigint): Promise<JsonObject | undefined> {
   const head = await fetchRef(client, 'latest')
   const header = head && (await fetchHeaderAt(client, head.number))
-  const counted = await client.ask('eth_call', [{ data: COUNT_ZEROS }, 'latest'])
+  const counted = await client.request('eth_call', [{ data: COUNT_ZEROS }, 'latest'])
   const fork: ReportedFork | undefined =
     'result' in counted
       ? 'osaka'
       : header?.requestsHash
         ? 'prague'
         : header?.parentBeaconBlockRoot && 'cancun'
-  return fork && configOf(fork, Number(chainId))
+  return fork && configAtFork(fork, Number(chainId))
 }
 
 /**
  * Returns the number of the block at which a new feed starts. It is never below the fork point of a node that
  * forks another chain (`--fork-url`), because every request for an older block goes to the remote node.
  */
-export async function devBase(client: ExecutionClient, head: number): Promise<number> {
+export async function devStartBlock(client: ExecutionClient, head: number): Promise<number> {
   for (const [method, key] of [
     ['anvil_nodeInfo', 'forkConfig'],
     ['hardhat_metadata', 'forkedNetwork'],
   ] as const) {
-    const outcome = await client.ask(method, [])
+    const outcome = await client.request(method, [])
     if ('error' in outcome) continue
     const fork = jsonObject(jsonObject(outcome.result, method)[key] ?? {}, key)
-    return Math.max(0, head - BLOCKS_BELOW, jsonNumber(fork['forkBlockNumber'] ?? 0, 'forkBlockNumber'))
+    return Math.max(
+      0,
+      head - REVERT_DEPTH_BLOCKS,
+      jsonNumber(fork['forkBlockNumber'] ?? 0, 'forkBlockNumber'),
+    )
   }
-  return Math.max(0, head - BLOCKS_BELOW)
+  return Math.max(0, head - REVERT_DEPTH_BLOCKS)
 }

@@ -9,27 +9,27 @@ import type { Header } from '#chain/header/header.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Generation } from '#feed/records/records.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
-import { executeWhole } from '#master/execute/messages.ts'
+import { executeComplete } from '#master/execute/messages.ts'
 import { identify } from '#master/client/identify.ts'
-import { takeFromFeed } from '#master/feed/from-feed.ts'
+import { applyFromFeed } from '#master/feed/from-feed.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { isForDevelopment } from './dev-client.ts'
-import { foreign, refuseOtherChain } from './foreign.ts'
-import { lineUp } from './line-up.ts'
+import { isDevNodeVersion } from './dev-client.ts'
+import { foreignFeedFault, checkSameChain } from './foreign.ts'
+import { rewindUnpublished } from './line-up.ts'
 import { withNetworkId } from './network-id.ts'
-import type { RoundParts } from './proofs/rounds.ts'
-import { wordWay } from './proofs/word-way.ts'
-import type { KnownChain, Source } from './source.ts'
-import { type FollowedRules, followRules } from './chain-config.ts'
+import type { RoundDeps } from './proofs/rounds.ts'
+import { unprovenStrategy } from './proofs/word-way.ts'
+import type { ChainSource, Source } from './source.ts'
+import { type RulesTracker, trackRules } from './chain-config.ts'
 
 /** Creates the source of a master that has its own store, initialised from `genesis`. */
-export function executeSource(genesis: Genesis, parts: Omit<RoundParts, 'executor'>): Source {
+export function executeSource(genesis: Genesis, deps: Omit<RoundDeps, 'executor'>): Source {
   return {
     async identify(client) {
       const { baseHeader, version } = await identify(client, genesis)
       const { newFeed, accept } = feedFromGenesis(genesis, baseHeader, version)
-      const takes = isForDevelopment(version) ? 'nothing' : 'forks'
-      const rules = followRules(client, { config: genesis.config, base: baseHeader, takes }, parts.log)
+      const takes = isDevNodeVersion(version) ? 'nothing' : 'forks'
+      const rules = trackRules(client, { config: genesis.config, base: baseHeader, takes }, deps.log)
       await rules.refresh()
       return {
         ...{ chainId: genesis.config.chainId, version, source: 'execute' },
@@ -37,49 +37,49 @@ export function executeSource(genesis: Genesis, parts: Omit<RoundParts, 'executo
         accept,
         rules: () => rules,
         async open({ identity, readBack }, executor) {
-          return lineUp(
-            await executor.ask('open', { identity, baseHeader: baseHeader.rlp }),
+          return rewindUnpublished(
+            await executor.request('open', { identity, baseHeader: baseHeader.rlp }),
             executor,
             readBack,
           )
         },
-        ...(isForDevelopment(version) ? ownOrTold(client, parts) : ownWay(client, rules)),
-        takeFromFeed,
+        ...(isDevNodeVersion(version) ? localWithDevFallback(client, deps) : localStrategy(client, rules)),
+        applyFromFeed,
       }
     },
   }
 }
 
-type OwnWay = Pick<KnownChain, 'fetch' | 'execute'>
+type LocalStrategy = Pick<ChainSource, 'fetch' | 'execute'>
 
-function ownWay(client: ExecutionClient, rules?: FollowedRules): OwnWay {
+function localStrategy(client: ExecutionClient, rules?: RulesTracker): LocalStrategy {
   return {
     async fetch(hash) {
       const block = await fetchBlock(client, hash)
       const now = rules?.now()
       return block && (now?.isChanged ? { block, chainConfig: now.text } : { block })
     },
-    execute: executeWhole,
+    execute: executeComplete,
   }
 }
 
-function ownOrTold(client: ExecutionClient, parts: Omit<RoundParts, 'executor'>): OwnWay {
-  const own = ownWay(client)
-  const word = wordWay(client, parts)
+function localWithDevFallback(client: ExecutionClient, deps: Omit<RoundDeps, 'executor'>): LocalStrategy {
+  const own = localStrategy(client)
+  const fallback = unprovenStrategy(client, deps)
   let hasChanged = false
   return {
-    fetch: (hash) => (hasChanged ? word : own).fetch(hash),
+    fetch: (hash) => (hasChanged ? fallback : own).fetch(hash),
     async execute(fetched, executor) {
-      if (fetched.told !== undefined) return word.execute(fetched, executor)
-      const outcome = await own.execute({ ...fetched, mayBeTold: true }, executor)
+      if (fetched.unprovenState !== undefined) return fallback.execute(fetched, executor)
+      const outcome = await own.execute({ ...fetched, hasFallback: true }, executor)
       if (outcome === 'gap' || 'frame' in outcome) return outcome
       const { number, hash } = fetched.block.header
-      const told = await word.fetch(hash)
-      if (typeof told !== 'object') return outcome
-      const again = await word.execute(told, executor)
+      const unproven = await fallback.fetch(hash)
+      if (typeof unproven !== 'object') return outcome
+      const again = await fallback.execute(unproven, executor)
       if (again === 'gap' || 'refusal' in again || hasChanged) return again
       hasChanged = true
-      parts.log.warn(
+      deps.log.warn(
         'dev node changed its state without a block; executing further blocks on the state that it reports',
         { block: number, field: outcome.refusal.field },
       )
@@ -97,7 +97,7 @@ export function feedFromGenesis(
   genesis: Genesis,
   baseHeader: Header,
   version = '',
-): Pick<KnownChain, 'newFeed' | 'accept'> {
+): Pick<ChainSource, 'newFeed' | 'accept'> {
   const own: Generation = {
     kind: 'generation',
     chainId: genesis.config.chainId,
@@ -106,22 +106,22 @@ export function feedFromGenesis(
     base: refOf(baseHeader),
     baseHeader: baseHeader.rlp,
     baseStateRoot: toHex(genesis.header.stateRoot),
-    settings: { agree: 1, ...(isForDevelopment(version) && { goesBack: true }) },
+    settings: { agree: 1, ...(isDevNodeVersion(version) && { goesBack: true }) },
   }
   return {
     newFeed: async () => own,
     async accept(feed) {
       const { number } = feed.base
-      if (feed.living !== undefined)
-        throw foreign(
+      if (feed.startBlock !== undefined)
+        throw foreignFeedFault(
           `the feed starts at block ${number}, not at genesis: start this master without --genesis`,
           {
             base: number,
           },
         )
-      refuseOtherChain(feed, own)
+      checkSameChain(feed, own)
       if (feed.base.hash !== own.base.hash)
-        throw foreign('the feed does not start at genesis: start this master without --genesis', {
+        throw foreignFeedFault('the feed does not start at genesis: start this master without --genesis', {
           base: number,
         })
     },

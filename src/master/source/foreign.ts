@@ -9,16 +9,16 @@ type Own = Pick<Generation, 'chainId' | 'genesisHash'> & Partial<Pick<Generation
  *
  * @throws Fault master/foreign-generation on a mismatch
  */
-export function refuseOtherChain(feed: Generation, own: Own): void {
+export function checkSameChain(feed: Generation, own: Own): void {
   for (const field of ['chainId', 'genesisHash', 'baseStateRoot'] as const) {
     if (own[field] === undefined || feed[field] === own[field]) continue
-    throw foreign(
+    throw foreignFeedFault(
       `the feed has ${field} ${feed[field]}, but this master's execution client has ${own[field]}: use a separate feed for each chain`,
       { field, feed: String(feed[field]), own: String(own[field]) },
     )
   }
 }
 
-export function foreign(message: string, detail: Record<string, unknown>): Fault {
+export function foreignFeedFault(message: string, detail: Record<string, unknown>): Fault {
   return new Fault('master/foreign-generation', message, detail)
 }

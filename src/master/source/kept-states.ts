@@ -8,7 +8,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 
 /** Number of recent states that geth retains with default flags. */
-const KEPT_STATES = 128
+const DEFAULT_RETAINED_STATES = 128
 
 /** Block numbers. A path-scheme archive node has the values of all blocks, but only the recent tries. */
 interface Oldest {
@@ -26,19 +26,19 @@ interface Oldest {
  * @throws the errors of ExecutionClient.request
  */
 export async function oldestStates(client: ExecutionClient, head: number): Promise<Oldest> {
-  const usual = Math.max(0, head + 1 - KEPT_STATES)
-  const unsaid = { withValues: usual, provable: usual }
-  const outcome = await client.ask('eth_capabilities', [])
-  if ('error' in outcome) return unsaid // older than geth 1.17, or another client
+  const defaultOldest = Math.max(0, head + 1 - DEFAULT_RETAINED_STATES)
+  const defaults = { withValues: defaultOldest, provable: defaultOldest }
+  const outcome = await client.request('eth_capabilities', [])
+  if ('error' in outcome) return defaults // older than geth 1.17, or another client
   try {
     const { state, stateproofs = state } = jsonObject(outcome.result, 'capabilities')
     const oldestOf = (kind: unknown): number =>
       jsonNumber(jsonObject(kind, 'a capability')['oldestBlock'], 'oldestBlock')
     const withValues = oldestOf(state)
-    return { withValues, provable: Math.max(withValues, Math.min(oldestOf(stateproofs), usual)) }
-  } catch (thrown) {
-    if (!(thrown instanceof Fault)) throw thrown
-    return unsaid
+    return { withValues, provable: Math.max(withValues, Math.min(oldestOf(stateproofs), defaultOldest)) }
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return defaults
   }
 }
 
@@ -53,9 +53,9 @@ export async function orGap<T>(
 ): Promise<T | 'gap'> {
   try {
     return await read()
-  } catch (thrown) {
-    if (faultCode(thrown) !== 'master/client-error' || (await lacksFor(next, client)) === 'nothing')
-      throw thrown
+  } catch (error) {
+    if (faultCode(error) !== 'master/client-error' || (await prunedStateFor(next, client)) === 'nothing')
+      throw error
     return 'gap'
   }
 }
@@ -65,7 +65,10 @@ export async function orGap<T>(
  *
  * @throws the errors of ExecutionClient.request
  */
-export async function lacksFor(next: number, client: ExecutionClient): Promise<'nothing' | 'tries' | 'all'> {
+export async function prunedStateFor(
+  next: number,
+  client: ExecutionClient,
+): Promise<'nothing' | 'tries' | 'all'> {
   const head = await fetchRef(client, 'latest')
   const { withValues, provable } = await oldestStates(client, head?.number ?? 0)
   return next - 1 < withValues ? 'all' : next - 1 < provable ? 'tries' : 'nothing'

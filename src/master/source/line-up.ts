@@ -5,14 +5,18 @@
  * first block that the feed has.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { ExecutorDoor } from '#master/execute/messages.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 
-export async function lineUp(head: BlockRef, executor: ExecutorDoor, readBack: ReadBack): Promise<BlockRef> {
+export async function rewindUnpublished(
+  head: BlockRef,
+  executor: ExecutorClient,
+  readBack: ReadBack,
+): Promise<BlockRef> {
   let { number } = head
   for (; number > readBack.settledNumber(); number--) {
-    const hash = await executor.ask('hashAt', { number })
-    if (hash === undefined || readBack.hasWhole(hash)) break
+    const hash = await executor.request('hashAt', { number })
+    if (hash === undefined || readBack.hasCompleteFrame(hash)) break
   }
-  return number === head.number ? head : executor.ask('undoTo', { number })
+  return number === head.number ? head : executor.request('undoTo', { number })
 }

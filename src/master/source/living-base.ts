@@ -12,13 +12,13 @@ import type { Logger } from '#io/logger.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader, fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
-import { devBase } from './dev-client.ts'
+import { devStartBlock } from './dev-client.ts'
 import { oldestStates } from './kept-states.ts'
 
 /** BLOCKHASH reads this far back. */
 const HASHES_BELOW = 256
 /** Depth of the start block if nothing is finalized. Ordinary reorgs are not deeper. */
-const SETTLED_BLOCKS = 64
+const REORG_DEPTH_BLOCKS = 64
 /**
  * Margin for blocks that the client may import before the start block's state is read. It is smaller if the
  * client retains few states.
@@ -26,7 +26,7 @@ const SETTLED_BLOCKS = 64
 const SPARE_BLOCKS = 16
 const SPARE_SHARE = 1 / 8
 
-export interface LivingChain {
+export interface AttachedChain {
   readonly chainId: bigint
   readonly genesisHash: BlockHash
   readonly chainConfig: string
@@ -40,9 +40,9 @@ export interface LivingChain {
  * @throws Fault master/client-bad-response if the client's chain changes meanwhile, and the errors of
  *   ExecutionClient.call
  */
-export async function newLivingFeed(
+export async function newAttachedFeed(
   client: ExecutionClient,
-  { chainId, genesisHash, chainConfig, isDev }: LivingChain,
+  { chainId, genesisHash, chainConfig, isDev }: AttachedChain,
   log: Logger,
   proposed: readonly BlockHash[] = [],
 ): Promise<Generation> {
@@ -50,8 +50,8 @@ export async function newLivingFeed(
   const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
   if (head === undefined) throw changed('it has no latest block')
   const { number, why } = isDev
-    ? { number: await devBase(client, head.number), why: 'the client is a dev node' }
-    : chooseBase({
+    ? { number: await devStartBlock(client, head.number), why: 'the client is a dev node' }
+    : chooseStartBlock({
         ...{ head: head.number, finalized: finalized?.number },
         oldest: (await oldestStates(client, head.number)).provable,
         proposed: await numbersOf(client, proposed),
@@ -68,7 +68,7 @@ export async function newLivingFeed(
     ...{ kind: 'generation', chainId, genesisHash, generation: 1 },
     settings: { agree: 1, ...(isDev && { goesBack: true }) },
     ...{ base: refOf(base), baseHeader: base.rlp, baseStateRoot: toHex(base.stateRoot) },
-    living: { chainConfig, hashesBelow, ...(safe && { safe }), ...(finalized && { finalized }) },
+    startBlock: { chainConfig, hashesBelow, ...(safe && { safe }), ...(finalized && { finalized }) },
   }
 }
 
@@ -89,7 +89,7 @@ async function numbersOf(client: ExecutionClient, hashes: readonly BlockHash[]):
  *
  * @param numbers.oldest the oldest state that the client retains
  */
-export function chooseBase(numbers: {
+export function chooseStartBlock(numbers: {
   readonly head: number
   readonly finalized: number | undefined
   readonly oldest: number
@@ -99,13 +99,13 @@ export function chooseBase(numbers: {
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : oldest + spare
   // One client must not make the others start at a block that may still reorg.
-  const highest = Math.max(head - SETTLED_BLOCKS / 2, finalized ?? 0, lowest)
+  const highest = Math.max(head - REORG_DEPTH_BLOCKS / 2, finalized ?? 0, lowest)
   const usable = proposed.filter((number) => number >= lowest && number <= highest)
   if (usable.length > 0) return { number: Math.max(...usable), why: 'a master has proposed it' }
   if (finalized !== undefined && finalized >= lowest) return { number: finalized, why: 'it is finalized' }
   const why =
     finalized === undefined ? 'nothing is finalized' : `the state of finalized block ${finalized} is pruned`
-  return { number: Math.max(head - SETTLED_BLOCKS, lowest, 0), why }
+  return { number: Math.max(head - REORG_DEPTH_BLOCKS, lowest, 0), why }
 }
 
 /**

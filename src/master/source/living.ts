@@ -8,15 +8,15 @@ import { Fault } from '#lib/fault.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchGenesisHeader, fetchHead, fetchRef } from '#master/client/fetch.ts'
-import type { ExecutorDoor } from '#master/execute/messages.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
-import { fetchChainConfig, type FollowedRules, followRules } from './chain-config.ts'
-import { chooseWay, type WayParts } from './choose-way.ts'
-import { isForDevelopment } from './dev-client.ts'
-import { foreign, refuseOtherChain } from './foreign.ts'
-import { newLivingFeed } from './living-base.ts'
+import { fetchChainConfig, type RulesTracker, trackRules } from './chain-config.ts'
+import { chooseStrategy, type StrategyDeps } from './choose-way.ts'
+import { isDevNodeVersion } from './dev-client.ts'
+import { foreignFeedFault, checkSameChain } from './foreign.ts'
+import { newAttachedFeed } from './living-base.ts'
 import { withNetworkId } from './network-id.ts'
-import { type AskReplicas, fillingGaps } from './proofs/replica-state.ts'
+import { type FetchReplicaState, withReplicaFallback } from './proofs/replica-state.ts'
 import type { OpenFeed, Source } from './source.ts'
 import { assert } from '#lib/assert.ts'
 import { parseConfigText } from '#chain/fork/genesis-file.ts'
@@ -31,32 +31,37 @@ const CHAIN_BLOCKS_MAX = masterLimits.reorgDepthMax.value
  * Creates the source of a master without a store. It chooses a state strategy when it identifies the client.
  * With `fetchReplicaState`, it fills gaps from a replica's state.
  */
-export function livingSource(parts: WayParts & { readonly askReplicas?: AskReplicas | undefined }): Source {
-  const { log, askReplicas } = parts
+export function statelessSource(
+  deps: StrategyDeps & { readonly fetchReplicaState?: FetchReplicaState | undefined },
+): Source {
+  const { log, fetchReplicaState } = deps
   return {
     async identify(client) {
       const chainId = BigInt(String(await client.call('eth_chainId', [])))
       const version = String(await client.call('web3_clientVersion', []))
       const genesisHash = (await fetchGenesisHeader(client)).hash
-      const isDev = isForDevelopment(version)
-      const own = await chooseWay(client, parts, isDev)
+      const isDev = isDevNodeVersion(version)
+      const own = await chooseStrategy(client, deps, isDev)
       let opened: OpenFeed | undefined
       const revision = (): number => opened?.readBack.trust().revision() ?? 0
-      const way = askReplicas === undefined ? own : fillingGaps(own, { client, askReplicas, revision, log })
+      const strategy =
+        fetchReplicaState === undefined
+          ? own
+          : withReplicaFallback(own, { client, fetchReplicaState, revision, log })
       const chain = { chainId, genesisHash, isDev }
-      const said = await fetchChainConfig(client, chain)
-      let followed: FollowedRules | undefined
-      const follow = (): FollowedRules => {
+      const clientConfig = await fetchChainConfig(client, chain)
+      let followed: RulesTracker | undefined
+      const follow = (): RulesTracker => {
         assert(opened !== undefined, 'the feed is opened before the rules are tracked')
-        followed ??= followRules(client, startOf(opened, said, isDev), log)
+        followed ??= trackRules(client, startOf(opened, clientConfig, isDev), log)
         return followed
       }
       const rules = async (): Promise<string> => (await follow().refresh()).text
       return {
-        ...{ chainId, version, source: way.source },
+        ...{ chainId, version, source: strategy.source },
         newFeed: async (proposed) =>
           withNetworkId(
-            await newLivingFeed(
+            await newAttachedFeed(
               client,
               { ...chain, chainConfig: await firstConfig(client, chain) },
               log,
@@ -68,11 +73,11 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
         accept: (feed) => accept(feed, chain, client),
         open: async (feed, executor) => open((opened = feed), executor, await rules()),
         async fetch(hash) {
-          const [fetched, chainConfig] = await Promise.all([way.fetch(hash), rules()])
+          const [fetched, chainConfig] = await Promise.all([strategy.fetch(hash), rules()])
           return typeof fetched === 'object' ? { ...fetched, chainConfig } : fetched
         },
-        execute: way.execute,
-        async takeFromFeed(own, upTo, feed) {
+        execute: strategy.execute,
+        async applyFromFeed(own, upTo, feed) {
           const further = feed.readBack.canonical().findLast(({ number }) => number <= upTo)
           if (further === undefined || further.number <= own.number) return own
           return open(feed, feed.executor, await rules(), upTo)
@@ -109,9 +114,12 @@ async function firstConfig(
  * @param clientConfig the config at this master's startup. One from `eth_config` is wrong for blocks before
  *   the current fork.
  */
-function startOf({ readBack }: OpenFeed, said: ChainConfig, isDev: boolean) {
-  const { baseHeader, living } = readBack.generation()?.body ?? readBack.base()
-  const config = 'reportedSince' in said.json && living && !isDev ? parseConfigText(living.chainConfig) : said
+function startOf({ readBack }: OpenFeed, clientConfig: ChainConfig, isDev: boolean) {
+  const { baseHeader, startBlock } = readBack.generation()?.body ?? readBack.base()
+  const config =
+    'reportedSince' in clientConfig.json && startBlock && !isDev
+      ? parseConfigText(startBlock.chainConfig)
+      : clientConfig
   return { config, base: headerFromRlp(baseHeader), takes: isDev ? 'nothing' : 'config' } as const
 }
 
@@ -125,16 +133,16 @@ async function accept(
   chain: Pick<Generation, 'chainId' | 'genesisHash'>,
   client: ExecutionClient,
 ): Promise<void> {
-  refuseOtherChain(feed, chain)
-  const { base, living } = feed
-  if (living === undefined)
-    throw foreign(
+  checkSameChain(feed, chain)
+  const { base, startBlock } = feed
+  if (startBlock === undefined)
+    throw foreignFeedFault(
       "the feed starts at genesis: pass the chain's genesis file to this master (--genesis FILE)",
       {},
     )
   const own = await fetchRef(client, base.number)
   if (own === undefined || own.hash === base.hash) return
-  throw foreign(
+  throw foreignFeedFault(
     `the feed starts at block ${describeBlock(base)}, but the execution client has ${own.hash} at that height: it is on another branch`,
     { base: base.hash, own: own.hash },
   )
@@ -146,15 +154,15 @@ async function accept(
  */
 function open(
   { identity, readBack }: OpenFeed,
-  executor: ExecutorDoor,
+  executor: ExecutorClient,
   chainConfig: string,
   upTo = Number.POSITIVE_INFINITY,
 ): Promise<BlockRef> {
   const chain = readBack.canonical().filter(({ number }) => number <= upTo)
   const { baseHeader } = readBack.base()
-  return executor.ask('open', {
+  return executor.request('open', {
     identity,
     baseHeader,
-    living: { chainConfig, chain: chain.slice(-CHAIN_BLOCKS_MAX) },
+    statelessStart: { chainConfig, chain: chain.slice(-CHAIN_BLOCKS_MAX) },
   })
 }

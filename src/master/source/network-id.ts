@@ -7,7 +7,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 
 /** Adds the client's `net_version` to a new feed's generation record, if it is a number. */
 export async function withNetworkId(feed: Generation, client: ExecutionClient): Promise<Generation> {
-  const outcome = await client.ask('net_version', [])
-  const said = 'error' in outcome ? '' : String(outcome.result)
-  return /^\d{1,19}$/.test(said) ? { ...feed, networkId: BigInt(said) } : feed
+  const outcome = await client.request('net_version', [])
+  const version = 'error' in outcome ? '' : String(outcome.result)
+  return /^\d{1,19}$/.test(version) ? { ...feed, networkId: BigInt(version) } : feed
 }

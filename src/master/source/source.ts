@@ -7,14 +7,14 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Source as FrameSource } from '#chain/block/frame.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import type { Executed, ExecutorDoor, ToExecute } from '#master/execute/messages.ts'
-import type { FromFeedParts } from '#master/feed/from-feed.ts'
+import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
+import type { FromFeedDeps } from '#master/feed/from-feed.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { StoreIdentity } from '#store/identity.ts'
-import type { FollowedRules } from './chain-config.ts'
+import type { RulesTracker } from './chain-config.ts'
 
 /** How a stateless master fetches the parent state that a block reads. */
-export interface Way extends Pick<KnownChain, 'fetch' | 'execute'> {
+export interface StateStrategy extends Pick<ChainSource, 'fetch' | 'execute'> {
   readonly source: Extract<FrameSource, 'witness' | 'bal' | 'proofs' | 'trace'>
 }
 
@@ -25,11 +25,11 @@ export interface Source {
    * @throws Fault master/foreign-client, master/no-state, master/no-chain-config, and the errors of
    *   ExecutionClient.call
    */
-  identify(client: ExecutionClient): Promise<KnownChain>
+  identify(client: ExecutionClient): Promise<ChainSource>
 }
 
 /** A source bound to the chain of one execution client. */
-export interface KnownChain {
+export interface ChainSource {
   readonly chainId: bigint
   /** web3_clientVersion. */
   readonly version: string
@@ -49,29 +49,29 @@ export interface KnownChain {
    */
   accept(feed: Generation): Promise<void>
   /** Returns the tracker of the chain's rules. Call it only after `open`. */
-  rules(): FollowedRules
+  rules(): RulesTracker
   /** Opens or reopens the executor and returns its head. The feed has all blocks up to that head. */
-  open(feed: OpenFeed, executor: ExecutorDoor): Promise<BlockRef>
+  open(feed: OpenFeed, executor: ExecutorClient): Promise<BlockRef>
   /**
    * Fetches a block with everything needed to execute it.
    *
    * @returns undefined if the client does not have the block, or `gap` if it has pruned the parent state
    * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
    */
-  fetch(hash: BlockHash): Promise<ToExecute | 'gap' | undefined>
+  fetch(hash: BlockHash): Promise<ExecutionInput | 'gap' | undefined>
   /**
    * Executes and verifies a fetched block. If that needs more state, it may return `gap` or throw, like
    * `fetch`.
    */
-  execute(fetched: ToExecute, executor: ExecutorDoor): Promise<Executed | 'gap'>
+  execute(fetched: ExecutionInput, executor: ExecutorClient): Promise<ExecutionResult | 'gap'>
   /**
    * Advances the executor along the cluster's chain up to `upTo` without executing blocks, and returns its
    * head.
    */
-  takeFromFeed(
+  applyFromFeed(
     own: BlockRef,
     upTo: number,
-    feed: OpenFeed & FromFeedParts,
+    feed: OpenFeed & FromFeedDeps,
     signal: AbortSignal,
   ): Promise<BlockRef>
 }

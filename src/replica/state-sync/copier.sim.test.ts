@@ -17,9 +17,9 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { encodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
-import { checkCopy } from '#store/base-state/check-copy.ts'
-import { readMark } from '#store/base-state/copy-mark.ts'
-import { shareBelow } from '#store/base-state/entries.ts'
+import { checkSyncedState } from '#store/base-state/check-copy.ts'
+import { readSyncMarker } from '#store/base-state/copy-mark.ts'
+import { fractionBelow } from '#store/base-state/entries.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { FIRST_ROW, OVERLAY } from '#store/base-state/overlay.ts'
 import { openStore } from '#store/open-store.ts'
@@ -27,16 +27,16 @@ import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { inSnapshot } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { askingState } from '#link/codec/state-sync.ts'
-import { runCopier } from './copier.ts'
-import { giveState } from './serve/giver.ts'
+import { createStateRequester } from '#link/codec/state-sync.ts'
+import { runStateSyncer } from './copier.ts'
+import { createStateServer } from './serve/giver.ts'
 import { stateBefore } from './serve/prestates.ts'
 import { memberSource } from './member-source.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode } from './snap/enode.ts'
 import { dialSnap } from './snap/peer.ts'
 import { blockToRead, type OpenSource } from './source.ts'
-import { withCopy } from './steady.ts'
+import { withSyncedState } from './steady.ts'
 import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './testing/changing-chain.ts'
 import { ENODE, type SnapNode, snapDialer } from './testing/snap-node.ts'
 
@@ -50,8 +50,8 @@ for (const seed of SEEDS) {
     const [r1, r2] = [new Replica(world), new Replica(world)]
     r1.start()
     r2.start(r1)
-    await world.untilWhole(() => {
-      if (world.prng.chance(0.2)) world.reorganise(world.prng.between(1, 8))
+    await world.untilSynced(() => {
+      if (world.prng.chance(0.2)) world.reorg(world.prng.between(1, 8))
       if (world.prng.chance(0.1)) r1.start()
       if (world.prng.chance(0.1)) r2.start(r1)
     })
@@ -71,17 +71,17 @@ for (const seed of SEEDS) {
       return { code, data: data.with(at, (data[at] as number) ^ 1) }
     }
     new Replica(world).start()
-    await world.untilWhole()
+    await world.untilSynced()
   })
 
   test(`a replica that starts later fetches the changes in between and serves them to others (${seed})`, async () => {
     const world = new World(seed)
     let older = new Replica(world).start()
-    await world.untilWhole()
+    await world.untilSynced()
     for (let generation = 0; generation < 2; generation++) {
       await world.blocks(10)
       older = new Replica(world).start(older)
-      await world.untilWhole()
+      await world.untilSynced()
     }
   })
 }
@@ -89,7 +89,7 @@ for (const seed of SEEDS) {
 test('a store that is filled again ignores the synced state until it has applied the blocks it was read at', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
-  await world.untilWhole()
+  await world.untilSynced()
   r1.stop()
   const again = new Replica(world, { first: 0, copy: r1.copy }).start()
   for (let number = 0; number < world.chain.length; number++) {
@@ -103,7 +103,7 @@ test('a store that is filled again ignores the synced state until it has applied
 test('a replica that is behind rejects ranges that another replica read at a later block', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
-  await world.untilWhole()
+  await world.untilSynced()
   const behind = new Replica(world, { first: 0 }).start(r1)
   await world.clock.advance(60_000)
   assert.equal(behind.share(), 0)
@@ -113,13 +113,13 @@ test('a replica that is behind rejects ranges that another replica read at a lat
 test('state sync restarts when the store is reset to a newer block', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
-  await world.untilWhole()
+  await world.untilSynced()
   r1.stop() // its store plays a snapshot taken before the reset
-  const first = reading(r1.copy, readMark)?.readAt.number
+  const first = reading(r1.copy, readSyncMarker)?.readAt.number
   const younger = new Replica(world, { first, copy: r1.copy })
   younger.compare()
   younger.start()
-  await world.untilWhole()
+  await world.untilSynced()
   assert.match(younger.warnings.join(), /reset to a newer block/)
 })
 
@@ -129,16 +129,16 @@ test('without finality, state sync reads 64 blocks below the head and restarts a
   const r1 = new Replica(world, { first: 0 })
   r1.follow()
   r1.start()
-  await world.untilWhole()
-  world.reorganise(64)
+  await world.untilSynced()
+  world.reorg(64)
   assert.ok(r1.isWhole())
-  world.reorganise(100)
+  world.reorg(100)
   assert.ok(!r1.isWhole())
-  await world.untilWhole()
+  await world.untilSynced()
   assert.match(r1.warnings.join(), /no longer canonical/)
 })
 
-const TROUBLES: Record<string, [RegExp, (world: World) => void]> = {
+const FAILURES: Record<string, [RegExp, (world: World) => void]> = {
   'a client at its peer limit': [
     /too many peers/,
     ({ node }) => (node.tamper = () => ({ code: 1, data: encodeRlp([Uint8Array.of(4)]) })),
@@ -152,9 +152,9 @@ const TROUBLES: Record<string, [RegExp, (world: World) => void]> = {
     /did not return the bytecode/,
     ({ node }) => (node.codeOf = () => Uint8Array.of(1)),
   ],
-  'a full disk': [/disk is full/, (world) => (world.hasRoom = false)],
+  'a full disk': [/disk is full/, (world) => (world.hasFreeSpace = false)],
 }
-for (const [name, [reason, begin]] of Object.entries(TROUBLES))
+for (const [name, [reason, begin]] of Object.entries(FAILURES))
   test(`${name} stalls state sync with a reason, and sync resumes afterwards`, async () => {
     const world = new World(0)
     const healthy = { ...world.node, tamper: undefined }
@@ -163,7 +163,7 @@ for (const [name, [reason, begin]] of Object.entries(TROUBLES))
     await world.clock.advance(200_000)
     assert.match(r1.stalled ?? '', reason)
     Object.assign(world.node, healthy)
-    world.hasRoom = true
+    world.hasFreeSpace = true
     await world.clock.advance(200_000)
     assert.deepEqual([r1.isWhole(), r1.stalled], [true, undefined])
   })
@@ -172,10 +172,10 @@ test('a join point is offered only at a finalized canonical block', async () => 
   const world = new World(0, { finality: 8, kept: 20 })
   const r1 = new Replica(world).start()
   await assert.rejects(r1.ask('joinPoint', {}), /no join point yet/)
-  await world.untilWhole()
+  await world.untilSynced()
   const offered = new Set<number>()
   for (let i = 0; i < 45; i++) {
-    if (i % 15 === 3) world.reorganise(7)
+    if (i % 15 === 3) world.reorg(7)
     await world.blocks(1)
     const answer = await r1.ask('joinPoint', {}).catch(() => undefined)
     if (answer === undefined) continue
@@ -190,7 +190,7 @@ test('a join point is offered only at a finalized canonical block', async () => 
 test('after a fence, a replica serves no state from void frames although their blocks stay canonical', async () => {
   const world = new World(0, { finality: 8, kept: 20 })
   const r1 = new Replica(world).start()
-  await world.untilWhole()
+  await world.untilSynced()
   await world.blocks(3)
   const voidFrom = world.chain.length - 6
   world.trust = { revision: 1, voidFrom }
@@ -205,16 +205,19 @@ test('after a fence, a replica serves no state from void frames although their b
     )
   before(voidFrom)
   assert.throws(() => before(voidFrom + 1), /has not applied the parent/)
-  assert.deepEqual(await askingState(giveState(r1.store, r1.copy, { prove: 'root' }))('prestate', block), {
-    rows: [],
-  })
+  assert.deepEqual(
+    await createStateRequester(createStateServer(r1.store, r1.copy, { prove: 'root' }))('prestate', block),
+    {
+      rows: [],
+    },
+  )
 })
 
 test('a replica that starts later does not write its overlay to a full disk', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
-  await world.untilWhole()
-  world.hasRoom = false
+  await world.untilSynced()
+  world.hasFreeSpace = false
   const r2 = new Replica(world).start(r1)
   await world.blocks(40)
   assert.deepEqual([r2.stalled, r2.copy.bytes(OVERLAY)], ['disk is full', 0])
@@ -251,7 +254,7 @@ class World {
   readonly chain: TestBlock[]
   readonly node: SnapNode
   readonly #finality: number
-  hasRoom = true
+  hasFreeSpace = true
   trust: Partial<FeedState> = UNDISPUTED
   /** Counts requests for a state that the client had already pruned. */
   forgotten = 0
@@ -278,7 +281,7 @@ class World {
   }
 
   /** Replaces the newest `depth` blocks with a branch that is one block longer. */
-  reorganise(depth: number): void {
+  reorg(depth: number): void {
     const { length } = this.chain
     this.chain.length = Math.max(1, length - depth)
     while (this.chain.length <= length) this.chain.push(this.builder.next(this.chain.at(-1) as TestBlock))
@@ -287,7 +290,7 @@ class World {
 
   async blocks(count: number): Promise<void> {
     for (let i = 0; i < count; i++) {
-      this.reorganise(0)
+      this.reorg(0)
       await this.clock.advance(BLOCK_MS)
       this.compareAll()
     }
@@ -297,10 +300,10 @@ class World {
     for (const replica of this.replicas) replica.compare()
   }
 
-  async untilWhole(trouble = (): void => {}): Promise<void> {
+  async untilSynced(injectFault = (): void => {}): Promise<void> {
     while (![...this.replicas].every((replica) => replica.isWhole())) {
       assert.ok(this.chain.length < BLOCKS_MAX, 'the copy ends')
-      trouble()
+      injectFault()
       await this.blocks(1)
     }
     for (const replica of this.replicas) assert.partialDeepStrictEqual(replica.check(), { kind: 'equal' })
@@ -328,27 +331,27 @@ class Replica {
     this.store = openStore(memoryKeyValue(), { compress: stored, copy })
     const { header } = world.chain[first] as TestBlock
     this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
-    this.ask = askingState(giveState(this.store, copy, { prove: 'receipts' }))
+    this.ask = createStateRequester(createStateServer(this.store, copy, { prove: 'receipts' }))
     world.replicas.add(this)
   }
 
   /** Kills the running syncer and starts a new one that syncs from the client or from `server`. */
-  start(giver?: Replica): this {
+  start(server?: Replica): this {
     this.#running.abort()
     const { signal } = (this.#running = new AbortController())
     const { store, copy } = this
-    const parts = {
-      ...{ store, clock: this.#world.clock, meter: createMeterRegistry(), sources: [this.#source(giver)] },
+    const deps = {
+      ...{ store, clock: this.#world.clock, meter: createMeterRegistry(), sources: [this.#source(server)] },
       // A kill can come between any two transactions, so reads must be correct there too.
       copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
       log: { ...silent, warn: (message: string) => void this.warnings.push(message) },
       onStalled: (reason: string | undefined) => (this.stalled = reason),
-      requireRoom: () => {
-        if (!this.#world.hasRoom) throw new Fault('state-sync/disk-low', 'disk is full')
+      requireFreeSpace: () => {
+        if (!this.#world.hasFreeSpace) throw new Fault('state-sync/disk-low', 'disk is full')
       },
     }
-    void runCopier({ joinEveryMs: BLOCK_MS }, parts, signal).catch((thrown: unknown) => {
-      if (!signal.aborted) throw thrown
+    void runStateSyncer({ joinEveryMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
+      if (!signal.aborted) throw error
     })
     return this
   }
@@ -357,15 +360,19 @@ class Replica {
     this.#running.abort()
   }
 
-  #source(giver: Replica | undefined): OpenSource {
+  #source(server: Replica | undefined): OpenSource {
     const { node, clock } = this.#world
     return async (signal) => {
-      if (giver !== undefined) {
+      if (server !== undefined) {
         const later = () => clock.sleep(node.delayMs(), signal)
-        return memberSource('a member', (name, request) => later().then(() => giver.ask(name, request)), this)
+        return memberSource(
+          'a member',
+          (name, request) => later().then(() => server.ask(name, request)),
+          this,
+        )
       }
       const ask = await dialSnap(parseEnode(ENODE), { clock, dialer: snapDialer(node, clock) }, signal)
-      return clientSource('the client', ask, () => withCopy(this.store, blockToRead))
+      return clientSource('the client', ask, () => withSyncedState(this.store, blockToRead))
     }
   }
 
@@ -376,7 +383,7 @@ class Replica {
       for (const { frame } of chain.slice(writer.head().number + 1, to + 1))
         writer.apply(frame ?? assert.fail())
       const finalized = refOf((chain[this.#world.finalized(to)] as TestBlock).header)
-      writer.setMarks({ finalized, safe: finalized, verified: finalized })
+      writer.setFinality({ finalized, safe: finalized, verified: finalized })
       const machine = encodeState({
         state: { ...this.#world.trust, producers: new Map() } as FeedState,
         side: [],
@@ -390,8 +397,8 @@ class Replica {
 
   share(): number | undefined {
     return inSnapshot(this.store, (snapshot) => {
-      const mark = snapshot.copied()
-      return mark && shareBelow(mark.next)
+      const mark = snapshot.stateSyncMarker()
+      return mark && fractionBelow(mark.next)
     })
   }
 
@@ -401,7 +408,7 @@ class Replica {
 
   check() {
     const parts = { scratch: memoryKeyValue, onProgress() {} }
-    return inSnapshot(this.store, (snapshot) => checkCopy(snapshot, this.copy, parts))
+    return inSnapshot(this.store, (snapshot) => checkSyncedState(snapshot, this.copy, parts))
   }
 
   /** Checks the replica's state at the head and at its oldest block. */

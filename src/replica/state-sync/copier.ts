@@ -12,40 +12,40 @@ import { describeBlock } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { firstOf } from '#lib/abort.ts'
+import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
-import { addCodes, addRange, beginCopy, hasCode } from '#store/base-state/copy.ts'
-import { type CopyMark, readMark } from '#store/base-state/copy-mark.ts'
+import { addCodes, addRange, resetSyncedState, hasCode } from '#store/base-state/copy.ts'
+import { type StateSyncMarker, readSyncMarker } from '#store/base-state/copy-mark.ts'
 import { FIRST_KEY, isEnd, type Range } from '#store/base-state/entries.ts'
 import { OVERLAY } from '#store/base-state/overlay.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { keepJoinPoints } from './serve/join-points.ts'
+import { createJoinPointUpdater } from './serve/join-points.ts'
 import { CODES_MAX, SYNC_BACKOFF_MAX_MS } from './limits.ts'
 import type { CopyOptions } from './options.ts'
 import { createProgress, type Progress } from './progress.ts'
 import type { OpenSource, Source } from './source.ts'
-import { notNow, requireApplied } from './steady.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import { notReady, requireApplied } from './steady.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 const RETRY_MS_MIN = 250
 /** Members start in any order, so failures are reported only after they have lasted this long. */
-const QUIET_MS = 15_000
-const LOOK_EVERY_MS = 1_000
+const STALL_GRACE_MS = 15_000
+const POLL_INTERVAL_MS = 1_000
 
-export interface CopierParts {
+export interface StateSyncerDeps {
   /** Must have caught up with its feed. It reads the synced state from `copy`. */
   readonly store: Pick<Store, 'snapshot'>
   /** The database of the synced state. */
   readonly copy: KeyValue
   readonly sources: readonly OpenSource[]
   /** Download progress of a snapshot's chunks. A store that is based on a snapshot needs no state sync. */
-  readonly fetched?: Board['base']
+  readonly fetched?: SharedStatus['baseProgress']
   /** @throws Fault if the disk of the synced state has too little free space for a range */
-  readonly requireRoom: () => void
+  readonly requireFreeSpace: () => void
   /** Called with the reason when the sources keep failing, and with undefined when one works again. */
   readonly onStalled: (reason: string | undefined) => void
   readonly clock: Clock
@@ -54,43 +54,43 @@ export interface CopierParts {
 }
 
 /** Runs state sync, and then keeps a join point up to date. Throws the signal's reason when it is aborted. */
-export async function runCopier(
+export async function runStateSyncer(
   { joinEveryMs }: Pick<CopyOptions, 'joinEveryMs'>,
-  parts: CopierParts,
+  deps: StateSyncerDeps,
   signal: AbortSignal,
 ): Promise<never> {
-  const { sources, clock, log } = parts
-  const progress = createProgress(parts)
-  const keepJoinPoint = keepJoinPoints(joinEveryMs, parts)
+  const { sources, clock, log } = deps
+  const progress = createProgress(deps)
+  const updateJoinPoint = createJoinPointUpdater(joinEveryMs, deps)
   let failures = 0
   let failingSinceMs = 0
   const succeeded = (): void => {
     failures = 0
-    parts.onStalled(undefined)
+    deps.onStalled(undefined)
   }
   for (let turn = 0; ; turn++) {
-    while (sources.length === 0 || inSnapshot(parts.store, (snapshot) => snapshot.baseMark())) {
-      progress.showChunks(parts.fetched?.())
+    while (sources.length === 0 || inSnapshot(deps.store, (snapshot) => snapshot.baseMarker())) {
+      progress.showChunks(deps.fetched?.())
       succeeded()
       await clock.sleep(RETRY_MS_MIN, signal)
     }
     const attempt = new AbortController()
     try {
-      const mark = fittingMark(parts)
+      const mark = validCursor(deps)
       progress.show(mark)
       if (isEnd(mark.next)) {
-        dropOverlay(parts.copy)
-        keepJoinPoint()
+        dropOverlay(deps.copy)
+        updateJoinPoint()
         succeeded()
       } else {
         const open = sources[turn % sources.length] as OpenSource
-        await copyFrom(await open(firstOf(signal, attempt.signal)), mark, { ...parts, progress, succeeded })
+        await syncFrom(await open(anySignal(signal, attempt.signal)), mark, { ...deps, progress, succeeded })
       }
-    } catch (thrown) {
-      if (signal.aborted || !(thrown instanceof Fault)) throw thrown
-      log.debug('state sync attempt failed', { code: thrown.code, reason: thrown.message })
+    } catch (error) {
+      if (signal.aborted || !(error instanceof Fault)) throw error
+      log.debug('state sync attempt failed', { code: error.code, reason: error.message })
       if (++failures === 1) failingSinceMs = clock.nowMs()
-      if (clock.nowMs() - failingSinceMs >= QUIET_MS) parts.onStalled(thrown.message)
+      if (clock.nowMs() - failingSinceMs >= STALL_GRACE_MS) deps.onStalled(error.message)
       progress.interrupted()
     } finally {
       attempt.abort()
@@ -99,7 +99,7 @@ export async function runCopier(
       SYNC_BACKOFF_MAX_MS,
       RETRY_MS_MIN * 2 ** Math.floor((failures - 1) / sources.length),
     )
-    await clock.sleep(failures === 0 ? LOOK_EVERY_MS : retryMs, signal)
+    await clock.sleep(failures === 0 ? POLL_INTERVAL_MS : retryMs, signal)
   }
 }
 
@@ -107,15 +107,15 @@ export async function runCopier(
  * Returns the sync cursor that is valid for the store. Discards synced state that can never become valid.
  * @throws Fault state-sync/not-ready
  */
-function fittingMark({ store, copy, log }: CopierParts): CopyMark {
-  const { fitting, first, head } = inSnapshot(store, (snapshot) => {
+function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
+  const { valid, first, head } = inSnapshot(store, (snapshot) => {
     if (snapshot.catchingUpTo !== undefined)
-      throw notNow('store is in the middle of a multi-transaction commit')
-    if (snapshot.baseMark() !== undefined) throw notNow('store is based on a snapshot')
-    return { fitting: snapshot.copied(), first: snapshot.first(), head: snapshot.heads.head }
+      throw notReady('store is in the middle of a multi-transaction commit')
+    if (snapshot.baseMarker() !== undefined) throw notReady('store is based on a snapshot')
+    return { valid: snapshot.stateSyncMarker(), first: snapshot.first(), head: snapshot.heads.head }
   })
-  if (fitting !== undefined) return fitting
-  const old = reading(copy, readMark)
+  if (valid !== undefined) return valid
+  const old = reading(copy, readSyncMarker)
   if (old === undefined) log.info('starting state sync')
   else if (first.number > old.since.number)
     log.warn('store was reset to a newer block: restarting state sync', {
@@ -126,36 +126,36 @@ function fittingMark({ store, copy, log }: CopierParts): CopyMark {
       block: describeBlock(old.readAt),
     })
   else
-    throw notNow(
+    throw notReady(
       `state was synced at block ${old.readAt.number}, but the store is only at block ${head.number}`,
     )
-  return beginCopy(copy, first)
+  return resetSyncedState(copy, first)
 }
 
 /** Downloads ranges from one source until the state is complete or the source has nothing new. */
-async function copyFrom(
+async function syncFrom(
   source: Source,
-  mark: CopyMark,
-  parts: CopierParts & { readonly progress: Progress; readonly succeeded: () => void },
+  mark: StateSyncMarker,
+  deps: StateSyncerDeps & { readonly progress: Progress; readonly succeeded: () => void },
 ): Promise<void> {
-  const { store, copy, progress } = parts
+  const { store, copy, progress } = deps
   const preparing = (): void => {
-    parts.requireRoom()
-    parts.succeeded()
+    deps.requireFreeSpace()
+    deps.succeeded()
     progress.preparing()
   }
   progress.resume()
   for (let { next } = mark; !isEnd(next); ) {
     const from = next
-    await progress.survey(source, from)
+    await progress.sampleSizes(source, from)
     for await (const { readAt, ...range } of source.ranges(from, preparing)) {
-      parts.requireRoom()
+      deps.requireFreeSpace()
       await fetchCodes(range, source, copy)
       requireApplied(store, readAt)
       const secondsLeft = progress.estimate(range)
       addRange(copy, range, { readAt, secondsLeft })
       progress.added(range, { source: source.name, secondsLeft })
-      parts.succeeded()
+      deps.succeeded()
       next = range.to
     }
     if (next === from) return
@@ -176,8 +176,8 @@ async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): P
     }
   })
   while (wanted.size > 0) {
-    const given = await source.codes([...wanted.values()].slice(0, CODES_MAX))
-    const codes = given.filter((code) => wanted.delete(toHex(keccak256(code))))
+    const received = await source.codes([...wanted.values()].slice(0, CODES_MAX))
+    const codes = received.filter((code) => wanted.delete(toHex(keccak256(code))))
     if (codes.length === 0)
       throw new Fault(
         'state-sync/no-code',

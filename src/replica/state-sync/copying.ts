@@ -8,20 +8,20 @@ import { createConditions } from '#telemetry/conditions.ts'
 import type { LabelledGauge } from '#io/meter.ts'
 import type { Scope } from '#lib/scope.ts'
 import { reading } from '#io/storage/key-value.ts'
-import { readMark } from '#store/base-state/copy-mark.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import { readSyncMarker } from '#store/base-state/copy-mark.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
-import { type CopierParts, runCopier } from './copier.ts'
-import { giveState } from './serve/giver.ts'
+import { type StateSyncerDeps, runStateSyncer } from './copier.ts'
+import { createStateServer } from './serve/giver.ts'
 import type { CopyOptions } from './options.ts'
-import { type SourceOptions, type SourceParts, sourcesOf } from './sources.ts'
-import { notNow } from './steady.ts'
+import { type SourceOptions, type SourceDeps, createSources } from './sources.ts'
+import { notReady } from './steady.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
 
-const LOOK_EVERY_MS = 250
+const POLL_INTERVAL_MS = 250
 
-export interface CopyingParts extends Omit<CopierParts & SourceParts, 'store' | 'sources' | 'onStalled'> {
-  readonly board: Board
+export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onStalled'> {
+  readonly sharedStatus: SharedStatus
   readonly condition: LabelledGauge<{ code: ['state-sync/stalled'] }>
   /** Opens the store, which reads the synced state from `copy`. Called once the applier has caught up. */
   readonly openStore: () => Store
@@ -29,7 +29,7 @@ export interface CopyingParts extends Omit<CopierParts & SourceParts, 'store' | 
    * Starts the fetcher of snapshot chunks, which shares the `state-sync/stalled` condition. Returns its handlers
    * for requests from other members.
    */
-  readonly keepChunks?: (onStalled: CopierParts['onStalled']) => StateHandlers
+  readonly startChunkFetcher?: (onStalled: StateSyncerDeps['onStalled']) => StateHandlers
 }
 
 /**
@@ -38,55 +38,56 @@ export interface CopyingParts extends Omit<CopierParts & SourceParts, 'store' | 
  *
  * @returns the handler for state requests from other members
  */
-export function startCopying(
+export function startStateSync(
   options: SourceOptions & Pick<CopyOptions, 'joinEveryMs'> & { readonly prove: string },
-  parts: CopyingParts,
+  deps: StateSyncDeps,
   scope: Scope,
 ): Exchange {
-  const { board, clock, log } = parts
+  const { sharedStatus, clock, log } = deps
   const conditions = createConditions(['state-sync/stalled'], {
     log,
-    gauge: parts.condition,
-    changed: board.setCopyConditions,
+    gauge: deps.condition,
+    changed: sharedStatus.setStateSyncConditions,
   })
   const reasons: Record<string, string | undefined> = {}
-  const stalls = (who: string) => (reason: string | undefined) => {
-    reasons[who] = reason
+  const stallReporter = (task: string) => (reason: string | undefined) => {
+    reasons[task] = reason
     conditions.set('state-sync/stalled', Object.values(reasons).some(Boolean), { reason })
   }
   let opened: Store | undefined
   scope.spawn('state sync', async (signal) => {
-    while (!board.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
-    const store = (opened = parts.openStore())
-    if (!store.hasHoles()) return log.info('feed starts at genesis: state sync is not needed')
+    while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
+    const store = (opened = deps.openStore())
+    if (!store.hasPartialState()) return log.info('feed starts at genesis: state sync is not needed')
     // If no member of the cluster syncs the state, having no source is not a failure.
-    const isIdle = (): boolean => parts.found?.().state?.slot.length === 0 && !options.stateSync
-    const sources = sourcesOf(options, { ...parts, store })
+    const isIdle = (): boolean => deps.found?.().state?.slot.length === 0 && !options.stateSync
+    const sources = createSources(options, { ...deps, store })
     while (
-      !board.base() &&
-      (sources.length === 0 || (isIdle() && reading(parts.copy, readMark) === undefined))
+      !sharedStatus.baseProgress() &&
+      (sources.length === 0 || (isIdle() && reading(deps.copy, readSyncMarker) === undefined))
     )
-      await clock.sleep(LOOK_EVERY_MS, signal)
-    await runCopier(
+      await clock.sleep(POLL_INTERVAL_MS, signal)
+    await runStateSyncer(
       options,
-      { ...parts, store, sources, onStalled: stalls('copier'), fetched: board.base },
+      { ...deps, store, sources, onStalled: stallReporter('copier'), fetched: sharedStatus.baseProgress },
       signal,
     )
   })
   const snapshot: Store['snapshot'] = () => {
-    if (opened === undefined) throw notNow('replica is catching up')
+    if (opened === undefined) throw notReady('replica is catching up')
     return opened.snapshot()
   }
   // Only a replica with `--state-sync` never waits for another one, so only it lets others wait for its
   // backfill.
-  const isCopyingOlder = (): boolean => options.stateSync && (board.history()?.permille ?? 1_000) < 1_000
-  const give = giveState({ snapshot }, parts.copy, {
+  const isBackfilling = (): boolean =>
+    options.stateSync && (sharedStatus.backfillProgress()?.permille ?? 1_000) < 1_000
+  const serve = createStateServer({ snapshot }, deps.copy, {
     prove: options.prove,
-    isCopyingOlder,
-    more: parts.keepChunks?.(stalls('chunks')),
+    isBackfilling,
+    extraHandlers: deps.startChunkFetcher?.(stallReporter('chunks')),
   })
   return async (request) => {
-    if (scope.signal.aborted) throw notNow('replica is shutting down')
-    return give(request)
+    if (scope.signal.aborted) throw notReady('replica is shutting down')
+    return serve(request)
   }
 }

@@ -5,7 +5,7 @@
  * one being synced, and the largest other one so far.
  */
 import { compareBytes, equalBytes, type Hex, toHex } from '#lib/bytes.ts'
-import { isEnd, NO_SLOT, type Range, shareBelow, splitKey } from '#store/base-state/entries.ts'
+import { isEnd, NO_SLOT, type Range, fractionBelow, splitKey } from '#store/base-state/entries.ts'
 
 /**
  * After a restart, the stored estimate is used until this process has synced this fraction of the key space.
@@ -14,7 +14,7 @@ const OWN_SHARE_MIN = 0.01
 /** Exponent that favours recent ranges in the time per leaf: the last third has four fifths of the weight. */
 const RECENCY = 3
 
-export class Estimate {
+export class EtaEstimator {
   /** Sampled slot counts, by address hash. */
   readonly #sizes = new Map<Hex, { readonly account: Uint8Array; readonly slots: number }>()
   readonly #done = { ms: 0, share: 0, leaves: 0, known: 0, largest: 0 }
@@ -28,15 +28,15 @@ export class Estimate {
   }
 
   /** Records the approximate slot count of a contract that is not synced yet. */
-  expect(account: Uint8Array, slots: number): void {
+  setContractSize(account: Uint8Array, slots: number): void {
     this.#sizes.set(toHex(account), { account, slots })
   }
 
   /** Records a range that took `ms`. Returns the remaining seconds, or 0 if they are not known yet. */
-  after({ from, to, entries }: Range, ms: number): number {
+  update({ from, to, entries }: Range, ms: number): number {
     const done = this.#done
     done.ms += ms
-    done.share += shareBelow(to) - shareBelow(from)
+    done.share += fractionBelow(to) - fractionBelow(from)
     done.leaves += entries.length
     for (const { account, slot } of entries) if (slot.length > 0) this.#count(account, slot)
     const pace = this.#pace
@@ -47,7 +47,7 @@ export class Estimate {
     const stored = (this.#storedSeconds ?? 0) - done.ms / 1_000
     if (stored > 0 && done.share < OWN_SHARE_MIN) return Math.ceil(stored)
     if (done.share === 0 || done.leaves === 0) return 0
-    const spread = ((done.leaves - done.known - done.largest) * (1 - shareBelow(to))) / done.share
+    const spread = ((done.leaves - done.known - done.largest) * (1 - fractionBelow(to))) / done.share
     return Math.max(1, Math.round(((spread + this.#slotsFrom(to)) * pace.ms) / pace.leaves / 1_000))
   }
 
@@ -56,7 +56,7 @@ export class Estimate {
       this.#contract = {
         account,
         isKnown: this.#sizes.has(toHex(account)),
-        fromShare: shareBelow(slot),
+        fromShare: fractionBelow(slot),
         slots: 0,
       }
     this.#contract.slots++
@@ -69,7 +69,7 @@ export class Estimate {
     for (const { account, slots } of this.#sizes.values()) if (compareBytes(account, key) >= 0) left += slots
     const { slot } = splitKey(key)
     const { fromShare, slots } = this.#contract
-    const share = shareBelow(slot)
+    const share = fractionBelow(slot)
     return share > fromShare ? left + ((1 - share) * slots) / (share - fromShare) : left
   }
 }

@@ -12,66 +12,66 @@ import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { equalBytes, utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
-import { noteRead, rangeIn } from '#store/base-state/copy.ts'
-import { FIRST_ROW, overlaid, putOverlay } from '#store/base-state/overlay.ts'
+import { recordReadBlock, decodeRange } from '#store/base-state/copy.ts'
+import { FIRST_ROW, applyOverlay, putOverlay } from '#store/base-state/overlay.ts'
 import { SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
-import type { AskState } from '#link/codec/state-sync.ts'
+import type { StateRequester } from '#link/codec/state-sync.ts'
 import type { Source } from './source.ts'
-import { notNow, requireApplied, withCopy } from './steady.ts'
+import { notReady, requireApplied, withSyncedState } from './steady.ts'
 
 /** Changed accounts and slots merged into one range; the range ends early at this limit. */
 const OVERLAY_ROWS_MAX = 16_384
 const OVERLAY_KEY = utf8('overlay')
 
-interface Parts {
+interface Deps {
   readonly store: Pick<Store, 'snapshot'>
   readonly copy: KeyValue
 }
 
-export function memberSource(name: string, ask: AskState, parts: Parts): Source {
+export function memberSource(name: string, sendRequest: StateRequester, deps: Deps): Source {
   return {
     name,
     async *ranges(from, preparing) {
-      const { since, readAt, ...packed } = await ask('range', { from })
+      const { since, readAt, ...packed } = await sendRequest('range', { from })
       if (equalBytes(packed.to, from)) return
-      const range = rangeIn(packed, from)
-      const own = withCopy(parts.store, (_, mark) => mark.since)
+      const range = decodeRange(packed, from)
+      const own = withSyncedState(deps.store, (_, mark) => mark.since)
       if (since.number >= own.number) return yield { ...range, readAt }
-      await fillOverlay(since, ask, { ...parts, preparing })
-      const merged = reading(parts.copy, (tx) => overlaid(tx, range, OVERLAY_ROWS_MAX))
+      await fillOverlay(since, sendRequest, { ...deps, preparing })
+      const merged = reading(deps.copy, (tx) => applyOverlay(tx, range, OVERLAY_ROWS_MAX))
       yield { ...merged, readAt: readAt.number > own.number ? readAt : own }
     },
     async slotCount(account) {
       try {
-        return (await ask('slotCount', { account })).slots
-      } catch (thrown) {
+        return (await sendRequest('slotCount', { account })).slots
+      } catch (error) {
         // The other replica still copies.
-        if (faultCode(thrown) === 'net/request-rejected' || faultCode(thrown) === 'state-sync/not-ready')
+        if (faultCode(error) === 'net/request-rejected' || faultCode(error) === 'state-sync/not-ready')
           return undefined
-        throw thrown
+        throw error
       }
     },
-    codes: async (hashes) => (await ask('codes', { hashes })).codes,
+    codes: async (hashes) => (await sendRequest('codes', { hashes })).codes,
   }
 }
 
 /** Fills the overlay with every key that changed between block `since` and this store's first block. */
 async function fillOverlay(
   since: BlockRef,
-  ask: AskState,
-  { store, copy, preparing }: Parts & { readonly preparing: () => void },
+  sendRequest: StateRequester,
+  { store, copy, preparing }: Deps & { readonly preparing: () => void },
 ): Promise<void> {
   for (let from = reading(copy, (tx) => nextRow(tx, since)); from.length > 0; ) {
-    const { first, readAt, rows, next } = await ask('rows', { from })
-    if (first > since.number) throw notNow('source replica has reset its store')
+    const { first, readAt, rows, next } = await sendRequest('rows', { from })
+    if (first > since.number) throw notReady('source replica has reset its store')
     requireApplied(store, readAt)
     if (next.length > SLOT_KEY_BYTES)
       throw new Fault('state-sync/malformed', 'response contains a key that is too long')
     preparing()
     copy.write((tx) => {
       putOverlay(tx, rows)
-      noteRead(tx, readAt)
+      recordReadBlock(tx, readAt)
       tx.put('meta', OVERLAY_KEY, encodeRlp([rlpOf(since.number), next]))
     })
     from = next

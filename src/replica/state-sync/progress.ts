@@ -2,11 +2,11 @@
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
-import type { CopyMark } from '#store/base-state/copy-mark.ts'
-import { isEnd, type Range, shareBelow } from '#store/base-state/entries.ts'
+import type { StateSyncMarker } from '#store/base-state/copy-mark.ts'
+import { isEnd, type Range, fractionBelow } from '#store/base-state/entries.ts'
 import type { Store } from '#store/store.ts'
-import { Estimate } from './estimate.ts'
-import { createSurvey } from './survey.ts'
+import { EtaEstimator } from './estimate.ts'
+import { createSizeSampler } from './survey.ts'
 
 const LOG_EVERY_MS = 30_000
 
@@ -36,7 +36,7 @@ export function createProgress({
     'Synced state leaves: accounts and storage slots.',
   )
   /** Measures this process only, and excludes periods in which no source responded. */
-  const estimate = new Estimate()
+  const estimate = new EtaEstimator()
   let lastMs = clock.nowMs()
   let loggedMs = lastMs
   let isInterrupted = true
@@ -45,8 +45,8 @@ export function createProgress({
     loggedMs = lastMs
     return true
   }
-  const show = ({ next, secondsLeft }: Pick<CopyMark, 'next' | 'secondsLeft'>): void => {
-    ratio.set(shareBelow(next))
+  const show = ({ next, secondsLeft }: Pick<StateSyncMarker, 'next' | 'secondsLeft'>): void => {
+    ratio.set(fractionBelow(next))
     left.set(secondsLeft)
     estimate.resume(secondsLeft)
   }
@@ -56,7 +56,7 @@ export function createProgress({
       ratio.set(permille / 1_000)
       left.set(secondsLeft)
     },
-    survey: createSurvey(store, estimate),
+    sampleSizes: createSizeSampler(store, estimate),
     resume(): void {
       if (isInterrupted) lastMs = clock.nowMs()
       isInterrupted = false
@@ -74,7 +74,7 @@ export function createProgress({
     estimate(range: Range): number {
       const ms = clock.nowMs() - lastMs
       lastMs += ms
-      return estimate.after(range, ms)
+      return estimate.update(range, ms)
     },
     added(
       { to, entries }: Range,
@@ -84,7 +84,7 @@ export function createProgress({
       show({ next: to, secondsLeft })
       if (isEnd(to)) return log.info('state sync complete', { source })
       if (!isTimeToLog()) return
-      log.info('syncing state', { source, percent: Math.floor(1_000 * shareBelow(to)) / 10, secondsLeft })
+      log.info('syncing state', { source, percent: Math.floor(1_000 * fractionBelow(to)) / 10, secondsLeft })
     },
   }
 }

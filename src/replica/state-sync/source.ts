@@ -42,7 +42,9 @@ export function blockToRead(snapshot: Snapshot): Header {
   const { head, finalized } = snapshot.heads
   const isFinalKept = head.number - finalized.number <= FINAL_DEPTH_MAX
   const deep = isFinalKept ? finalized.number : head.number - DEPTH_WITHOUT_FINALITY
-  const header = snapshot.header(Math.max(deep, snapshot.historyFrom, snapshot.copied()?.readAt.number ?? 0))
+  const header = snapshot.header(
+    Math.max(deep, snapshot.historyFrom, snapshot.stateSyncMarker()?.readAt.number ?? 0),
+  )
   assert(header !== undefined, 'a store has the headers of all blocks whose state it can read')
   return header
 }

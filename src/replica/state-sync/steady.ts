@@ -5,7 +5,7 @@
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import { decodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
-import type { CopyMark } from '#store/base-state/copy-mark.ts'
+import type { StateSyncMarker } from '#store/base-state/copy-mark.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
@@ -15,17 +15,17 @@ import { inSnapshot, type Store } from '#store/store.ts'
  * @throws Fault state-sync/not-ready during a multi-transaction commit, or if the synced state belongs to another
  *   chain
  */
-export function withCopy<T>(
+export function withSyncedState<T>(
   store: Pick<Store, 'snapshot'>,
-  read: (snapshot: Snapshot, mark: CopyMark) => T,
+  read: (snapshot: Snapshot, mark: StateSyncMarker) => T,
 ): T {
   return inSnapshot(store, (snapshot) => {
-    if (snapshot.baseMark() !== undefined)
-      throw notNow(
+    if (snapshot.baseMarker() !== undefined)
+      throw notReady(
         'replica is based on a snapshot: fetch it with --snapshots peer:ADDRESS instead of --state-from',
       )
-    const mark = snapshot.copied()
-    if (mark === undefined) throw notNow('replica has no synced state for its chain')
+    const mark = snapshot.stateSyncMarker()
+    if (mark === undefined) throw notReady('replica has no synced state for its chain')
     return read(snapshot, mark)
   })
 }
@@ -36,9 +36,9 @@ export function withCopy<T>(
  * @throws Fault state-sync/not-ready
  */
 export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
-  withCopy(store, ({ hashAt }, { since }) => {
+  withSyncedState(store, ({ hashAt }, { since }) => {
     if (block.number < since.number || hashAt(block.number) !== block.hash)
-      throw notNow(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
+      throw notReady(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
   })
 }
 
@@ -46,15 +46,15 @@ export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef):
  * Reads the fences and disputes from the stored fork-choice state (docs/proof.md). A fence replaces a block's
  * frame without changing its hash.
  */
-export function trustIn(
+export function readDisputeState(
   snapshot: Snapshot,
-): Pick<FeedState, 'revision' | 'voidFrom'> & { readonly isInDoubt: boolean } {
+): Pick<FeedState, 'revision' | 'voidFrom'> & { readonly isDisputed: boolean } {
   const stored = snapshot.machine()
   const { revision, voidFrom, dispute } =
     stored === undefined ? UNDISPUTED : decodeState(decodeFeedProgress(stored).machine).state
-  return { revision, voidFrom, isInDoubt: voidFrom !== undefined || dispute !== undefined }
+  return { revision, voidFrom, isDisputed: voidFrom !== undefined || dispute !== undefined }
 }
 
-export function notNow(why: string): Fault<'state-sync/not-ready'> {
+export function notReady(why: string): Fault<'state-sync/not-ready'> {
   return new Fault('state-sync/not-ready', why)
 }

@@ -6,21 +6,21 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { compareBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import type { Estimate } from './estimate.ts'
+import type { EtaEstimator } from './estimate.ts'
 import type { Source } from './source.ts'
 
 /** Busy contracts whose size is queried for the progress estimate; others count as average. */
 const CONTRACTS_MAX = 1_024
-const CONTRACTS_A_BLOCK = 4
+const CONTRACTS_PER_BLOCK = 4
 
 /**
  * Requests the sizes of a few contracts from `source`.
  * @param next the key that state sync has reached
  * @throws whatever the source throws
  */
-export type Survey = (source: Source, next: Uint8Array) => Promise<void>
+export type SizeSampler = (source: Source, next: Uint8Array) => Promise<void>
 
-export function createSurvey(store: Pick<Store, 'snapshot'>, estimate: Estimate): Survey {
+export function createSizeSampler(store: Pick<Store, 'snapshot'>, estimate: EtaEstimator): SizeSampler {
   const seen = new Set<Hex>()
   let lastNumber = 0
   const busiest = (snapshot: Snapshot): Uint8Array[] => {
@@ -37,11 +37,11 @@ export function createSurvey(store: Pick<Store, 'snapshot'>, estimate: Estimate)
     const ahead = inSnapshot(store, busiest).filter(
       (account) => compareBytes(account, next) >= 0 && !seen.has(toHex(account)),
     )
-    for (const account of ahead.slice(0, CONTRACTS_A_BLOCK)) {
+    for (const account of ahead.slice(0, CONTRACTS_PER_BLOCK)) {
       const slots = await source.slotCount(account)
       if (slots === undefined) continue
       seen.add(toHex(account))
-      estimate.expect(account, slots)
+      estimate.setContractSize(account, slots)
     }
   }
 }

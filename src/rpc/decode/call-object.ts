@@ -5,7 +5,15 @@
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
 import { shortLived } from '#lib/bytes.ts'
 import type { CallInput } from '#chain/call-input.ts'
-import { anyBytes, cannot, fixedBytes, goKind, type Into, invalid, quantity } from './geth-hex.ts'
+import {
+  anyBytes,
+  cannotUnmarshal,
+  fixedBytes,
+  goKind,
+  type DecodeTarget,
+  invalidArgument,
+  quantity,
+} from './geth-hex.ts'
 import {
   fieldName,
   fieldNames,
@@ -13,10 +21,10 @@ import {
   listOf,
   nameOf,
   objectOf,
-  reading,
-  type Remembered,
+  unmarshal,
+  type DecodeState,
   structFields,
-  type StructPlace,
+  type StructLocation,
 } from './go-struct.ts'
 
 export interface CallObject extends CallInput {
@@ -26,7 +34,7 @@ export interface CallObject extends CallInput {
   readonly blobs?: true
 }
 
-type Read = (value: unknown, into: (type: string) => Into, remembered: Remembered) => unknown
+type Read = (value: unknown, into: (type: string) => DecodeTarget, state: DecodeState) => unknown
 
 const bytes20: Read = (value, into) => fixedBytes(value, 20, into('common.Address'))
 const big: Read = (value, into) => quantity(value, 256, into('*hexutil.Big'))
@@ -35,8 +43,8 @@ const bytes: Read = (value, into) => anyBytes(value, into('hexutil.Bytes'), shor
 /** Decodes one field of a blob sidecar. geth decodes it in calls but does not use it. */
 const sidecar =
   (size: number, type: string, read?: true): Read =>
-  (value, into, remembered) => {
-    for (const one of listOf(value, into(`[]${type}`), remembered) ?? []) fixedBytes(one, size, into(type))
+  (value, into, state) => {
+    for (const one of listOf(value, into(`[]${type}`), state) ?? []) fixedBytes(one, size, into(type))
     return read
   }
 
@@ -51,19 +59,17 @@ const FIELDS = {
   nonce: uint64,
   data: bytes,
   input: bytes,
-  accessList: (value, into, remembered) =>
-    listOf(value, into('types.AccessList'), remembered)?.map((one) => accessTuple(one, into)),
+  accessList: (value, into, state) =>
+    listOf(value, into('types.AccessList'), state)?.map((one) => accessTuple(one, into)),
   chainId: big,
   maxFeePerBlobGas: big,
-  blobVersionedHashes: (value, into, remembered) =>
-    listOf(value, into('[]common.Hash'), remembered)?.map((hash) =>
-      fixedBytes(hash, 32, into('common.Hash')),
-    ),
+  blobVersionedHashes: (value, into, state) =>
+    listOf(value, into('[]common.Hash'), state)?.map((hash) => fixedBytes(hash, 32, into('common.Hash'))),
   blobs: sidecar(131_072, 'kzg4844.Blob', true),
   commitments: sidecar(48, 'kzg4844.Commitment'),
   proofs: sidecar(48, 'kzg4844.Proof'),
-  authorizationList: (value, into, remembered) =>
-    listOf(value, into('[]types.SetCodeAuthorization'), remembered)?.map((one) => authorization(one, into)),
+  authorizationList: (value, into, state) =>
+    listOf(value, into('[]types.SetCodeAuthorization'), state)?.map((one) => authorization(one, into)),
 } satisfies Record<string, Read>
 const NAMES = fieldNames(...(Object.keys(FIELDS) as (keyof typeof FIELDS)[]))
 
@@ -73,16 +79,16 @@ const NAMES = fieldNames(...(Object.keys(FIELDS) as (keyof typeof FIELDS)[]))
  * @throws RpcFailure with geth's message for the first invalid field
  */
 export function callObject(value: unknown, index: number): CallObject {
-  if (!isPlainObject(value)) throw cannot(goKind(value), { index, type: 'ethapi.TransactionArgs' })
-  return reading((remembered) => transactionArgs(value, { index }, remembered))
+  if (!isPlainObject(value)) throw cannotUnmarshal(goKind(value), { index, type: 'ethapi.TransactionArgs' })
+  return unmarshal((state) => transactionArgs(value, { index }, state))
 }
 
 /** Decodes a call object that may be nested in another object, at `location`. */
-export function transactionArgs(value: object, place: StructPlace, remembered: Remembered): CallObject {
-  const { index } = place
+export function transactionArgs(value: object, location: StructLocation, state: DecodeState): CallObject {
+  const { index } = location
   const json = value as Readonly<Record<string, unknown>>
   const out: Record<string, unknown> = {}
-  const struct = fieldName('TransactionArgs', '', place)
+  const struct = fieldName('TransactionArgs', '', location)
   let data: unknown
   for (const key of Object.keys(json)) {
     const name = nameOf(NAMES, key)
@@ -91,7 +97,7 @@ export function transactionArgs(value: object, place: StructPlace, remembered: R
     const read =
       given === null
         ? undefined
-        : FIELDS[name](given, (type) => ({ index, type, field: struct + name }), remembered)
+        : FIELDS[name](given, (type) => ({ index, type, field: struct + name }), state)
     if (name === 'data') data = read
     else if (read !== undefined) out[name] = read
     else delete out[name]
@@ -102,11 +108,11 @@ export function transactionArgs(value: object, place: StructPlace, remembered: R
 
 const ACCESS_TUPLE = fieldNames('address', 'storageKeys')
 
-function accessTuple(value: unknown, into: (type: string) => Into): AccessListItem {
+function accessTuple(value: unknown, into: (type: string) => DecodeTarget): AccessListItem {
   const fields = requiredFields(value, ACCESS_TUPLE, into('types.AccessTuple'), {
     address: (one) => fixedBytes(one, 20, inside(into('common.Address'), 'address')),
-    storageKeys: (one, remembered) =>
-      listOf(one, inside(into('[]common.Hash'), 'storageKeys'), remembered)?.map((key) =>
+    storageKeys: (one, state) =>
+      listOf(one, inside(into('[]common.Hash'), 'storageKeys'), state)?.map((key) =>
         fixedBytes(key, 32, inside(into('common.Hash'), 'storageKeys')),
       ),
   })
@@ -115,7 +121,7 @@ function accessTuple(value: unknown, into: (type: string) => Into): AccessListIt
 
 const AUTHORIZATION = fieldNames('chainId', 'address', 'nonce', 'yParity', 'r', 's')
 
-function authorization(value: unknown, into: (type: string) => Into): Authorization {
+function authorization(value: unknown, into: (type: string) => DecodeTarget): Authorization {
   const read =
     (name: string, type: string, bits: number) =>
     (one: unknown): bigint =>
@@ -135,22 +141,25 @@ function authorization(value: unknown, into: (type: string) => Into): Authorizat
 function requiredFields<Name extends string>(
   value: unknown,
   names: ReadonlyMap<string, Name>,
-  into: Into,
-  read: Readonly<Record<Name, (value: unknown, remembered: Remembered) => unknown>>,
+  into: DecodeTarget,
+  read: Readonly<Record<Name, (value: unknown, state: DecodeState) => unknown>>,
 ): Readonly<Record<Name, unknown>> {
-  return reading((remembered) => {
+  return unmarshal((state) => {
     const out: Partial<Record<Name, unknown>> = {}
     // null decodes as a struct without fields.
-    const json = value === null ? {} : objectOf(value, into, remembered)
+    const json = value === null ? {} : objectOf(value, into, state)
     for (const [name, given] of structFields(json ?? {}, names))
-      out[name] = given === null ? undefined : read[name](given, remembered)
-    if (remembered.error !== undefined) throw remembered.error
+      out[name] = given === null ? undefined : read[name](given, state)
+    if (state.error !== undefined) throw state.error
     const missing = (Object.keys(read) as Name[]).find((name) => out[name] === undefined)
     if (missing === undefined) return out as Record<Name, unknown>
-    throw invalid(into.index, `missing required field '${missing}' for ${into.type.replace('types.', '')}`)
+    throw invalidArgument(
+      into.index,
+      `missing required field '${missing}' for ${into.type.replace('types.', '')}`,
+    )
   })
 }
 
-function inside(into: Into, name: string): Into {
+function inside(into: DecodeTarget, name: string): DecodeTarget {
   return { ...into, field: `${into.field}.${name}` }
 }

@@ -2,11 +2,11 @@
  * Decodes the `cursor` option of `eth_subscribe`, a Drover extension that adds a resumable cursor to each
  * notification (docs/subscriptions.md).
  */
-import { invalid } from './geth-hex.ts'
+import { invalidArgument } from './geth-hex.ts'
 import { isPlainObject } from './go-struct.ts'
-import type { Subscribed } from './subscription.ts'
+import type { SubscriptionRequest } from './subscription.ts'
 
-export interface CursorWish {
+export interface CursorOption {
   /** The remaining parameters, in the form that geth accepts. */
   readonly params: unknown
   /** `true` starts at the current head, and a string resumes after that cursor. */
@@ -17,20 +17,20 @@ const WITH_CURSORS: readonly unknown[] = [
   'newHeads',
   'logs',
   'transactionReceipts',
-] satisfies Subscribed['kind'][]
+] satisfies SubscriptionRequest['kind'][]
 
 /**
  * Separates the `cursor` option from the parameters of `eth_subscribe`.
  *
  * @throws RpcFailure if the option is neither `true` nor a string
  */
-export function cursorWish(params: unknown): CursorWish {
+export function splitCursorOption(params: unknown): CursorOption {
   const [name, options, ...more] = Array.isArray(params) ? (params as readonly unknown[]) : []
   if (!WITH_CURSORS.includes(name) || !isPlainObject(options) || !Object.hasOwn(options, 'cursor'))
     return { params, cursor: undefined }
   const { cursor, ...rest } = options as { readonly cursor: unknown }
   if (cursor !== true && typeof cursor !== 'string')
-    throw invalid(1, 'cursor must be true or a cursor string')
+    throw invalidArgument(1, 'cursor must be true or a cursor string')
   const isAll = name === 'newHeads' && Object.keys(rest).length === 0
   return { params: [name, ...(isAll ? [] : [rest]), ...more], cursor }
 }

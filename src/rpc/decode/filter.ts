@@ -2,9 +2,9 @@
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { bloomMayContain } from '#chain/transaction/bloom.ts'
 import { failed } from '#rpc/errors.ts'
-import { decodeBytes, fixedBytes, invalid } from './geth-hex.ts'
-import { fieldNames, listOf, objectOf, reading, type Remembered, structFields } from './go-struct.ts'
-import { type NumberPlace, numberPlace } from './params.ts'
+import { decodeBytes, fixedBytes, invalidArgument } from './geth-hex.ts'
+import { fieldNames, listOf, objectOf, unmarshal, type DecodeState, structFields } from './go-struct.ts'
+import { type NumberSelector, numberSelector } from './params.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import type { RawLog } from '#rpc/encode/receipt-bytes.ts'
 
@@ -15,7 +15,11 @@ const ALTERNATIVES_MAX = rpcLimits.filterAlternativesMax.value
 export interface LogFilter {
   readonly where:
     | { readonly kind: 'block'; readonly hash: BlockHash }
-    | { readonly kind: 'range'; readonly from: NumberPlace | undefined; readonly to: NumberPlace | undefined }
+    | {
+        readonly kind: 'range'
+        readonly from: NumberSelector | undefined
+        readonly to: NumberSelector | undefined
+      }
   /** Alternatives; an empty list matches any address. */
   readonly addresses: readonly Uint8Array[]
   /** Alternatives for each position; an empty list matches any topic. */
@@ -32,7 +36,10 @@ const NAMES = fieldNames('blockHash', 'fromBlock', 'toBlock', 'address', 'topics
 export function logFilter(value: unknown, index: number): LogFilter {
   const { blockHash: hash, fromBlock: from, toBlock: to, address, topics } = fieldsOf(value, index)
   if (hash !== undefined && (from ?? to) !== undefined)
-    throw invalid(index, 'cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other')
+    throw invalidArgument(
+      index,
+      'cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other',
+    )
   return {
     where: hash === undefined ? { kind: 'range', from, to } : { kind: 'block', hash },
     addresses: addressesOf(address, index),
@@ -44,7 +51,7 @@ export function logFilter(value: unknown, index: number): LogFilter {
  * Returns a filter's undecoded values under their canonical keys. geth matches keys case-insensitively, so
  * `Topics` becomes `topics`.
  */
-export function writtenFilter(json: object): Readonly<Record<string, unknown>> {
+export function rawFilter(json: object): Readonly<Record<string, unknown>> {
   return Object.fromEntries(structFields(json, NAMES))
 }
 
@@ -52,8 +59,8 @@ export function writtenFilter(json: object): Readonly<Record<string, unknown>> {
  * Strips a valid filter of the values that decoding skips, which can occupy twenty times their text size in
  * memory.
  */
-export function bareFilter(json: object): Readonly<Record<string, unknown>> {
-  const { topics, ...rest } = writtenFilter(json)
+export function minimalFilter(json: object): Readonly<Record<string, unknown>> {
+  const { topics, ...rest } = rawFilter(json)
   if (!Array.isArray(topics)) return rest
   return {
     ...rest,
@@ -61,25 +68,25 @@ export function bareFilter(json: object): Readonly<Record<string, unknown>> {
   }
 }
 
-interface Given {
+interface FilterFields {
   readonly blockHash?: BlockHash
-  readonly fromBlock?: NumberPlace
-  readonly toBlock?: NumberPlace
+  readonly fromBlock?: NumberSelector
+  readonly toBlock?: NumberSelector
   readonly address?: unknown
   readonly topics?: readonly unknown[]
 }
 
-function fieldsOf(value: unknown, index: number): Given {
-  return reading((remembered) => {
+function fieldsOf(value: unknown, index: number): FilterFields {
+  return unmarshal((state) => {
     const out: Record<string, unknown> = {}
-    const json = objectOf(value, { index, type: 'filters.input' }, remembered)
+    const json = objectOf(value, { index, type: 'filters.input' }, state)
     for (const [name, given] of structFields(json ?? {}, NAMES))
-      out[name] = given === null ? undefined : fieldOf(name, given, index, remembered)
+      out[name] = given === null ? undefined : fieldOf(name, given, index, state)
     return out
   })
 }
 
-function fieldOf(name: string, given: unknown, index: number, remembered: Remembered): unknown {
+function fieldOf(name: string, given: unknown, index: number, state: DecodeState): unknown {
   const field = `input.${name}`
   switch (name) {
     case 'blockHash':
@@ -87,9 +94,9 @@ function fieldOf(name: string, given: unknown, index: number, remembered: Rememb
       return (given as string).toLowerCase()
     case 'fromBlock':
     case 'toBlock':
-      return numberPlace(given, index)
+      return numberSelector(given, index)
     case 'topics':
-      return listOf(given, { index, type: '[]interface {}', field }, remembered)
+      return listOf(given, { index, type: '[]interface {}', field }, state)
     default:
       return given
   }
@@ -98,28 +105,28 @@ function fieldOf(name: string, given: unknown, index: number, remembered: Rememb
 function addressesOf(value: unknown, index: number): Uint8Array[] {
   if (value === undefined) return []
   if (typeof value === 'string') return [sized(value, 20, 'address', index, 'invalid address: ')]
-  if (!Array.isArray(value)) throw invalid(index, 'invalid addresses in query')
+  if (!Array.isArray(value)) throw invalidArgument(index, 'invalid addresses in query')
   return value.map((one, i) => {
-    if (typeof one !== 'string') throw invalid(index, `non-string address at index ${i}`)
+    if (typeof one !== 'string') throw invalidArgument(index, `non-string address at index ${i}`)
     return sized(one, 20, 'address', index, `invalid address at index ${i}: `)
   })
 }
 
 function topicsOf(given: readonly unknown[], index: number): Uint8Array[][] {
-  if (given.length > TOPIC_POSITIONS_MAX) throw invalid(index, 'exceed max topics')
+  if (given.length > TOPIC_POSITIONS_MAX) throw invalidArgument(index, 'exceed max topics')
   return given.map((topic) => alternatives(topic, index))
 }
 
 function alternatives(topic: unknown, index: number): Uint8Array[] {
   if (topic === null) return []
   const list: readonly unknown[] = Array.isArray(topic) ? topic : [topic]
-  if (list.length > ALTERNATIVES_MAX) throw invalid(index, 'exceed max topics')
+  if (list.length > ALTERNATIVES_MAX) throw invalidArgument(index, 'exceed max topics')
   const read: Uint8Array[] = []
   for (const one of list) {
     // A null alternative matches any topic, so the whole position does. As in geth, later alternatives are
     // not checked.
     if (one === null) return []
-    if (typeof one !== 'string') throw invalid(index, 'invalid topic(s)')
+    if (typeof one !== 'string') throw invalidArgument(index, 'invalid topic(s)')
     read.push(sized(one, 32, 'topic', index, ''))
   }
   return read
@@ -138,9 +145,9 @@ export function checkAlternatives({ addresses, topics }: LogFilter): void {
 
 function sized(text: string, length: number, what: string, index: number, before: string): Uint8Array {
   const bytes = decodeBytes(text)
-  if (typeof bytes === 'string') throw invalid(index, before + bytes)
+  if (typeof bytes === 'string') throw invalidArgument(index, before + bytes)
   if (bytes.length === length) return bytes
-  throw invalid(
+  throw invalidArgument(
     index,
     `${before}hex has invalid length ${bytes.length} after decoding; expected ${length} for ${what}`,
   )
@@ -164,10 +171,10 @@ const TOPIC_BYTES = 32
 
 /** Returns true if `wanted` is empty or one of its entries equals the bytes at offset `at`. */
 function isOneOf(wanted: readonly Uint8Array[], bytes: Uint8Array, at: number): boolean {
-  return wanted.length === 0 || wanted.some((one) => standsAt(one, bytes, at))
+  return wanted.length === 0 || wanted.some((one) => equalsAt(one, bytes, at))
 }
 
-function standsAt(wanted: Uint8Array, bytes: Uint8Array, at: number): boolean {
+function equalsAt(wanted: Uint8Array, bytes: Uint8Array, at: number): boolean {
   for (let i = 0; i < wanted.length; i++) if (bytes[at + i] !== wanted[i]) return false
   return true
 }

@@ -10,7 +10,7 @@ import { failed, type RpcFailure } from '#rpc/errors.ts'
  * The Go destination of a decoded value, for error messages: the parameter index, geth's type, and the struct
  * field.
  */
-export interface Into {
+export interface DecodeTarget {
   readonly index: number
   readonly type: string
   /** `Struct.field`. */
@@ -18,14 +18,14 @@ export interface Into {
 }
 
 /** Creates geth's -32602 error `invalid argument <index>: <why>`. */
-export function invalid(index: number, why: string): RpcFailure {
+export function invalidArgument(index: number, why: string): RpcFailure {
   return failed('invalidParams', `invalid argument ${index}: ${why}`)
 }
 
 /** Creates the `cannot unmarshal` error that Go's encoding/json reports for a value of the wrong type. */
-export function cannot(what: string, { index, type, field }: Into): RpcFailure {
+export function cannotUnmarshal(what: string, { index, type, field }: DecodeTarget): RpcFailure {
   const target = field === undefined ? `Go value of type ${type}` : `Go struct field ${field} of type ${type}`
-  return invalid(index, `json: cannot unmarshal ${what} into ${target}`)
+  return invalidArgument(index, `json: cannot unmarshal ${what} into ${target}`)
 }
 
 /** Returns Go's name for the kind of a JSON value, as used in error messages. */
@@ -36,20 +36,20 @@ export function goKind(value: unknown): string {
 }
 
 /** Decodes hex of exactly `length` bytes, such as an address or hash. */
-export function fixedBytes(value: unknown, length: number, into: Into): Uint8Array {
-  if (typeof value !== 'string') throw cannot('non-string', into)
-  const text = withSmallPrefix(value)
+export function fixedBytes(value: unknown, length: number, into: DecodeTarget): Uint8Array {
+  if (typeof value !== 'string') throw cannotUnmarshal('non-string', into)
+  const text = withLowerCasePrefix(value)
   if (text.length === 2 + 2 * length) {
     const bytes = tryFromHex(text)
     if (bytes !== undefined) return bytes
   }
-  const size = writtenSize(text)
-  if (value !== '' && !text.startsWith('0x')) throw cannot('hex string without 0x prefix', into)
-  if (size % 2 !== 0) throw cannot('hex string of odd length', into)
+  const size = jsonLength(text)
+  if (value !== '' && !text.startsWith('0x')) throw cannotUnmarshal('hex string without 0x prefix', into)
+  if (size % 2 !== 0) throw cannotUnmarshal('hex string of odd length', into)
   const digits = Math.max(size - 2, 0)
   if (digits !== 2 * length)
-    throw invalid(into.index, `hex string has length ${digits}, want ${2 * length} for ${into.type}`)
-  throw cannot('invalid hex string', into)
+    throw invalidArgument(into.index, `hex string has length ${digits}, want ${2 * length} for ${into.type}`)
+  throw cannotUnmarshal('invalid hex string', into)
 }
 
 /**
@@ -58,14 +58,18 @@ export function fixedBytes(value: unknown, length: number, into: Into): Uint8Arr
  * @param allocate provides the array for the result
  * @throws RpcFailure
  */
-export function anyBytes(value: unknown, into: Into, allocate?: (length: number) => Uint8Array): Uint8Array {
-  if (typeof value !== 'string') throw cannot('non-string', into)
+export function anyBytes(
+  value: unknown,
+  into: DecodeTarget,
+  allocate?: (length: number) => Uint8Array,
+): Uint8Array {
+  if (typeof value !== 'string') throw cannotUnmarshal('non-string', into)
   if (value === '') return new Uint8Array(0)
-  const text = withSmallPrefix(value)
+  const text = withLowerCasePrefix(value)
   const bytes = tryFromHex(text, allocate)
   if (bytes !== undefined) return bytes
-  if (!text.startsWith('0x')) throw cannot('hex string without 0x prefix', into)
-  throw cannot(writtenSize(text) % 2 !== 0 ? 'hex string of odd length' : 'invalid hex string', into)
+  if (!text.startsWith('0x')) throw cannotUnmarshal('hex string without 0x prefix', into)
+  throw cannotUnmarshal(jsonLength(text) % 2 !== 0 ? 'hex string of odd length' : 'invalid hex string', into)
 }
 
 /**
@@ -73,11 +77,11 @@ export function anyBytes(value: unknown, into: Into, allocate?: (length: number)
  *
  * @throws RpcFailure
  */
-export function quantity(value: unknown, bits: number, into: Into): bigint {
-  if (typeof value !== 'string') throw cannot('non-string', into)
+export function quantity(value: unknown, bits: number, into: DecodeTarget): bigint {
+  if (typeof value !== 'string') throw cannotUnmarshal('non-string', into)
   if (value === '') return 0n
   const read = readNumber(value, bits)
-  if (typeof read === 'string') throw cannot(read, into)
+  if (typeof read === 'string') throw cannotUnmarshal(read, into)
   return read
 }
 
@@ -97,19 +101,19 @@ const SYNTAX = 'invalid hex string'
 /** Like hexutil.Decode. Returns the error message for invalid input. */
 export function decodeBytes(text: string): Uint8Array | string {
   if (text === '') return 'empty hex string'
-  const small = withSmallPrefix(text)
+  const small = withLowerCasePrefix(text)
   if (!small.startsWith('0x')) return 'hex string without 0x prefix'
   if (!/^0x[0-9a-fA-F]*$/.test(small)) return 'invalid hex string'
   return tryFromHex(small) ?? 'hex string of odd length'
 }
 
 function readNumber(text: string, bits: number): bigint | string {
-  const small = withSmallPrefix(text)
+  const small = withLowerCasePrefix(text)
   if (!small.startsWith('0x')) return 'hex string without 0x prefix'
   if (small.length === 2) return 'hex string "0x"'
   if (small.length > 3 && small[2] === '0') return 'hex number with leading zero digits'
   // The length is checked before parsing, because parsing a million digits would be slow.
-  if (writtenSize(small) > 2 + bits / 4) return `hex number > ${bits} bits`
+  if (jsonLength(small) > 2 + bits / 4) return `hex number > ${bits} bits`
   return /^0x[0-9a-fA-F]+$/.test(small) ? BigInt(small) : SYNTAX
 }
 
@@ -117,11 +121,11 @@ function readNumber(text: string, bits: number): bigint | string {
  * The length that geth reports: the bytes between the quotes, including escapes. The original JSON text is
  * not available here, so the usual escapes are assumed.
  */
-function writtenSize(text: string): number {
+function jsonLength(text: string): number {
   return PLAIN.test(text) ? text.length : utf8(JSON.stringify(text)).length - 2
 }
 const PLAIN = /^[ !#-[\]-~]*$/
 
-function withSmallPrefix(text: string): string {
+function withLowerCasePrefix(text: string): string {
   return text.startsWith('0X') ? `0x${text.slice(2)}` : text
 }

@@ -6,18 +6,18 @@
  * UnmarshalJSON stops decoding immediately.
  */
 import type { RpcFailure } from '#rpc/errors.ts'
-import { cannot, goKind, type Into } from './geth-hex.ts'
+import { cannotUnmarshal, goKind, type DecodeTarget } from './geth-hex.ts'
 
 /** Holds the first type mismatch of one json.Unmarshal, which is reported when decoding ends. */
-export interface Remembered {
+export interface DecodeState {
   error?: RpcFailure
 }
 
 /** Location of a struct: a parameter itself or, with `field`, a field of another struct. */
-export type StructPlace = Omit<Into, 'type'>
+export type StructLocation = Omit<DecodeTarget, 'type'>
 
 /** Returns Go's name for a field in errors: its struct, followed by the path of fields that leads to it. */
-export function fieldName(struct: string, name: string, { field: outer }: StructPlace): string {
+export function fieldName(struct: string, name: string, { field: outer }: StructLocation): string {
   return outer === undefined ? `${struct}.${name}` : `${struct}${outer.slice(outer.indexOf('.'))}.${name}`
 }
 
@@ -26,10 +26,10 @@ export function fieldName(struct: string, name: string, { field: outer }: Struct
  *
  * @throws RpcFailure
  */
-export function reading<T>(read: (remembered: Remembered) => T): T {
-  const remembered: Remembered = {}
-  const out = read(remembered)
-  if (remembered.error !== undefined) throw remembered.error
+export function unmarshal<T>(read: (state: DecodeState) => T): T {
+  const state: DecodeState = {}
+  const out = read(state)
+  if (state.error !== undefined) throw state.error
   return out
 }
 
@@ -51,7 +51,7 @@ export function structFields<Name extends string>(
 
 /** Returns the field that a JSON key refers to, or undefined for an unknown key. */
 export function nameOf<Name extends string>(names: ReadonlyMap<string, Name>, key: string): Name | undefined {
-  return names.get(key) ?? names.get(folded(key))
+  return names.get(key) ?? names.get(foldCase(key))
 }
 
 /**
@@ -60,14 +60,16 @@ export function nameOf<Name extends string>(names: ReadonlyMap<string, Name>, ke
  */
 export function fieldNames<Name extends string>(...names: readonly Name[]): ReadonlyMap<string, Name> {
   const sent = (name: string): string => name.charAt(0).toLowerCase() + name.slice(1)
-  return new Map(names.flatMap((name) => [name, sent(name), folded(name)].map((key) => [key, name] as const)))
+  return new Map(
+    names.flatMap((name) => [name, sent(name), foldCase(name)].map((key) => [key, name] as const)),
+  )
 }
 
 /**
  * Case-folds a key as Go does, where the letter ſ (U+017F) equals s. Lower-casing already turns the Kelvin
  * sign into k.
  */
-function folded(key: string): string {
+function foldCase(key: string): string {
   return key.toLowerCase().replaceAll('\u017f', 's')
 }
 
@@ -77,15 +79,19 @@ export function isPlainObject(value: unknown): value is object {
 }
 
 /** Returns the value if it is an object. Otherwise records a type mismatch and returns undefined. */
-export function objectOf(value: unknown, into: Into, remembered: Remembered): object | undefined {
+export function objectOf(value: unknown, into: DecodeTarget, state: DecodeState): object | undefined {
   if (isPlainObject(value)) return value
-  remembered.error ??= cannot(goKind(value), into)
+  state.error ??= cannotUnmarshal(goKind(value), into)
   return undefined
 }
 
 /** Returns the value if it is an array. Otherwise records a type mismatch and returns undefined. */
-export function listOf(value: unknown, into: Into, remembered: Remembered): readonly unknown[] | undefined {
+export function listOf(
+  value: unknown,
+  into: DecodeTarget,
+  state: DecodeState,
+): readonly unknown[] | undefined {
   if (Array.isArray(value)) return value
-  remembered.error ??= cannot(goKind(value), into)
+  state.error ??= cannotUnmarshal(goKind(value), into)
   return undefined
 }

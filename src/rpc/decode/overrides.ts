@@ -6,19 +6,19 @@ import type { Withdrawal } from '#chain/block/frame.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import type { AccountOverride, HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
-import { anyBytes, fixedBytes, type Into, quantity } from './geth-hex.ts'
+import { anyBytes, fixedBytes, type DecodeTarget, quantity } from './geth-hex.ts'
 import {
   fieldName,
   fieldNames,
   listOf,
   objectOf,
-  reading,
-  type Remembered,
+  unmarshal,
+  type DecodeState,
   structFields,
-  type StructPlace,
+  type StructLocation,
 } from './go-struct.ts'
 
-type Read = (value: unknown, into: (type: string) => Into, remembered: Remembered) => unknown
+type Read = (value: unknown, into: (type: string) => DecodeTarget, state: DecodeState) => unknown
 
 const big: Read = (value, into) => quantity(value, 256, into('*hexutil.Big'))
 const uint64: Read = (value, into) => quantity(value, 64, into('hexutil.Uint64'))
@@ -59,8 +59,8 @@ const BLOCK = struct('BlockOverrides', {
   BeaconRoot: { ours: 'beaconRoot', read: hash },
   Withdrawals: {
     ours: 'withdrawals',
-    read: (value, into, remembered) =>
-      listOf(value, into('types.Withdrawals'), remembered)?.map((one) => withdrawal(one, into, remembered)),
+    read: (value, into, state) =>
+      listOf(value, into('types.Withdrawals'), state)?.map((one) => withdrawal(one, into, state)),
   },
 })
 
@@ -75,18 +75,22 @@ function struct(name: string, fields: Readonly<Record<string, Field>>): Struct {
  * @throws RpcFailure
  */
 export function stateOverrides(value: unknown, index: number): StateOverrides {
-  return reading((remembered) => accountOverrides(value, { index }, remembered))
+  return unmarshal((state) => accountOverrides(value, { index }, state))
 }
 
 /** Decodes state overrides that may be nested in another object, at `location`. */
-export function accountOverrides(value: unknown, place: StructPlace, remembered: Remembered): StateOverrides {
+export function accountOverrides(
+  value: unknown,
+  location: StructLocation,
+  state: DecodeState,
+): StateOverrides {
   const out = new Map<Hex, AccountOverride>()
-  const json = objectOf(value, { ...place, type: 'override.StateOverride' }, remembered)
+  const json = objectOf(value, { ...location, type: 'override.StateOverride' }, state)
   for (const [key, account] of Object.entries(json ?? {})) {
     const fields =
-      account === null ? {} : objectOf(account, { ...place, type: 'override.OverrideAccount' }, remembered)
-    const override = readFields(fields ?? {}, ACCOUNT, place, remembered)
-    out.set(toHex(fixedBytes(key, 20, { ...place, type: 'common.Address' })), override)
+      account === null ? {} : objectOf(account, { ...location, type: 'override.OverrideAccount' }, state)
+    const override = readFields(fields ?? {}, ACCOUNT, location, state)
+    out.set(toHex(fixedBytes(key, 20, { ...location, type: 'common.Address' })), override)
   }
   return out
 }
@@ -97,11 +101,11 @@ export function accountOverrides(value: unknown, place: StructPlace, remembered:
  * @throws RpcFailure if they are invalid or a number exceeds {@link BITS}
  */
 export function blockOverrides(value: unknown, index: number): HeaderOverrides {
-  return supported(reading((remembered) => headerOverrides(value, { index }, remembered)))
+  return checkBlockOverrides(unmarshal((state) => headerOverrides(value, { index }, state)))
 }
 
 /** Block overrides before their numbers are range-checked. */
-export type WrittenBlock = Omit<HeaderOverrides, 'number' | 'timestamp'> & {
+export type RawBlockOverrides = Omit<HeaderOverrides, 'number' | 'timestamp'> & {
   readonly number?: bigint
   readonly timestamp?: bigint
 }
@@ -110,9 +114,13 @@ export type WrittenBlock = Omit<HeaderOverrides, 'number' | 'timestamp'> & {
  * Decodes block overrides that may be nested in another object. Pass the result to {@link
  * checkBlockOverrides}.
  */
-export function headerOverrides(value: unknown, place: StructPlace, remembered: Remembered): WrittenBlock {
-  const json = objectOf(value, { ...place, type: 'override.BlockOverrides' }, remembered)
-  return readFields(json ?? {}, BLOCK, place, remembered)
+export function headerOverrides(
+  value: unknown,
+  location: StructLocation,
+  state: DecodeState,
+): RawBlockOverrides {
+  const json = objectOf(value, { ...location, type: 'override.BlockOverrides' }, state)
+  return readFields(json ?? {}, BLOCK, location, state)
 }
 
 /**
@@ -120,11 +128,11 @@ export function headerOverrides(value: unknown, place: StructPlace, remembered: 
  *
  * @throws RpcFailure if a value exceeds {@link BITS}
  */
-export function supported(given: WrittenBlock): HeaderOverrides {
-  const number = small(given.number, 'Number')
-  const timestamp = small(given.timestamp, 'Time')
-  small(given.baseFee, 'BaseFeePerGas')
-  small(given.blobBaseFee, 'BlobBaseFee')
+export function checkBlockOverrides(given: RawBlockOverrides): HeaderOverrides {
+  const number = checkBits(given.number, 'Number')
+  const timestamp = checkBits(given.timestamp, 'Time')
+  checkBits(given.baseFee, 'BaseFeePerGas')
+  checkBits(given.blobBaseFee, 'BlobBaseFee')
   const { number: _number, timestamp: _timestamp, ...rest } = given
   return {
     ...rest,
@@ -136,16 +144,16 @@ export function supported(given: WrittenBlock): HeaderOverrides {
 const WITHDRAWAL = fieldNames('index', 'validatorIndex', 'address', 'amount')
 
 /** Decodes geth's `types.Withdrawal`. Missing fields are zero. */
-function withdrawal(value: unknown, into: (type: string) => Into, remembered: Remembered): Withdrawal {
+function withdrawal(value: unknown, into: (type: string) => DecodeTarget, state: DecodeState): Withdrawal {
   const out: { -readonly [Name in keyof Withdrawal]: Withdrawal[Name] } = {
     index: 0n,
     validatorIndex: 0n,
     address: new Uint8Array(20),
     amount: 0n,
   }
-  const json = value === null ? {} : objectOf(value, into('types.Withdrawal'), remembered)
+  const json = value === null ? {} : objectOf(value, into('types.Withdrawal'), state)
   for (const [name, given] of structFields(json ?? {}, WITHDRAWAL)) {
-    const at = (type: string): Into => ({ ...into(type), field: `${into(type).field}.${name}` })
+    const at = (type: string): DecodeTarget => ({ ...into(type), field: `${into(type).field}.${name}` })
     if (given === null) continue
     if (name === 'address') out.address = fixedBytes(given, 20, at('common.Address'))
     else out[name] = quantity(given, 64, at('hexutil.Uint64'))
@@ -153,28 +161,28 @@ function withdrawal(value: unknown, into: (type: string) => Into, remembered: Re
   return out
 }
 
-function readFields(json: object, struct: Struct, place: StructPlace, remembered: Remembered): object {
+function readFields(json: object, struct: Struct, location: StructLocation, state: DecodeState): object {
   const out: Record<string, unknown> = {}
   for (const [name, given] of structFields(json, struct.names)) {
     const { ours, read } = struct.fields[name] as Field
-    const into = (type: string): Into => ({
-      index: place.index,
+    const into = (type: string): DecodeTarget => ({
+      index: location.index,
       type,
-      field: fieldName(struct.name, name, place),
+      field: fieldName(struct.name, name, location),
     })
     if (given === null) delete out[ours]
-    else out[ours] = read(given, into, remembered)
+    else out[ours] = read(given, into, state)
   }
   return out
 }
 
 function slots(
   value: unknown,
-  into: (type: string) => Into,
-  remembered: Remembered,
+  into: (type: string) => DecodeTarget,
+  state: DecodeState,
 ): ReadonlyMap<Hex, Uint8Array> {
   const target = into('common.Hash')
-  const json = objectOf(value, into('map[common.Hash]common.Hash'), remembered)
+  const json = objectOf(value, into('map[common.Hash]common.Hash'), state)
   return new Map(
     Object.entries(json ?? {}).map(([key, slot]) => {
       const bytes = fixedBytes(slot, 32, target)
@@ -189,7 +197,7 @@ function slots(
  */
 const BITS = { Number: 53n, Time: 53n, BaseFeePerGas: 64n, BlobBaseFee: 128n } as const
 
-function small(value: bigint | undefined, name: keyof typeof BITS): bigint | undefined {
+function checkBits(value: bigint | undefined, name: keyof typeof BITS): bigint | undefined {
   if (value === undefined || value < 1n << BITS[name]) return value
   throw failed('server', `block override "${name}" of 2^${BITS[name]} and more is not supported`)
 }

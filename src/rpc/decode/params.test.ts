@@ -15,11 +15,11 @@ import { blockOverrides, stateOverrides } from './overrides.ts'
 import { simulationRequest } from './simulation.ts'
 import {
   address,
-  type BlockPlace,
-  blockPlace,
+  type BlockSelector,
+  blockSelector,
   hash32,
   LATEST,
-  numberPlace,
+  numberSelector,
   optional,
   readParams,
   required,
@@ -30,21 +30,21 @@ import {
 const A = `0x${'aa'.repeat(20)}`
 const H = `0x${'bb'.repeat(32)}`
 
-function refusalOf(read: () => unknown): { code: number; message: string } {
+function rejectionOf(read: () => unknown): { code: number; message: string } {
   try {
     read()
-  } catch (thrown) {
-    assert.ok(thrown instanceof RpcFailure, String(thrown))
-    return { code: thrown.error.code, message: thrown.error.message }
+  } catch (error) {
+    assert.ok(error instanceof RpcFailure, String(error))
+    return { code: error.error.code, message: error.error.message }
   }
   return assert.fail('it is refused')
 }
 
 const balance = (params: unknown) =>
-  readParams(params, required(address), optional<BlockPlace>(blockPlace, LATEST))
+  readParams(params, required(address), optional<BlockSelector>(blockSelector, LATEST))
 const one = (read: (value: unknown, index: number) => unknown, value: unknown) => () => read(value, 0)
 
-const refusals: readonly [what: string, read: () => unknown, message: string][] = [
+const rejections: readonly [what: string, read: () => unknown, message: string][] = [
   ['missing', () => balance([]), 'missing value for required argument 0'],
   ['null is missing', () => balance([null]), 'missing value for required argument 0'],
   ['too many', () => balance([A, 'latest', 1]), 'too many arguments, want at most 2'],
@@ -63,17 +63,17 @@ const refusals: readonly [what: string, read: () => unknown, message: string][] 
   ],
   ['bad digit', one(address, `0x${'zz'.repeat(20)}`), into('invalid hex string', 'common.Address')],
   ['no text', one(address, 5), into('non-string', 'common.Address')],
-  ['no digits', one(numberPlace, '0x'), 'invalid argument 0: hex string "0x"'],
-  ['leading zero', one(numberPlace, '0x01'), 'invalid argument 0: hex number with leading zero digits'],
-  ['above 64 bits', one(numberPlace, `0x1${'0'.repeat(16)}`), 'invalid argument 0: hex number > 64 bits'],
+  ['no digits', one(numberSelector, '0x'), 'invalid argument 0: hex string "0x"'],
+  ['leading zero', one(numberSelector, '0x01'), 'invalid argument 0: hex number with leading zero digits'],
+  ['above 64 bits', one(numberSelector, `0x1${'0'.repeat(16)}`), 'invalid argument 0: hex number > 64 bits'],
   [
     'above 63 bits',
-    one(numberPlace, '0x8000000000000000'),
+    one(numberSelector, '0x8000000000000000'),
     'invalid argument 0: block number larger than int64',
   ],
   [
     'hash and number',
-    one(blockPlace, { blockHash: H, blockNumber: '0x1' }),
+    one(blockSelector, { blockHash: H, blockNumber: '0x1' }),
     'invalid argument 0: cannot specify both BlockHash and BlockNumber, choose one or the other',
   ],
   [
@@ -111,15 +111,15 @@ const refusals: readonly [what: string, read: () => unknown, message: string][] 
   ],
   [
     'a number with an invalid digit before it is too large',
-    one(numberPlace, `0x1${'0'.repeat(15)}g0000`),
+    one(numberSelector, `0x1${'0'.repeat(15)}g0000`),
     'invalid argument 0: invalid hex string',
   ],
   [
     'a number that is too large before its invalid digit',
-    one(numberPlace, `0x1${'0'.repeat(16)}g`),
+    one(numberSelector, `0x1${'0'.repeat(16)}g`),
     'invalid argument 0: hex number > 64 bits',
   ],
-  ['names in any case, as Go reads them', one(blockPlace, { BLOCKHASH: '0x' }), into('object', 'string')],
+  ['names in any case, as Go reads them', one(blockSelector, { BLOCKHASH: '0x' }), into('object', 'string')],
   [
     'call: the first invalid field in the text is reported',
     one(callObject, { gas: 'x', from: '0x00' }),
@@ -188,9 +188,9 @@ function into(what: string, type: string): string {
   return `invalid argument 0: json: cannot unmarshal ${what} into Go value of type ${type}`
 }
 
-for (const [what, read, message] of refusals) {
+for (const [what, read, message] of rejections) {
   test(`parameter decoding returns geth's error: ${what}`, () => {
-    assert.deepEqual(refusalOf(read), { code: -32602, message })
+    assert.deepEqual(rejectionOf(read), { code: -32602, message })
   })
 }
 
@@ -253,11 +253,11 @@ test('stateOverrides lower-cases addresses, and blockOverrides maps fields to Dr
 
 test('blockSelector accepts a tag, a number, a hash or an EIP-1898 object', () => {
   const hash = { kind: 'hash', hash: H, requireCanonical: false }
-  assert.deepEqual(blockPlace('safe', 0), { kind: 'tag', tag: 'safe' })
-  assert.deepEqual(blockPlace('0x10', 0), { kind: 'number', number: 16 })
-  assert.deepEqual(blockPlace(H.toUpperCase().replace('0X', '0x'), 0), hash)
-  assert.deepEqual(blockPlace({ blockNumber: 'latest' }, 0), LATEST)
-  assert.deepEqual(blockPlace({ blockHash: H, requireCanonical: true }, 0), {
+  assert.deepEqual(blockSelector('safe', 0), { kind: 'tag', tag: 'safe' })
+  assert.deepEqual(blockSelector('0x10', 0), { kind: 'number', number: 16 })
+  assert.deepEqual(blockSelector(H.toUpperCase().replace('0X', '0x'), 0), hash)
+  assert.deepEqual(blockSelector({ blockNumber: 'latest' }, 0), LATEST)
+  assert.deepEqual(blockSelector({ blockHash: H, requireCanonical: true }, 0), {
     ...hash,
     requireCanonical: true,
   })
@@ -276,8 +276,8 @@ test('decoders return the values of quantities and storage keys', () => {
 
 test('decoders match field names case-insensitively and keep block numbers above 2^53 exact', () => {
   assert.deepEqual(callObject({ FROM: A, GaS: '0x5' }, 0), { from: fromHex(A), gas: 5n })
-  assert.deepEqual(blockPlace({ blocknumber: '0x5' }, 0), { kind: 'number', number: 5 })
-  assert.deepEqual(numberPlace('0x7fffffffffffffff', 0), {
+  assert.deepEqual(blockSelector({ blocknumber: '0x5' }, 0), { kind: 'number', number: 5 })
+  assert.deepEqual(numberSelector('0x7fffffffffffffff', 0), {
     kind: 'number',
     number: Number.MAX_SAFE_INTEGER,
     exact: 2n ** 63n - 1n,
@@ -285,7 +285,7 @@ test('decoders match field names case-insensitively and keep block numbers above
 })
 
 test('blockOverrides rejects numbers above the supported range', () => {
-  const above = (override: object): string => refusalOf(() => blockOverrides(override, 0)).message
+  const above = (override: object): string => rejectionOf(() => blockOverrides(override, 0)).message
   assert.match(above({ number: `0x${(2n ** 53n).toString(16)}` }), /"Number" of 2\^53/)
   assert.match(above({ baseFeePerGas: `0x${(2n ** 64n).toString(16)}` }), /"BaseFeePerGas" of 2\^64/)
   assert.match(above({ blobBaseFee: `0x${(2n ** 128n).toString(16)}` }), /"BlobBaseFee" of 2\^128/)

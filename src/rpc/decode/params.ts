@@ -5,8 +5,8 @@
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { fromHex, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { failed } from '#rpc/errors.ts'
-import { cannot, decodeNumber, fixedBytes, goKind, invalid, quantity } from './geth-hex.ts'
-import { fieldNames, listOf, objectOf, reading, structFields } from './go-struct.ts'
+import { cannotUnmarshal, decodeNumber, fixedBytes, goKind, invalidArgument, quantity } from './geth-hex.ts'
+import { fieldNames, listOf, objectOf, unmarshal, structFields } from './go-struct.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 
 /** The decoder of one positional parameter. */
@@ -55,7 +55,7 @@ export function readParams<const S extends readonly Param<unknown>[]>(
 export type Tag = 'latest' | 'safe' | 'finalized' | 'earliest' | 'pending'
 
 /** Selects a block by tag, number or hash (EIP-1898). */
-export type BlockPlace =
+export type BlockSelector =
   | { readonly kind: 'tag'; readonly tag: Tag }
   /**
    * No chain has a block above 2^53. For such a request `number` is 2^53-1 and `exact` has the requested
@@ -63,10 +63,10 @@ export type BlockPlace =
    */
   | { readonly kind: 'number'; readonly number: number; readonly exact?: bigint }
   | { readonly kind: 'hash'; readonly hash: BlockHash; readonly requireCanonical: boolean }
-export type NumberPlace = Exclude<BlockPlace, { kind: 'hash' }>
+export type NumberSelector = Exclude<BlockSelector, { kind: 'hash' }>
 
 const TAGS: readonly string[] = ['latest', 'safe', 'finalized', 'earliest', 'pending'] satisfies Tag[]
-export const LATEST = { kind: 'tag', tag: 'latest' } as const satisfies NumberPlace
+export const LATEST = { kind: 'tag', tag: 'latest' } as const satisfies NumberSelector
 const INT64_MAX = 2n ** 63n - 1n
 const HASH_CHARACTERS = 66
 
@@ -89,7 +89,7 @@ export function blockHash(value: unknown, index: number): BlockHash {
 /** Decodes a JSON boolean. */
 export function boolean(value: unknown, index: number): boolean {
   if (typeof value === 'boolean') return value
-  throw cannot(goKind(value), { index, type: 'bool' })
+  throw cannotUnmarshal(goKind(value), { index, type: 'bool' })
 }
 
 /** Decodes a 64-bit hex quantity (geth's `hexutil.Uint`) to a number. Values above 2^53 lose precision. */
@@ -98,18 +98,18 @@ export function hexUint(value: unknown, index: number): number {
 }
 
 /** Decodes a block tag or number (geth's `rpc.BlockNumber`). */
-export function numberPlace(value: unknown, index: number): NumberPlace {
-  return placeOf(value, index, 'block number larger than int64')
+export function numberSelector(value: unknown, index: number): NumberSelector {
+  return decodeTagOrNumber(value, index, 'block number larger than int64')
 }
 
 /** Decodes a block tag, number, hash or EIP-1898 object (geth's `rpc.BlockNumberOrHash`). */
-export function blockPlace(value: unknown, index: number): BlockPlace {
+export function blockSelector(value: unknown, index: number): BlockSelector {
   if (typeof value === 'object') return eip1898(value as Record<string, unknown>, index)
-  if (typeof value !== 'string') throw cannot(goKind(value), { index, type: 'string' })
-  if (!isAsLongAsHash(value)) return placeOf(value, index, 'blocknumber too high')
+  if (typeof value !== 'string') throw cannotUnmarshal(goKind(value), { index, type: 'string' })
+  if (!isAsLongAsHash(value)) return decodeTagOrNumber(value, index, 'blocknumber too high')
   // geth's messages do not name the type in this case.
-  if (!/^0x/i.test(value)) throw invalid(index, 'hex string without 0x prefix')
-  if (!/^..[0-9a-f]*$/i.test(value)) throw invalid(index, 'invalid hex string')
+  if (!/^0x/i.test(value)) throw invalidArgument(index, 'hex string without 0x prefix')
+  if (!/^..[0-9a-f]*$/i.test(value)) throw invalidArgument(index, 'invalid hex string')
   return { kind: 'hash', hash: blockHash(value, index), requireCanonical: false }
 }
 
@@ -121,39 +121,39 @@ function isAsLongAsHash(text: string): boolean {
 
 const EIP1898 = fieldNames('blockNumber', 'blockHash', 'requireCanonical')
 
-function eip1898(value: Record<string, unknown>, index: number): BlockPlace {
-  let number: NumberPlace | undefined
+function eip1898(value: Record<string, unknown>, index: number): BlockSelector {
+  let number: NumberSelector | undefined
   let hash: BlockHash | undefined
   let requireCanonical = false
   try {
-    if (Array.isArray(value)) throw cannot('array', { index, type: 'string' })
+    if (Array.isArray(value)) throw cannotUnmarshal('array', { index, type: 'string' })
     for (const [name, given] of structFields(value, EIP1898)) {
-      if (name === 'blockNumber') number = given === null ? undefined : numberPlace(given, index)
+      if (name === 'blockNumber') number = given === null ? undefined : numberSelector(given, index)
       else if (name === 'blockHash') hash = given === null ? undefined : blockHash(given, index)
       else if (given !== null) requireCanonical = boolean(given, index)
     }
   } catch {
     // After any error inside the object, geth tries to decode the whole object as a string, and reports that
     // error.
-    throw cannot(goKind(value), { index, type: 'string' })
+    throw cannotUnmarshal(goKind(value), { index, type: 'string' })
   }
   if (number !== undefined && hash !== undefined)
-    throw invalid(index, 'cannot specify both BlockHash and BlockNumber, choose one or the other')
+    throw invalidArgument(index, 'cannot specify both BlockHash and BlockNumber, choose one or the other')
   if (number !== undefined) return number
   if (hash !== undefined) return { kind: 'hash', hash, requireCanonical }
-  throw invalid(index, 'must specify either BlockHash or BlockNumber')
+  throw invalidArgument(index, 'must specify either BlockHash or BlockNumber')
 }
 
 /**
  * Decodes a tag or number. geth works on the JSON text, so a value that is not a string gets the error of a
  * string without prefix.
  */
-function placeOf(value: unknown, index: number, tooHigh: string): NumberPlace {
+function decodeTagOrNumber(value: unknown, index: number, tooHigh: string): NumberSelector {
   const text = typeof value === 'string' ? value : JSON.stringify(value)
   if (TAGS.includes(text)) return { kind: 'tag', tag: text as Tag }
   const number = decodeNumber(text)
-  if (typeof number === 'string') throw invalid(index, number)
-  if (number > INT64_MAX) throw invalid(index, tooHigh)
+  if (typeof number === 'string') throw invalidArgument(index, number)
+  if (number > INT64_MAX) throw invalidArgument(index, tooHigh)
   return number > MAX_SAFE
     ? { kind: 'number', number: Number(MAX_SAFE), exact: number }
     : { kind: 'number', number: Number(number) }
@@ -165,10 +165,10 @@ export function slotsByAddress(
   value: unknown,
   index: number,
 ): readonly (readonly [address: Uint8Array, keys: readonly Uint8Array[]])[] {
-  return reading((remembered) => {
-    const json = objectOf(value, { index, type: 'map[common.Address][]common.Hash' }, remembered)
+  return unmarshal((state) => {
+    const json = objectOf(value, { index, type: 'map[common.Address][]common.Hash' }, state)
     return Object.entries(json ?? {}).map(([name, given]) => {
-      const keys = given === null ? [] : listOf(given, { index, type: '[]common.Hash' }, remembered)
+      const keys = given === null ? [] : listOf(given, { index, type: '[]common.Hash' }, state)
       const read = keys?.map((key) => hash32(key, index)) ?? []
       return [address(name, index), read] as const
     })
@@ -178,7 +178,7 @@ export function slotsByAddress(
 /** Decodes a JSON string. */
 export function string(value: unknown, index: number): string {
   if (typeof value === 'string') return value
-  throw cannot(goKind(value), { index, type: 'string' })
+  throw cannotUnmarshal(goKind(value), { index, type: 'string' })
 }
 
 /**
@@ -207,10 +207,10 @@ export interface ProofKey {
  * Decodes an array of strings, such as the keys of `eth_getProof`. As in Go, null becomes the empty string.
  */
 export function strings(value: unknown, index: number): readonly string[] {
-  return reading((remembered) =>
-    (listOf(value, { index, type: '[]string' }, remembered) ?? []).map((each) => {
+  return unmarshal((state) =>
+    (listOf(value, { index, type: '[]string' }, state) ?? []).map((each) => {
       if (typeof each === 'string') return each
-      if (each !== null) remembered.error ??= cannot(goKind(each), { index, type: 'string' })
+      if (each !== null) state.error ??= cannotUnmarshal(goKind(each), { index, type: 'string' })
       return ''
     }),
   )
@@ -229,8 +229,8 @@ export function proofKeys(texts: readonly string[]): readonly ProofKey[] {
     )
   return texts.map((text) => {
     const key = storageKey(text)
-    const isWhole = text.replace(/^0[xX]/, '').length > 62
-    return { key, text: isWhole ? toHex(key) : quantityOf(key) }
+    const isFullLength = text.replace(/^0[xX]/, '').length > 62
+    return { key, text: isFullLength ? toHex(key) : quantityOf(key) }
   })
 }
 const PROOF_KEYS_MAX = rpcLimits.proofKeysMax.value

@@ -1,18 +1,23 @@
 /** Decodes the request of `eth_simulateV1` (geth's `simOpts`). */
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
-import { accountOverrides, headerOverrides, supported, type WrittenBlock } from './overrides.ts'
+import {
+  accountOverrides,
+  headerOverrides,
+  checkBlockOverrides,
+  type RawBlockOverrides,
+} from './overrides.ts'
 import { type CallObject, transactionArgs } from './call-object.ts'
-import { cannot, goKind } from './geth-hex.ts'
+import { cannotUnmarshal, goKind } from './geth-hex.ts'
 import {
   fieldName,
   fieldNames,
   isPlainObject,
   listOf,
   objectOf,
-  reading,
-  type Remembered,
+  unmarshal,
+  type DecodeState,
   structFields,
-  type StructPlace,
+  type StructLocation,
 } from './go-struct.ts'
 
 export interface SimulationRequest {
@@ -28,7 +33,7 @@ export interface BlockOfCalls {
   readonly calls: readonly CallObject[]
 }
 
-type WrittenCalls = Omit<BlockOfCalls, 'block'> & { readonly block: WrittenBlock }
+type RawBlockOfCalls = Omit<BlockOfCalls, 'block'> & { readonly block: RawBlockOverrides }
 
 const REQUEST = fieldNames('BlockStateCalls', 'TraceTransfers', 'Validation', 'ReturnFullTransactions')
 const BLOCK = fieldNames('BlockOverrides', 'StateOverrides', 'Calls')
@@ -39,10 +44,10 @@ const BLOCK = fieldNames('BlockOverrides', 'StateOverrides', 'Calls')
  * @throws RpcFailure
  */
 export function simulationRequest(value: unknown, index: number): SimulationRequest {
-  const written = reading((remembered) => requestFields(value, index, remembered))
+  const raw = unmarshal((state) => requestFields(value, index, state))
   return {
-    ...written,
-    blocks: written.blocks.map((each) => ({ ...each, block: supportedBlock(each.block) })),
+    ...raw,
+    blocks: raw.blocks.map((each) => ({ ...each, block: supportedBlock(each.block) })),
   }
 }
 
@@ -50,28 +55,30 @@ export function simulationRequest(value: unknown, index: number): SimulationRequ
  * Range-checks block overrides, clamping the block number: no simulation gets beyond 2^53, so the exact value
  * does not matter.
  */
-function supportedBlock(block: WrittenBlock): HeaderOverrides {
+function supportedBlock(block: RawBlockOverrides): HeaderOverrides {
   const { number } = block
   const highest = BigInt(Number.MAX_SAFE_INTEGER)
-  return supported(number === undefined || number <= highest ? block : { ...block, number: highest })
+  return checkBlockOverrides(
+    number === undefined || number <= highest ? block : { ...block, number: highest },
+  )
 }
 
 function requestFields(
   value: unknown,
   index: number,
-  remembered: Remembered,
-): Omit<SimulationRequest, 'blocks'> & { readonly blocks: readonly WrittenCalls[] } {
-  let blocks: readonly WrittenCalls[] = []
+  state: DecodeState,
+): Omit<SimulationRequest, 'blocks'> & { readonly blocks: readonly RawBlockOfCalls[] } {
+  let blocks: readonly RawBlockOfCalls[] = []
   const is = { TraceTransfers: false, Validation: false, ReturnFullTransactions: false }
-  const json = objectOf(value, { index, type: 'ethapi.simOpts' }, remembered)
+  const json = objectOf(value, { index, type: 'ethapi.simOpts' }, state)
   for (const [name, given] of structFields(json ?? {}, REQUEST)) {
-    const place = { index, field: fieldName('simOpts', name, { index }) }
+    const location = { index, field: fieldName('simOpts', name, { index }) }
     if (name === 'BlockStateCalls')
-      blocks = structList(given, { place, type: 'ethapi.simBlock', remembered }, (one) =>
-        blockOfCalls(one, place, remembered),
+      blocks = structList(given, { location, type: 'ethapi.simBlock', state }, (one) =>
+        blockOfCalls(one, location, state),
       )
     else if (typeof given === 'boolean') is[name] = given
-    else if (given !== null) remembered.error ??= cannot(goKind(given), { ...place, type: 'bool' })
+    else if (given !== null) state.error ??= cannotUnmarshal(goKind(given), { ...location, type: 'bool' })
   }
   return {
     blocks,
@@ -81,21 +88,21 @@ function requestFields(
   }
 }
 
-function blockOfCalls(json: object, outer: StructPlace, remembered: Remembered): WrittenCalls {
-  const out: { -readonly [Name in keyof WrittenCalls]: WrittenCalls[Name] } = {
+function blockOfCalls(json: object, outer: StructLocation, state: DecodeState): RawBlockOfCalls {
+  const out: { -readonly [Name in keyof RawBlockOfCalls]: RawBlockOfCalls[Name] } = {
     block: {},
     state: new Map(),
     calls: [],
   }
   for (const [name, given] of structFields(json, BLOCK)) {
-    const place = { index: outer.index, field: fieldName('simBlock', name, outer) }
+    const location = { index: outer.index, field: fieldName('simBlock', name, outer) }
     if (name === 'Calls')
-      out.calls = structList(given, { place, type: 'ethapi.TransactionArgs', remembered }, (one) =>
-        transactionArgs(one, place, remembered),
+      out.calls = structList(given, { location, type: 'ethapi.TransactionArgs', state }, (one) =>
+        transactionArgs(one, location, state),
       )
     else if (name === 'BlockOverrides')
-      out.block = given === null ? {} : headerOverrides(given, place, remembered)
-    else out.state = given === null ? new Map() : accountOverrides(given, place, remembered)
+      out.block = given === null ? {} : headerOverrides(given, location, state)
+    else out.state = given === null ? new Map() : accountOverrides(given, location, state)
   }
   return out
 }
@@ -107,16 +114,17 @@ function blockOfCalls(json: object, outer: StructPlace, remembered: Remembered):
 function structList<T>(
   value: unknown,
   {
-    place,
+    location,
     type,
-    remembered,
-  }: { readonly place: StructPlace; readonly type: string; readonly remembered: Remembered },
+    state,
+  }: { readonly location: StructLocation; readonly type: string; readonly state: DecodeState },
   read: (json: object) => T,
 ): T[] {
   if (value === null) return []
-  const list = Array.isArray(value) ? value : listOf(value, { ...place, type: `[]${type}` }, remembered)
+  const list = Array.isArray(value) ? value : listOf(value, { ...location, type: `[]${type}` }, state)
   return (list ?? []).map((one) => {
-    if (one !== null && !isPlainObject(one)) remembered.error ??= cannot(goKind(one), { ...place, type })
+    if (one !== null && !isPlainObject(one))
+      state.error ??= cannotUnmarshal(goKind(one), { ...location, type })
     return read(isPlainObject(one) ? one : {})
   })
 }

@@ -4,14 +4,14 @@ import { toHex } from '#lib/bytes.ts'
 import { CODE, failed, RpcFailure } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { checkAlternatives, type LogFilter, logFilter } from './filter.ts'
-import { cannot, goKind } from './geth-hex.ts'
-import { fieldNames, listOf, objectOf, reading, structFields } from './go-struct.ts'
+import { cannotUnmarshal, goKind } from './geth-hex.ts'
+import { fieldNames, listOf, objectOf, unmarshal, structFields } from './go-struct.ts'
 import {
   blockHash,
   boolean,
   LATEST,
-  type NumberPlace,
-  numberPlace,
+  type NumberSelector,
+  numberSelector,
   optional,
   type Param,
   readParams,
@@ -20,39 +20,39 @@ import {
 } from './params.ts'
 import { traceConfig } from './trace-config.ts'
 
-export type Subscribed =
+export type SubscriptionRequest =
   | { readonly kind: 'newHeads' }
-  | ({ readonly kind: 'logs' } & DeliveredLogs)
+  | ({ readonly kind: 'logs' } & NewLogsCriteria)
   | { readonly kind: 'newPendingTransactions'; readonly full: boolean }
   /** An empty list means all transactions. */
   | { readonly kind: 'transactionReceipts'; readonly transactions: readonly BlockHash[] }
   | { readonly kind: 'syncing' }
 
 /** A `traceChain` subscription to the blocks after `start`, up to and including `end`. */
-export interface TracedChain {
+export interface TraceChainRequest {
   readonly kind: 'traceChain'
-  readonly start: NumberPlace
-  readonly end: NumberPlace
+  readonly start: NumberSelector
+  readonly end: NumberSelector
   /** The tracer options as the caller sent them. */
   readonly config: unknown
 }
 
 /** Criteria for new logs. Hex is in lower case. */
-export interface DeliveredLogs {
+export interface NewLogsCriteria {
   readonly addresses: readonly string[]
   readonly topics: readonly (readonly string[])[]
   readonly fromBlock: number | undefined
   readonly toBlock: number | undefined
 }
 
-const KINDS: Readonly<Record<Subscribed['kind'], (params: unknown) => Subscribed>> = {
+const KINDS: Readonly<Record<SubscriptionRequest['kind'], (params: unknown) => SubscriptionRequest>> = {
   newHeads: (params) => {
     readParams(params, NAME)
     return { kind: 'newHeads' }
   },
   logs: (params) => {
     const [, filter] = readParams(params, NAME, required(logFilter))
-    return { kind: 'logs', ...deliveredLogs(filter) }
+    return { kind: 'logs', ...newLogsCriteria(filter) }
   },
   newPendingTransactions: (params) => {
     const [, full] = readParams(params, NAME, optional(boolean, false))
@@ -80,7 +80,7 @@ const NAME = required(string)
  * @param method `eth_subscribe` or `debug_subscribe`; other namespaces have no subscriptions
  * @throws RpcFailure
  */
-export function subscribed(method: string, params: unknown): Subscribed | TracedChain {
+export function decodeSubscribe(method: string, params: unknown): SubscriptionRequest | TraceChainRequest {
   if (!Array.isArray(params)) throw failed('invalidParams', 'non-array args')
   const name: unknown = params[0]
   if (typeof name !== 'string') throw failed('invalidParams', 'expected subscription name as first argument')
@@ -89,14 +89,14 @@ export function subscribed(method: string, params: unknown): Subscribed | Traced
     const [, start, end] = readParams(
       params,
       NAME,
-      required(numberPlace),
-      required(numberPlace),
+      required(numberSelector),
+      required(numberSelector),
       optional(traceConfig, {}),
     )
     return { kind: 'traceChain', start, end, config: params[3] }
   }
   if (namespace !== 'eth' || !Object.hasOwn(KINDS, name)) throw noSubscription(name, namespace)
-  return KINDS[name as Subscribed['kind']](params)
+  return KINDS[name as SubscriptionRequest['kind']](params)
 }
 
 function noSubscription(name: string, namespace: string): RpcFailure {
@@ -109,13 +109,13 @@ function noSubscription(name: string, namespace: string): RpcFailure {
  *
  * @throws RpcFailure
  */
-export function unsubscribed(params: unknown): string {
+export function decodeUnsubscribe(params: unknown): string {
   return readParams(params, subscriptionId)[0]
 }
 /** Decodes the id of a subscription or filter. */
 export const subscriptionId: Param<string> = required((value, index) => {
   if (typeof value === 'string') return value
-  throw cannot(goKind(value), { index, type: 'rpc.ID' })
+  throw cannotUnmarshal(goKind(value), { index, type: 'rpc.ID' })
 })
 
 /**
@@ -124,7 +124,7 @@ export const subscriptionId: Param<string> = required((value, index) => {
  *
  * @throws RpcFailure if the filter has too many alternatives or an unsupported range
  */
-export function deliveredLogs(filter: LogFilter): DeliveredLogs {
+export function newLogsCriteria(filter: LogFilter): NewLogsCriteria {
   checkAlternatives(filter)
   const { where, addresses, topics } = filter
   const bounds = where.kind === 'block' ? {} : boundsOf(where.from ?? LATEST, where.to ?? LATEST)
@@ -137,7 +137,7 @@ export function deliveredLogs(filter: LogFilter): DeliveredLogs {
   }
 }
 
-function boundsOf(from: NumberPlace, to: NumberPlace): { fromBlock?: number; toBlock?: number } {
+function boundsOf(from: NumberSelector, to: NumberSelector): { fromBlock?: number; toBlock?: number } {
   if (isTag(from, 'pending') || isTag(to, 'pending'))
     throw failed('invalidParams', 'pending logs are not supported')
   const fromBlock = from.kind === 'number' ? from.number : isTag(from, 'earliest') ? 0 : undefined
@@ -149,19 +149,19 @@ function boundsOf(from: NumberPlace, to: NumberPlace): { fromBlock?: number; toB
   return { fromBlock, toBlock: to.number }
 }
 
-function isTag(place: NumberPlace, tag: string): boolean {
-  return place.kind === 'tag' && place.tag === tag
+function isTag(selector: NumberSelector, tag: string): boolean {
+  return selector.kind === 'tag' && selector.tag === tag
 }
 
 const RECEIPTS = fieldNames('transactionHashes')
 
 function transactionHashes(value: unknown, index: number): readonly BlockHash[] {
-  return reading((remembered) => {
-    const json = objectOf(value, { index, type: 'filters.input' }, remembered)
+  return unmarshal((state) => {
+    const json = objectOf(value, { index, type: 'filters.input' }, state)
     let hashes: readonly BlockHash[] = []
     for (const [name, given] of structFields(json ?? {}, RECEIPTS)) {
       const into = { index, type: '[]common.Hash', field: `input.${name}` }
-      const list = given === null ? [] : listOf(given, into, remembered)
+      const list = given === null ? [] : listOf(given, into, state)
       hashes = (list ?? []).map((hash) => blockHash(hash, index))
     }
     return hashes

@@ -3,10 +3,10 @@
  * (eth/tracers/api.go).
  */
 import { failed } from '#rpc/errors.ts'
-import { cannot, goKind, type Into, quantity } from './geth-hex.ts'
-import { fieldNames, objectOf, reading, type Remembered, structFields } from './go-struct.ts'
+import { cannotUnmarshal, goKind, type DecodeTarget, quantity } from './geth-hex.ts'
+import { fieldNames, objectOf, unmarshal, type DecodeState, structFields } from './go-struct.ts'
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
-import { accountOverrides, headerOverrides, supported } from './overrides.ts'
+import { accountOverrides, headerOverrides, checkBlockOverrides } from './overrides.ts'
 
 /** Options of the default tracer (the struct logger), which reports every opcode. */
 export interface StepOptions {
@@ -32,7 +32,7 @@ export interface TraceCallConfig extends TraceConfig {
   readonly txIndex?: bigint
 }
 
-type Read = (value: unknown, into: Into, remembered: Remembered) => unknown
+type Read = (value: unknown, into: DecodeTarget, state: DecodeState) => unknown
 
 const STEP_FIELDS = {
   EnableMemory: ['enableMemory', kind('boolean', 'bool')],
@@ -51,13 +51,13 @@ const CALL_FIELDS = {
   ...FIELDS,
   StateOverrides: [
     'stateOverrides',
-    (value, { index }, remembered) =>
-      accountOverrides(value, { index, field: 'TraceCallConfig.StateOverrides' }, remembered),
+    (value, { index }, state) =>
+      accountOverrides(value, { index, field: 'TraceCallConfig.StateOverrides' }, state),
   ],
   BlockOverrides: [
     'blockOverrides',
-    (value, { index }, remembered) =>
-      supported(headerOverrides(value, { index, field: 'TraceCallConfig.BlockOverrides' }, remembered)),
+    (value, { index }, state) =>
+      checkBlockOverrides(headerOverrides(value, { index, field: 'TraceCallConfig.BlockOverrides' }, state)),
   ],
   TxIndex: ['txIndex', (value, into) => quantity(value, 64, { ...into, type: 'hexutil.Uint' })],
 } as const satisfies Record<string, readonly [ours: string, read: Read]>
@@ -90,15 +90,19 @@ function pathOf(name: string, struct: string): string {
     : `${struct}.${within}`
 }
 
-function read(value: unknown, into: Into, fields: Readonly<Record<string, readonly [string, Read]>>): object {
+function read(
+  value: unknown,
+  into: DecodeTarget,
+  fields: Readonly<Record<string, readonly [string, Read]>>,
+): object {
   const struct = into.type.replace('tracers.', '')
-  return reading((remembered) => {
+  return unmarshal((state) => {
     const out: Record<string, unknown> = {}
-    const json = objectOf(value, into, remembered) ?? {}
+    const json = objectOf(value, into, state) ?? {}
     for (const [name, given] of structFields(json, fieldNames(...Object.keys(fields)))) {
       const [ours, readField] = fields[name] as readonly [string, Read]
       const found =
-        given === null ? undefined : readField(given, { ...into, field: pathOf(name, struct) }, remembered)
+        given === null ? undefined : readField(given, { ...into, field: pathOf(name, struct) }, state)
       if (found === undefined) delete out[ours]
       else out[ours] = found
     }
@@ -107,10 +111,10 @@ function read(value: unknown, into: Into, fields: Readonly<Record<string, readon
 }
 
 function kind(js: 'boolean' | 'number' | 'string', go: string): Read {
-  return (value, into, remembered) => {
+  return (value, into, state) => {
     if (typeof value === js && (js !== 'number' || Number.isSafeInteger(value))) return value
     const what = typeof value === 'number' && js === 'number' ? `number ${value}` : goKind(value)
-    remembered.error ??= cannot(what, { ...into, type: go })
+    state.error ??= cannotUnmarshal(what, { ...into, type: go })
     return undefined
   }
 }

@@ -9,10 +9,10 @@ import { type Pace, unpaced } from '#lib/pace.ts'
 import { headerJson, quantityText, withdrawalJson } from './encode.ts'
 import type { EncodedResult } from '#rpc/answer.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes } from './json-bytes.ts'
-import { type TransactionPlace, transactionPlace, writeTransaction } from './transaction-bytes.ts'
+import { type TransactionContext, createTransactionContext, writeTransaction } from './transaction-bytes.ts'
 
 /** A block whose transactions are still in their canonical encoding. */
-export interface RawBlockParts {
+export interface RawBlockData {
   readonly header: Header
   /** `hashes`, `transactions` and `senders` have the same length and order. */
   readonly hashes: readonly Uint8Array[]
@@ -21,7 +21,7 @@ export interface RawBlockParts {
   readonly ommers: readonly Header[]
   readonly withdrawals?: readonly Withdrawal[]
   readonly size: number
-  readonly extraOf?: TransactionPlace['extraOf']
+  readonly extraOf?: TransactionContext['extraOf']
 }
 
 /**
@@ -30,7 +30,7 @@ export interface RawBlockParts {
  * @param pace called before each full transaction; it may throw to stop the encoding
  */
 export function encodedBlock(
-  block: RawBlockParts,
+  block: RawBlockData,
   transactions: 'full' | 'hashes',
   pace: Pace = unpaced,
 ): EncodedResult {
@@ -39,13 +39,13 @@ export function encodedBlock(
 
 function writeBlock(
   out: JsonBytes,
-  block: RawBlockParts,
+  block: RawBlockData,
   { transactions, pace }: { readonly transactions: 'full' | 'hashes'; readonly pace: Pace },
 ): void {
   const { header, hashes, ommers, size, withdrawals } = block
   const head = JSON.stringify({ ...headerJson(header), size: quantityText(size) })
   out.text(`${head.slice(0, -1)},"transactions":[`)
-  if (transactions === 'full') writeAll(out, block, pace)
+  if (transactions === 'full') writeTransactions(out, block, pace)
   else out.text(hashes.map((hash) => `"${toHex(hash)}"`).join())
   const tail = {
     uncles: ommers.map(({ hash }) => hash),
@@ -54,12 +54,12 @@ function writeBlock(
   out.text(`],${JSON.stringify(tail).slice(1)}`)
 }
 
-function writeAll(
+function writeTransactions(
   out: JsonBytes,
-  { header, hashes, transactions, senders, extraOf }: RawBlockParts,
+  { header, hashes, transactions, senders, extraOf }: RawBlockData,
   pace: Pace,
 ): void {
-  const place = transactionPlace(header, extraOf)
+  const context = createTransactionContext(header, extraOf)
   for (let index = 0; index < transactions.length; index++) {
     pace()
     if (index > 0) out.put(JSON_TEXT.comma)
@@ -68,6 +68,6 @@ function writeAll(
       Uint8Array,
       Uint8Array,
     ]
-    writeTransaction(out, place, { raw, hash, sender, index })
+    writeTransaction(out, context, { raw, hash, sender, index })
   }
 }

@@ -36,7 +36,7 @@ export function quantityOfBytes(bytes: Uint8Array, from = 0, to = bytes.length):
 }
 
 /** The block that contains a transaction or log. */
-export interface Place {
+export interface BlockInfo {
   readonly blockHash: BlockHash
   readonly blockNumber: number
   /** Seconds. */
@@ -44,11 +44,11 @@ export interface Place {
 }
 
 /** Extracts the hash, number and timestamp that transactions and logs report for their block. */
-export function placeOf(header: Header): Place {
+export function blockInfoOf(header: Header): BlockInfo {
   return { blockHash: header.hash, blockNumber: header.number, timestamp: header.timestamp }
 }
 
-export interface BlockParts {
+export interface BlockData {
   readonly header: Header
   readonly transactions: readonly Transaction[]
   readonly senders: readonly Uint8Array[]
@@ -58,7 +58,7 @@ export interface BlockParts {
 }
 
 /** Encodes a block as the result of `eth_getBlockBy*`, with full transactions or their hashes. */
-export function blockJson(block: BlockParts, transactions: 'full' | 'hashes'): Json {
+export function blockJson(block: BlockData, transactions: 'full' | 'hashes'): Json {
   const { header } = block
   // Not a spread, which costs several times as much where fields follow it.
   const json = Object.assign(headerJson(header), {
@@ -208,7 +208,7 @@ export function typedFields(t: Transaction): { [key: string]: Json } {
   return out
 }
 
-export interface ReceiptParts {
+export interface ReceiptData {
   readonly header: Header
   readonly transaction: Transaction
   readonly sender: Uint8Array
@@ -230,9 +230,9 @@ export function receiptJson({
   index,
   receipt,
   blobGasPrice,
-}: ReceiptParts): Json {
+}: ReceiptData): Json {
   const transactionHash = toHex(transaction.hash)
-  const place = placeOf(header)
+  const block = blockInfoOf(header)
   const names = systemTypeOf(receipt.type)?.receiptExtra ?? []
   return {
     blockHash: header.hash,
@@ -245,7 +245,7 @@ export function receiptJson({
     cumulativeGasUsed: quantityText(receipt.cumulativeGasUsed),
     contractAddress: receipt.contractAddress === undefined ? null : toHex(receipt.contractAddress),
     logs: receipt.logs.map((log, i) =>
-      logJson(log, place, transactionHash, index, receipt.firstLogIndex + i),
+      logJson(log, block, transactionHash, index, receipt.firstLogIndex + i),
     ),
     logsBloom: toHex(logsBloom(receipt.logs)),
     type: quantityText(receipt.type),
@@ -266,7 +266,7 @@ export function receiptJson({
 /** Encodes a log with `removed: false`. `logIndex` is its index in the block. */
 export function logJson(
   log: Log,
-  place: Place,
+  block: BlockInfo,
   transactionHash: Hex,
   transactionIndex: number,
   logIndex: number,
@@ -275,11 +275,11 @@ export function logJson(
     address: toHex(log.address),
     topics: log.topics.map((topic) => toHex(topic)),
     data: toHex(log.data),
-    blockNumber: quantityText(place.blockNumber),
+    blockNumber: quantityText(block.blockNumber),
     transactionHash,
     transactionIndex: quantityText(transactionIndex),
-    blockHash: place.blockHash,
-    blockTimestamp: quantityText(place.timestamp),
+    blockHash: block.blockHash,
+    blockTimestamp: quantityText(block.timestamp),
     logIndex: quantityText(logIndex),
     removed: false,
   }

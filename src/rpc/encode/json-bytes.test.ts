@@ -23,7 +23,7 @@ test('encodedJson reuses a freed buffer, but never that of a detached result', (
   first.free?.()
   const second = filled(2)
   assert.equal(second.bytes.buffer, first.bytes.buffer)
-  const own = second.own()
+  const own = second.detach()
   const third = filled(3)
   assert.equal(third.bytes.buffer, second.bytes.buffer)
   assert.deepEqual([own.bytes, own.free], [new Uint8Array(LONG).fill(2), undefined])

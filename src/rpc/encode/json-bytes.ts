@@ -9,10 +9,10 @@ import { EncodedResult } from '#rpc/answer.ts'
 
 const FIRST_BYTES = 4_096
 /** Arrays up to this size are reused, because allocating a large array costs more than filling it. */
-const SPARE_BYTES_MAX = 1024 * 1024
-const SPARES_MAX = 8
+const POOLED_BYTES_MAX = 1024 * 1024
+const POOL_SIZE_MAX = 8
 /** Shorter results are copied, rather than borrowing a pooled buffer. */
-const LENT_BYTES_MIN = 16 * 1024
+const BORROWED_BYTES_MIN = 16 * 1024
 /** Up to this length, a loop is faster than `set`. */
 const LOOPED_BYTES_MAX = 32
 /** Whole words are written, even past the end of their content. The next write overwrites the excess. */
@@ -70,18 +70,18 @@ export const JSON_TEXT = {
   address: literal('{"address":'),
 }
 
-const spares: JsonBytes[] = []
+const pool: JsonBytes[] = []
 /** The length of the last returned result. A new array starts with this size. */
-let usualBytes = FIRST_BYTES
+let initialBytes = FIRST_BYTES
 
 /** Runs `write` on a pooled buffer and returns a copy of its output. */
 export function jsonBytes(write: (out: JsonBytes) => void): Uint8Array {
-  const out = spares.pop() ?? new JsonBytes(usualBytes) // a nested call gets another array
+  const out = pool.pop() ?? new JsonBytes(initialBytes) // a nested call gets another array
   try {
     write(out)
     return out.copy()
   } finally {
-    putBack(out)
+    returnToPool(out)
   }
 }
 
@@ -100,34 +100,34 @@ export function ownJsonBytes(write: (out: JsonBytes) => void): Uint8Array {
  * which the caller returns with `free`.
  */
 export function encodedJson(write: (out: JsonBytes) => void): EncodedResult {
-  const out = spares.pop() ?? new JsonBytes(usualBytes)
-  let isLent = false
+  const out = pool.pop() ?? new JsonBytes(initialBytes)
+  let isBorrowed = false
   try {
     write(out)
     // Copy a short result. Otherwise a slow reader could pin a large buffer with a short response.
-    isLent = out.length >= Math.max(LENT_BYTES_MIN, out.room / 2)
-    return isLent ? lent(out) : new EncodedResult(out.copy())
+    isBorrowed = out.length >= Math.max(BORROWED_BYTES_MIN, out.capacity / 2)
+    return isBorrowed ? borrowedResult(out) : new EncodedResult(out.copy())
   } finally {
-    if (!isLent) putBack(out)
+    if (!isBorrowed) returnToPool(out)
   }
 }
 
-function lent(out: JsonBytes): EncodedResult {
-  let isBack = false
+function borrowedResult(out: JsonBytes): EncodedResult {
+  let isFreed = false
   return new EncodedResult(out.view(), () => {
     // Two responses in one buffer would leak one user's data to another.
-    assert(!isBack, 'pooled buffer must be freed only once')
-    isBack = true
+    assert(!isFreed, 'pooled buffer must be freed only once')
+    isFreed = true
     out.erase()
-    putBack(out)
+    returnToPool(out)
   })
 }
 
-function putBack(out: JsonBytes): void {
-  if (out.room > SPARE_BYTES_MAX) return
-  usualBytes = Math.max(FIRST_BYTES, out.length)
-  out.restart()
-  if (spares.length < SPARES_MAX) spares.push(out)
+function returnToPool(out: JsonBytes): void {
+  if (out.capacity > POOLED_BYTES_MAX) return
+  initialBytes = Math.max(FIRST_BYTES, out.length)
+  out.reset()
+  if (pool.length < POOL_SIZE_MAX) pool.push(out)
 }
 
 /** Writes JSON text into a growable byte buffer. Methods chain and do not validate the JSON. */
@@ -258,12 +258,12 @@ export class JsonBytes {
   }
 
   /** Discards the written bytes and keeps the buffer. */
-  restart(): void {
+  reset(): void {
     this.#length = 0
   }
 
   /** The capacity in bytes. */
-  get room(): number {
+  get capacity(): number {
     return this.#bytes.length
   }
 
@@ -271,11 +271,11 @@ export class JsonBytes {
   #grow(count: number): number {
     const at = this.#length
     this.#length += count
-    if (this.#length + SLACK_BYTES > this.#bytes.length) this.#widen(at)
+    if (this.#length + SLACK_BYTES > this.#bytes.length) this.#reallocate(at)
     return at
   }
 
-  #widen(kept: number): void {
+  #reallocate(kept: number): void {
     // Add headroom after a long value, or the short members that follow it would double the array.
     const wider = new Uint8Array(Math.max(this.#length + FIRST_BYTES, 2 * this.#bytes.length))
     wider.set(this.#bytes.subarray(0, kept))

@@ -2,11 +2,11 @@
  * Fast path that encodes receipts and logs directly as JSON bytes. It must produce the same fields in the
  * same order as the reference encoders, `receiptJson` and `logJson` in encode.ts.
  */
-import { BLOOM_BYTES, logsBloom, rememberingHash } from '#chain/transaction/bloom.ts'
+import { BLOOM_BYTES, logsBloom, cachingKeccak } from '#chain/transaction/bloom.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
-import { fieldsJson, receiptJson, type ReceiptParts } from './encode.ts'
+import { fieldsJson, receiptJson, type ReceiptData } from './encode.ts'
 import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
 import { blobCount, writePriceOf, writeRecipientOf } from './transaction-bytes.ts'
 import type { RpcFields } from '#chain/transaction/system-type.ts'
@@ -37,13 +37,13 @@ const NOT_REMOVED = literal(',"removed":false}')
 const REMOVED = literal(',"removed":true}')
 
 /** JSON text that all logs of a block share. */
-export interface LogPlace {
+export interface LogContext {
   readonly block: Literal
   readonly time: Literal
 }
 
 /** JSON text and values that all receipts of a block share. */
-export interface ReceiptPlace extends LogPlace {
+export interface ReceiptContext extends LogContext {
   readonly receipt: Literal
   readonly baseFee: bigint
   readonly header: Header
@@ -53,11 +53,11 @@ export interface ReceiptPlace extends LogPlace {
 }
 
 /** Precomputes the JSON fragments that all logs of a block share. */
-export function logPlace({
+export function createLogContext({
   hash,
   number,
   timestamp,
-}: Pick<Header, 'hash' | 'number' | 'timestamp'>): LogPlace {
+}: Pick<Header, 'hash' | 'number' | 'timestamp'>): LogContext {
   const [block, time] = [number, timestamp].map((n) => `"0x${n.toString(16)}"`)
   return {
     block: literal(`,"blockNumber":${block},"transactionHash":`),
@@ -66,10 +66,10 @@ export function logPlace({
 }
 
 /** Precomputes the JSON fragments and values that all receipts of a block share. */
-export function receiptPlace(header: Header, fieldsOf?: ReceiptPlace['fieldsOf']): ReceiptPlace {
-  const hash = rememberingHash()
+export function createReceiptContext(header: Header, fieldsOf?: ReceiptContext['fieldsOf']): ReceiptContext {
+  const hash = cachingKeccak()
   return {
-    ...logPlace(header),
+    ...createLogContext(header),
     receipt: literal(
       `{"blockHash":"${header.hash}","blockNumber":"0x${header.number.toString(16)}","transactionHash":`,
     ),
@@ -82,21 +82,26 @@ export function receiptPlace(header: Header, fieldsOf?: ReceiptPlace['fieldsOf']
 const NO_BLOOM = new Uint8Array(BLOOM_BYTES)
 
 /** The position of a log in its block. */
-interface LogAt {
+interface LogPosition {
   readonly transactionHash: Uint8Array
   readonly transactionIndex: number
   readonly logIndex: number
   readonly isRemoved?: boolean
 }
 
-export function writeLog(out: JsonBytes, place: LogPlace, { address, topics, data }: Log, at: LogAt): void {
+export function writeLog(
+  out: JsonBytes,
+  context: LogContext,
+  { address, topics, data }: Log,
+  at: LogPosition,
+): void {
   out.put(JSON_TEXT.address).hex(address).put(N.topics).put(JSON_TEXT.openList)
   for (let i = 0; i < topics.length; i++) {
     if (i > 0) out.put(JSON_TEXT.comma)
     out.hex(topics[i] as Uint8Array)
   }
   out.put(JSON_TEXT.closeList).put(N.data).hex(data)
-  writeLogEnd(out, place, at)
+  writeLogEnd(out, context, at)
 }
 
 /** A log inside a stored row, with the byte offsets of its fields. */
@@ -111,7 +116,7 @@ export interface RawLog {
 }
 
 /** Writes a log as JSON directly from the bytes of its stored row. */
-export function writeRawLog(out: JsonBytes, place: LogPlace, log: RawLog, at: LogAt): void {
+export function writeRawLog(out: JsonBytes, context: LogContext, log: RawLog, at: LogPosition): void {
   const { bytes, addressAt, dataAt } = log
   out
     .put(JSON_TEXT.address)
@@ -123,22 +128,22 @@ export function writeRawLog(out: JsonBytes, place: LogPlace, log: RawLog, at: Lo
     out.hex(bytes, topic, topic + TOPIC_BYTES)
   }
   out.put(JSON_TEXT.closeList).put(N.data).hex(bytes, dataAt, log.dataTo)
-  writeLogEnd(out, place, at)
+  writeLogEnd(out, context, at)
 }
 
 function writeLogEnd(
   out: JsonBytes,
-  place: LogPlace,
-  { transactionHash, transactionIndex, logIndex, isRemoved }: LogAt,
+  context: LogContext,
+  { transactionHash, transactionIndex, logIndex, isRemoved }: LogPosition,
 ): void {
-  out.put(place.block).hex(transactionHash).put(N.transactionIndex).integer(transactionIndex)
+  out.put(context.block).hex(transactionHash).put(N.transactionIndex).integer(transactionIndex)
   out
-    .put(place.time)
+    .put(context.time)
     .integer(logIndex)
     .put(isRemoved === true ? REMOVED : NOT_REMOVED)
 }
 
-export type ReceiptSource = Omit<ReceiptParts, 'header' | 'transaction'> & {
+export type ReceiptSource = Omit<ReceiptData, 'header' | 'transaction'> & {
   /** The transaction's canonical bytes, and their hash. */
   readonly raw: Uint8Array
   readonly hash: Uint8Array
@@ -147,23 +152,23 @@ export type ReceiptSource = Omit<ReceiptParts, 'header' | 'transaction'> & {
 /**
  * Writes a receipt and its logs as JSON. Receipts of system transactions go through the reference encoder.
  */
-export function writeReceipt(out: JsonBytes, place: ReceiptPlace, source: ReceiptSource): void {
+export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: ReceiptSource): void {
   const { raw, hash, sender, index, receipt, blobGasPrice } = source
   if (systemTypeOf(receipt.type)) {
-    const parts = { ...source, header: place.header, transaction: decodeTransaction(raw) }
+    const parts = { ...source, header: context.header, transaction: decodeTransaction(raw) }
     return void out.text(JSON.stringify(receiptJson(parts)))
   }
-  out.put(place.receipt).hex(hash).put(N.transactionIndex).integer(index)
+  out.put(context.receipt).hex(hash).put(N.transactionIndex).integer(index)
   out.put(N.from).hex(sender).put(N.to)
   writeRecipientOf(out, raw)
   out.put(N.gasUsed).integer(receipt.gasUsed).put(N.cumulativeGasUsed).integer(receipt.cumulativeGasUsed)
   out.put(N.contractAddress)
   if (receipt.contractAddress === undefined) out.put(JSON_TEXT.null)
   else out.hex(receipt.contractAddress)
-  writeLogs(out, place, source)
-  out.put(N.logsBloom).hex(place.bloom(receipt.logs)).put(N.type).integer(receipt.type)
+  writeLogs(out, context, source)
+  out.put(N.logsBloom).hex(context.bloom(receipt.logs)).put(N.type).integer(receipt.type)
   out.put(N.effectiveGasPrice)
-  writePriceOf(out, raw, place.baseFee)
+  writePriceOf(out, raw, context.baseFee)
   if ('status' in receipt.outcome) out.put(N.status).integer(receipt.outcome.status)
   else out.put(N.root).hex(receipt.outcome.stateRoot)
   const blobs = blobCount(raw)
@@ -171,18 +176,18 @@ export function writeReceipt(out: JsonBytes, place: ReceiptPlace, source: Receip
     out.put(N.blobGasUsed).integer(BigInt(blobs) * GAS_PER_BLOB)
     out.put(N.blobGasPrice).integer(blobGasPrice)
   }
-  const own = place.fieldsOf?.(raw)
+  const own = context.fieldsOf?.(raw)
   if (own !== undefined) out.put(JSON_TEXT.comma).text(JSON.stringify(fieldsJson(own)).slice(1, -1))
   out.put(JSON_TEXT.close)
 }
 
-function writeLogs(out: JsonBytes, place: LogPlace, { hash, index, receipt }: ReceiptSource): void {
+function writeLogs(out: JsonBytes, context: LogContext, { hash, index, receipt }: ReceiptSource): void {
   const { logs, firstLogIndex } = receipt
   out.put(N.logs).put(JSON_TEXT.openList)
   for (let i = 0; i < logs.length; i++) {
     if (i > 0) out.put(JSON_TEXT.comma)
     const at = { transactionHash: hash, transactionIndex: index, logIndex: firstLogIndex + i }
-    writeLog(out, place, logs[i] as Log, at)
+    writeLog(out, context, logs[i] as Log, at)
   }
   out.put(JSON_TEXT.closeList)
 }

@@ -2,7 +2,7 @@
  * Decodes the reason in revert data (Solidity's `Error(string)` and `Panic(uint256)`), with geth's messages.
  */
 import { bigintFrom, toHex } from '#lib/bytes.ts'
-import { goText } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/go-text.ts'
 
 const ERROR = '0x08c379a0'
 const PANIC = '0x4e487b71'
@@ -46,5 +46,5 @@ export function revertReason(output: Uint8Array): string | undefined {
   const length = bigintFrom(body.subarray(Number(at), Number(at) + 32))
   const from = Number(at) + 32
   if (BigInt(from) + length > BigInt(body.length)) return undefined
-  return goText(body.subarray(from, from + Number(length)))
+  return decodeUtf8Lossy(body.subarray(from, from + Number(length)))
 }

@@ -11,7 +11,7 @@ const FIELDS_MAX = 14
 /**
  * Records the start and end offset of each field's payload in one RLP list. The next scan overwrites them.
  */
-export class RlpPlaces {
+export class RlpScanner {
   readonly from = new Uint32Array(FIELDS_MAX)
   readonly to = new Uint32Array(FIELDS_MAX)
   bytes: Uint8Array = new Uint8Array()

@@ -4,10 +4,10 @@ import { blockSize } from '#chain/block/block-rlp.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { toHex } from '#lib/bytes.ts'
 import { CODE } from '#rpc/errors.ts'
-import { blockJson, type Json, logJson, placeOf, quantityText } from './encode.ts'
+import { blockJson, type Json, logJson, blockInfoOf, quantityText } from './encode.ts'
 import { revertMessage } from './revert.ts'
 
-export interface SimulatedCallParts {
+export interface SimulatedCallData {
   readonly outcome: { readonly gasUsed: bigint; readonly gasSpent: bigint } & (
     | { readonly kind: 'returned'; readonly output: Uint8Array }
     | { readonly kind: 'reverted'; readonly output: Uint8Array }
@@ -22,18 +22,18 @@ export interface IndexedLog extends Log {
   readonly index: number
 }
 
-export interface SimulatedBlockParts {
+export interface SimulatedBlockData {
   readonly block: Block
   /** One for each transaction. */
-  readonly calls: readonly SimulatedCallParts[]
+  readonly calls: readonly SimulatedCallData[]
 }
 
 /** Encodes a simulated block: the usual block object, plus the result of each call in `calls`. */
 export function simulatedBlockJson(
-  { block, calls }: SimulatedBlockParts,
+  { block, calls }: SimulatedBlockData,
   transactions: 'full' | 'hashes',
 ): Json {
-  const place = placeOf(block.header)
+  const blockInfo = blockInfoOf(block.header)
   return Object.assign(
     blockJson({ size: blockSize(block), ...block }, transactions) as { [key: string]: Json },
     {
@@ -41,14 +41,14 @@ export function simulatedBlockJson(
         const hash = toHex(block.transactions[i]?.hash as Uint8Array)
         return callJson(
           call,
-          call.logs.map((log) => logJson(log, place, hash, i, log.index)),
+          call.logs.map((log) => logJson(log, blockInfo, hash, i, log.index)),
         )
       }),
     },
   )
 }
 
-function callJson({ outcome, isGasCapped }: SimulatedCallParts, logs: readonly Json[]): Json {
+function callJson({ outcome, isGasCapped }: SimulatedCallData, logs: readonly Json[]): Json {
   const { kind, gasUsed, gasSpent } = outcome
   return {
     returnData: kind === 'returned' ? toHex(outcome.output) : '0x',
@@ -61,7 +61,7 @@ function callJson({ outcome, isGasCapped }: SimulatedCallParts, logs: readonly J
   }
 }
 
-function errorOf(outcome: SimulatedCallParts['outcome'], isGasCapped: boolean): { readonly error?: Json } {
+function errorOf(outcome: SimulatedCallData['outcome'], isGasCapped: boolean): { readonly error?: Json } {
   switch (outcome.kind) {
     case 'returned':
       return {}

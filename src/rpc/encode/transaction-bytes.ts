@@ -7,14 +7,14 @@ import type { Header } from '#chain/header/header.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintFrom } from '#lib/bytes.ts'
 import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
-import { RlpPlaces } from './rlp-places.ts'
+import { RlpScanner } from './rlp-places.ts'
 import { systemFields, transactionJson } from './encode.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 
 /** Values that all transactions of a block share. */
-export interface TransactionPlace {
+export interface TransactionContext {
   readonly start: Literal
   readonly baseFee: bigint
   readonly header: Header
@@ -23,7 +23,10 @@ export interface TransactionPlace {
 }
 
 /** Precomputes the JSON fragment and values that all transactions of a block share. */
-export function transactionPlace(header: Header, extraOf?: TransactionPlace['extraOf']): TransactionPlace {
+export function createTransactionContext(
+  header: Header,
+  extraOf?: TransactionContext['extraOf'],
+): TransactionContext {
   const [number, time] = [header.number, header.timestamp].map((n) => `"0x${n.toString(16)}"`)
   return {
     start: literal(`{"blockHash":"${header.hash}","blockNumber":${number},"blockTimestamp":${time},"from":`),
@@ -101,19 +104,20 @@ export interface StoredTransaction {
   readonly index: number
 }
 
-const fields = new RlpPlaces()
+const fields = new RlpScanner()
 
 /** Writes a stored transaction as JSON, with the same output as `transactionJson` in encode.ts. */
 export function writeTransaction(
   out: JsonBytes,
-  place: TransactionPlace,
+  context: TransactionContext,
   { raw, hash, sender, index }: StoredTransaction,
 ): void {
-  if (systemTypeOf(raw[0] as number)) return writeSystemTransaction(out, place, { raw, hash, sender, index })
+  if (systemTypeOf(raw[0] as number))
+    return writeSystemTransaction(out, context, { raw, hash, sender, index })
   const { type, layout } = scanTransaction(raw)
-  out.put(place.start).hex(sender).put(N.gas)
+  out.put(context.start).hex(sender).put(N.gas)
   writeField(out, raw, layout.gas).put(N.gasPrice)
-  writePrice(out, raw, layout, place.baseFee)
+  writePrice(out, raw, layout, context.baseFee)
   out
     .put(N.hash)
     .hex(hash)
@@ -146,7 +150,7 @@ export function writeTransaction(
 /** Uses the reference encoder, because a block has few system transactions. */
 function writeSystemTransaction(
   out: JsonBytes,
-  { header, extraOf }: TransactionPlace,
+  { header, extraOf }: TransactionContext,
   { raw, sender, index }: StoredTransaction,
 ): void {
   const transaction = decodeTransaction(raw)

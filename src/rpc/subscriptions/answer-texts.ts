@@ -3,21 +3,24 @@
  * within a shared memory quota.
  */
 import type { Burst } from '#chain/block/head-context.ts'
-import { joinParts, type Parts, utf8 } from '#lib/bytes.ts'
+import { joinParts, type Deps, utf8 } from '#lib/bytes.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ClientKey, Room } from '#lib/fairness/room.ts'
+import type { CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
 import type { ResponseText } from '#rpc/answer.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { subscriptionLimits } from './limits.ts'
 
-const ANSWER_BYTES_MAX = subscriptionLimits.webSocketResponseBytesMax.value
+const RESPONSE_BYTES_MAX = subscriptionLimits.webSocketResponseBytesMax.value
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-const CROWDED: RpcError = { code: CODE.limit, message: 'too many large responses in flight, try again' }
-const BROKEN: RpcError = { code: CODE.limit, message: 'response was interrupted, try again' }
+const QUOTA_EXCEEDED: RpcError = {
+  code: CODE.limit,
+  message: 'too many large responses in flight, try again',
+}
+const INTERRUPTED: RpcError = { code: CODE.limit, message: 'response was interrupted, try again' }
 
 /** Response objects in call order, without notifications, or one error that applies to every call. */
-export type SocketAnswer =
+export type SocketResponse =
   | {
       readonly jsons: readonly ResponseText[]
       readonly free?: (() => void) | undefined
@@ -27,19 +30,19 @@ export type SocketAnswer =
   | { readonly error: RpcError }
 
 /** Handles a JSON-RPC body in the same way as over HTTP. */
-export type AnswerBody = (
+export type BodyHandler = (
   body: Uint8Array,
-  asker: { readonly signal: AbortSignal; readonly client?: ClientKey; readonly burst?: Burst },
-) => Promise<SocketAnswer> | SocketAnswer
+  caller: { readonly signal: AbortSignal; readonly client?: CallerKey; readonly burst?: Burst },
+) => Promise<SocketResponse> | SocketResponse
 
 /**
  * The caller that a response is buffered for, and the memory quota that all WebSockets share for long
  * responses.
  */
-export interface Collector {
+export interface BufferContext {
   readonly signal: AbortSignal
-  readonly client: ClientKey
-  readonly room: Room
+  readonly client: CallerKey
+  readonly quota: FairShareQuota
 }
 
 /**
@@ -47,22 +50,22 @@ export interface Collector {
  * and `sent` is omitted.
  */
 export async function textsOf(
-  answer: SocketAnswer,
+  response: SocketResponse,
   calls: readonly Call[],
-  collector: Collector,
-): Promise<{ readonly texts: Parts[]; readonly sent?: (() => void) | undefined }> {
-  if ('error' in answer) return { texts: errorTexts(calls, answer.error) }
-  const wholeText = async (json: ResponseText): Promise<Parts> => {
+  context: BufferContext,
+): Promise<{ readonly texts: Deps[]; readonly sent?: (() => void) | undefined }> {
+  if ('error' in response) return { texts: errorTexts(calls, response.error) }
+  const bufferText = async (json: ResponseText): Promise<Deps> => {
     if (typeof json === 'string') return [json]
-    if ('next' in json) return collect(json, collector)
-    return answer.free === undefined ? json : [joinParts(json)]
+    if ('next' in json) return collect(json, context)
+    return response.free === undefined ? json : [joinParts(json)]
   }
   try {
-    return { texts: await Promise.all(answer.jsons.map(wholeText)), sent: answer.sent }
-  } catch (thrown) {
-    return { texts: errorTexts(calls, thrown instanceof RpcFailure ? thrown.error : BROKEN) }
+    return { texts: await Promise.all(response.jsons.map(bufferText)), sent: response.sent }
+  } catch (error) {
+    return { texts: errorTexts(calls, error instanceof RpcFailure ? error.error : INTERRUPTED) }
   } finally {
-    answer.free?.()
+    response.free?.()
   }
 }
 
@@ -71,24 +74,24 @@ export async function textsOf(
  *
  * @throws RpcFailure, and whatever the stream throws
  */
-async function collect(stream: ByteStream, { signal, client, room }: Collector): Promise<Parts> {
+async function collect(stream: ByteStream, { signal, client, quota }: BufferContext): Promise<Deps> {
   const pieces: Uint8Array[] = []
   let bytes = 0
   try {
     for (let parts = await stream.next(); parts !== undefined; parts = await stream.next()) {
       const piece = joinParts(parts)
-      const isTooLarge = bytes + piece.length > ANSWER_BYTES_MAX
-      if (isTooLarge || signal.aborted || !room.admits(client, piece.length)) {
+      const isTooLarge = bytes + piece.length > RESPONSE_BYTES_MAX
+      if (isTooLarge || signal.aborted || !quota.admits(client, piece.length)) {
         stream.cancel()
-        throw new RpcFailure(isTooLarge ? TOO_LARGE : CROWDED)
+        throw new RpcFailure(isTooLarge ? TOO_LARGE : QUOTA_EXCEEDED)
       }
-      room.enter(client, piece.length)
+      quota.acquire(client, piece.length)
       bytes += piece.length
       pieces.push(piece)
     }
     return [joinParts(pieces)]
   } finally {
-    room.leave(client, bytes)
+    quota.release(client, bytes)
   }
 }
 
@@ -96,12 +99,12 @@ async function collect(stream: ByteStream, { signal, client, room }: Collector):
  * Formats `error` as the response to each call of a message that was not admitted. An invalid item keeps its
  * own error.
  */
-export function refusalTexts(items: readonly BodyItem[], error: RpcError): Parts[] {
+export function rejectionTexts(items: readonly BodyItem[], error: RpcError): Deps[] {
   return items.flatMap((item) => (item.kind === 'refused' ? [[item.json]] : errorTexts([item.call], error)))
 }
 
 /** Formats the same error for each call that is not a notification. */
-function errorTexts(calls: readonly Call[], error: RpcError): Parts[] {
+function errorTexts(calls: readonly Call[], error: RpcError): Deps[] {
   return calls.filter(({ notification }) => !notification).map(({ idText }) => [errorText(idText, error)])
 }
 
@@ -123,7 +126,7 @@ export function bodyOf(calls: readonly Call[], batch: boolean): Uint8Array {
  * Joins response objects into one WebSocket message, as an array if `batch` is set. The result is empty if
  * there are none.
  */
-export function asMessage(texts: readonly Parts[], batch: boolean): Parts {
+export function asMessage(texts: readonly Deps[], batch: boolean): Deps {
   if (!batch || texts.length === 0) return texts.flat()
   return [...texts.flatMap((text, i) => [i === 0 ? '[' : ',', ...text]), ']']
 }

@@ -39,7 +39,7 @@ function rig(...heads: readonly string[]) {
   const events = createChainEvents(
     {
       ...{ clock, log: silent, metrics: createEventMetrics(createMeterRegistry()) },
-      async ask(body) {
+      async request(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
         if (cluster.isAway) return undefined
         asked.push(`${method} ${params[0]}`)
@@ -53,26 +53,26 @@ function rig(...heads: readonly string[]) {
     },
     scope,
   )
-  const told = new Map<string, string[]>()
+  const received = new Map<string, string[]>()
   const close = events.close
   return {
     close,
     ...{ clock, scope, cluster, asked },
-    told: (id: string) => told.get(id),
+    received: (id: string) => received.get(id),
     open(id: string, then = (_event: string): void => {}) {
       const mine: string[] = []
-      told.set(id, mine)
-      const tell = (result: Uint8Array): void => {
+      received.set(id, mine)
+      const notify = (result: Uint8Array): void => {
         const event = JSON.parse(fromUtf8(result)).hash
         mine.push(event)
         then(event)
       }
-      events.open(id, { kind: 'headers' }, { tell, lost: (why) => void mine.push(why) })
+      events.open(id, { kind: 'headers' }, { notify, onLost: (why) => void mine.push(why) })
     },
     learn(...positions: readonly number[]) {
       for (const position of positions) {
         const [from, to] = [chains[position - 2], chains[position - 1]] as [BlockRef[], BlockRef[]]
-        events.learn({ position, change: changeOf(from, to) })
+        events.addMove({ position, change: changeOf(from, to) })
       }
     },
     serve(position: number) {
@@ -83,7 +83,7 @@ function rig(...heads: readonly string[]) {
 }
 
 test('ChainEvents delivers skipped heads in order if they are on the new branch', async () => {
-  const { learn, serve, open, told, clock, scope } = rig(
+  const { learn, serve, open, received, clock, scope } = rig(
     '0 1',
     '0 1 2 3',
     '0 1 2 3b',
@@ -95,12 +95,12 @@ test('ChainEvents delivers skipped heads in order if they are on the new branch'
   learn(2, 3, 4, 5)
   serve(5)
   await clock.advance(1)
-  assert.deepEqual(told('a'), ['3b', '5b', '6b'])
+  assert.deepEqual(received('a'), ['3b', '5b', '6b'])
   await scope.close()
 })
 
 test('ChainEvents does not repeat a block that was reorged out and returned below a new head', async () => {
-  const { learn, serve, open, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2b', '0 1 2 3', '0 1 2 3 4')
+  const { learn, serve, open, received, clock, scope } = rig('0 1', '0 1 2', '0 1 2b', '0 1 2 3', '0 1 2 3 4')
   serve(1)
   open('a')
   for (const position of [2, 3, 4, 5]) {
@@ -108,49 +108,49 @@ test('ChainEvents does not repeat a block that was reorged out and returned belo
     serve(position)
   }
   await clock.advance(1)
-  assert.deepEqual(told('a'), ['2', '2b', '3', '4'])
+  assert.deepEqual(received('a'), ['2', '2b', '3', '4'])
   await scope.close()
 })
 
 test('ChainEvents reads headers when moves are missing, and defers later subscriptions and heads', async () => {
-  const { serve, learn, open, told, clock, asked, scope } = rig('0 1 2 3', '0 1 2b 3b', '0 1 2b 3b 4b')
+  const { serve, learn, open, received, clock, asked, scope } = rig('0 1 2 3', '0 1 2b 3b', '0 1 2b 3b 4b')
   serve(1)
   open('a')
   serve(2)
   open('b')
   learn(3)
   serve(3)
-  assert.deepEqual(told('a'), [])
+  assert.deepEqual(received('a'), [])
   await clock.advance(1)
   assert.deepEqual(
     asked.slice(0, 4).toSorted(),
     ['2', '2b', '3', '3b'].map((hash) => `eth_getHeaderByHash ${hash}`),
   )
-  assert.deepEqual([told('a'), told('b')], [['2b', '3b', '4b'], ['4b']])
+  assert.deepEqual([received('a'), received('b')], [['2b', '3b', '4b'], ['4b']])
   await scope.close()
 })
 
 test('ChainEvents retries a read until a member responds, and closes the consumer on timeout', async () => {
-  const { serve, learn, open, told, clock, cluster, scope } = rig('0 1', '0 1 2', '0 1 2 3')
+  const { serve, learn, open, received, clock, cluster, scope } = rig('0 1', '0 1 2', '0 1 2 3')
   serve(1)
   open('a')
   learn(2, 3)
   cluster.isAway = true
   serve(2)
   await clock.advance(BLOCK_READ_TIMEOUT_MS / 2)
-  assert.deepEqual(told('a'), [])
+  assert.deepEqual(received('a'), [])
   cluster.isAway = false
   await clock.advance(2_000)
-  assert.equal(told('a')?.length, 1)
+  assert.equal(received('a')?.length, 1)
   cluster.isAway = true
   serve(3)
   await clock.advance(2 * BLOCK_READ_TIMEOUT_MS)
-  assert.equal(told('a')?.at(-1), 'unreadable')
+  assert.equal(received('a')?.at(-1), 'unreadable')
   await scope.close()
 })
 
 test('ChainEvents keeps the order for other consumers when one closes during delivery', async () => {
-  const { serve, learn, open, close, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4')
+  const { serve, learn, open, close, received, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4')
   serve(1)
   open('a', (event) => event === '3' && close('a'))
   open('b')
@@ -160,7 +160,7 @@ test('ChainEvents keeps the order for other consumers when one closes during del
   serve(4)
   await clock.advance(1)
   assert.deepEqual(
-    [told('a'), told('b')],
+    [received('a'), received('b')],
     [
       ['2', '3'],
       ['2', '3', '4'],
@@ -170,12 +170,12 @@ test('ChainEvents keeps the order for other consumers when one closes during del
 })
 
 test('ChainEvents reports blocks as heads if no replica retains their moves', async () => {
-  const { serve, learn, open, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4 5')
+  const { serve, learn, open, received, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4 5')
   serve(1)
   open('a')
   learn(4)
   serve(4)
   await clock.advance(1)
-  assert.deepEqual(told('a'), ['2', '3', '5'])
+  assert.deepEqual(received('a'), ['2', '3', '5'])
   await scope.close()
 })

@@ -10,26 +10,26 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { type ClientKey, Room } from '#lib/fairness/room.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { ServedMove, ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import type { ServedMove, ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import {
   createSubscriptions,
-  type Interest,
-  type Loss,
+  type SubscriptionFilter,
+  type LossReason,
   type SubscriptionInput,
 } from '#rpc/subscriptions/machine/subscriptions.ts'
-import { createBroadcast, type Line } from './broadcast.ts'
+import { createBroadcast, type OwnerQueue } from './broadcast.ts'
 import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
 import { subscriptionLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
-import { type AskBody, type BlockReader, createBlockReader } from './read-block.ts'
+import { type BodyRequester, type BlockReader, createBlockReader } from './read-block.ts'
 import { replay } from './resume/replay.ts'
 import { shareReads } from './resume/shared-reads.ts'
-import { createWays } from './ways.ts'
+import { createHeadPaths } from './ways.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
 /** Blocks without an event after which a subscription receives a fresh cursor. */
@@ -38,12 +38,12 @@ export const CURSOR_AGE_BLOCKS_MAX = 64
 /** A subscription or a polled filter. */
 export interface Consumer {
   /** Receives one event as JSON. The bytes are shared among all consumers of the event. */
-  readonly tell: (result: Uint8Array, at: Cursor) => void
+  readonly notify: (result: Uint8Array, at: Cursor) => void
   /** Called when the consumer is closed because it would miss an event. Its user must be notified. */
-  readonly lost: (why: Loss) => void
+  readonly onLost: (why: LossReason) => void
   /** The connection that the consumer shares with others. */
   readonly owner?: object
-  readonly client?: ClientKey
+  readonly client?: CallerKey
   /**
    * If true, the consumer also receives `NO_EVENT` at the start and periodically, so that it always has a
    * recent cursor.
@@ -53,16 +53,16 @@ export interface Consumer {
 
 export interface ChainEvents {
   /** Records a move of the cluster's head that a replica reported. */
-  learn(move: HeadMove): void
+  addMove(move: HeadMove): void
   served(head: HeadContext): void
   /** Returns the finalized block of the served head, or undefined before the first head. */
   finalized(): BlockRef | undefined
   /**
    * Returns the move from one served head to a later one, or undefined if it can no longer be reconstructed.
    */
-  way(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
+  findMove(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined>
   /** Registers a consumer for the events of every head that is served from now on. */
-  open(id: string, interest: Interest, consumer: Consumer): void
+  open(id: string, filter: SubscriptionFilter, consumer: Consumer): void
   /**
    * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
    *
@@ -72,15 +72,15 @@ export interface ChainEvents {
    */
   resume(
     id: string,
-    interest: Interest,
+    filter: SubscriptionFilter,
     consumer: Consumer,
     cursor: Cursor,
   ): Promise<'resumed' | 'later' | 'unknown'>
   close(id: string): void
 }
 
-export interface ChainEventsParts {
-  readonly ask: AskBody
+export interface ChainEventsDeps {
+  readonly request: BodyRequester
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: EventMetrics
@@ -90,54 +90,57 @@ export interface ChainEventsParts {
  * A consumer with its queue, as passed to the broadcast, so that a notification costs only one lookup of its
  * id.
  */
-interface Entry extends Pick<Consumer, 'tell' | 'lost' | 'wantsCursors'> {
+interface Entry extends Pick<Consumer, 'notify' | 'onLost' | 'wantsCursors'> {
   readonly id: string
   /** Undefined once the consumer is closed. */
-  line: Line<Entry | undefined, Cursor> | undefined
+  queue: OwnerQueue<Entry | undefined, Cursor> | undefined
 }
 
-type Waiting =
-  | ServedPlace
+type Input =
+  | ServedPosition
   | (SubscriptionInput & { readonly kind: 'closed' })
   /** `onStart` receives the last head that precedes the consumer's events. */
-  | (SubscriptionInput & { readonly kind: 'opened'; begun?(at: ServedPlace | undefined): void })
+  | (SubscriptionInput & { readonly kind: 'opened'; onStart?(at: ServedPosition | undefined): void })
 
 /**
  * Creates the event system of a gateway or replica. It reads headers and receipts through `request`, and runs
  * until `scope` closes.
  */
-export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts, scope: Scope): ChainEvents {
-  const blocks = createBlockReader(ask, clock, scope.signal)
+export function createChainEvents(
+  { request, clock, log, metrics }: ChainEventsDeps,
+  scope: Scope,
+): ChainEvents {
+  const blocks = createBlockReader(request, clock, scope.signal)
   const missedBlocks = shareReads(blocks, clock)
-  const ways = createWays(blocks)
+  const paths = createHeadPaths(blocks)
   const consumers = new Map<string, Entry>()
-  let last: ServedPlace | undefined
-  let final: BlockRef | undefined
-  let inbox: Waiting[] = []
+  let last: ServedPosition | undefined
+  let finalizedBlock: BlockRef | undefined
+  let inbox: Input[] = []
   let isFinding = false
   let renewedAtNumber = Number.NEGATIVE_INFINITY
-  const resuming = new Room(RESUMING_MAX)
+  const resuming = new FairShareQuota(RESUMING_MAX)
 
   /** Caches the entries for a list of ids, because the logs of a block share such lists. */
   const entriesOf = new WeakMap<readonly string[], readonly (Entry | undefined)[]>()
   const broadcast = createBroadcast<Entry | undefined, Cursor>(clock, {
-    lineOf: (entry) => entry?.line,
-    tell: (entry, result, at) => entry?.tell(result, at),
-    behind(entry) {
-      const { id, lost } = entry as Entry
+    queueOf: (entry) => entry?.queue,
+    deliver: (entry, result, at) => entry?.notify(result, at),
+    onOverflow(entry) {
+      const { id, onLost } = entry as Entry
       close(id)
-      lost('behind')
+      onLost('behind')
     },
   })
-  const take = createMachine(
+  const dispatch = createMachine(
     createSubscriptions(),
     { blocks, scope },
     {
-      tell({ ids, result, event, logIndex = 0 }) {
+      notify({ ids, result, event, logIndex = 0 }) {
         metrics.notifications.add(ids.length)
         const entries = entriesOf.get(ids) ?? ids.map((id) => consumers.get(id))
         entriesOf.set(ids, entries)
-        broadcast.tell(entries, utf8(result), { ...event, logIndex })
+        broadcast.publish(entries, utf8(result), { ...event, logIndex })
       },
       lose({ ids, why }) {
         log.warn('closing subscriptions that would miss events', {
@@ -146,8 +149,8 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
         })
         for (const id of ids) {
           const consumer = consumers.get(id)
-          forget(id)
-          consumer?.lost(why)
+          remove(id)
+          consumer?.onLost(why)
         }
       },
       idle: () => renewCursors(),
@@ -161,99 +164,104 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     if (last === undefined || isFinding || inbox.length > 0) return
     if (last.head.number < renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
     renewedAtNumber = last.head.number
-    const wanting = [...consumers.values()].filter(({ wantsCursors }) => wantsCursors)
-    if (wanting.length > 0) broadcast.tell(wanting, NO_EVENT, cursorAt(last))
+    const recipients = [...consumers.values()].filter(({ wantsCursors }) => wantsCursors)
+    if (recipients.length > 0) broadcast.publish(recipients, NO_EVENT, cursorAt(last))
   }
-  const forget = (id: string): boolean => {
+  const remove = (id: string): boolean => {
     const entry = consumers.get(id)
-    if (entry !== undefined) entry.line = undefined
+    if (entry !== undefined) entry.queue = undefined
     const isOpen = consumers.delete(id)
     metrics.subscriptions.set(consumers.size)
     return isOpen
   }
 
-  const follow = (): void => {
+  const processInbox = (): void => {
     while (!isFinding) {
       const next = inbox.shift()
       if (next === undefined) return
       if ('kind' in next) {
-        take(next)
-        if (next.kind === 'opened') next.begun?.(last)
+        dispatch(next)
+        if (next.kind === 'opened') next.onStart?.(last)
         continue
       }
       const from = last
       last = next
       if (from === undefined) renewCursors()
       if (from === undefined || consumers.size === 0) continue
-      const known = ways.known(from, next)
-      if (known !== undefined) take({ kind: 'moved', ...known })
+      const known = paths.findCached(from, next)
+      if (known !== undefined) dispatch({ kind: 'moved', ...known })
       else {
         isFinding = true
         scope.spawn('find the path between two heads', async () => {
-          const found = await ways.find(from, next)
-          take(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
+          const found = await paths.find(from, next)
+          dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
           isFinding = false
-          follow()
+          processInbox()
         })
       }
     }
   }
-  const open = (id: string, interest: Interest, consumer: Consumer): Promise<ServedPlace | undefined> => {
-    const { promise, resolve } = Promise.withResolvers<ServedPlace | undefined>()
-    const { tell, lost, wantsCursors = false, owner = consumer } = consumer
-    consumers.set(id, { id, tell, lost, wantsCursors, line: broadcast.lineOf(owner) })
+  const open = (
+    id: string,
+    filter: SubscriptionFilter,
+    consumer: Consumer,
+  ): Promise<ServedPosition | undefined> => {
+    const { promise, resolve } = Promise.withResolvers<ServedPosition | undefined>()
+    const { notify, onLost, wantsCursors = false, owner = consumer } = consumer
+    consumers.set(id, { id, notify, onLost, wantsCursors, queue: broadcast.queueOf(owner) })
     metrics.subscriptions.set(consumers.size)
-    const begun = (at: ServedPlace | undefined): void => {
-      if (at !== undefined && wantsCursors && consumers.has(id)) tell(NO_EVENT, cursorAt(at))
+    const onStart = (at: ServedPosition | undefined): void => {
+      if (at !== undefined && wantsCursors && consumers.has(id)) notify(NO_EVENT, cursorAt(at))
       resolve(at)
     }
-    inbox.push({ kind: 'opened', id, interest, begun })
-    follow()
+    inbox.push({ kind: 'opened', id, filter, onStart })
+    processInbox()
     return promise
   }
   const close = (id: string): void => {
-    if (!forget(id)) return
+    if (!remove(id)) return
     inbox.push({ kind: 'closed', id })
-    follow()
+    processInbox()
   }
 
   scope.defer(() => {
     inbox = []
   })
   return {
-    way: ways.find,
+    findMove: paths.find,
     close,
-    learn: ways.learn,
-    finalized: () => final,
+    addMove: paths.addMove,
+    finalized: () => finalizedBlock,
     served({ position, head, finalized }) {
-      final = finalized
+      finalizedBlock = finalized
       inbox.push({ position, head })
-      follow()
+      processInbox()
     },
     open: (...of) => void open(...of),
-    async resume(id, interest, consumer, cursor) {
+    async resume(id, filter, consumer, cursor) {
       if (!resuming.admits(consumer.client)) return 'later'
-      resuming.enter(consumer.client)
+      resuming.acquire(consumer.client)
       /** Live events that arrived during the replay. */
-      let held: Parameters<Consumer['tell']>[] | undefined = []
-      const tell: Consumer['tell'] = (...event) => {
-        if (held === undefined) consumer.tell(...event)
+      let held: Parameters<Consumer['notify']>[] | undefined = []
+      const notify: Consumer['notify'] = (...event) => {
+        if (held === undefined) consumer.notify(...event)
         else held.push(event)
       }
-      const now = await open(id, interest, { ...consumer, tell })
+      const now = await open(id, filter, { ...consumer, notify })
       const isEarly = now === undefined || now.position < cursor.to.position
-      const missed = { interest, cursor, until: now ?? cursor.to }
+      const missed = { filter, cursor, until: now ?? cursor.to }
       const timeouts = blocks.timeouts()
       // If the consumer is closed during the replay, stop at the next block and release its quota.
       const part: BlockReader['part'] = async (...of) =>
         consumers.has(id) ? missedBlocks.part(...of) : undefined
-      const isTold = !isEarly && (await replay(missed, consumer.tell, { blocks: { part }, ways, scope }))
-      resuming.leave(consumer.client)
-      if (!isTold) {
+      const isReplayed =
+        !isEarly && (await replay(missed, consumer.notify, { blocks: { part }, paths, scope }))
+      resuming.release(consumer.client)
+      if (!isReplayed) {
         close(id)
         return isEarly || blocks.timeouts() > timeouts ? 'later' : 'unknown'
       }
-      for (const event of held) consumer.tell(...event)
+      for (const event of held) consumer.notify(...event)
       held = undefined
       return 'resumed'
     },

@@ -14,14 +14,14 @@ import {
 import type { BlockReader } from './read-block.ts'
 
 export interface MachineEvents {
-  readonly tell: (effect: SubscriptionEffect & { readonly kind: 'notify' }) => void
+  readonly notify: (effect: SubscriptionEffect & { readonly kind: 'notify' }) => void
   readonly lose: (effect: SubscriptionEffect & { readonly kind: 'lose' }) => void
   /** Called after an input if no event is waiting for its block. */
   readonly idle?: () => void
 }
 
 export function createMachine(
-  view: Subscriptions,
+  state: Subscriptions,
   { blocks, scope }: { readonly blocks: Pick<BlockReader, 'part'>; readonly scope: Scope },
   events: MachineEvents,
 ): (input: SubscriptionInput) => void {
@@ -34,11 +34,11 @@ export function createMachine(
         return scope.spawn(`read the ${part} of a block`, async () => {
           const json = await blocks.part(block.hash, part)
           const of = { block: block.hash, part }
-          take(json === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, json })
+          dispatch(json === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, json })
         })
       }
       case 'notify':
-        return events.tell(effect)
+        return events.notify(effect)
       case 'lose':
         return events.lose(effect)
       default:
@@ -49,14 +49,14 @@ export function createMachine(
    * A consumer may close others during delivery. Such re-entrant inputs are queued, so that no event
    * overtakes another.
    */
-  const take = (input: SubscriptionInput): void => {
+  const dispatch = (input: SubscriptionInput): void => {
     inputs.push(input)
     if (inputs.length > 1) return
     for (let next: SubscriptionInput | undefined = input; next !== undefined; next = inputs[0]) {
-      for (const effect of step(view, next)) perform(effect)
+      for (const effect of step(state, next)) perform(effect)
       inputs.shift()
     }
-    if (!isWaiting(view)) events.idle?.()
+    if (!isWaiting(state)) events.idle?.()
   }
-  return take
+  return dispatch
 }

@@ -14,9 +14,9 @@ export interface PendingEvents {
    * Returns a promise that resolves once newly submitted transactions are being reported, or undefined if
    * they already are.
    */
-  begun(): Promise<void> | undefined
+  whenActive(): Promise<void> | undefined
 }
 
-export interface PendingReader extends Pick<Consumer, 'lost' | 'owner'> {
-  readonly tell: (result: Uint8Array) => void
+export interface PendingReader extends Pick<Consumer, 'onLost' | 'owner'> {
+  readonly notify: (result: Uint8Array) => void
 }

@@ -3,11 +3,11 @@ import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { resultText } from '#rpc/errors.ts'
-import { type AskBody, createBlockReader } from './read-block.ts'
+import { type BodyRequester, createBlockReader } from './read-block.ts'
 
 test('BlockReader.parentOf returns undefined if the number does not match the hash', async () => {
   const json = resultText('1', '{"number":"0x9","parentHash":"0x08"}')
-  const ask: AskBody = async () => ({ batch: false, items: [{ kind: 'answered', json }] })
+  const ask: BodyRequester = async () => ({ batch: false, items: [{ kind: 'answered', json }] })
   const reader = createBlockReader(ask, createVirtualClock(), new AbortController().signal)
   const hash = '0x09' as BlockHash
   assert.deepEqual(await reader.parentOf({ number: 9, hash }), { number: 8, hash: '0x08' })

@@ -4,17 +4,17 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 import type { Clock } from '#io/clock.ts'
 import { collectBody } from '#io/net/http.ts'
-import type { Part } from '#rpc/subscriptions/machine/lane.ts'
-import type { Answer } from '#rpc/answer.ts'
+import type { BlockPart } from '#rpc/subscriptions/machine/lane.ts'
+import type { RpcResponse } from '#rpc/answer.ts'
 import { newHeadJson } from '#rpc/encode/new-head.ts'
 import { resultText } from '#rpc/errors.ts'
 import { BLOCK_READ_TIMEOUT_MS } from './limits.ts'
 
-const PAUSE_MS_FIRST = 10
-const PAUSE_MS_MAX = 1_000
+const BACKOFF_MS_MIN = 10
+const BACKOFF_MS_MAX = 1_000
 /**
  * Number of `null` results after which a read fails. Not every replica has a removed block, and each attempt
  * queries another one.
@@ -27,36 +27,36 @@ const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
  * Executes a JSON-RPC body at the served head or later. Resolves with undefined if no member is available. If
  * the same `body` object is sent again, members that have not yet served it are preferred.
  */
-export type AskBody = (
+export type BodyRequester = (
   body: Uint8Array,
   signal: AbortSignal,
-  client?: ClientKey,
-) => Promise<Answer | undefined>
+  client?: CallerKey,
+) => Promise<RpcResponse | undefined>
 
 export interface BlockReader {
   /**
    * Reads a block's header or receipts as JSON text. Returns undefined if no member provided the block in
    * time.
    */
-  part(block: BlockHash, part: Part): Promise<string | undefined>
+  part(block: BlockHash, part: BlockPart): Promise<string | undefined>
   parentOf(block: BlockRef): Promise<BlockRef | undefined>
   /** Returns the number of reads that have timed out. Their blocks may still exist. */
   timeouts(): number
 }
 
-export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSignal): BlockReader {
+export function createBlockReader(request: BodyRequester, clock: Clock, signal: AbortSignal): BlockReader {
   let timeouts = 0
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [block] }))
     const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
     let absent = 0
-    let pauseMs = PAUSE_MS_FIRST
+    let backoffMs = BACKOFF_MS_MIN
     while (!signal.aborted && absent < ABSENT_MAX && clock.nowMs() < untilMs) {
-      const result = await resultOf(await ask(body, signal))
+      const result = await resultOf(await request(body, signal))
       if (result === 'null') absent++
       else if (result !== undefined) return result
-      else pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)
-      await clock.sleep(pauseMs, signal).catch(() => {}) // on abort, the loop condition ends the read
+      else backoffMs = Math.min(2 * backoffMs, BACKOFF_MS_MAX)
+      await clock.sleep(backoffMs, signal).catch(() => {}) // on abort, the loop condition ends the read
     }
     if (absent < ABSENT_MAX) timeouts++
     return undefined
@@ -88,8 +88,8 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
  * @returns undefined for an error, and `null` for a `forward` item, because the replica does not have the
  *   block
  */
-export async function resultOf(answer: Answer | undefined): Promise<string | undefined> {
-  const [item] = answer?.items ?? []
+export async function resultOf(response: RpcResponse | undefined): Promise<string | undefined> {
+  const [item] = response?.items ?? []
   try {
     if (item?.kind === 'forward') return 'null'
     if (item?.kind !== 'answered' && item?.kind !== 'encoded' && item?.kind !== 'streamed') return undefined
@@ -100,6 +100,6 @@ export async function resultOf(answer: Answer | undefined): Promise<string | und
   } catch {
     return undefined // the member failed in the middle of a streamed response
   } finally {
-    answer?.free?.()
+    response?.free?.()
   }
 }

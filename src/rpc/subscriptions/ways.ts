@@ -8,7 +8,7 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
 import { createLineage } from '#rpc/subscriptions/machine/lineage.ts'
-import type { ServedMove, ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import type { ServedMove, ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import type { BlockReader } from './read-block.ts'
 
 /** Headers read to connect two heads; beyond it, subscribers are disconnected with code 1013. */
@@ -16,41 +16,41 @@ const HEADER_READS_MAX = 1_024
 /** Recent blocks whose parent hashes are cached, to find the blocks between two heads. */
 const LINEAGE_BLOCKS_MAX = 8_192
 
-export interface Ways {
-  learn(move: HeadMove): void
+export interface HeadPaths {
+  addMove(move: HeadMove): void
   /** Returns the move if all parents are known, or undefined if headers must be read first. */
-  known(from: ServedPlace, to: ServedPlace): ServedMove | undefined
+  findCached(from: ServedPosition, to: ServedPosition): ServedMove | undefined
   /**
    * Returns the move, reading headers as needed, or undefined if the path is too long or no longer available.
    */
-  find(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
+  find(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined>
 }
 
-export function createWays({ parentOf }: Pick<BlockReader, 'parentOf'>): Ways {
+export function createHeadPaths({ parentOf }: Pick<BlockReader, 'parentOf'>): HeadPaths {
   const lineage = createLineage(LINEAGE_BLOCKS_MAX)
 
-  const moveOf = (change: HeadChange, from: ServedPlace, to: ServedPlace): ServedMove => {
+  const moveOf = (change: HeadChange, from: ServedPosition, to: ServedPosition): ServedMove => {
     // Prefer the position at which the block became the head: `from.position` may be a later change of
     // finality.
     const since = lineage.headAt(from.head.hash) ?? from.position
     const wasHead = ({ hash }: BlockRef): boolean =>
-      hash === to.head.hash || !lineage.isNamed(hash) || (lineage.headAt(hash) ?? 0) > since
+      hash === to.head.hash || !lineage.wasAdded(hash) || (lineage.headAt(hash) ?? 0) > since
     return { from, to, change, heads: change.added.filter(wasHead) }
   }
-  const find: Ways['find'] = async (from, to) => {
+  const find: HeadPaths['find'] = async (from, to) => {
     for (let read = 0; read <= HEADER_READS_MAX; read++) {
       const change = lineage.between(from.head, to.head)
       if (!('parentless' in change)) return moveOf(change, from, to)
       const parent = await parentOf(change.parentless)
       if (parent === undefined) return undefined
-      lineage.learnParent(change.parentless.hash, parent)
+      lineage.addParent(change.parentless.hash, parent)
     }
     return undefined
   }
   return {
     find,
-    learn: lineage.learn,
-    known(from, to) {
+    addMove: lineage.addMove,
+    findCached(from, to) {
       const change = lineage.between(from.head, to.head)
       return 'parentless' in change ? undefined : moveOf(change, from, to)
     },

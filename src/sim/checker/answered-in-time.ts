@@ -10,13 +10,13 @@ import type { World } from '#sim/world/world.ts'
  * Up to 500 ms spent waiting for a replica, plus 500 ms for a block that is announced but not yet served,
  * plus a margin for clock drift and network latency.
  */
-const ANSWERED_WITHIN_MS = 1_200
+const LATENCY_MS_MAX = 1_200
 
-export function checkAnsweredInTime({ user, sentMs, receivedMs }: Exchange, { violate }: World): void {
-  const tookMs = receivedMs - sentMs
-  if (tookMs > ANSWERED_WITHIN_MS)
+export function checkResponseLatency({ user, sentMs, receivedMs }: Exchange, { violate }: World): void {
+  const latencyMs = receivedMs - sentMs
+  if (latencyMs > LATENCY_MS_MAX)
     violate(
       'P7',
-      `${user} waited ${tookMs.toFixed(0)} ms for a response although only one replica was stalled`,
+      `${user} waited ${latencyMs.toFixed(0)} ms for a response although only one replica was stalled`,
     )
 }

@@ -4,7 +4,7 @@
  * beyond those that each role needs.
  */
 import { IN_FLIGHT_MAX } from '#sim/cluster/gateway.ts'
-import type { Checker, CheckerParts } from './checker.ts'
+import type { Checker, CheckerDeps } from './checker.ts'
 
 /**
  * Per-process limits at any time: above what a burst of requests needs, but far below what a leak would
@@ -15,31 +15,32 @@ const CONNECTIONS_MAX = 60
 /** Maximum number of scheduled events in the whole simulation. */
 const EVENTS_MAX = 4_000
 /** Maximum timers of an idle process: loop delays, connection deadlines and heartbeats. */
-const TIMERS_AT_REST_MAX = 12
+const IDLE_TIMERS_MAX = 12
 
-export function createBoundedChecker({ world, network, cluster }: CheckerParts): Checker {
-  const wrong = (what: string): void => world.violate('P7', what)
+export function createBoundedChecker({ world, network, cluster }: CheckerDeps): Checker {
+  const fail = (what: string): void => world.violate('P7', what)
   return {
-    sampled() {
+    onSample() {
       for (const process of cluster.processes) {
-        const timers = process.life()?.timers() ?? 0
-        if (timers > TIMERS_MAX) wrong(`${process.name} has ${timers} timers`)
+        const timers = process.incarnation()?.timers() ?? 0
+        if (timers > TIMERS_MAX) fail(`${process.name} has ${timers} timers`)
         const connections = network.connectionsOf(process.name).length
-        if (connections > CONNECTIONS_MAX) wrong(`${process.name} has ${connections} connections`)
+        if (connections > CONNECTIONS_MAX) fail(`${process.name} has ${connections} connections`)
       }
-      if (world.scheduler.waiting() > EVENTS_MAX) wrong(`${world.scheduler.waiting()} events are scheduled`)
+      if (world.scheduler.pendingCount() > EVENTS_MAX)
+        fail(`${world.scheduler.pendingCount()} events are scheduled`)
       const inFlight = cluster.runningGateway()?.status().inFlight ?? 0
-      if (inFlight > IN_FLIGHT_MAX) wrong(`the gateway has ${inFlight} requests in flight`)
+      if (inFlight > IN_FLIGHT_MAX) fail(`the gateway has ${inFlight} requests in flight`)
     },
-    left: leftBehind,
-    ended() {
-      const left = leftBehind()
-      if (left !== undefined) wrong(left)
+    pendingWork: findLeak,
+    onEnd() {
+      const leak = findLeak()
+      if (leak !== undefined) fail(leak)
     },
   }
 
   /** Describes the first connection, timer or request that an idle cluster should not have, if any. */
-  function leftBehind(): string | undefined {
+  function findLeak(): string | undefined {
     const masters = cluster.masters.length
     const replicas = cluster.replicas.length
     const gateways = cluster.gateways.length
@@ -66,8 +67,8 @@ export function createBoundedChecker({ world, network, cluster }: CheckerParts):
         return `${name} should have at most ${count} connections when idle, but has ${open.join(', ')}`
     }
     for (const process of cluster.processes) {
-      const timers = process.life()?.timers() ?? 0
-      if (timers > TIMERS_AT_REST_MAX) return `${process.name} has ${timers} timers when idle`
+      const timers = process.incarnation()?.timers() ?? 0
+      if (timers > IDLE_TIMERS_MAX) return `${process.name} has ${timers} timers when idle`
     }
     const inFlight = cluster.runningGateway()?.status().inFlight ?? 0
     return inFlight === 0 ? undefined : `the gateway has ${inFlight} requests in flight when idle`

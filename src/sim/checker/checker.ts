@@ -13,31 +13,31 @@ import type { Decisions } from '#sim/expected/decisions.ts'
 
 export interface Checker {
   /** Called when a user receives a response whose headers name a block. */
-  answered?(answer: BoundAnswer): void
+  onResponse?(response: ResponseAtBlock): void
   /** Called after a replica commits a store transaction. */
-  committed?(replica: string, snapshot: Snapshot): void
+  onCommit?(replica: string, snapshot: Snapshot): void
   /** Called periodically during the run. */
-  sampled?(): void
+  onSample?(): void
   /**
    * Describes any work that must still finish between the healing of all faults and the final comparison.
    * Returns undefined if there is none.
    */
-  left?(): string | undefined
+  pendingWork?(): string | undefined
   /**
    * Called once all faults are healed and the cluster is idle, when all replicas should be identical.
    * `decisions` holds the expected fork choice after each feed record.
    */
-  ended?(decisions: Decisions): void
+  onEnd?(decisions: Decisions): void
 }
 
-export interface CheckerParts {
+export interface CheckerDeps {
   readonly world: World
   readonly network: Network
   readonly consensus: Consensus
   readonly cluster: Cluster
 }
 
-export interface BoundAnswer {
+export interface ResponseAtBlock {
   readonly exchange: Exchange
   readonly items: Extract<Exchange['outcome'], { kind: 'answered' }>['items']
   /** The block named in the response headers. */

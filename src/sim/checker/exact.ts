@@ -6,68 +6,75 @@
  */
 import { toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { NOTEBOOK_CODE } from '#sim/client/genesis.ts'
-import { placed, valueOf } from '#sim/expected/state-answer.ts'
-import type { Item, Question } from '#sim/user/exchange.ts'
+import { CONTRACT_CODE } from '#sim/client/genesis.ts'
+import { resolveSelector, expectedValue } from '#sim/expected/state-answer.ts'
+import type { ResponseItem, Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
 import { copyLog } from '#store/log-index/log-rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import { stored } from '#sim/storage/stored.ts'
-import type { Checker, CheckerParts } from './checker.ts'
-import { firstBlock } from './cold-state.ts'
+import { noCompression } from '#sim/storage/stored.ts'
+import type { Checker, CheckerDeps } from './checker.ts'
+import { startBlockOfStore } from './cold-state.ts'
 import { stateDifference } from '#sim/expected/state-difference.ts'
 
-type Find = CheckerParts['consensus']['block']
+type FindBlock = CheckerDeps['consensus']['block']
 
-export function createExactChecker({ world, consensus, cluster }: CheckerParts): Checker {
-  const wrong = (what: string): void => world.violate('P1', what)
+export function createExactChecker({ world, consensus, cluster }: CheckerDeps): Checker {
+  const fail = (what: string): void => world.violate('P1', what)
   const seen = new Map<string, string>()
   return {
-    committed(replica, snapshot) {
+    onCommit(replica, snapshot) {
       if (seen.get(replica) === snapshot.heads.head.hash) return
       seen.set(replica, snapshot.heads.head.hash)
       const head = consensus.block(snapshot.heads.head.hash)
-      if (head === undefined) return wrong(`${replica} is at a block that was never built`)
+      if (head === undefined) return fail(`${replica} is at a block that was never built`)
       const difference = differenceAt(snapshot, head, consensus.block)
-      if (difference !== undefined) wrong(`${replica} at block ${head.number}: ${difference}`)
+      if (difference !== undefined) fail(`${replica} at block ${head.number}: ${difference}`)
     },
-    answered({ exchange, items, block }) {
-      for (const [i, question] of exchange.questions.entries()) {
-        const difference = answerDifference(question, items[i] as Item, block, consensus.block)
+    onResponse({ exchange, items, block }) {
+      for (const [i, query] of exchange.queries.entries()) {
+        const difference = resultDifference(query, items[i] as ResponseItem, block, consensus.block)
         if (difference !== undefined)
-          wrong(`${exchange.user} received an incorrect result at block ${block.number}: ${difference}`)
+          fail(`${exchange.user} received an incorrect result at block ${block.number}: ${difference}`)
       }
     },
-    ended() {
+    onEnd() {
       for (const { process, disk } of cluster.replicas) {
-        const snapshot = openStore(disk.kv, { compress: stored }).snapshot()
+        const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()
         const difference =
           chainDifference(snapshot, consensus.canonical().head, consensus.block) ??
           historyDifference(snapshot, cluster.horizonBlocks)
         snapshot.release()
-        if (difference !== undefined) wrong(`${process.name}: ${difference}`)
+        if (difference !== undefined) fail(`${process.name}: ${difference}`)
       }
     },
   }
 }
 
-function differenceAt(snapshot: Snapshot, { number, model }: BuiltBlock, find: Find): string | undefined {
-  const first = snapshot.hasHoles ? firstBlock(snapshot, find)?.model : undefined
+function differenceAt(
+  snapshot: Snapshot,
+  { number, model }: BuiltBlock,
+  find: FindBlock,
+): string | undefined {
+  const first = snapshot.hasPartialState ? startBlockOfStore(snapshot, find)?.model : undefined
   return stateDifference(snapshot.stateAt(number), model, first)
 }
 
 /**
  * Compares every block that the replica retains with the canonical chain, and describes the first difference.
  */
-function chainDifference(snapshot: Snapshot, head: BuiltBlock, find: Find): string | undefined {
+function chainDifference(snapshot: Snapshot, head: BuiltBlock, find: FindBlock): string | undefined {
   const from = Math.max(1, snapshot.chainFrom)
   for (let at: BuiltBlock | undefined = head; at !== undefined && at.number >= from; at = at.parent) {
     if (snapshot.hashAt(at.number) !== at.hash) return `block ${at.number} has the wrong hash`
     const receipts = snapshot.receipts(at.number) ?? []
     if (receipts.length !== at.receipts.length) return `block ${at.number} has ${receipts.length} receipts`
     for (const [i, receipt] of at.receipts.entries()) {
-      const there = receipts[i]
-      if (there?.cumulativeGasUsed !== receipt.cumulativeGasUsed || there.logs.length !== receipt.logs.length)
+      const actual = receipts[i]
+      if (
+        actual?.cumulativeGasUsed !== receipt.cumulativeGasUsed ||
+        actual.logs.length !== receipt.logs.length
+      )
         return `receipt ${i} of block ${at.number} differs`
     }
     const logs: string[] = []
@@ -89,9 +96,9 @@ function historyDifference(
   { heads, headersFrom, historyFrom }: Snapshot,
   horizonBlocks: number,
 ): string | undefined {
-  const wanted = Math.max(headersFrom, Math.min(heads.head.number - horizonBlocks, heads.finalized.number))
-  if (historyFrom <= wanted) return undefined
-  return `state history starts at block ${historyFrom}, expected ${wanted} or lower at head ${heads.head.number}`
+  const expected = Math.max(headersFrom, Math.min(heads.head.number - horizonBlocks, heads.finalized.number))
+  if (historyFrom <= expected) return undefined
+  return `state history starts at block ${historyFrom}, expected ${expected} or lower at head ${heads.head.number}`
 }
 
 function logText({
@@ -105,25 +112,30 @@ function logText({
 }
 
 /** Compares a result with the expected value. Errors and null results are left to never-invented.ts. */
-function answerDifference(question: Question, item: Item, bound: BuiltBlock, find: Find): string | undefined {
+function resultDifference(
+  query: Query,
+  item: ResponseItem,
+  bound: BuiltBlock,
+  find: FindBlock,
+): string | undefined {
   if ('error' in item || item.result === null) return undefined
-  switch (question.kind) {
+  switch (query.kind) {
     case 'balance':
     case 'nonce':
     case 'slot': {
       // The state at a block hash never changes, even if the block is not on the served chain.
-      const { place } = question
-      const at = typeof place === 'object' ? find(place.hash) : placed(place, bound)
+      const { selector } = query
+      const at = typeof selector === 'object' ? find(selector.hash) : resolveSelector(selector, bound)
       if (at === undefined) return undefined
-      const wanted = valueOf(question, at.model)
-      return BigInt(String(item.result)) === wanted
+      const expected = expectedValue(query, at.model)
+      return BigInt(String(item.result)) === expected
         ? undefined
-        : `${question.kind} at ${JSON.stringify(question.place)} is ${String(item.result)}, expected ${wanted}`
+        : `${query.kind} at ${JSON.stringify(query.selector)} is ${String(item.result)}, expected ${expected}`
     }
     case 'code':
-      return item.result === toHex(NOTEBOOK_CODE) ? undefined : `the code is ${String(item.result)}`
+      return item.result === toHex(CONTRACT_CODE) ? undefined : `the code is ${String(item.result)}`
     case 'logs':
-      return logsDifference(item.result, find(question.hash))
+      return logsDifference(item.result, find(query.hash))
     default:
       return undefined
   }
@@ -134,6 +146,6 @@ function logsDifference(result: unknown, block: BuiltBlock | undefined): string 
   const logs = (result as { topics: string[]; data: string }[]).map(({ topics, data }) =>
     [...topics, data].join(':'),
   )
-  const wanted = block.receipts.flatMap((receipt) => receipt.logs.map(logText))
-  return logs.join() === wanted.join() ? undefined : `the logs of block ${block.number} differ`
+  const expected = block.receipts.flatMap((receipt) => receipt.logs.map(logText))
+  return logs.join() === expected.join() ? undefined : `the logs of block ${block.number} differ`
 }

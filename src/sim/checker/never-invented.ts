@@ -4,72 +4,77 @@
  * with a retryable code or with geth's own error, and never return a made-up value.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { type Reach, reachOf } from '#sim/expected/reach.ts'
-import { RETRIED, type Item, type Question } from '#sim/user/exchange.ts'
+import { type StateAvailability, stateAvailabilityOf } from '#sim/expected/reach.ts'
+import { RETRYABLE_CODES, type ResponseItem, type Query } from '#sim/user/exchange.ts'
 import { toHex } from '#lib/bytes.ts'
-import type { Checker, CheckerParts } from './checker.ts'
-import { placed } from '#sim/expected/state-answer.ts'
+import type { Checker, CheckerDeps } from './checker.ts'
+import { resolveSelector } from '#sim/expected/state-answer.ts'
 
-export function createNeverInventedChecker(parts: CheckerParts): Checker {
-  const { world, cluster } = parts
+export function createNeverInventedChecker(deps: CheckerDeps): Checker {
+  const { world, cluster } = deps
   const { horizonBlocks, isAttached } = cluster
-  const kept = { ...reachOf(parts), horizonBlocks, isAttached }
+  const retention = { ...stateAvailabilityOf(deps), horizonBlocks, isAttached }
   return {
-    answered({ exchange, items, block }) {
-      for (const [i, question] of exchange.questions.entries()) {
-        const why = invented(question, items[i] as Item, block, kept)
+    onResponse({ exchange, items, block }) {
+      for (const [i, query] of exchange.queries.entries()) {
+        const why = findViolation(query, items[i] as ResponseItem, block, retention)
         if (why !== undefined)
           world.violate(
             'P4',
-            `${exchange.user} requested ${JSON.stringify(question)} at block ${block.number} ${block.hash}: ${why}`,
+            `${exchange.user} requested ${JSON.stringify(query)} at block ${block.number} ${block.hash}: ${why}`,
           )
       }
     },
   }
 }
 
-interface Kept extends Reach {
+interface Retention extends StateAvailability {
   readonly horizonBlocks: number
   readonly isAttached: boolean
 }
 
-function invented(question: Question, item: Item, bound: BuiltBlock, kept: Kept): string | undefined {
+function findViolation(
+  query: Query,
+  item: ResponseItem,
+  bound: BuiltBlock,
+  retention: Retention,
+): string | undefined {
   if ('error' in item) {
-    if (RETRIED.includes(item.error.code)) return undefined
-    return mayBeRefused(question, bound, kept)
+    if (RETRYABLE_CODES.includes(item.error.code)) return undefined
+    return mayBeRejected(query, bound, retention)
       ? undefined
       : `rejected with ${item.error.code} ${item.error.message}`
   }
-  const wanted = blockWanted(question, bound)
-  if (wanted === undefined) return undefined
+  const expected = expectedBlock(query, bound)
+  if (expected === undefined) return undefined
   const { hash, blockHash = hash } = (item.result ?? {}) as { hash?: string; blockHash?: string | null }
-  if (wanted === 'none') {
+  if (expected === 'none') {
     // A pending transaction has no block yet.
-    const isNothing = item.result === null || (question.kind === 'transaction' && blockHash === null)
+    const isNothing = item.result === null || (query.kind === 'transaction' && blockHash === null)
     return isNothing ? undefined : `reported in block ${blockHash}, which is not on the served chain`
   }
   if (item.result === null)
-    return `result is null, but the object is in block ${wanted.number} of the served chain`
-  return blockHash === wanted.hash ? undefined : `reported block ${blockHash}, expected ${wanted.hash}`
+    return `result is null, but the object is in block ${expected.number} of the served chain`
+  return blockHash === expected.hash ? undefined : `reported block ${blockHash}, expected ${expected.hash}`
 }
 
 /** Returns the block that the result should refer to, or undefined if another checker covers this query. */
-function blockWanted(question: Question, bound: BuiltBlock): BuiltBlock | 'none' | undefined {
-  switch (question.kind) {
+function expectedBlock(query: Query, bound: BuiltBlock): BuiltBlock | 'none' | undefined {
+  switch (query.kind) {
     case 'byHash':
-      return placed({ hash: question.hash }, bound)
+      return resolveSelector({ hash: query.hash }, bound)
     case 'byNumber':
-      return placed(question.number, bound)
+      return resolveSelector(query.number, bound)
     case 'receipt':
     case 'transaction':
-      return including(question.transaction, bound) ?? 'none'
+      return blockContaining(query.transaction, bound) ?? 'none'
     default:
       return undefined
   }
 }
 
 /** Returns the block on the chain of `bound` that contains the transaction, if any. */
-function including(transaction: string, bound: BuiltBlock): BuiltBlock | undefined {
+function blockContaining(transaction: string, bound: BuiltBlock): BuiltBlock | undefined {
   for (let at: BuiltBlock | undefined = bound; at !== undefined; at = at.parent)
     if (at.block.transactions.some(({ hash }) => toHex(hash) === transaction)) return at
   return undefined
@@ -80,23 +85,23 @@ function including(transaction: string, bound: BuiltBlock): BuiltBlock | undefin
  * safe or finalized blocks that do not exist yet, and for state older than the history window when no
  * master's execution client is reachable.
  */
-function mayBeRefused(
-  question: Question,
+function mayBeRejected(
+  query: Query,
   bound: BuiltBlock,
-  { horizonBlocks, isAttached, isForgotten }: Kept,
+  { horizonBlocks, isAttached, isPruned }: Retention,
 ): boolean {
-  switch (question.kind) {
+  switch (query.kind) {
     case 'balance':
     case 'nonce':
     case 'slot':
     case 'code':
     case 'proof': {
-      if (isAttached && question.kind === 'proof') return true // only an execution client can serve proofs
-      const at = placed(question.place, bound)
-      return at === undefined || at.number < bound.number - horizonBlocks || isForgotten(at)
+      if (isAttached && query.kind === 'proof') return true // only an execution client can serve proofs
+      const at = resolveSelector(query.selector, bound)
+      return at === undefined || at.number < bound.number - horizonBlocks || isPruned(at)
     }
     case 'logs':
-      return placed({ hash: question.hash }, bound) === undefined
+      return resolveSelector({ hash: query.hash }, bound) === undefined
     case 'blockTag':
     case 'pending':
       return true

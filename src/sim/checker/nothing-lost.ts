@@ -13,61 +13,63 @@ import { silent } from '#io/logger.ts'
 import { createFeedMachine } from '#feed/fork-choice/machine.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
-import { standingIn } from '#replica/sync/follow/starting-point.ts'
-import { uncounted } from '#sim/world/meter.ts'
-import { stored } from '#sim/storage/stored.ts'
+import { readStartingPoint } from '#replica/sync/follow/starting-point.ts'
+import { noopMeter } from '#sim/world/meter.ts'
+import { noCompression } from '#sim/storage/stored.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { openStore } from '#store/open-store.ts'
 import { comparable, type Dump, dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import type { Checker, CheckerParts } from './checker.ts'
+import type { Checker, CheckerDeps } from './checker.ts'
 
-export function createNothingLostChecker({ world, cluster }: CheckerParts, genesis: Genesis): Checker {
-  const wrong = (what: string): void => world.violate('P5', what)
+export function createNothingLostChecker({ world, cluster }: CheckerDeps, genesis: Genesis): Checker {
+  const fail = (what: string): void => world.violate('P5', what)
   /**
    * A store that started with partial state also retains rows that it learned from blocks that were later
    * undone.
    */
-  const isGrown = (table: string): boolean =>
+  const mayHaveExtraRows = (table: string): boolean =>
     cluster.isAttached && (table === 'accounts' || table === 'storage')
   return {
-    answered({ exchange, items }) {
-      for (const [i, question] of exchange.questions.entries()) {
+    onResponse({ exchange, items }) {
+      for (const [i, query] of exchange.queries.entries()) {
         const item = items[i]
-        if (question.kind !== 'send' || item === undefined || 'error' in item) continue
-        if (item.result !== question.transaction)
-          wrong(`${exchange.user} sent ${question.transaction} and got the hash ${String(item.result)}`)
-        if (!cluster.clients.some(({ client }) => client.took(question.transaction)))
-          wrong(
-            `transaction ${question.transaction} of ${exchange.user} was accepted, but no execution client received it`,
+        if (query.kind !== 'send' || item === undefined || 'error' in item) continue
+        if (item.result !== query.transaction)
+          fail(`${exchange.user} sent ${query.transaction} and got the hash ${String(item.result)}`)
+        if (!cluster.clients.some(({ client }) => client.hasReceived(query.transaction)))
+          fail(
+            `transaction ${query.transaction} of ${exchange.user} was accepted, but no execution client received it`,
           )
       }
     },
-    ended() {
-      const records = cluster.watch.records()
-      const promised = cluster.watch.promisedNext()
-      if (records.length < promised)
-        return wrong(`feed position ${promised - 1} was acknowledged, but the feed ends at ${records.length}`)
+    onEnd() {
+      const records = cluster.monitor.records()
+      const ackedNext = cluster.monitor.ackedNext()
+      if (records.length < ackedNext)
+        return fail(`feed position ${ackedNext - 1} was acknowledged, but the feed ends at ${records.length}`)
       const [first] = cluster.replicas
-      const identity = first && openStore(first.disk.kv, { compress: stored }).identity()
-      if (identity === undefined) return wrong('a replica has no store')
-      const anew = (trie: boolean): ReturnType<typeof comparable> | undefined =>
+      const identity = first && openStore(first.disk.kv, { compress: noCompression }).identity()
+      if (identity === undefined) return fail('a replica has no store')
+      const rebuild = (trie: boolean): ReturnType<typeof comparable> | undefined =>
         cluster.replicas.some((replica) => replica.trie === trie)
-          ? comparable(builtAnew(records, identity, { genesis, trie, horizonBlocks: cluster.horizonBlocks }))
+          ? comparable(
+              rebuildFromFeed(records, identity, { genesis, trie, horizonBlocks: cluster.horizonBlocks }),
+            )
           : undefined
-      const [plain, proven] = [anew(false), anew(true)]
+      const [plain, proven] = [rebuild(false), rebuild(true)]
       for (const { process, disk, trie } of cluster.replicas) {
         const own = comparable(dumpTables(disk.kv))
         const fresh = (trie ? proven : plain) as typeof own
         for (const table of Object.keys(fresh) as (keyof typeof fresh)[]) {
           const difference = firstDifference(
-            isGrown(table) ? shared(own[table], fresh[table]) : own[table],
+            mayHaveExtraRows(table) ? commonRows(own[table], fresh[table]) : own[table],
             fresh[table],
           )
-          if (difference !== undefined) return wrong(`${process.name}: table ${table} ${difference}`)
+          if (difference !== undefined) return fail(`${process.name}: table ${table} ${difference}`)
         }
       }
     },
@@ -75,7 +77,7 @@ export function createNothingLostChecker({ world, cluster }: CheckerParts, genes
 }
 
 /** Returns the rows of `own` whose keys are also in `fresh`. */
-function shared(own: readonly string[], fresh: readonly string[]): readonly string[] {
+function commonRows(own: readonly string[], fresh: readonly string[]): readonly string[] {
   const keyOf = (row: string): string => row.slice(0, row.indexOf(' '))
   const keys = new Set(fresh.map(keyOf))
   return own.filter((row) => keys.has(keyOf(row)))
@@ -89,29 +91,37 @@ function firstDifference(own: readonly string[], fresh: readonly string[]): stri
   return `differs at row ${i} (${own.length} rows, expected ${fresh.length}): got ${own[i] ?? 'nothing'}, expected ${fresh[i] ?? 'nothing'}`
 }
 
-function builtAnew(
+function rebuildFromFeed(
   records: readonly LogRecord[],
   identity: StoreIdentity,
   { genesis, trie, horizonBlocks }: { genesis: Genesis; trie: boolean; horizonBlocks: number },
 ): Dump {
   const kv = memoryKeyValue()
-  const store = openStore(kv, { compress: stored, trie })
-  const [beginning] = records
-  assert(beginning !== undefined, 'the feed must not be empty')
-  const { body } = decodeRecord(beginning.bytes)
+  const store = openStore(kv, { compress: noCompression, trie })
+  const [firstRecord] = records
+  assert(firstRecord !== undefined, 'the feed must not be empty')
+  const { body } = decodeRecord(firstRecord.bytes)
   assert(body.kind === 'generation', 'the first feed record must be a generation record')
   const header = headerFromRlp(body.baseHeader)
-  const { living } = body
-  store.initialise(identity, living === undefined ? { ...genesis, header } : { ...living, header })
+  const { startBlock } = body
+  store.initialise(identity, startBlock === undefined ? { ...genesis, header } : { ...startBlock, header })
   const machine = createFeedMachine()
-  machine.step(0, decodeRecord(beginning.bytes))
-  const born = machine.heads()
-  assert(born !== undefined, 'the generation record must set the heads')
+  machine.step(0, decodeRecord(firstRecord.bytes))
+  const initialHeads = machine.heads()
+  assert(initialHeads !== undefined, 'the generation record must set the heads')
   store.commit((writer) => {
-    writer.setMarks({ safe: born.safe, finalized: born.finalized, verified: born.head })
+    writer.setFinality({
+      safe: initialHeads.safe,
+      finalized: initialHeads.finalized,
+      verified: initialHeads.head,
+    })
     writer.setMachine(
       1,
-      encodeFeedProgress({ decidedAt: 0, lastDigest: keccak256(beginning.bytes), machine: machine.encode() }),
+      encodeFeedProgress({
+        decidedAt: 0,
+        lastDigest: keccak256(firstRecord.bytes),
+        machine: machine.encode(),
+      }),
     )
   })
   // This clock advances an hour on every read, so the applier never delays a head.
@@ -123,24 +133,24 @@ function builtAnew(
     sleep: () => Promise.resolve(),
   }
   for (;;) {
-    const standing = standingIn(store)
+    const status = readStartingPoint(store)
     const applier = new Applier(
       { horizon: { kind: 'blocks', blocks: horizonBlocks }, verify: 'digest', prove: 'receipts' },
       {
         store,
-        board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
-        compress: stored,
+        sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
+        compress: noCompression,
         clock,
         log: silent,
-        metrics: createApplierMetrics(uncounted),
+        metrics: createApplierMetrics(noopMeter),
         moved: () => {},
       },
-      standing,
+      status,
     )
-    applier.take(records.slice(standing.position))
+    applier.apply(records.slice(status.position))
     applier.flush()
-    if (applier.isOver()) continue // the feed continues after a gap
-    while (applier.tidy()) continue
+    if (applier.wasReset()) continue // the feed continues after a gap
+    while (applier.compact()) continue
     return dumpTables(kv)
   }
 }

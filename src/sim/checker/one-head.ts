@@ -10,9 +10,9 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'
-import type { Item } from '#sim/user/exchange.ts'
-import type { BoundAnswer, Checker, CheckerParts } from './checker.ts'
-import { type Decided, type Decisions, isOn } from '#sim/expected/decisions.ts'
+import type { ResponseItem } from '#sim/user/exchange.ts'
+import type { ResponseAtBlock, Checker, CheckerDeps } from './checker.ts'
+import { type Decision, type Decisions, isOnChain } from '#sim/expected/decisions.ts'
 
 /**
  * Minimum hold period before a lower head. A hold lasts two block times, and replicas assume a block time of
@@ -20,7 +20,7 @@ import { type Decided, type Decisions, isOn } from '#sim/expected/decisions.ts'
  */
 const HOLD_MS_MIN = 80
 
-interface Shown {
+interface Observation {
   readonly sentMs: number
   readonly receivedMs: number
   readonly block: BuiltBlock
@@ -39,28 +39,28 @@ interface Commit {
   readonly finalized: BlockRef
 }
 
-export function createOneHeadChecker({ world, consensus, cluster }: CheckerParts): Checker {
-  const shown: Shown[] = []
+export function createOneHeadChecker({ world, consensus, cluster }: CheckerDeps): Checker {
+  const observations: Observation[] = []
   const commits: Commit[] = []
-  const wrong = (what: string): void => world.violate('P3', what)
+  const fail = (what: string): void => world.violate('P3', what)
 
   return {
-    answered(answer) {
-      const { sentMs, receivedMs, user, minBlock } = answer.exchange
-      if (answer.block.number < minBlock)
-        wrong(`${user} requested block ${minBlock} or higher but was served at block ${answer.block.number}`)
-      const finalized = markOf(answer, 'finalized')
-      const safe = markOf(answer, 'safe')
-      shown.push({
+    onResponse(response) {
+      const { sentMs, receivedMs, user, minBlock } = response.exchange
+      if (response.block.number < minBlock)
+        fail(`${user} requested block ${minBlock} or higher but was served at block ${response.block.number}`)
+      const finalized = taggedBlockOf(response, 'finalized')
+      const safe = taggedBlockOf(response, 'safe')
+      observations.push({
         sentMs,
         receivedMs,
         user,
-        block: answer.block,
+        block: response.block,
         finalized: finalized?.number,
         safe: safe && consensus.block(safe.hash),
       })
     },
-    committed(replica, { heads, position }) {
+    onCommit(replica, { heads, position }) {
       const head = consensus.block(heads.head.hash)
       assert(head !== undefined, "a replica's head must be a simulated block")
       const { safe, finalized } = heads
@@ -73,44 +73,44 @@ export function createOneHeadChecker({ world, consensus, cluster }: CheckerParts
         finalized,
       })
     },
-    ended(decisions) {
-      for (const commit of commits) checkCommit(commit, decisions, wrong)
-      const { readableMs } = cluster.watch
-      checkHolds(commits, decisions, readableMs, wrong)
-      const places = checkHistory(shown, decisions, wrong)
-      checkFinalized(shown, wrong)
-      checkSafe(shown, places, decisions, readableMs, wrong)
+    onEnd(decisions) {
+      for (const commit of commits) checkCommit(commit, decisions, fail)
+      const { readableMs } = cluster.monitor
+      checkHolds(commits, decisions, readableMs, fail)
+      const positions = checkHistory(observations, decisions, fail)
+      checkFinalized(observations, fail)
+      checkSafe(observations, positions, decisions, readableMs, fail)
     },
   }
 }
 
-function markOf(
-  { exchange, items }: BoundAnswer,
+function taggedBlockOf(
+  { exchange, items }: ResponseAtBlock,
   tag: 'safe' | 'finalized',
 ): { readonly number: number; readonly hash: string } | undefined {
-  const i = exchange.questions.findIndex((question) => question.kind === 'blockTag' && question.tag === tag)
-  const item: Item | undefined = items[i]
+  const i = exchange.queries.findIndex((query) => query.kind === 'blockTag' && query.tag === tag)
+  const item: ResponseItem | undefined = items[i]
   if (item === undefined || 'error' in item || item.result === null) return undefined
   const { number, hash } = item.result as { number: string; hash: string }
   return { number: Number(number), hash }
 }
 
-type Wrong = (what: string) => void
+type Fail = (what: string) => void
 
 function checkCommit(
   { replica, position, head, safe, finalized }: Commit,
   decisions: Decisions,
-  wrong: Wrong,
+  fail: Fail,
 ): void {
-  const decided: Decided | undefined = decisions.after(position - 1)
+  const decided: Decision | undefined = decisions.after(position - 1)
   if (decided === undefined)
-    return wrong(`${replica} applied record ${position - 1}, which is not on the feed`)
+    return fail(`${replica} applied record ${position - 1}, which is not on the feed`)
   if (decided.head !== head)
-    wrong(
+    fail(
       `${replica} is at block ${head.number} ${head.hash} after record ${position - 1}, expected ${decided.head.number} ${decided.head.hash}`,
     )
   if (decided.safe.hash !== safe.hash || decided.finalized.hash !== finalized.hash)
-    wrong(
+    fail(
       `after record ${position - 1} ${replica} has safe ${describe(safe)} and finalized ${describe(finalized)}, expected ${describe(decided.safe)} and ${describe(decided.finalized)}`,
     )
 }
@@ -123,7 +123,7 @@ function checkHolds(
   commits: readonly Commit[],
   decisions: Decisions,
   readableMs: (position: number) => number | undefined,
-  wrong: Wrong,
+  fail: Fail,
 ): void {
   const last = new Map<string, Commit>()
   for (const commit of commits) {
@@ -133,7 +133,7 @@ function checkHolds(
     const heldFrom = firstLower(decisions, before, commit)
     const since = readableMs(heldFrom)
     if (since !== undefined && commit.atMs - since < HOLD_MS_MIN)
-      wrong(
+      fail(
         `${commit.replica} steps down from block ${before.head.number} to ${commit.head.number} only ${(commit.atMs - since).toFixed(0)} ms after it was decided`,
       )
   }
@@ -152,39 +152,39 @@ function firstLower(decisions: Decisions, before: Commit, commit: Commit): numbe
  * backwards.
  */
 function checkHistory(
-  shown: readonly Shown[],
+  observations: readonly Observation[],
   decisions: Decisions,
-  wrong: Wrong,
-): ReadonlyMap<Shown, number> {
-  const bySent = shown.toSorted((a, b) => a.sentMs - b.sentMs)
-  const byReceived = shown.toSorted((a, b) => a.receivedMs - b.receivedMs)
-  const placeOf = new Map<Shown, number>()
+  fail: Fail,
+): ReadonlyMap<Observation, number> {
+  const bySent = observations.toSorted((a, b) => a.sentMs - b.sentMs)
+  const byReceived = observations.toSorted((a, b) => a.receivedMs - b.receivedMs)
+  const positionOf = new Map<Observation, number>()
   let floor = 0
   let received = 0
-  const places = placesOf(decisions)
+  const ranges = headRangesOf(decisions)
   for (const each of bySent) {
     for (; received < byReceived.length; received++) {
-      const earlier = byReceived[received] as Shown
+      const earlier = byReceived[received] as Observation
       if (earlier.receivedMs >= each.sentMs) break
-      floor = Math.max(floor, placeOf.get(earlier) ?? 0)
+      floor = Math.max(floor, positionOf.get(earlier) ?? 0)
     }
-    const place = places.get(each.block)?.find((one) => one.until >= floor)
-    if (place === undefined) {
-      wrong(
+    const range = ranges.get(each.block)?.find((one) => one.until >= floor)
+    if (range === undefined) {
+      fail(
         `${each.user} was served block ${each.block.number} ${each.block.hash} at ${each.receivedMs.toFixed(1)} ms, which was not the head at or after record ${floor}, the position of an earlier response`,
       )
-      return placeOf
+      return positionOf
     }
-    placeOf.set(each, Math.max(place.from, floor))
+    positionOf.set(each, Math.max(range.from, floor))
   }
-  return placeOf
+  return positionOf
 }
 
 /** Maps each block to the ranges of feed positions at which it was the head. */
-function placesOf(
+function headRangesOf(
   decisions: Decisions,
 ): Map<BuiltBlock, { readonly from: number; readonly until: number }[]> {
-  const places = new Map<BuiltBlock, { from: number; until: number }[]>()
+  const ranges = new Map<BuiltBlock, { from: number; until: number }[]>()
   let current: { head: BuiltBlock; from: number; until: number } | undefined
   for (let position = 0; position < decisions.end; position++) {
     const { head } = decisions.after(position)
@@ -193,23 +193,23 @@ function placesOf(
       continue
     }
     current = { head, from: position, until: position }
-    const known = places.get(head)
-    if (known === undefined) places.set(head, [current])
+    const known = ranges.get(head)
+    if (known === undefined) ranges.set(head, [current])
     else known.push(current)
   }
-  return places
+  return ranges
 }
 
-function checkFinalized(shown: readonly Shown[], wrong: Wrong): void {
-  const withMark = shown.filter((each) => each.finalized !== undefined)
-  const byReceived = withMark.toSorted((a, b) => a.receivedMs - b.receivedMs)
+function checkFinalized(observations: readonly Observation[], fail: Fail): void {
+  const tagged = observations.filter((each) => each.finalized !== undefined)
+  const byReceived = tagged.toSorted((a, b) => a.receivedMs - b.receivedMs)
   let floor = 0
   let received = 0
-  for (const each of withMark.toSorted((a, b) => a.sentMs - b.sentMs)) {
+  for (const each of tagged.toSorted((a, b) => a.sentMs - b.sentMs)) {
     for (; (byReceived[received]?.receivedMs ?? Number.POSITIVE_INFINITY) < each.sentMs; received++)
       floor = Math.max(floor, byReceived[received]?.finalized ?? 0)
     if ((each.finalized as number) < floor)
-      return wrong(
+      return fail(
         `${each.user} received finalized block ${each.finalized} after block ${floor} had been reported as finalized`,
       )
   }
@@ -217,25 +217,25 @@ function checkFinalized(shown: readonly Shown[], wrong: Wrong): void {
 
 /** Checks that the safe block decreases only if a reorg removed a safe block between the two responses. */
 function checkSafe(
-  shown: readonly Shown[],
-  places: ReadonlyMap<Shown, number>,
+  observations: readonly Observation[],
+  positions: ReadonlyMap<Observation, number>,
   decisions: Decisions,
   readableMs: (position: number) => number | undefined,
-  wrong: Wrong,
+  fail: Fail,
 ): void {
-  const withMark = shown.filter((each) => each.safe !== undefined && places.has(each))
+  const tagged = observations.filter((each) => each.safe !== undefined && positions.has(each))
   /** Reports whether the period passed without a reorg that removed a safe block. */
-  const stayed = (from: number, untilMs: number): boolean => {
+  const hadNoSafeReorg = (from: number, untilMs: number): boolean => {
     for (let at = from + 1; at < decisions.end && (readableMs(at) ?? untilMs) < untilMs; at++)
-      if (!isOn(decisions.after(at).head, decisions.after(at - 1).safe)) return false
+      if (!isOnChain(decisions.after(at).head, decisions.after(at - 1).safe)) return false
     return true
   }
-  for (const later of withMark)
-    for (const earlier of withMark) {
+  for (const later of tagged)
+    for (const earlier of tagged) {
       const [before, after] = [earlier.safe as BuiltBlock, later.safe as BuiltBlock]
       if (earlier.receivedMs >= later.sentMs || after.number >= before.number) continue
-      if (stayed(places.get(earlier) as number, later.receivedMs))
-        return wrong(
+      if (hadNoSafeReorg(positions.get(earlier) as number, later.receivedMs))
+        return fail(
           `${later.user} received safe block ${after.number} after ${before.number} ${before.hash} had been reported as safe, although no reorg removed a safe block`,
         )
     }

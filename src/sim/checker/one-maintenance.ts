@@ -4,50 +4,50 @@
  * operators received and from their actions, not from the leases on the feed.
  */
 import { createReadBack } from '#master/feed/read-back.ts'
-import type { FeedWatch } from '#sim/cluster/feed-watch.ts'
+import type { FeedMonitor } from '#sim/cluster/feed-watch.ts'
 import type { World } from '#sim/world/world.ts'
 
-export interface MaintenanceWatch {
+export interface MaintenanceMonitor {
   /** Records that an operator received permission to stall the master's execution client. */
-  began(master: string): void
+  onGranted(master: string): void
   /** Records that the operator has finished and the execution client is running again. */
-  worked(master: string): void
+  onWorkDone(master: string): void
   /** Records that the lease was released. */
-  ended(master: string): void
+  onReleased(master: string): void
   /** Returns the number of completed maintenance windows. */
   count(): number
   /**
    * Describes a maintenance window that an operator or the feed still has open. Returns undefined if there is
    * none.
    */
-  left(): string | undefined
+  pendingWork(): string | undefined
 }
 
-export function createMaintenanceWatch(world: World, feed: FeedWatch): MaintenanceWatch {
+export function createMaintenanceMonitor(world: World, feed: FeedMonitor): MaintenanceMonitor {
   const stalled = new Set<string>()
   const open = new Set<string>()
   let count = 0
   return {
-    began(master) {
+    onGranted(master) {
       world.trace.line('operator', `may stall the execution client of ${master}`)
       for (const other of stalled)
         world.violate('P6', `the execution clients of ${other} and ${master} may be stalled at the same time`)
       stalled.add(master)
       open.add(master)
     },
-    worked(master) {
+    onWorkDone(master) {
       world.trace.line('operator', `finished work on the execution client of ${master}`)
       stalled.delete(master)
     },
-    ended(master) {
+    onReleased(master) {
       open.delete(master)
       count++
     },
     count: () => count,
-    left() {
+    pendingWork() {
       if (open.size > 0) return `the execution client of ${[...open].join(', ')} is under maintenance`
       const reader = createReadBack('reader', NOT_RANDOM, { onAlarm() {}, onLease() {} })
-      for (const record of feed.records()) reader.take(record)
+      for (const record of feed.records()) reader.apply(record)
       const [lease] = reader.leases.open()
       return lease && `a lease of ${lease.holder} is open on the feed`
     },

@@ -16,61 +16,62 @@ import { assert } from '#lib/assert.ts'
 import { bigintTo, equalBytes, fromHex, toHex, trimZeros } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { notebook, sender, SENDERS } from '#sim/client/genesis.ts'
+import { contractAddress, sender, SENDERS } from '#sim/client/genesis.ts'
 import { slotOf } from '#sim/client/model.ts'
-import { stored } from '#sim/storage/stored.ts'
-import type { Question } from '#sim/user/exchange.ts'
+import { noCompression } from '#sim/storage/stored.ts'
+import type { Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import type { Checker, CheckerParts } from './checker.ts'
-import { placed } from '#sim/expected/state-answer.ts'
-import { firstLie } from '#sim/fault/liar.ts'
+import type { Checker, CheckerDeps } from './checker.ts'
+import { resolveSelector } from '#sim/expected/state-answer.ts'
+import { firstForgedBlock } from '#sim/fault/liar.ts'
 
 const SLOTS_MAX = 6
 
-export function createProvenChecker({ world, consensus, cluster }: CheckerParts): Checker {
-  const wrong = (what: string): void => world.violate('P2', what)
-  const { lying } = cluster
-  const refuseLie = (name: string, snapshot: Snapshot): void => {
-    const number = firstLie(snapshot)
-    if (number !== undefined) wrong(`${name} has a forged account at block ${number}`)
+export function createProvenChecker({ world, consensus, cluster }: CheckerDeps): Checker {
+  const fail = (what: string): void => world.violate('P2', what)
+  const { dishonesty } = cluster
+  const checkNotForged = (name: string, snapshot: Snapshot): void => {
+    const number = firstForgedBlock(snapshot)
+    if (number !== undefined) fail(`${name} has a forged account at block ${number}`)
   }
   return {
-    committed(replica, snapshot) {
-      if (lying !== undefined && lying.agree > 1) refuseLie(replica, snapshot)
+    onCommit(replica, snapshot) {
+      if (dishonesty !== undefined && dishonesty.quorum > 1) checkNotForged(replica, snapshot)
       const { head } = snapshot.heads
       const root = snapshot.proofsAt(head.number)?.stateRoot()
       const block = consensus.block(head.hash)
       if (root !== undefined && block !== undefined && !equalBytes(root, block.header.stateRoot))
-        wrong(`the trie of ${replica} at block ${head.number} has root ${toHex(root)}`)
+        fail(`the trie of ${replica} at block ${head.number} has root ${toHex(root)}`)
     },
-    answered({ exchange, items, block }) {
-      for (const [i, question] of exchange.questions.entries()) {
+    onResponse({ exchange, items, block }) {
+      for (const [i, query] of exchange.queries.entries()) {
         const item = items[i]
-        if (question.kind !== 'proof' || item === undefined || 'error' in item) continue
-        const { place } = question
-        const at = typeof place === 'object' ? consensus.block(place.hash) : placed(place, block)
+        if (query.kind !== 'proof' || item === undefined || 'error' in item) continue
+        const { selector } = query
+        const at =
+          typeof selector === 'object' ? consensus.block(selector.hash) : resolveSelector(selector, block)
         const difference =
-          at === undefined ? undefined : failureOf(() => answerDifference(question, item.result as Proof, at))
+          at === undefined ? undefined : failureOf(() => resultDifference(query, item.result as Proof, at))
         if (difference !== undefined)
-          wrong(
-            `${exchange.user} received an invalid proof at block ${at?.number} for ${JSON.stringify(question)}: ${difference}`,
+          fail(
+            `${exchange.user} received an invalid proof at block ${at?.number} for ${JSON.stringify(query)}: ${difference}`,
           )
       }
     },
-    ended() {
-      const honest = cluster.masters.filter((_, i) => i !== lying?.liar && !cluster.isAttached)
-      for (const { process, disk } of lying === undefined ? [] : [...cluster.replicas, ...honest]) {
-        const snapshot = openStore(disk.kv, { compress: stored }).snapshot()
-        refuseLie(process.name, snapshot)
+    onEnd() {
+      const honest = cluster.masters.filter((_, i) => i !== dishonesty?.masterIndex && !cluster.isAttached)
+      for (const { process, disk } of dishonesty === undefined ? [] : [...cluster.replicas, ...honest]) {
+        const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()
+        checkNotForged(process.name, snapshot)
         snapshot.release()
       }
       for (const { process, disk, trie } of cluster.replicas) {
         if (!trie) continue
-        const snapshot = openStore(disk.kv, { compress: stored }).snapshot()
+        const snapshot = openStore(disk.kv, { compress: noCompression }).snapshot()
         const difference = historyDifference(snapshot, consensus.canonical().head)
         snapshot.release()
-        if (difference !== undefined) wrong(`${process.name}: ${difference}`)
+        if (difference !== undefined) fail(`${process.name}: ${difference}`)
       }
     },
   }
@@ -102,9 +103,11 @@ function stateDifference(snapshot: Snapshot, block: BuiltBlock): string | undefi
     const difference = accountDifference(stateRoot, who, proofs.account(who), block)
     if (difference !== undefined) return difference
   }
-  const storageRoot = storageRootIn(readLeaf(stateRoot, keccak256(notebook), proofs.account(notebook)))
+  const storageRoot = storageRootIn(
+    readLeaf(stateRoot, keccak256(contractAddress), proofs.account(contractAddress)),
+  )
   for (let slot = 1; slot <= SLOTS_MAX; slot++) {
-    const difference = slotDifference(storageRoot, slot, proofs.slot(notebook, slotOf(slot)), block)
+    const difference = slotDifference(storageRoot, slot, proofs.slot(contractAddress, slotOf(slot)), block)
     if (difference !== undefined) return difference
   }
   return undefined
@@ -117,8 +120,8 @@ interface Proof {
   readonly storageProof: readonly { readonly proof: readonly string[] }[]
 }
 
-function answerDifference(
-  { address, slot }: Extract<Question, { kind: 'proof' }>,
+function resultDifference(
+  { address, slot }: Extract<Query, { kind: 'proof' }>,
   { accountProof, storageHash, storageProof }: Proof,
   block: BuiltBlock,
 ): string | undefined {
@@ -141,8 +144,8 @@ function accountDifference(
   const address = toHex(who)
   if (leaf === undefined) return `the proof shows that account ${address} does not exist`
   const [nonce, balance] = decodeRlp(leaf) as readonly RlpItem[]
-  const wanted = [rlpOf(model.nonces.get(address) ?? 0), rlpOf(model.balances.get(address) ?? 0n)]
-  return equalBytes(encodeRlp([nonce as RlpItem, balance as RlpItem]), encodeRlp(wanted))
+  const expected = [rlpOf(model.nonces.get(address) ?? 0), rlpOf(model.balances.get(address) ?? 0n)]
+  return equalBytes(encodeRlp([nonce as RlpItem, balance as RlpItem]), encodeRlp(expected))
     ? undefined
     : `the proof shows a wrong nonce or balance for ${address}`
 }
@@ -153,12 +156,12 @@ function slotDifference(
   proof: readonly Uint8Array[],
   { model }: BuiltBlock,
 ): string | undefined {
-  const wanted = trimZeros(bigintTo(model.slots.get(slot) ?? 0n, 32))
+  const expected = trimZeros(bigintTo(model.slots.get(slot) ?? 0n, 32))
   const isEmpty = proof.length === 0 && toHex(root) === EMPTY_TRIE_ROOT
   const leaf = isEmpty ? undefined : readLeaf(root, keccak256(slotOf(slot)), proof)
   if (leaf === undefined)
-    return wanted.length === 0 ? undefined : `the proof shows that slot ${slot} is empty`
-  return equalBytes(leaf, encodeRlp(wanted)) ? undefined : `the proof shows a wrong value for slot ${slot}`
+    return expected.length === 0 ? undefined : `the proof shows that slot ${slot} is empty`
+  return equalBytes(leaf, encodeRlp(expected)) ? undefined : `the proof shows a wrong value for slot ${slot}`
 }
 
 function storageRootIn(leaf: Uint8Array | undefined): Uint8Array {
@@ -170,7 +173,7 @@ function storageRootIn(leaf: Uint8Array | undefined): Uint8Array {
 function failureOf(check: () => string | undefined): string | undefined {
   try {
     return check()
-  } catch (thrown) {
-    return messageOf(thrown)
+  } catch (error) {
+    return messageOf(error)
   }
 }

@@ -7,16 +7,16 @@
  * moment. Two masters that have not yet read each other's records may both publish a frame.
  */
 import { decodeRecord } from '#feed/codec/record.ts'
-import type { Checker, CheckerParts } from './checker.ts'
+import type { Checker, CheckerDeps } from './checker.ts'
 
-export function createPublishedOnceChecker({ world, cluster }: CheckerParts): Checker {
+export function createPublishedOnceChecker({ world, cluster }: CheckerDeps): Checker {
   return {
-    ended(decisions) {
-      for (const { master, records, knownNext } of cluster.watch.said()) {
+    onEnd(decisions) {
+      for (const { master, records, knownNext } of cluster.monitor.appendAttempts()) {
         for (const bytes of records) {
           const { body } = decodeRecord(bytes)
           if (body.kind !== 'framePart' || body.index > 0) continue
-          const at = decisions.wholeAt(body.block.hash, body.deltaHash)
+          const at = decisions.completedAt(body.block.hash, body.deltaHash)
           if (at === undefined || at >= knownNext) continue
           const block = `block ${body.block.number}`
           world.violate(

@@ -5,48 +5,50 @@
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
-import { logJson, placeOf, receiptJson, transactionJson } from '#rpc/encode/encode.ts'
+import { logJson, blockInfoOf, receiptJson, transactionJson } from '#rpc/encode/encode.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { ancestorAt, type ClientView } from './consensus.ts'
 import { CHAIN_ID, CONFIG } from './genesis.ts'
-import { NOT_FOUND, type Outcome, stateAnswer, type States } from './state-answers.ts'
+import { NOT_FOUND, type Outcome, handleStateMethod, type StateHistory } from './state-answers.ts'
 
-const ALREADY_KNOWN: Outcome = { refused: 'already known' }
+const ALREADY_KNOWN: Outcome = { errorMessage: 'already known' }
 
 /** Pending transactions, by hash. */
-export interface Pool {
+export interface TxPool {
   has(hash: string): boolean
   add(hash: string): void
 }
 
-export interface Facts extends States {
-  readonly known: Known
-  readonly pool: Pool
+export interface ClientContext extends StateHistory {
+  readonly known: FindBlock
+  readonly pool: TxPool
 }
 
-type Known = (hash: string) => BuiltBlock | undefined
+type FindBlock = (hash: string) => BuiltBlock | undefined
 
-export function answerCall(
+export function handleRpc(
   text: string,
-  facts: Facts,
-): { readonly answer: string; readonly subscribes: boolean } {
+  context: ClientContext,
+): { readonly response: string; readonly subscribes: boolean } {
   const { id, method, params } = JSON.parse(text) as { id: number; method: string; params: unknown[] }
-  const find = (place: unknown): BuiltBlock | undefined => at(place, facts.view, facts.known)
-  const outcome = stateAnswer(method, params, { ...facts, find }) ?? outcomeOf(method, params, facts)
+  const find = (selector: unknown): BuiltBlock | undefined =>
+    resolveBlock(selector, context.view, context.known)
+  const outcome =
+    handleStateMethod(method, params, { ...context, find }) ?? handleChainMethod(method, params, context)
   const rest =
     outcome === undefined
       ? `"error":{"code":-32601,"message":"the method ${method} does not exist/is not available"}`
       : typeof outcome === 'string'
         ? `"result":${outcome}`
-        : `"error":{"code":-32000,"message":"${outcome.refused}"}`
-  return { answer: `{"jsonrpc":"2.0","id":${id},${rest}}`, subscribes: method === 'eth_subscribe' }
+        : `"error":{"code":-32000,"message":"${outcome.errorMessage}"}`
+  return { response: `{"jsonrpc":"2.0","id":${id},${rest}}`, subscribes: method === 'eth_subscribe' }
 }
 
 /** Handles the methods that do not read state. Returns undefined for an unknown method. */
-function outcomeOf(
+function handleChainMethod(
   method: string,
   params: readonly unknown[],
-  { view, known, pool }: Facts,
+  { view, known, pool }: ClientContext,
 ): Outcome | undefined {
   switch (method) {
     case 'eth_chainId':
@@ -60,7 +62,7 @@ function outcomeOf(
     case 'eth_getBlockByHash':
       return blockText(known(String(params[0])), params[1])
     case 'eth_getBlockByNumber':
-      return blockText(at(params[0], view, known), params[1])
+      return blockText(resolveBlock(params[0], view, known), params[1])
     case 'eth_getLogs':
       return logsOf(known((params[0] as { blockHash: string }).blockHash))
     case 'eth_getTransactionReceipt':
@@ -68,14 +70,14 @@ function outcomeOf(
     case 'eth_getTransactionByHash':
       return transactionOf(String(params[0]), view.head) ?? 'null'
     case 'eth_sendRawTransaction':
-      return poolAnswer(toHex(keccak256(fromHex(String(params[0])))), pool)
+      return addToPool(toHex(keccak256(fromHex(String(params[0])))), pool)
     default:
       return undefined
   }
 }
 
 /** Adds a transaction to the pool. Like geth, it rejects a duplicate with "already known". */
-function poolAnswer(hash: string, pool: Pool): Outcome {
+function addToPool(hash: string, pool: TxPool): Outcome {
   if (pool.has(hash)) return ALREADY_KNOWN
   pool.add(hash)
   return `"${hash}"`
@@ -85,12 +87,13 @@ function poolAnswer(hash: string, pool: Pool): Outcome {
  * Resolves a block selector. Like geth, it finds any block that the client has imported by its hash,
  * canonical or not.
  */
-function at(place: unknown, view: ClientView, known: Known): BuiltBlock | undefined {
-  if (typeof place === 'object' && place !== null) return known((place as { blockHash: string }).blockHash)
-  if (place === 'latest' || place === 'pending') return view.head
-  if (place === 'safe') return view.safe
-  if (place === 'finalized') return view.finalized.number === 0 ? undefined : view.finalized
-  return ancestorAt(view.head, Number(place))
+function resolveBlock(selector: unknown, view: ClientView, known: FindBlock): BuiltBlock | undefined {
+  if (typeof selector === 'object' && selector !== null)
+    return known((selector as { blockHash: string }).blockHash)
+  if (selector === 'latest' || selector === 'pending') return view.head
+  if (selector === 'safe') return view.safe
+  if (selector === 'finalized') return view.finalized.number === 0 ? undefined : view.finalized
+  return ancestorAt(view.head, Number(selector))
 }
 
 function logsOf(block: BuiltBlock | undefined): Outcome {
@@ -101,7 +104,7 @@ function logsOf(block: BuiltBlock | undefined): Outcome {
   })
   return JSON.stringify(
     all.map(({ log, transaction, i }, index) =>
-      logJson(log, placeOf(block.header), toHex(transaction.hash), i, index),
+      logJson(log, blockInfoOf(block.header), toHex(transaction.hash), i, index),
     ),
   )
 }
@@ -112,7 +115,7 @@ function blockText(block: BuiltBlock | undefined, full: unknown): string {
 
 function receiptOf(hash: string, head: BuiltBlock): string | undefined {
   const found = find(hash, head)
-  return found && JSON.stringify(receiptJson(receiptParts(found.built, found.index)))
+  return found && JSON.stringify(receiptJson(receiptInputOf(found.built, found.index)))
 }
 
 function transactionOf(hash: string, head: BuiltBlock): string | undefined {
@@ -136,7 +139,7 @@ function find(
   return undefined
 }
 
-function receiptParts(built: BuiltBlock, index: number): Parameters<typeof receiptJson>[0] {
+function receiptInputOf(built: BuiltBlock, index: number): Parameters<typeof receiptJson>[0] {
   const { block, receipts, header } = built
   const gasBefore = receipts[index - 1]?.cumulativeGasUsed ?? 0n
   const receipt = receipts[index] as BuiltBlock['receipts'][number]

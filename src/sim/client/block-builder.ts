@@ -11,7 +11,7 @@ import type { Genesis } from '#chain/fork/genesis.ts'
 import { type Header } from '#chain/header/header.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
-import { commitToReceipts, ommersHash, transactionsRoot, withdrawalsRoot } from '#chain/block/roots.ts'
+import { receiptsRootAndBloom, ommersHash, transactionsRoot, withdrawalsRoot } from '#chain/block/roots.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { decodeTransaction, encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -21,9 +21,9 @@ import { assert } from '#lib/assert.ts'
 import { bigintFrom, bigintTo, concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
 import { blockJson } from '#rpc/encode/encode.ts'
-import { address, CHAIN_ID, notebook, sender, SENDERS } from './genesis.ts'
-import { firstModel, type Model, nextModel, slotOf, type Wish } from './model.ts'
-import { noteReads } from './noted-reads.ts'
+import { address, CHAIN_ID, contractAddress, sender, SENDERS } from './genesis.ts'
+import { genesisModel, type Model, nextModel, slotOf, type TransactionSpec } from './model.ts'
+import { recordReads } from './noted-reads.ts'
 import { type StateTries, triesOf } from './state-tries.ts'
 
 /** A block of the simulated chain, with all the data needed to serve requests about it. */
@@ -49,7 +49,7 @@ const GAS_LIMIT = 100_000n
 const RECIPIENTS = 8
 const SLOTS = 5
 const TRANSACTIONS_MAX = 3
-const KEPT_MAX = 2_000
+const CACHED_BLOCKS_MAX = 2_000
 
 const beneficiary = address(0xfee)
 
@@ -68,7 +68,7 @@ export interface BlockBuilder {
    * Clears the cache if it has grown large. Call it only between runs, because a run compares blocks by
    * identity.
    */
-  tidy(): void
+  trimCache(): void
 }
 
 /**
@@ -78,33 +78,33 @@ export interface BlockBuilder {
 export type StateRoots = 'true' | 'fake'
 
 export function createBlockBuilder(genesis: Genesis, roots: StateRoots): BlockBuilder {
-  const kept = new Map<string, BuiltBlock>()
-  const first = firstBlock(genesis)
+  const cache = new Map<string, BuiltBlock>()
+  const first = genesisBlock(genesis)
   return {
     genesis,
     first,
     next(parent, random, blockMs) {
       const seconds = Math.max(1, Math.round(blockMs / 1_000))
       const key = `${parent.hash} ${seconds} ${random.between(1, VARIANTS)}`
-      const known = kept.get(key)
+      const known = cache.get(key)
       if (known !== undefined) return known
       const built = build(
         parent,
         bigintFrom(keccak256(concatBytes(fromHex(parent.hash), Uint8Array.of(Number(key.at(-1)))))),
         { genesis, roots, seconds },
       )
-      kept.set(key, built)
+      cache.set(key, built)
       return built
     },
-    tidy() {
-      if (kept.size >= KEPT_MAX) kept.clear()
+    trimCache() {
+      if (cache.size >= CACHED_BLOCKS_MAX) cache.clear()
     },
   }
 }
 
-function firstBlock(genesis: Genesis): BuiltBlock {
+function genesisBlock(genesis: Genesis): BuiltBlock {
   const block: Block = { header: genesis.header, transactions: [], senders: [], ommers: [], withdrawals: [] }
-  const model = firstModel()
+  const model = genesisModel()
   return {
     number: 0,
     hash: genesis.header.hash,
@@ -123,7 +123,7 @@ function firstBlock(genesis: Genesis): BuiltBlock {
 /** Builds and executes a child of `parent`. The 256-bit number `entropy` determines its entire content. */
 function build(
   parent: BuiltBlock,
-  dice: bigint,
+  entropy: bigint,
   {
     genesis,
     roots,
@@ -131,13 +131,14 @@ function build(
   }: { readonly genesis: Genesis; readonly roots: StateRoots; readonly seconds: number },
 ): BuiltBlock {
   const draw = (bound: number): number => {
-    const value = Number(dice % BigInt(bound))
-    dice /= BigInt(bound)
+    const value = Number(entropy % BigInt(bound))
+    entropy /= BigInt(bound)
     return value
   }
-  const wishes = draw(4) === 0 ? [] : Array.from({ length: 1 + draw(TRANSACTIONS_MAX) }, () => wish(draw))
+  const specs =
+    draw(4) === 0 ? [] : Array.from({ length: 1 + draw(TRANSACTIONS_MAX) }, () => drawTransactionSpec(draw))
   const nonces = new Map(parent.model.nonces)
-  const transactions = wishes.map((one) => transactionOf(one, nonces))
+  const transactions = specs.map((spec) => transactionOf(spec, nonces))
   const withdrawals: Withdrawal[] =
     draw(3) === 0
       ? [
@@ -151,21 +152,21 @@ function build(
       : []
   const unproven: Block = {
     header: headerFromFields({
-      ...fieldsOn(parent.header, transactions, withdrawals, draw(1 << 16)),
+      ...childHeaderFields(parent.header, transactions, withdrawals, draw(1 << 16)),
       timestamp: parent.header.timestamp + seconds,
     }),
     transactions,
-    senders: wishes.map(({ from }) => from),
+    senders: specs.map(({ from }) => from),
     ommers: [],
     withdrawals,
   }
   const rules = genesis.config.rulesAt(unproven.header.number, unproven.header.timestamp)
-  const { view, reads } = noteReads(parent.state)
+  const { view, reads } = recordReads(parent.state)
   const executed = executeBlock(unproven, rules, view)
   assert(executed.kind === 'executed', 'a simulated block must execute successfully')
-  const { root, bloom } = commitToReceipts(executed.receipts)
+  const { root, bloom } = receiptsRootAndBloom(executed.receipts)
   const model = nextModel(parent.model, {
-    wishes: wishes.map((one, i) => ({ wish: one, gasUsed: gasOf(executed.receipts, i) })),
+    transactions: specs.map((spec, i) => ({ spec, gasUsed: gasOf(executed.receipts, i) })),
     gasPrice: GAS_PRICE,
     baseFee: BASE_FEE,
     beneficiary,
@@ -205,7 +206,7 @@ function once<T>(make: () => T): () => T {
   return () => (made ??= make())
 }
 
-function wish(draw: (bound: number) => number): Wish {
+function drawTransactionSpec(draw: (bound: number) => number): TransactionSpec {
   const from = sender(draw(SENDERS))
   if (draw(2) === 0)
     return { kind: 'transfer', from, to: address(0x9000 + draw(RECIPIENTS)), wei: BigInt(1 + draw(1_000)) }
@@ -215,11 +216,12 @@ function wish(draw: (bound: number) => number): Wish {
 /**
  * Encodes a transaction with a fake signature. The client reports the senders, and execution verifies them.
  */
-function transactionOf(one: Wish, nonces: Map<string, number>): Transaction {
-  const from = toHex(one.from)
+function transactionOf(spec: TransactionSpec, nonces: Map<string, number>): Transaction {
+  const from = toHex(spec.from)
   const nonce = nonces.get(from) ?? 0
   nonces.set(from, nonce + 1)
-  const data = one.kind === 'note' ? concatBytes(slotOf(one.slot), bigintTo(one.value, 32)) : new Uint8Array()
+  const data =
+    spec.kind === 'note' ? concatBytes(slotOf(spec.slot), bigintTo(spec.value, 32)) : new Uint8Array()
   return decodeTransaction(
     encodeTransaction({
       type: 0,
@@ -227,17 +229,17 @@ function transactionOf(one: Wish, nonces: Map<string, number>): Transaction {
       nonce: BigInt(nonce),
       gasPrice: GAS_PRICE,
       gasLimit: GAS_LIMIT,
-      to: one.kind === 'note' ? notebook : one.to,
-      value: one.kind === 'note' ? 0n : one.wei,
+      to: spec.kind === 'note' ? contractAddress : spec.to,
+      value: spec.kind === 'note' ? 0n : spec.wei,
       data,
       v: CHAIN_ID * 2n + 35n,
-      r: bigintFrom(one.from) + 1n,
+      r: bigintFrom(spec.from) + 1n,
       s: 1n,
     }),
   )
 }
 
-function fieldsOn(
+function childHeaderFields(
   parent: Header,
   transactions: readonly Transaction[],
   withdrawals: readonly Withdrawal[],

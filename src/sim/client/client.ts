@@ -4,20 +4,20 @@
  * blocks survive.
  */
 import type { Prng } from '#lib/prng.ts'
-import type { End, Network } from '#sim/net/network.ts'
-import type { Life, Program } from '#sim/world/life.ts'
+import type { ConnectionEnd, Network } from '#sim/net/network.ts'
+import type { Incarnation, Program } from '#sim/world/life.ts'
 import { ancestor, type ClientView, type Consensus, describe } from './consensus.ts'
 import type { BuiltBlock } from './block-builder.ts'
-import { answerCall, type Pool } from './answers.ts'
+import { handleRpc, type TxPool } from './answers.ts'
 
 export interface ClientFaults {
   /** Range of the delay before the client imports a new block, in milliseconds. Sampled for each block. */
-  newsMs: { min: number; max: number }
-  answerMs: { min: number; max: number }
+  importDelayMs: { min: number; max: number }
+  responseDelayMs: { min: number; max: number }
   /** Probability that subscribers are not notified of a new head. */
-  forgets: number
+  dropNotificationChance: number
   /** Probability that a restart loses the most recent blocks. */
-  losesBlocks: number
+  loseBlocksChance: number
 }
 
 export interface SimClient {
@@ -26,127 +26,128 @@ export interface SimClient {
   readonly program: Program
   head(): BuiltBlock
   /** Reports whether the client has ever received this transaction. */
-  took(hash: string): boolean
+  hasReceived(hash: string): boolean
   /** Runs `callback` once, after the client sends its next response that contains a full block. */
-  onceAnswered(does: () => void): void
+  afterNextBlockResponse(callback: () => void): void
 }
 
 const BLOCKS_LOST_MAX = 8
-const NEWS_AGAIN_MS = 900
-const FIRST_NEWS_MS_MAX = 1_200
+const UPDATE_INTERVAL_MS = 900
+const RECONNECT_MS_MAX = 1_200
 
 export function createSimClient(
   index: number,
-  parts: {
+  deps: {
     readonly consensus: Consensus
     readonly network: Network
     readonly random: Prng
-    readonly keptStates: number
+    readonly retainedStates: number
   },
 ): SimClient {
-  const { consensus, network, random, keptStates } = parts
+  const { consensus, network, random, retainedStates } = deps
   const url = `ws://client-${index}:8546`
   const faults: ClientFaults = {
-    newsMs: { min: 1, max: 30 },
-    answerMs: { min: 0.1, max: 1 },
-    forgets: 0,
-    losesBlocks: 0.3,
+    importDelayMs: { min: 1, max: 30 },
+    responseDelayMs: { min: 0.1, max: 1 },
+    dropNotificationChance: 0,
+    loseBlocksChance: 0.3,
   }
   let view = consensus.view(index)
   const known = new Set<string>()
-  const taken = new Set<string>()
-  let answered: (() => void) | undefined
-  let hear: (() => void) | undefined
-  consensus.onNews((client) => {
-    if (client === index) hear?.()
+  const received = new Set<string>()
+  let onBlockResponse: (() => void) | undefined
+  let onUpdate: (() => void) | undefined
+  consensus.onUpdate((client) => {
+    if (client === index) onUpdate?.()
   })
-  const learn = (next: ClientView): void => {
+  const importView = (next: ClientView): void => {
     view = next
     for (let at: BuiltBlock | undefined = next.head; at !== undefined && !known.has(at.hash); at = at.parent)
       known.add(at.hash)
   }
-  learn(view)
-  const loseBlocks = (life: Life): void => {
+  importView(view)
+  const loseBlocks = (incarnation: Incarnation): void => {
     const { head, finalized } = view
     const lost = Math.min(random.between(1, BLOCKS_LOST_MAX), head.number - finalized.number)
     const back = ancestor(head, lost)
     // Drop blocks on other branches too, because a client never has a block without its parent.
     for (const hash of known) if ((consensus.block(hash)?.number ?? 0) > back.number) known.delete(hash)
     view = { head: back, safe: finalized, finalized }
-    life.log.warn('lost recent blocks on restart', { head: describe(back) })
+    incarnation.log.warn('lost recent blocks on restart', { head: describe(back) })
   }
 
   return {
     url,
     faults,
     head: () => view.head,
-    took: (hash) => taken.has(hash),
-    onceAnswered(does) {
-      answered = does
+    hasReceived: (hash) => received.has(hash),
+    afterNextBlockResponse(callback) {
+      onBlockResponse = callback
     },
-    program(life) {
-      if (life.number > 1 && random.chance(faults.losesBlocks)) loseBlocks(life)
-      const subscribers = new Set<End<string>>()
+    program(incarnation) {
+      if (incarnation.number > 1 && random.chance(faults.loseBlocksChance)) loseBlocks(incarnation)
+      const subscribers = new Set<ConnectionEnd<string>>()
       // The transaction pool belongs to this incarnation, so a restart empties it.
-      const waiting = new Set<string>()
-      const pool: Pool = {
-        has: (hash) => waiting.has(hash),
+      const pending = new Set<string>()
+      const pool: TxPool = {
+        has: (hash) => pending.has(hash),
         add(hash) {
-          waiting.add(hash)
-          taken.add(hash)
+          pending.add(hash)
+          received.add(hash)
         },
       }
-      const heard = (): void => {
+      const applyUpdate = (): void => {
         const before = view.head
-        learn(consensus.view(index))
-        if (view.head !== before && !random.chance(faults.forgets)) tell(subscribers, view.head)
+        importView(consensus.view(index))
+        if (view.head !== before && !random.chance(faults.dropNotificationChance))
+          notifySubscribers(subscribers, view.head)
       }
-      const hearSoon = (): void =>
-        void life.after(between(faults.newsMs, random), () => {
+      const scheduleUpdate = (): void =>
+        void incarnation.after(between(faults.importDelayMs, random), () => {
           const { head, safe, finalized } = consensus.view(index)
-          if (head !== view.head || safe !== view.safe || finalized !== view.finalized) heard()
+          if (head !== view.head || safe !== view.safe || finalized !== view.finalized) applyUpdate()
         })
-      life.onEnd(() => {
-        if (hear === hearSoon) hear = undefined
+      incarnation.onEnd(() => {
+        if (onUpdate === scheduleUpdate) onUpdate = undefined
       })
       // A consensus client repeats its fork choice updates. After a restart it takes a while to reconnect.
-      const again = (): void => {
-        hear = hearSoon
-        hearSoon()
-        life.after(NEWS_AGAIN_MS, again)
+      const repeatUpdate = (): void => {
+        onUpdate = scheduleUpdate
+        scheduleUpdate()
+        incarnation.after(UPDATE_INTERVAL_MS, repeatUpdate)
       }
-      if (life.number === 1) again()
-      else life.after(random.between(0, FIRST_NEWS_MS_MAX), again)
-      network.listen<string>(life, url, (end) => {
+      if (incarnation.number === 1) repeatUpdate()
+      else incarnation.after(random.between(0, RECONNECT_MS_MAX), repeatUpdate)
+      network.listen<string>(incarnation, url, (end) => {
         end.onLost(() => subscribers.delete(end))
         end.onMessage((text) => {
-          life.after(between(faults.answerMs, random), () => {
+          incarnation.after(between(faults.responseDelayMs, random), () => {
             const ofHash = (hash: string): BuiltBlock | undefined =>
               known.has(hash) ? consensus.block(hash) : undefined
-            const { answer, subscribes } = answerCall(text, {
-              ...{ view, keptStates, pool },
+            const { response, subscribes } = handleRpc(text, {
+              ...{ view, retainedStates, pool },
               known: ofHash,
             })
             if (subscribes) subscribers.add(end)
-            end.send(answer, answer.length)
-            if (answered === undefined || !asksForBlock(text)) return
-            answered()
-            answered = undefined
+            end.send(response, response.length)
+            if (onBlockResponse === undefined || !isFullBlockRequest(text)) return
+            onBlockResponse()
+            onBlockResponse = undefined
           })
         })
       })
       const { promise, resolve } = Promise.withResolvers<void>()
-      life.signal.addEventListener('abort', () => resolve(), { once: true })
+      incarnation.signal.addEventListener('abort', () => resolve(), { once: true })
       return promise
     },
   }
 }
 
-function asksForBlock(text: string): boolean {
+function isFullBlockRequest(text: string): boolean {
   return text.includes('"eth_getBlockByHash"') && text.includes(',true]')
 }
 
-function tell(subscribers: ReadonlySet<End<string>>, { json }: BuiltBlock): void {
+function notifySubscribers(subscribers: ReadonlySet<ConnectionEnd<string>>, { json }: BuiltBlock): void {
   const text = `{"jsonrpc":"2.0","method":"eth_subscription","params":{"subscription":"0x1","result":${json.hashes}}}`
   for (const end of subscribers) end.send(text, text.length)
 }

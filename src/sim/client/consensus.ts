@@ -31,11 +31,11 @@ export interface ConsensusOptions {
 /** The maximum reorg depth, and the finality lag that allows such reorgs. */
 export interface Depths {
   readonly reorgMax: number
-  readonly finalLag: { readonly min: number; readonly max: number }
+  readonly finalityLag: { readonly min: number; readonly max: number }
   /** Number of blocks that exist before the run starts. */
-  readonly firstBlocks: number
+  readonly initialBlocks: number
   /** Upper bound on the distance between the head and the finalized block, from the start of the run. */
-  readonly finalLagMax?: number
+  readonly finalityLagMax?: number
 }
 
 export interface Consensus {
@@ -53,21 +53,21 @@ export interface Consensus {
   /** Returns the highest block number on any branch so far. */
   highest(): number
   view(client: number): ClientView
-  onNews(told: (client: number) => void): void
+  onUpdate(listener: (client: number) => void): void
   /** Looks up any block of this run by hash. */
   block(hash: string): BuiltBlock | undefined
 }
 
-export const SHALLOW: Depths = { reorgMax: 8, finalLag: { min: 2, max: 9 }, firstBlocks: 0 }
-export const DEEP: Depths = { reorgMax: 64, finalLag: { min: 48, max: 72 }, firstBlocks: 66 }
+export const SHALLOW: Depths = { reorgMax: 8, finalityLag: { min: 2, max: 9 }, initialBlocks: 0 }
+export const DEEP: Depths = { reorgMax: 64, finalityLag: { min: 48, max: 72 }, initialBlocks: 66 }
 /**
  * Depths for clients with a short state history: a feed must start at a finalized block whose state is still
  * available.
  */
-export const FORGETFUL: Omit<Depths, 'firstBlocks'> = {
+export const SHORT_HISTORY: Omit<Depths, 'initialBlocks'> = {
   reorgMax: 5,
-  finalLag: { min: 2, max: 5 },
-  finalLagMax: 5,
+  finalityLag: { min: 2, max: 5 },
+  finalityLagMax: 5,
 }
 const SPLIT_SLOTS_MAX = 5
 
@@ -82,10 +82,10 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
   const main: Branch = { tip: builder.first }
   let other: (Branch & { readonly clients: ReadonlySet<number>; slotsLeft: number }) | undefined
   let safe = builder.first
-  const calledSafe = new Set<BuiltBlock>()
+  const everSafe = new Set<BuiltBlock>()
   let finalized = builder.first
   const { depths } = options
-  const { finalLagMax = Number.POSITIVE_INFINITY } = depths
+  const { finalityLagMax = Number.POSITIVE_INFINITY } = depths
   let { blockMs } = options
   let highest = 0
   let mode: 'unstable' | 'settled' | 'stopped' = 'unstable'
@@ -95,8 +95,9 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
     highest = Math.max(highest, branch.tip.number)
     blocks.set(branch.tip.hash, branch.tip)
   }
-  const tell = (): void => {
-    for (let client = 0; client < options.clients; client++) for (const told of listeners) told(client)
+  const notifyClients = (): void => {
+    for (let client = 0; client < options.clients; client++)
+      for (const listener of listeners) listener(client)
   }
   /** Builds a branch of `length` blocks that forks `depth` blocks below the main tip. */
   const branchOff = (depth: number, length: number): BuiltBlock => {
@@ -112,13 +113,13 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
   }
   const depthMax = (): number => Math.min(depths.reorgMax, main.tip.number - finalized.number)
 
-  const reorganise = (): void => {
+  const reorg = (): void => {
     const depth = random.between(1, depthMax())
     const length = Math.max(1, depth + random.between(-2, 2))
     main.tip = branchOff(depth, length)
     world.trace.line('chain', `reorg replaces ${depth} blocks with ${length}: ${describe(main.tip)}`)
   }
-  const splitUp = (): void => {
+  const startSplit = (): void => {
     const clients = new Set<number>()
     for (let client = 0; client < options.clients; client++) if (random.chance(0.5)) clients.add(client)
     const depth = random.between(0, Math.min(2, depthMax()))
@@ -129,24 +130,24 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
       `clients ${[...clients].join(', ')} follow another branch: ${describe(other.tip)}`,
     )
   }
-  const unite = (): void => {
+  const endSplit = (): void => {
     if (other !== undefined && (other.tip.number > main.tip.number || random.chance(0.4)))
       main.tip = other.tip
     other = undefined
     world.trace.line('chain', `all clients follow one branch: ${describe(main.tip)}`)
   }
-  const finalise = (): void => {
-    const lowest = other === undefined ? main.tip : common(main.tip, other.tip)
+  const finalize = (): void => {
+    const lowest = other === undefined ? main.tip : commonAncestor(main.tip, other.tip)
     const to = ancestor(
       lowest,
-      Math.min(lowest.number, random.between(depths.finalLag.min, depths.finalLag.max)),
+      Math.min(lowest.number, random.between(depths.finalityLag.min, depths.finalityLag.max)),
     )
     if (to.number > finalized.number) finalized = to
   }
-  const isFinalLate = (): boolean => main.tip.number - finalized.number > finalLagMax
-  const wildSlot = (): void => {
+  const isFinalityLate = (): boolean => main.tip.number - finalized.number > finalityLagMax
+  const unstableSlot = (): void => {
     if (other !== undefined) {
-      if (--other.slotsLeft < 0) return unite()
+      if (--other.slotsLeft < 0) return endSplit()
       grow(main)
       if (random.chance(0.7)) grow(other)
       // Both branches drew the same blocks, so the split is over.
@@ -154,24 +155,24 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
       return
     }
     if (random.chance(options.missed)) return
-    if (depthMax() > 0 && random.chance(options.reorg)) reorganise()
-    else if (depthMax() > 0 && options.clients > 1 && random.chance(options.split)) splitUp()
+    if (depthMax() > 0 && random.chance(options.reorg)) reorg()
+    else if (depthMax() > 0 && options.clients > 1 && random.chance(options.split)) startSplit()
     else grow(main)
   }
   const slot = (): void => {
     if (mode === 'stopped') return
-    if (mode === 'unstable') wildSlot()
+    if (mode === 'unstable') unstableSlot()
     else grow(main)
-    if (random.chance(options.finalize) || isFinalLate()) finalise()
+    if (random.chance(options.finalize) || isFinalityLate()) finalize()
     const candidate = ancestor(main.tip, random.between(0, Math.min(3, main.tip.number - finalized.number)))
     // A client's safe block decreases only when its branch is reorged.
     if (candidate.number > safe.number || ancestorAt(main.tip, safe.number) !== safe) safe = candidate
-    calledSafe.add(safe)
+    everSafe.add(safe)
     world.trace.line(
       'chain',
       `head ${describe(main.tip)}, safe ${safe.number}, finalized ${finalized.number}`,
     )
-    tell()
+    notifyClients()
     world.scheduler.after(blockMs * (0.7 + 0.6 * random.unit()), undefined, slot)
   }
   const viewOf = (branch: Branch): ClientView => {
@@ -179,17 +180,17 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
     return { head: branch.tip, safe: isOn ? safe : finalized, finalized }
   }
 
-  for (let i = 0; i < depths.firstBlocks; i++) grow(main)
-  if (isFinalLate()) finalise()
+  for (let i = 0; i < depths.initialBlocks; i++) grow(main)
+  if (isFinalityLate()) finalize()
   safe = finalized
 
   return {
     start: () => void world.scheduler.after(blockMs, undefined, slot),
     settle(nextMs) {
       blockMs = nextMs
-      if (other !== undefined) unite()
+      if (other !== undefined) endSplit()
       mode = 'settled'
-      tell()
+      notifyClients()
     },
     stop() {
       mode = 'stopped'
@@ -197,11 +198,11 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
     canonical: () => viewOf(main),
     wasSafe(hash) {
       const block = blocks.get(hash)
-      return block !== undefined && calledSafe.has(block) && ancestorAt(main.tip, block.number) === block
+      return block !== undefined && everSafe.has(block) && ancestorAt(main.tip, block.number) === block
     },
     highest: () => highest,
     view: (client) => viewOf(other?.clients.has(client) === true ? other : main),
-    onNews: (told) => void listeners.push(told),
+    onUpdate: (listener) => void listeners.push(listener),
     block: (hash) => blocks.get(hash),
   }
 }
@@ -224,7 +225,7 @@ export function ancestorAt(block: BuiltBlock, number: number): BuiltBlock | unde
 }
 
 /** Returns the most recent common ancestor of two blocks. */
-export function common(a: BuiltBlock, b: BuiltBlock): BuiltBlock {
+export function commonAncestor(a: BuiltBlock, b: BuiltBlock): BuiltBlock {
   let [high, low] = a.number > b.number ? [a, b] : [b, a]
   high = ancestor(high, high.number - low.number)
   while (high !== low) {

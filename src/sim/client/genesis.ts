@@ -15,11 +15,11 @@ export const SENDERS = 6
  * Code of the test contract. It takes a slot number and a value, stores the value in that slot, and logs it
  * with the slot number as the topic.
  */
-export const NOTEBOOK_CODE = code(
+export const CONTRACT_CODE = code(
   '32 CALLDATALOAD 0 CALLDATALOAD SSTORE 32 CALLDATALOAD 0 MSTORE 0 CALLDATALOAD 32 0 LOG1 STOP',
 )
 
-export const notebook = address(0x0c0de)
+export const contractAddress = address(0x0c0de)
 
 const FORKS = [
   'homesteadBlock', 'eip150Block', 'eip155Block', 'eip158Block', 'byzantiumBlock', 'constantinopleBlock', 'petersburgBlock', 'istanbulBlock',
@@ -52,7 +52,7 @@ export function createGenesis(): Genesis {
       timestamp: '0x64',
       alloc: {
         ...Object.fromEntries(funded),
-        [toHex(notebook)]: { balance: '0x0', code: toHex(NOTEBOOK_CODE) },
+        [toHex(contractAddress)]: { balance: '0x0', code: toHex(CONTRACT_CODE) },
       },
     }),
   )

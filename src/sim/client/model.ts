@@ -14,19 +14,19 @@ export interface Model {
 }
 
 /** The intended effect of one transaction: a transfer, or a storage write (`note`). */
-export type Wish =
+export type TransactionSpec =
   | { readonly kind: 'transfer'; readonly from: Uint8Array; readonly to: Uint8Array; readonly wei: bigint }
   | { readonly kind: 'note'; readonly from: Uint8Array; readonly slot: number; readonly value: bigint }
 
-export interface BlockFacts {
-  readonly wishes: readonly { readonly wish: Wish; readonly gasUsed: bigint }[]
+export interface BlockEffects {
+  readonly transactions: readonly { readonly spec: TransactionSpec; readonly gasUsed: bigint }[]
   readonly gasPrice: bigint
   readonly baseFee: bigint
   readonly beneficiary: Uint8Array
   readonly credits: readonly { readonly address: Uint8Array; readonly wei: bigint }[]
 }
 
-export function firstModel(): Model {
+export function genesisModel(): Model {
   return {
     balances: new Map(Array.from({ length: SENDERS }, (_, i) => [toHex(sender(i)), FUNDS_WEI])),
     nonces: new Map(),
@@ -34,7 +34,7 @@ export function firstModel(): Model {
   }
 }
 
-export function nextModel(before: Model, facts: BlockFacts): Model {
+export function nextModel(before: Model, effects: BlockEffects): Model {
   const balances = new Map(before.balances)
   const nonces = new Map(before.nonces)
   const slots = new Map(before.slots)
@@ -42,17 +42,17 @@ export function nextModel(before: Model, facts: BlockFacts): Model {
     const key = toHex(address)
     if (wei !== 0n) balances.set(key, (balances.get(key) ?? 0n) + wei)
   }
-  for (const { wish, gasUsed } of facts.wishes) {
-    const from = toHex(wish.from)
+  for (const { spec, gasUsed } of effects.transactions) {
+    const from = toHex(spec.from)
     nonces.set(from, (nonces.get(from) ?? 0) + 1)
-    add(wish.from, -gasUsed * facts.gasPrice)
-    add(facts.beneficiary, gasUsed * (facts.gasPrice - facts.baseFee))
-    if (wish.kind === 'transfer') {
-      add(wish.from, -wish.wei)
-      add(wish.to, wish.wei)
-    } else slots.set(wish.slot, wish.value)
+    add(spec.from, -gasUsed * effects.gasPrice)
+    add(effects.beneficiary, gasUsed * (effects.gasPrice - effects.baseFee))
+    if (spec.kind === 'transfer') {
+      add(spec.from, -spec.wei)
+      add(spec.to, spec.wei)
+    } else slots.set(spec.slot, spec.value)
   }
-  for (const { address, wei } of facts.credits) add(address, wei)
+  for (const { address, wei } of effects.credits) add(address, wei)
   return { balances, nonces, slots }
 }
 

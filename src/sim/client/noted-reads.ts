@@ -3,7 +3,7 @@ import type { StateView } from '#chain/state-view.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 
 /** Wraps `state` in a view that records the address of every account read through it. */
-export function noteReads(state: Required<StateView>): {
+export function recordReads(state: Required<StateView>): {
   readonly view: StateView
   readonly reads: ReadonlySet<Hex>
 } {

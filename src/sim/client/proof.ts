@@ -5,8 +5,8 @@
 import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import type { BuiltBlock } from './block-builder.ts'
-import { notebook } from './genesis.ts'
-import { wayTo } from './state-tries.ts'
+import { contractAddress } from './genesis.ts'
+import { proofPath } from './state-tries.ts'
 
 /**
  * Returns the eth_getProof result at a block as JSON text.
@@ -16,14 +16,14 @@ import { wayTo } from './state-tries.ts'
 export function proofText(address: string, slots: readonly string[], { tries }: BuiltBlock): string {
   const { accounts, storage, storageRoot } = tries()
   const who = fromHex(address)
-  const isContract = equalBytes(who, notebook)
+  const isContract = equalBytes(who, contractAddress)
   return JSON.stringify({
     address,
-    accountProof: wayTo(who, accounts).map((node) => toHex(node)),
+    accountProof: proofPath(who, accounts).map((node) => toHex(node)),
     storageHash: isContract ? toHex(storageRoot) : EMPTY_TRIE_ROOT,
     storageProof: slots.map((key) => ({
       key,
-      proof: isContract ? wayTo(fromHex(key), storage).map((node) => toHex(node)) : [],
+      proof: isContract ? proofPath(fromHex(key), storage).map((node) => toHex(node)) : [],
     })),
   })
 }

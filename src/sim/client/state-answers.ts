@@ -6,78 +6,81 @@
 import { bigintTo, fromHex, equalBytes, toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import type { ClientView } from './consensus.ts'
-import { notebook, NOTEBOOK_CODE } from './genesis.ts'
+import { contractAddress, CONTRACT_CODE } from './genesis.ts'
 import { proofText } from './proof.ts'
 import { witnessText } from './witness.ts'
 
 /** A result as JSON text, or the message of a JSON-RPC error. */
-export type Outcome = string | { readonly refused: string }
+export type Outcome = string | { readonly errorMessage: string }
 
-export const NOT_FOUND: Outcome = { refused: 'header not found' }
+export const NOT_FOUND: Outcome = { errorMessage: 'header not found' }
 
 /** Number of blocks below its head for which a client retains state. geth retains 128. */
-export const KEPT_STATES = 8
+export const RETAINED_STATES = 8
 
-export interface States {
+export interface StateHistory {
   readonly view: ClientView
   /** Infinity for an archive node. */
-  readonly keptStates: number
+  readonly retainedStates: number
 }
 
 /** Handles a JSON-RPC method that reads state. Returns undefined for any other method. */
-export function stateAnswer(
+export function handleStateMethod(
   method: string,
   params: readonly unknown[],
-  { find, ...states }: States & { readonly find: (place: unknown) => BuiltBlock | undefined },
+  { find, ...history }: StateHistory & { readonly find: (selector: unknown) => BuiltBlock | undefined },
 ): Outcome | undefined {
   const address = String(params[0])
-  const of = (place: unknown, read: (block: BuiltBlock) => string): Outcome => {
-    const block = find(place)
+  const readAt = (selector: unknown, read: (block: BuiltBlock) => string): Outcome => {
+    const block = find(selector)
     if (block === undefined) return NOT_FOUND
-    if (isKept(block, states)) return read(block)
-    return { refused: `historical state ${rootText(block)} is not available` }
+    if (isRetained(block, history)) return read(block)
+    return { errorMessage: `historical state ${rootText(block)} is not available` }
   }
   switch (method) {
     case 'eth_getBalance':
-      return of(params[1], ({ model }) => quantity(model.balances.get(address)))
+      return readAt(params[1], ({ model }) => quantity(model.balances.get(address)))
     case 'eth_getTransactionCount':
-      return of(params[1], ({ model }) => quantity(model.nonces.get(address)))
+      return readAt(params[1], ({ model }) => quantity(model.nonces.get(address)))
     case 'eth_getCode':
-      return of(params[1], () => `"${equalBytes(fromHex(address), notebook) ? toHex(NOTEBOOK_CODE) : '0x'}"`)
+      return readAt(
+        params[1],
+        () => `"${equalBytes(fromHex(address), contractAddress) ? toHex(CONTRACT_CODE) : '0x'}"`,
+      )
     case 'eth_getStorageAt':
-      return of(
+      return readAt(
         params[2],
         ({ model }) => `"${toHex(bigintTo(model.slots.get(Number(params[1])) ?? 0n, 32))}"`,
       )
     case 'eth_getProof':
-      return of(params[2], (block) => proofText(address, params[1] as string[], block))
+      return readAt(params[2], (block) => proofText(address, params[1] as string[], block))
     case 'debug_executionWitness':
-      return witnessOf(find({ blockHash: params[0] }), states)
+      return witnessOf(find({ blockHash: params[0] }), history)
     case 'eth_capabilities':
-      return `{"state":{"disabled":false,"oldestBlock":${quantity(oldestState(states))}}}`
+      return `{"state":{"disabled":false,"oldestBlock":${quantity(oldestState(history))}}}`
     default:
       return undefined
   }
 }
 
-function witnessOf(block: BuiltBlock | undefined, states: States): Outcome {
-  if (block === undefined) return { refused: 'block not found' }
+function witnessOf(block: BuiltBlock | undefined, history: StateHistory): Outcome {
+  if (block === undefined) return { errorMessage: 'block not found' }
   const { parent } = block
-  if (parent === undefined) return { refused: `block ${block.hash} found, but parent missing` }
-  if (isKept(parent, states)) return witnessText({ ...block, parent })
+  if (parent === undefined) return { errorMessage: `block ${block.hash} found, but parent missing` }
+  if (isRetained(parent, history)) return witnessText({ ...block, parent })
   const root = rootText(parent)
-  return { refused: `missing trie node ${root} (path ) state 0x${root} is not available` }
+  return { errorMessage: `missing trie node ${root} (path ) state 0x${root} is not available` }
 }
 
-function isKept({ number }: BuiltBlock, { view, keptStates }: States): boolean {
-  return number + keptStates >= view.head.number
+function isRetained({ number }: BuiltBlock, { view, retainedStates }: StateHistory): boolean {
+  return number + retainedStates >= view.head.number
 }
 
 /**
  * Returns the oldest block with state, for eth_capabilities. geth reports one block fewer than it retains.
  */
-function oldestState({ view, keptStates }: States): number {
-  return Math.max(0, view.head.number + 1 - keptStates)
+function oldestState({ view, retainedStates }: StateHistory): number {
+  return Math.max(0, view.head.number + 1 - retainedStates)
 }
 
 /** Returns the block's state root in hex, without the 0x prefix. */

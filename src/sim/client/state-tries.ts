@@ -5,20 +5,20 @@
  */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
-import { type PlacedNode, trieNodes } from '#chain/proof/testing/trie-nodes.ts'
+import { type NodeAtPath, trieNodes } from '#chain/proof/testing/trie-nodes.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { nibblesOf } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, type Hex, toHex, trimZeros } from '#lib/bytes.ts'
-import { notebook, NOTEBOOK_CODE } from './genesis.ts'
+import { contractAddress, CONTRACT_CODE } from './genesis.ts'
 import { type Model, slotOf } from './model.ts'
 
 export interface StateTries {
   readonly root: Uint8Array
-  readonly accounts: readonly PlacedNode[]
+  readonly accounts: readonly NodeAtPath[]
   /** Storage trie of the test contract. No other account has storage. */
-  readonly storage: readonly PlacedNode[]
+  readonly storage: readonly NodeAtPath[]
   readonly storageRoot: Uint8Array
 }
 
@@ -34,9 +34,9 @@ export function triesOf({ balances, nonces, slots }: Model): StateTries {
     })),
   )
   const storageRoot = rootIn(storage)
-  const contract = encodeRlp([rlpOf(0), rlpOf(0), storageRoot, hashed(NOTEBOOK_CODE)])
+  const contract = encodeRlp([rlpOf(0), rlpOf(0), storageRoot, hashed(CONTRACT_CODE)])
   const accounts = trieNodes([
-    { key: hashed(notebook), value: contract },
+    { key: hashed(contractAddress), value: contract },
     ...[...balances].map(([address, balance]) => ({
       key: hashed(fromHex(address)),
       value: encodeRlp([rlpOf(nonces.get(address) ?? 0), rlpOf(balance), EMPTY_ROOT, NO_CODE]),
@@ -49,7 +49,7 @@ export function triesOf({ balances, nonces, slots }: Model): StateTries {
  * Returns the Merkle proof for a key: the nodes, from the root down, that lead to it or show that it is
  * absent.
  */
-export function wayTo(key: Uint8Array, nodes: readonly PlacedNode[]): Uint8Array[] {
+export function proofPath(key: Uint8Array, nodes: readonly NodeAtPath[]): Uint8Array[] {
   const nibbles = nibblesOf(hashed(key))
   return nodes
     .filter(({ path }) => path.every((nibble, i) => nibbles[i] === nibble))
@@ -57,9 +57,9 @@ export function wayTo(key: Uint8Array, nodes: readonly PlacedNode[]): Uint8Array
     .map(({ rlp }) => rlp)
 }
 
-function rootIn(nodes: readonly PlacedNode[]): Uint8Array {
-  const top = nodes.find(({ path }) => path.length === 0)
-  return top === undefined ? EMPTY_ROOT : keccak256(top.rlp)
+function rootIn(nodes: readonly NodeAtPath[]): Uint8Array {
+  const root = nodes.find(({ path }) => path.length === 0)
+  return root === undefined ? EMPTY_ROOT : keccak256(root.rlp)
 }
 
 /** Cache of key hashes. The simulated state has few keys, so each is hashed only once. */

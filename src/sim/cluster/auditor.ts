@@ -4,29 +4,30 @@
  */
 import { faultCode } from '#lib/fault.ts'
 import type { Network } from '#sim/net/network.ts'
-import { feedDoor } from '#sim/net/feed-door.ts'
+import { createFeedConnector } from '#sim/net/feed-door.ts'
 import type { Program } from '#sim/world/life.ts'
 import { FEED } from './addresses.ts'
-import type { FeedWatch } from './feed-watch.ts'
+import type { FeedMonitor } from './feed-watch.ts'
 
 const RETRY_MS = 100
 
 export function auditorProgram({
   network,
-  watch,
+  monitor,
 }: {
   readonly network: Network
-  readonly watch: FeedWatch
+  readonly monitor: FeedMonitor
 }): Program {
-  return async (life) => {
-    const openFeed = feedDoor(FEED, 'replica', { life, network })
-    while (!life.signal.aborted) {
+  return async (incarnation) => {
+    const openFeed = createFeedConnector(FEED, 'replica', { incarnation, network })
+    while (!incarnation.signal.aborted) {
       try {
         const log = await openFeed()
-        for await (const records of log.tail(0, life.signal)) for (const record of records) watch.seen(record)
-      } catch (thrown) {
-        if (faultCode(thrown) === undefined) throw thrown
-        await life.clock.sleep(RETRY_MS, life.signal)
+        for await (const records of log.tail(0, incarnation.signal))
+          for (const record of records) monitor.onRecord(record)
+      } catch (error) {
+        if (faultCode(error) === undefined) throw error
+        await incarnation.clock.sleep(RETRY_MS, incarnation.signal)
       }
     }
   }

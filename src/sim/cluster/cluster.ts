@@ -6,7 +6,7 @@ import type { Gateway } from '#gateway/gateway.ts'
 import type { BlockBuilder } from '#sim/client/block-builder.ts'
 import { createSimClient, type SimClient } from '#sim/client/client.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
-import { KEPT_STATES } from '#sim/client/state-answers.ts'
+import { RETAINED_STATES } from '#sim/client/state-answers.ts'
 import { SimStore } from '#sim/head-switch/store.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
@@ -14,43 +14,43 @@ import { createStoreDisk, type StoreDisk, type StoreFaults } from '#sim/storage/
 import { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { auditorProgram } from './auditor.ts'
-import { keepForOtherFeed } from './cold-state.ts'
-import { createFeedWatch, type FeedWatch } from './feed-watch.ts'
+import { seedStaleBase } from './cold-state.ts'
+import { createFeedMonitor, type FeedMonitor } from './feed-watch.ts'
 import { feedHostProgram } from './feed-host.ts'
 import { gatewayProgram } from './gateway.ts'
 import { masterProgram } from './master.ts'
 import type { Tries } from '#sim/scenario/options.ts'
 import { replicaProgram } from './replica.ts'
-import { createWrongness, type Wrongness } from './wrong-replica.ts'
-import type { Lying } from '#sim/fault/liar.ts'
+import { createCorruption, type Corruption } from './wrong-replica.ts'
+import type { Dishonesty } from '#sim/fault/liar.ts'
 
 export interface Cluster {
   readonly feed: SimProcess
   readonly gateways: readonly SimProcess[]
   /** The control store. Used only if there are several gateways. */
   readonly store: SimStore
-  readonly masters: readonly Machine[]
+  readonly masters: readonly StatefulProcess[]
   readonly replicas: readonly Replica[]
   readonly clients: readonly { readonly process: SimProcess; readonly client: SimClient }[]
   /** All processes except the auditor. */
   readonly processes: readonly SimProcess[]
   readonly feedDisk: SimDisk
-  readonly watch: FeedWatch
+  readonly monitor: FeedMonitor
   /** Number of RPC threads per replica. */
   readonly streams: number
   readonly horizonBlocks: number
   readonly isAttached: boolean
-  readonly lying: Lying | undefined
+  readonly dishonesty: Dishonesty | undefined
   /**
    * Returns the running instance of the gateway at `index` (by default the first), or undefined if it is
    * down.
    */
-  runningGateway(place?: number): Gateway | undefined
+  runningGateway(index?: number): Gateway | undefined
   start(): void
 }
 
 /** A process with a store. */
-export interface Machine {
+export interface StatefulProcess {
   readonly process: SimProcess
   readonly disk: StoreDisk
   readonly faults: StoreFaults
@@ -58,14 +58,14 @@ export interface Machine {
   readonly trie: boolean
 }
 
-export interface Replica extends Machine {
+export interface Replica extends StatefulProcess {
   /** Base store for state fetched on demand. Used only if the feed did not start at genesis. */
   readonly base: StoreDisk
-  readonly wrongness: Wrongness
+  readonly corruption: Corruption
 }
 
 export interface ClusterOptions {
-  readonly lying: Lying | undefined
+  readonly dishonesty: Dishonesty | undefined
   readonly tries: Tries | undefined
   readonly gateways: number
   readonly masters: number
@@ -89,18 +89,18 @@ export function createCluster(
 ): Cluster {
   const { world, network, consensus, builder } = parts
   const genesis = options.isAttached ? undefined : builder.genesis
-  const keptStates = options.isAttached ? KEPT_STATES : Number.POSITIVE_INFINITY
-  const watch = createFeedWatch(world)
+  const retainedStates = options.isAttached ? RETAINED_STATES : Number.POSITIVE_INFINITY
+  const monitor = createFeedMonitor(world)
   const feedDisk = createSimDisk(world.random.child('feed disk'))
-  const feed = new SimProcess('feed', world, feedHostProgram({ disk: feedDisk, network, watch }))
-  const clients = numbered(options.masters, (i) => {
+  const feed = new SimProcess('feed', world, feedHostProgram({ disk: feedDisk, network, monitor }))
+  const clients = times(options.masters, (i) => {
     const client = createSimClient(i, {
-      ...{ consensus, network, keptStates },
+      ...{ consensus, network, retainedStates },
       random: world.random.child(`client ${i}`),
     })
     return { client, process: new SimProcess(`client-${i}`, world, client.program) }
   })
-  const machine = (
+  const createStatefulProcess = (
     name: string,
     trie: boolean,
     program: (disk: StoreDisk, faults: StoreFaults) => ReturnType<typeof masterProgram>,
@@ -109,17 +109,17 @@ export function createCluster(
     const faults: StoreFaults = { killAtCommit: 0, killInSwitch: 0, full: false }
     return { disk, faults, trie, process: new SimProcess(name, world, program(disk, faults)) }
   }
-  const { lying } = options
+  const { dishonesty } = options
   const urlOf = (i: number): string => (clients[i % clients.length] as (typeof clients)[number]).client.url
-  const masters = numbered(options.masters, (i) => {
+  const masters = times(options.masters, (i) => {
     const trie = options.tries?.masters[i] === true
-    return machine(`master-${i}`, trie, (disk, faults) =>
+    return createStatefulProcess(`master-${i}`, trie, (disk, faults) =>
       masterProgram({
         trie,
         clientUrl: urlOf(i),
-        clientId: urlOf(i === lying?.liar ? i + 1 : i),
-        agree: lying?.agree,
-        liesFrom: i === lying?.liar ? lying.from : undefined,
+        clientId: urlOf(i === dishonesty?.masterIndex ? i + 1 : i),
+        agree: dishonesty?.quorum,
+        forgeFrom: i === dishonesty?.masterIndex ? dishonesty.from : undefined,
         heartbeatMs: options.heartbeatMs,
         partBytesMax: options.partBytesMax,
         genesis,
@@ -127,19 +127,19 @@ export function createCluster(
         disk,
         faults,
         random: world.random.child(`master disk ${i}`),
-        folder: createSimDisk(world.random.child(`master folder ${i}`)),
-        watch: watch.watch,
+        datadir: createSimDisk(world.random.child(`master folder ${i}`)),
+        wrapLog: monitor.wrap,
       }),
     )
   })
-  const replicas = numbered(options.replicas, (i) => {
+  const replicas = times(options.replicas, (i) => {
     const trie = options.tries?.replicas[i] === true
-    const wrongness = createWrongness()
+    const corruption = createCorruption()
     const base = createStoreDisk()
-    if (options.isAttached && world.random.child(`old base ${i}`).chance(0.5)) keepForOtherFeed(base)
-    const made = machine(`replica-${i}`, trie, (disk, faults) =>
+    if (options.isAttached && world.random.child(`old base ${i}`).chance(0.5)) seedStaleBase(base)
+    const made = createStatefulProcess(`replica-${i}`, trie, (disk, faults) =>
       replicaProgram({
-        wrongness,
+        corruption,
         trie,
         base,
         masters: masters.map(({ process }) => process.name),
@@ -152,11 +152,11 @@ export function createCluster(
         random: world.random.child(`replica disk ${i}`),
       }),
     )
-    return { ...made, base, wrongness }
+    return { ...made, base, corruption }
   })
   const running: Gateway[] = []
   const store = new SimStore(world)
-  const gateways = numbered(
+  const gateways = times(
     options.gateways,
     (i) =>
       new SimProcess(
@@ -167,13 +167,13 @@ export function createCluster(
           masters: masters.map(({ process }) => process.name),
           network,
           store: options.gateways > 1 ? store : undefined,
-          started: (started) => {
+          onStart: (started) => {
             running[i] = started
           },
         }),
       ),
   )
-  const auditor = new SimProcess('auditor', world, auditorProgram({ network, watch }))
+  const auditor = new SimProcess('auditor', world, auditorProgram({ network, monitor }))
   const processes = [
     feed,
     ...clients.map(({ process }) => process),
@@ -190,12 +190,12 @@ export function createCluster(
     clients,
     processes,
     feedDisk,
-    watch,
+    monitor,
     streams: options.streams,
     horizonBlocks: options.horizonBlocks,
     isAttached: options.isAttached,
-    lying,
-    runningGateway: (place = 0) => (gateways[place]?.isUp() ? running[place] : undefined),
+    dishonesty,
+    runningGateway: (index = 0) => (gateways[index]?.isUp() ? running[index] : undefined),
     start() {
       auditor.start()
       for (const process of processes) process.start()
@@ -203,6 +203,6 @@ export function createCluster(
   }
 }
 
-function numbered<T>(count: number, make: (i: number) => T): T[] {
+function times<T>(count: number, make: (i: number) => T): T[] {
   return Array.from({ length: count }, (_, i) => make(i))
 }

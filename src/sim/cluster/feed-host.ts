@@ -6,39 +6,45 @@ import { FEED_SECRETS } from '#sim/net/feed-door.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { checksum } from '#sim/storage/checksum.ts'
 import type { SimDisk } from '#sim/storage/disk.ts'
-import { uncounted } from '#sim/world/meter.ts'
+import { noopMeter } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
 import { FEED } from './addresses.ts'
-import type { FeedWatch } from './feed-watch.ts'
+import type { FeedMonitor } from './feed-watch.ts'
 
 /** Small enough that a run creates several segments. */
 const SEGMENT_BYTES_MAX = 16 * 1024
 
-export interface FeedHostParts {
+export interface FeedHostDeps {
   readonly disk: SimDisk
   readonly network: Network
-  readonly watch: FeedWatch
+  readonly monitor: FeedMonitor
 }
 
-export function feedHostProgram({ disk, network, watch }: FeedHostParts): Program {
-  return async (life) => {
+export function feedHostProgram({ disk, network, monitor }: FeedHostDeps): Program {
+  return async (incarnation) => {
     const log = await openSegmentedLog(
       { segmentBytesMax: SEGMENT_BYTES_MAX },
-      { disk: disk.open(life), random: life.random, checksum, clock: life.clock, log: life.log },
+      {
+        disk: disk.open(incarnation),
+        random: incarnation.random,
+        checksum,
+        clock: incarnation.clock,
+        log: incarnation.log,
+      },
     )
-    log.onAppend(() => watch.synced(log.bounds().next))
+    log.onAppend(() => monitor.onSynced(log.bounds().next))
     const host = await startFeedHost(
       { listen: FEED, ...FEED_SECRETS },
       {
         log,
-        transport: createTransport(life, network),
-        logger: life.log,
-        meter: uncounted,
-        clock: life.clock,
-        random: life.random,
+        transport: createTransport(incarnation, network),
+        logger: incarnation.log,
+        meter: noopMeter,
+        clock: incarnation.clock,
+        random: incarnation.random,
       },
     )
-    await log.untilBroken(life.signal)
+    await log.untilBroken(incarnation.signal)
     await host.close()
     await log.close()
   }

@@ -6,28 +6,28 @@ import type { SimStore } from '#sim/head-switch/store.ts'
 import { createHttpServer } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
-import { uncounted } from '#sim/world/meter.ts'
+import { noopMeter } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
 import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
 import { aborted } from '#lib/abort.ts'
 
-export interface GatewayParts {
+export interface GatewayDeps {
   readonly replicas: readonly string[]
   readonly masters: readonly string[]
   readonly network: Network
   /** The control store, or undefined for a standalone gateway. */
   readonly store: SimStore | undefined
-  readonly started: (gateway: Gateway) => void
+  readonly onStart: (gateway: Gateway) => void
 }
 
 /** Small enough that the simulated users reach these limits. */
 export const IN_FLIGHT_MAX = 6
 export const QUEUED_MAX = 4
-const CLIENT_REQUESTS_MAX = 64
+const CALLER_REQUESTS_MAX = 64
 const CACHE_BYTES = 8 * 1024
 const BODY_BYTES_MAX = 64 * 1024
 const REQUEST_MS_MAX = 2_000
-const FRONT = {
+const GROUP_SETTINGS = {
   group: 'main',
   consistency: 'strict',
   failoverMode: 'safe',
@@ -35,44 +35,44 @@ const FRONT = {
   failoverMs: 0,
 }
 
-export function gatewayProgram({ replicas, masters, network, store, started }: GatewayParts): Program {
-  return async (life) => {
+export function gatewayProgram({ replicas, masters, network, store, onStart }: GatewayDeps): Program {
+  return async (incarnation) => {
     const scope = openScope('gateway')
     const gateway = startGateway(
       {
-        id: life.name,
+        id: incarnation.name,
         secret: SECRET,
         bodyBytesMax: BODY_BYTES_MAX,
         requestTimeMaxMs: REQUEST_MS_MAX,
         requestsInFlightMax: IN_FLIGHT_MAX,
         requestsQueuedMax: QUEUED_MAX,
         cacheBytes: CACHE_BYTES,
-        callerRequestsMax: CLIENT_REQUESTS_MAX,
+        callerRequestsMax: CALLER_REQUESTS_MAX,
       },
       {
         sharing: store && {
-          settings: { ...FRONT, groupListen: `${life.name}:8660` },
-          control: store.client(life),
+          settings: { ...GROUP_SETTINGS, groupListen: `${incarnation.name}:8660` },
+          control: store.client(incarnation),
         },
-        transport: createTransport(life, network),
+        transport: createTransport(incarnation, network),
         directory: createDirectory({
           replica: replicas.map(linkAddress),
           master: masters.map(masterLinkAddress),
         }),
-        clock: life.clock,
-        random: life.random,
-        log: life.log,
-        meter: uncounted,
+        clock: incarnation.clock,
+        random: incarnation.random,
+        log: incarnation.log,
+        meter: noopMeter,
       },
       scope,
     )
-    started(gateway)
-    const listener = await createHttpServer(life, network).listen(
-      { host: life.name, port: GATEWAY_PORT, bodyBytesMax: BODY_BYTES_MAX },
+    onStart(gateway)
+    const listener = await createHttpServer(incarnation, network).listen(
+      { host: incarnation.name, port: GATEWAY_PORT, bodyBytesMax: BODY_BYTES_MAX },
       gateway.handle,
     )
     scope.defer(() => listener.close({ graceMs: 0 }))
-    await Promise.race([aborted(life.signal), scope.failed])
+    await Promise.race([aborted(incarnation.signal), scope.failed])
     await scope.close()
   }
 }

@@ -12,28 +12,28 @@ import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import type { Follower } from '#master/follower.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { createOperatorPort } from '#master/operator-port.ts'
+import { createAdminHandler } from '#master/operator-port.ts'
 import { createHttpClient, createHttpServer } from '#sim/net/http.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import type { Network } from '#sim/net/network.ts'
-import { feedDoor } from '#sim/net/feed-door.ts'
+import { createFeedConnector } from '#sim/net/feed-door.ts'
 import { createWebSocketClient } from '#sim/net/web-socket.ts'
 import type { SimDisk } from '#sim/storage/disk.ts'
 import type { StoreDisk, StoreFaults } from '#sim/storage/key-value.ts'
-import { stored } from '#sim/storage/stored.ts'
-import { uncounted } from '#sim/world/meter.ts'
-import type { Life, Program } from '#sim/world/life.ts'
+import { noCompression } from '#sim/storage/stored.ts'
+import { noopMeter } from '#sim/world/meter.ts'
+import type { Incarnation, Program } from '#sim/world/life.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
-import { joinHalves } from './master-halves.ts'
+import { createInlineFollower } from './master-halves.ts'
 
-export interface MasterParts {
+export interface MasterDeps {
   readonly clientUrl: string
   readonly clientId: string
   readonly agree: number | undefined
   /** Number of the first block to forge, or undefined for an honest master. */
-  readonly liesFrom: number | undefined
+  readonly forgeFrom: number | undefined
   /** True if the store maintains a state trie. */
   readonly trie: boolean
   readonly heartbeatMs: number
@@ -44,30 +44,30 @@ export interface MasterParts {
   readonly disk: StoreDisk
   readonly faults: StoreFaults
   /** Data directory, where the master persists what it has read from the feed. */
-  readonly folder: SimDisk
+  readonly datadir: SimDisk
   readonly random: Prng
   /** Wraps the feed's log, so that the feed monitor sees the master's appends and their acknowledgements. */
-  readonly watch: (log: RecordLog, life: Life) => RecordLog
+  readonly wrapLog: (log: RecordLog, incarnation: Incarnation) => RecordLog
 }
 
 const CLIENT_TIMEOUT_MS = 3_000
 
-export function masterProgram(parts: MasterParts): Program {
-  const { genesis, network } = parts
-  return async (life) => {
-    const { clock, random, log } = life
-    const id = life.name
+export function masterProgram(deps: MasterDeps): Program {
+  const { genesis, network } = deps
+  return async (incarnation) => {
+    const { clock, random, log } = incarnation
+    const id = incarnation.name
     await using scope = openScope(id)
-    const metrics = createMasterMetrics(uncounted)
-    const http = createHttpClient(life, network)
+    const metrics = createMasterMetrics(noopMeter)
+    const http = createHttpClient(incarnation, network)
     const connect = (): ExecutionClient =>
       createExecutionClient(
-        { url: parts.clientUrl, timeoutMs: CLIENT_TIMEOUT_MS },
-        { clock, random, http, webSocket: createWebSocketClient(life, network), log },
+        { url: deps.clientUrl, timeoutMs: CLIENT_TIMEOUT_MS },
+        { clock, random, http, webSocket: createWebSocketClient(incarnation, network), log },
       )
     const client = watchClient(connect(), clock)
     let started: Follower | undefined
-    const operators = createOperatorPort(SECRET, {
+    const operators = createAdminHandler(SECRET, {
       ...{
         random,
         renderMetrics: () => '',
@@ -75,44 +75,44 @@ export function masterProgram(parts: MasterParts): Program {
         fencing: () => started?.fencing(),
       },
     })
-    const listener = await createHttpServer(life, network).listen(
+    const listener = await createHttpServer(incarnation, network).listen(
       { host: id, port: OPERATOR_PORT, bodyBytesMax: ADMIN_BODY_BYTES_MAX },
       operators,
     )
     scope.defer(() => listener.close({ graceMs: 0 }))
-    const openFeed = feedDoor(FEED, 'master', { life, network })
+    const openFeed = createFeedConnector(FEED, 'master', { incarnation, network })
     const options = {
-      ...{ id, cluster: undefined, heartbeatMs: parts.heartbeatMs, peerFillWaitMs: 2 * parts.heartbeatMs },
+      ...{ id, cluster: undefined, heartbeatMs: deps.heartbeatMs, peerFillWaitMs: 2 * deps.heartbeatMs },
       ...{
-        clientId: parts.clientId,
-        agree: parts.agree,
-        liesFrom: parts.liesFrom,
-        partBytesMax: parts.partBytesMax,
+        clientId: deps.clientId,
+        agree: deps.agree,
+        forgeFrom: deps.forgeFrom,
+        partBytesMax: deps.partBytesMax,
       },
     }
     const collaborators = {
-      ...{ client, clock, random, log, metrics, compress: stored },
-      folder: parts.folder.open(life),
-      openLog: async () => parts.watch(await openFeed(), life),
+      ...{ client, clock, random, log, metrics, compress: noCompression },
+      folder: deps.datadir.open(incarnation),
+      openLog: async () => deps.wrapLog(await openFeed(), incarnation),
     }
     const fromGenesis = (known: Genesis): Follower => {
-      const kv = parts.disk.open(life, parts.faults, parts.random)
-      const store = openStore(kv, { compress: stored, trie: parts.trie, policy: EAGER_MERGES })
-      return joinHalves(options, { ...collaborators, store, genesis: known })
+      const kv = deps.disk.open(incarnation, deps.faults, deps.random)
+      const store = openStore(kv, { compress: noCompression, trie: deps.trie, policy: EAGER_MERGES })
+      return createInlineFollower(options, { ...collaborators, store, genesis: known })
     }
     const attached = (): Follower => {
       const heavy = connect()
       scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
-      return joinHalves(options, { ...collaborators, heavy })
+      return createInlineFollower(options, { ...collaborators, heavy })
     }
     const master = genesis === undefined ? attached() : fromGenesis(genesis)
     started = master
     startMasterLink(
       { id, link: masterLinkAddress(id), secret: SECRET },
       {
-        standing: master.standing,
+        statusSource: master.statusSource,
         client,
-        transport: createTransport(life, network),
+        transport: createTransport(incarnation, network),
         clock,
         random,
         log,
@@ -120,6 +120,6 @@ export function masterProgram(parts: MasterParts): Program {
       },
       scope,
     )
-    await master.run(life.signal)
+    await master.run(incarnation.signal)
   }
 }

@@ -6,32 +6,32 @@ import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Prng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { joinAnswerers } from '#replica/rpc/server/answerers.ts'
+import { createRpcThreadMux } from '#replica/rpc/server/answerers.ts'
 import {
-  type AnswererAsks,
-  type ApplierNews,
-  BOARD_BYTES,
-  createBoard,
+  type RpcThreadRequest,
+  type ApplierNotification,
+  SHARED_STATUS_BYTES,
+  createSharedStatus,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
-import { startServing } from '#replica/rpc/server/serving.ts'
+import { startRpcService } from '#replica/rpc/server/serving.ts'
 import { mailboxPair } from '#sim/net/mailbox.ts'
 import type { Network } from '#sim/net/network.ts'
-import { feedDoor } from '#sim/net/feed-door.ts'
+import { createFeedConnector } from '#sim/net/feed-door.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import type { StoreDisk, StoreFaults } from '#sim/storage/key-value.ts'
-import { stored } from '#sim/storage/stored.ts'
-import { uncounted } from '#sim/world/meter.ts'
+import { noCompression } from '#sim/storage/stored.ts'
+import { noopMeter } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { streamAddress } from '#link/codec/link.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
-import { startColdState } from './cold-state.ts'
+import { startStateFetch } from './cold-state.ts'
 import { aborted } from '#lib/abort.ts'
-import { type Wrongness, wrongAtLink } from './wrong-replica.ts'
+import { type Corruption, corruptingTransport } from './wrong-replica.ts'
 
-export interface ReplicaParts {
+export interface ReplicaDeps {
   /** True if the store maintains a state trie. */
   readonly trie: boolean
   /** Number of RPC threads. */
@@ -46,7 +46,7 @@ export interface ReplicaParts {
   readonly disk: StoreDisk
   readonly faults: StoreFaults
   readonly random: Prng
-  readonly wrongness: Wrongness
+  readonly corruption: Corruption
 }
 
 /** Small enough that some reorgs need several transactions. */
@@ -56,79 +56,79 @@ const CALL_TIME_MAX_MS = 1_000
 /** Small enough that entries are evicted. */
 const CACHE_BYTES = 64 * 1024
 const BODY_BYTES_MAX = 64 * 1024
-const CLIENT_REQUESTS_MAX = 64
+const CALLER_REQUESTS_MAX = 64
 
-export function replicaProgram(parts: ReplicaParts): Program {
-  const { genesis, network } = parts
-  return async (life) => {
-    const { clock, log } = life
-    const id = life.name
+export function replicaProgram(deps: ReplicaDeps): Program {
+  const { genesis, network } = deps
+  return async (incarnation) => {
+    const { clock, log } = incarnation
+    const id = incarnation.name
     const scope = openScope(id)
-    const transport = createTransport(life, network)
-    const kv = parts.disk.open(life, parts.faults, parts.random)
-    const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-    const answerers = joinAnswerers()
-    const cold =
+    const transport = createTransport(incarnation, network)
+    const kv = deps.disk.open(incarnation, deps.faults, deps.random)
+    const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+    const rpcThreads = createRpcThreadMux()
+    const stateFetch =
       genesis === undefined
-        ? startColdState(life, { ...parts, disk: parts.base, signal: scope.signal })
+        ? startStateFetch(incarnation, { ...deps, disk: deps.base, signal: scope.signal })
         : undefined
     scope.spawn('follow the feed', (signal) =>
       followFeed(
         {
-          horizon: { kind: 'blocks', blocks: parts.horizonBlocks },
+          horizon: { kind: 'blocks', blocks: deps.horizonBlocks },
           staleAfterMs: 300_000,
           verify: 'strict',
           prove: 'receipts',
           commitRowsMax: COMMIT_ROWS_MAX,
         },
         {
-          store: openStore(kv, { compress: stored, trie: parts.trie, policy: EAGER_MERGES }),
-          board,
-          compress: stored,
+          store: openStore(kv, { compress: noCompression, trie: deps.trie, policy: EAGER_MERGES }),
+          sharedStatus,
+          compress: noCompression,
           clock,
           log,
-          metrics: createApplierMetrics(uncounted),
+          metrics: createApplierMetrics(noopMeter),
           genesis,
-          openLog: feedDoor(FEED, 'replica', { life, network }),
-          answerers: answerers.all,
+          openLog: createFeedConnector(FEED, 'replica', { incarnation, network }),
+          rpcThreads: rpcThreads.all,
         },
         signal,
       ),
     )
     const serve = (thread: number): Promise<unknown> => {
-      const [applierEnd, answererEnd] = mailboxPair<ApplierNews, AnswererAsks>(life)
-      answerers.add(applierEnd)
-      return startServing(
+      const [applierEnd, rpcEnd] = mailboxPair<ApplierNotification, RpcThreadRequest>(incarnation)
+      rpcThreads.add(applierEnd)
+      return startRpcService(
         {
           id,
           link: streamAddress(linkAddress(id), thread),
-          streams: parts.streams,
+          streams: deps.streams,
           clientVersion: 'drover/simulated',
           ...{ serve: 'eager', prove: 'receipts', secret: SECRET },
           callGasMax: CALL_GAS_MAX,
           callTimeMaxMs: CALL_TIME_MAX_MS,
           cacheBytes: CACHE_BYTES,
           bodyBytesMax: BODY_BYTES_MAX,
-          callerRequestsMax: CLIENT_REQUESTS_MAX,
+          callerRequestsMax: CALLER_REQUESTS_MAX,
         },
         {
-          openStore: () => openStore(kv, { compress: stored, base: cold?.base }),
+          openStore: () => openStore(kv, { compress: noCompression, base: stateFetch?.base }),
           config: genesis?.config,
-          missed: cold?.connect(),
-          board,
-          applier: answererEnd,
-          transport: wrongAtLink(transport, parts.wrongness),
+          missed: stateFetch?.connect(),
+          sharedStatus,
+          applier: rpcEnd,
+          transport: corruptingTransport(transport, deps.corruption),
           clock,
-          random: life.random,
+          random: incarnation.random,
           log,
-          meter: uncounted,
-          renderMetrics: () => uncounted.render(),
+          meter: noopMeter,
+          renderMetrics: () => noopMeter.render(),
         },
         scope,
       )
     }
-    for (let thread = 0; thread < parts.streams; thread++) await serve(thread)
-    await Promise.race([aborted(life.signal), scope.failed])
+    for (let thread = 0; thread < deps.streams; thread++) await serve(thread)
+    await Promise.race([aborted(incarnation.signal), scope.failed])
     await scope.close()
   }
 }

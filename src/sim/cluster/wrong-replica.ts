@@ -8,17 +8,17 @@
  */
 import { concatBytes } from '#lib/bytes.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
-import { decodeToCaller, decodeToPort, encodeToCaller } from '#link/codec/link.ts'
+import { decodeToCaller, decodeToServer, encodeToCaller } from '#link/codec/link.ts'
 import type { LinkHead } from '#link/codec/head.ts'
 
-export interface Wrongness {
+export interface Corruption {
   /** Once set, corruption starts with the next head. */
   isOn: boolean
   /** The first corrupted feed position, once it is known. */
   from: number | undefined
 }
 
-export function createWrongness(): Wrongness {
+export function createCorruption(): Corruption {
   return { isOn: false, from: undefined }
 }
 
@@ -26,34 +26,34 @@ export function createWrongness(): Wrongness {
  * Wraps a transport so that a replica listening on it sends corrupted data to gateways while `corruption` is
  * on.
  */
-export function wrongAtLink(transport: Transport, wrongness: Wrongness): Transport {
+export function corruptingTransport(transport: Transport, corruption: Corruption): Transport {
   return {
     connect: transport.connect,
     listen: (address, onConnection) =>
-      transport.listen(address, (connection) => onConnection(wrongConnection(connection, wrongness))),
+      transport.listen(address, (connection) => onConnection(corruptingConnection(connection, corruption))),
   }
 }
 
-function wrongConnection(connection: Connection, wrongness: Wrongness): Connection {
+function corruptingConnection(connection: Connection, corruption: Corruption): Connection {
   /** IDs of the requests whose responses will be corrupted. */
-  const asked = new Set<number>()
-  const isWrongAt = ({ position, head, safe }: LinkHead): boolean =>
-    wrongness.from !== undefined && position >= wrongness.from && head.hash !== safe.hash
-  const distort = (head: LinkHead): LinkHead => (isWrongAt(head) ? { ...head, head: head.safe } : head)
+  const corruptedIds = new Set<number>()
+  const isCorruptedAt = ({ position, head, safe }: LinkHead): boolean =>
+    corruption.from !== undefined && position >= corruption.from && head.hash !== safe.hash
+  const distort = (head: LinkHead): LinkHead => (isCorruptedAt(head) ? { ...head, head: head.safe } : head)
   /** Number of handshake messages still to pass through in each direction. */
-  const greeting = { in: 2, out: 2 }
+  const handshakeLeft = { in: 2, out: 2 }
   return {
     ...connection,
     send(...parts) {
-      if (greeting.out > 0) greeting.out--
-      else if (wrongness.isOn) return sendWrong(parts)
+      if (handshakeLeft.out > 0) handshakeLeft.out--
+      else if (corruption.isOn) return sendCorrupted(parts)
       connection.send(...parts)
     },
     onMessage: (handler, lent, bytesMax) =>
       connection.onMessage(
         (bytes) => {
-          if (greeting.in > 0) greeting.in--
-          else listen(bytes)
+          if (handshakeLeft.in > 0) handshakeLeft.in--
+          else inspectRequest(bytes)
           handler(bytes)
         },
         lent,
@@ -61,20 +61,21 @@ function wrongConnection(connection: Connection, wrongness: Wrongness): Connecti
       ),
   }
 
-  function sendWrong(parts: readonly Uint8Array[]): void {
+  function sendCorrupted(parts: readonly Uint8Array[]): void {
     const bytes = concatBytes(...parts)
     const message = decodeToCaller(bytes)
     if (message.kind === 'status') {
-      wrongness.from ??= message.head.position + 1
+      corruption.from ??= message.head.position + 1
       const { head, passed } = message
       return connection.send(encodeToCaller({ ...message, head: distort(head), passed: passed.map(distort) }))
     }
-    if (message.kind === 'piece' && asked.has(message.id)) changeQuantities(bytes)
+    if (message.kind === 'piece' && corruptedIds.has(message.id)) changeQuantities(bytes)
     connection.send(bytes)
   }
-  function listen(bytes: Uint8Array): void {
-    const message = decodeToPort(bytes)
-    if (message.kind === 'request' && message.head && isWrongAt(message.head)) asked.add(message.id)
+  function inspectRequest(bytes: Uint8Array): void {
+    const message = decodeToServer(bytes)
+    if (message.kind === 'request' && message.head && isCorruptedAt(message.head))
+      corruptedIds.add(message.id)
   }
 }
 

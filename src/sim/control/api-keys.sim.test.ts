@@ -1,31 +1,25 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import {
-  addApiKey,
-  changeApiKey,
-  followApiKeys,
-  listApiKeys,
-  removeApiKey,
-} from '#control/client/api-keys.ts'
+import { addApiKey, changeApiKey, watchApiKeys, listApiKeys, removeApiKey } from '#control/client/api-keys.ts'
 import { openEtcdControl } from '#control/etcd/client.ts'
 import type { EtcdGateway } from '#control/etcd-gateway.ts'
 import { EtcdModel } from './etcd-model.ts'
-import { stage } from './testing/stage.ts'
+import { createSimFixture } from './testing/stage.ts'
 
 const KEY = { digest: `0x${'00'.repeat(32)}` }
 
 function onEtcd(t: TestContext) {
-  const { world, life } = stage(t)
+  const { world, incarnation } = createSimFixture(t)
   const open = (gateway: EtcdGateway = new EtcdModel(world)) =>
     openEtcdControl(
       { timeoutMs: 3_000, attemptMs: 200, addresses: ['a'], namespace: 'd' },
-      { ...life, gateway },
+      { ...incarnation, gateway },
     )
-  return { world, life, open }
+  return { world, incarnation, open }
 }
 
-test('followApiKeys reloads the keys after etcd is restored from a backup', async (t) => {
-  const { world, life, open } = onEtcd(t)
+test('watchApiKeys reloads the keys after etcd is restored from a backup', async (t) => {
+  const { world, incarnation, open } = onEtcd(t)
   const [first, restored] = [new EtcdModel(world), new EtcdModel(world)]
   const [before, after] = [open(first), open(restored)]
   for (const name of 'abcde') await addApiKey(before, name, KEY)
@@ -33,17 +27,17 @@ test('followApiKeys reloads the keys after etcd is restored from a backup', asyn
   let [etcd, names] = [first, '']
   const control = open({ post: (...call) => etcd.post(...call), close() {} })
   const stop = new AbortController()
-  const following = followApiKeys(
+  const following = watchApiKeys(
     (keys) => (names = [...keys.keys()].join('')),
-    { ...life, control },
+    { ...incarnation, control },
     stop.signal,
   )
-  await life.clock.sleep(500)
+  await incarnation.clock.sleep(500)
   assert.equal(names, 'abcde')
   etcd = restored
-  first.trouble = 1
+  first.faultChance = 1
   await removeApiKey(after, 'a')
-  await life.clock.sleep(4_000)
+  await incarnation.clock.sleep(4_000)
   assert.equal(names, 'b')
   stop.abort()
   await Promise.allSettled([following])

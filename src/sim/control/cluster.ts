@@ -3,7 +3,7 @@
  * fault injection and invariant checks on their internal state.
  */
 import { type ControlClient, openControlClient } from '#control/client/client.ts'
-import type { SeatWish } from '#control/client/requests.ts'
+import type { MemberSpec } from '#control/client/requests.ts'
 import type { Prng } from '#lib/prng.ts'
 import { membersOf } from '#control/raft/membership.ts'
 import { startControlMember } from '#control/server/control.ts'
@@ -14,14 +14,14 @@ import { createNetwork, type Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { checksum } from '#sim/storage/checksum.ts'
 import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { RaftChecker } from './raft-checker.ts'
 
 const ELECTION_MS = 150
 const IDS_MAX = 7
-export const PATIENCE = { timeoutMs: 900, attemptMs: 120 }
+export const TIMEOUTS = { timeoutMs: 900, attemptMs: 120 }
 const addressOf = (id: number): string => `127.0.0.1:${id}`
 
 interface Machine {
@@ -41,14 +41,17 @@ export class ControlCluster {
   /** The store's content at each applied index, used to compare members. */
   readonly #states = new Map<number, string>()
 
-  constructor(world: World, founders: number, chosen: Partial<MemberSettings> = {}) {
+  constructor(world: World, initialMembers: number, overrides: Partial<MemberSettings> = {}) {
     const random = world.random.child('control')
     this.#world = world
     this.#random = random
     this.network = createNetwork(world)
     this.checker = new RaftChecker(world)
     this.#settings = {
-      founders: Array.from({ length: founders }, (_, i) => ({ id: i + 1, address: addressOf(i + 1) })),
+      initialMembers: Array.from({ length: initialMembers }, (_, i) => ({
+        id: i + 1,
+        address: addressOf(i + 1),
+      })),
       ...{
         secret: undefined,
         electionMs: ELECTION_MS,
@@ -61,29 +64,29 @@ export class ControlCluster {
       chunkBytes: random.pick([200, 1_000]),
       entryBytesMax: random.pick([1, 4_000]),
       sessionsMax: random.pick([3, 100, 100]),
-      ...chosen,
+      ...overrides,
     }
-    for (let i = 0; i < founders; i++) this.addMachine()
+    for (let i = 0; i < initialMembers; i++) this.addMachine()
   }
 
   /** Starts a member process with the next free ID, and returns the spec that adds it as a voter. */
-  addMachine(): SeatWish {
+  addMachine(): MemberSpec {
     const id = this.machines.length + 1
-    const process = new SimProcess(`control${id}`, this.#world, async (life) => {
-      const parts = {
-        ...life,
+    const process = new SimProcess(`control${id}`, this.#world, async (incarnation) => {
+      const deps = {
+        ...incarnation,
         checksum,
-        disk: machine.disk.open(life),
-        transport: createTransport(life, this.network),
+        disk: machine.disk.open(incarnation),
+        transport: createTransport(incarnation, this.network),
         isShortOfMemory: () => false,
         // Occasionally batch several events into one turn.
         afterTurn: (work: () => void) =>
-          void (life.random.chance(0.2) ? life.after(0.5, work) : Promise.resolve().then(work)),
+          void (incarnation.random.chance(0.2) ? incarnation.after(0.5, work) : Promise.resolve().then(work)),
       }
-      const running = await startControlMember({ ...this.#settings, id, listen: addressOf(id) }, parts)
+      const running = await startControlMember({ ...this.#settings, id, listen: addressOf(id) }, deps)
       machine.member = running.driver.member
-      life.onEnd(() => Object.assign(machine, { member: undefined, seenIndex: 0 }))
-      await Promise.race([running.failed, aborted(life.signal)])
+      incarnation.onEnd(() => Object.assign(machine, { member: undefined, seenIndex: 0 }))
+      await Promise.race([running.failed, aborted(incarnation.signal)])
       await running.close()
     })
     const machine: Machine = {
@@ -98,12 +101,12 @@ export class ControlCluster {
     return { id, as: 'voter', address: addressOf(id) }
   }
 
-  client(life: Life, chosen: Partial<typeof PATIENCE> = {}): ControlClient {
+  client(incarnation: Incarnation, overrides: Partial<typeof TIMEOUTS> = {}): ControlClient {
     const addresses = this.machines.map((_, i) => addressOf(i + 1))
-    const call = { role: 'operator', name: life.name, secret: undefined } as const
+    const call = { role: 'operator', name: incarnation.name, secret: undefined } as const
     return openControlClient(
-      { ...PATIENCE, ...chosen, addresses, call },
-      { ...life, transport: createTransport(life, this.network) },
+      { ...TIMEOUTS, ...overrides, addresses, call },
+      { ...incarnation, transport: createTransport(incarnation, this.network) },
     )
   }
 
@@ -111,11 +114,11 @@ export class ControlCluster {
    * Checks the Raft invariants, and that members have identical state at the same index. Call it after each
    * turn.
    */
-  look(): void {
+  checkInvariants(): void {
     for (const machine of this.machines) {
       if (machine.member === undefined) continue
       const { raft, store, clock } = machine.member
-      this.checker.look(raft, clock.nowMs())
+      this.checker.check(raft, clock.nowMs())
       const { applied } = raft.log
       if (raft.isInstalling || applied === machine.seenIndex) continue
       machine.seenIndex = applied
@@ -145,55 +148,55 @@ export class ControlCluster {
   }
 
   /** Injects one random fault, which heals by itself. */
-  disturb(): void {
+  injectFault(): void {
     const [random, network] = [this.#random, this.network]
     const machine = (random.chance(0.5) ? this.leader() : undefined) ?? random.pick(this.machines)
     const { process, disk } = machine
-    const lasting = (begin: () => unknown, end: () => unknown) => (): void => {
+    const temporary = (begin: () => unknown, end: () => unknown) => (): void => {
       begin()
       this.#world.scheduler.after(random.pick([10, 300, 900]) * random.unit(), undefined, end)
     }
     const powerLoss = (all: readonly Machine[]) =>
-      lasting(
+      temporary(
         () => all.forEach((one) => one.process.kill(`loses power and ${one.disk.crash()}`)),
         () => all.forEach((one) => one.process.start()),
       )
     const others = this.machines
       .filter((other) => other !== machine && random.chance(0.8))
       .map((other) => other.process.name)
-    const soon = (fault: () => void) => () =>
-      disk.onceWriting(() =>
+    const duringNextWrite = (fault: () => void) => () =>
+      disk.onNextWrite(() =>
         this.#world.scheduler.after(random.unit() * 3 * disk.faults.opMs.max, undefined, fault),
       )
     const faults = {
-      kill: lasting(
+      kill: temporary(
         () => process.kill('is killed'),
         () => process.start(),
       ),
-      stop: lasting(
+      stop: temporary(
         () => process.stop(),
         () => process.start(),
       ),
-      pause: lasting(
+      pause: temporary(
         () => process.pause(),
         () => process.resume(),
       ),
-      'power loss': soon(powerLoss([machine])),
-      blackout: soon(powerLoss(this.machines)),
-      partition: lasting(
+      'power loss': duringNextWrite(powerLoss([machine])),
+      blackout: duringNextWrite(powerLoss(this.machines)),
+      partition: temporary(
         () => others.forEach((other) => network.cut(process.name, other)),
         () => others.forEach((other) => network.heal(process.name, other)),
       ),
-      'lost connections': () => this.machines.forEach(() => network.breakOne(random.between(0, 999))),
-      'slow network': lasting(
+      'lost connections': () => this.machines.forEach(() => network.resetOne(random.between(0, 999))),
+      'slow network': temporary(
         () => network.setLatency({ min: 1, max: 70 }),
         () => network.setLatency({ min: 0.1, max: 1 }),
       ),
-      'slow disk': lasting(
+      'slow disk': temporary(
         () => (disk.faults.opMs = { min: 0.5, max: random.pick([60, 60, 2_000]) }),
         () => (disk.faults.opMs = { min: 0.01, max: 0.2 }),
       ),
-      'failing disk': lasting(
+      'failing disk': temporary(
         () => (disk.faults.failSync = disk.faults.failWrite = 0.2),
         () => (disk.faults.failSync = disk.faults.failWrite = 0),
       ),
@@ -204,15 +207,15 @@ export class ControlCluster {
   }
 
   /** Returns a random admin command: a leadership transfer, a snapshot or a membership change. */
-  wish(): Parameters<ControlClient['steer']>[0] {
+  randomAdminCommand(): Parameters<ControlClient['admin']>[0] {
     const random = this.#random
     const id = random.between(1, this.machines.length)
     if (random.chance(0.3)) return random.chance(0.7) ? { kind: 'transfer', to: id } : { kind: 'snapshot' }
     const added = this.machines.length < IDS_MAX && random.chance(0.5) ? [this.addMachine()] : []
-    const moved: SeatWish = { id, as: random.pick(['removed', 'removed', 'learner', 'voter']) }
+    const moved: MemberSpec = { id, as: random.pick(['removed', 'removed', 'learner', 'voter']) }
     return {
       kind: 'changeMembers',
-      seats: added.length > 0 && random.chance(0.4) ? added : [...added, moved],
+      assignments: added.length > 0 && random.chance(0.4) ? added : [...added, moved],
     }
   }
 }

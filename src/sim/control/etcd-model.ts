@@ -3,15 +3,15 @@
  * requests and responses, executes requests after the caller has timed out, and serves stale reads. The
  * contract test keeps it consistent with real etcd.
  */
-import { type EtcdAnswer, type EtcdPair, NOT_FOUND, UNAVAILABLE } from '#control/etcd/api.ts'
+import { type EtcdResponse, type EtcdKeyValue, NOT_FOUND, UNAVAILABLE } from '#control/etcd/api.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { EtcdGateway } from '#control/etcd-gateway.ts'
 import type { World } from '#sim/world/world.ts'
 
 type Range = { readonly key: string; readonly range_end?: string }
-type Pair = EtcdPair & { readonly lease?: string }
-type Event = NonNullable<EtcdAnswer['events']>[number]
+type Pair = EtcdKeyValue & { readonly lease?: string }
+type Event = NonNullable<EtcdResponse['events']>[number]
 interface Transaction {
   readonly compare?: readonly { key: string; target: string; value: string; mod_revision: string }[]
   readonly success?: readonly Step[]
@@ -33,11 +33,11 @@ type Body = Range &
 
 const NO_LEASE = { code: NOT_FOUND, message: 'requested lease not found' }
 const TTL_SECONDS_MIN = 2
-const LOOK_MS = 100
+const WATCH_POLL_MS = 100
 
 export class EtcdModel implements EtcdGateway {
   /** Probability of each kind of injected fault. */
-  trouble = 0
+  faultChance = 0
   readonly #world: World
   readonly #random: Prng
   /** The state at each revision. */
@@ -56,23 +56,23 @@ export class EtcdModel implements EtcdGateway {
     signal: AbortSignal,
   ): AsyncGenerator<object> {
     if (path === 'watch') return yield* this.#watch((body as Body).create_request, signal)
-    const delayMs = (): number => this.#random.unit() * (this.#random.chance(this.trouble) ? 600 : 5)
-    const [there, back] = [delayMs(), delayMs()]
-    let answer: object | undefined
-    if (!this.#random.chance(this.trouble))
-      this.#world.scheduler.after(there, undefined, () => (answer = this.#answer(path, body as Body)))
-    await this.#wait(there + back, signal)
-    yield answer === undefined || this.#random.chance(this.trouble)
+    const delayMs = (): number => this.#random.unit() * (this.#random.chance(this.faultChance) ? 600 : 5)
+    const [requestMs, responseMs] = [delayMs(), delayMs()]
+    let response: object | undefined
+    if (!this.#random.chance(this.faultChance))
+      this.#world.scheduler.after(requestMs, undefined, () => (response = this.#handle(path, body as Body)))
+    await this.#wait(requestMs + responseMs, signal)
+    yield response === undefined || this.#random.chance(this.faultChance)
       ? { code: UNAVAILABLE, message: 'leader changed' }
-      : answer
+      : response
   }
 
   close(): void {}
 
   async *#watch(request: Body['create_request'], signal: AbortSignal): AsyncGenerator<object> {
     yield { result: { header: this.#header(), created: true } }
-    for (let from = Number(request.start_revision); !this.#random.chance(this.trouble); ) {
-      await this.#wait(LOOK_MS, signal)
+    for (let from = Number(request.start_revision); !this.#random.chance(this.faultChance); ) {
+      await this.#wait(WATCH_POLL_MS, signal)
       this.#expire()
       const events = this.#events.filter(({ kv }) => Number(kv.mod_revision) >= from && isIn(kv, request))
       from = Math.max(from, this.#states.length)
@@ -80,7 +80,7 @@ export class EtcdModel implements EtcdGateway {
     }
   }
 
-  #answer(path: string, body: Body): object {
+  #handle(path: string, body: Body): object {
     this.#expire()
     if (path === 'kv/txn') return this.#commit(this.#stepsOf(body))
     if (path === 'kv/range') {
@@ -114,13 +114,15 @@ export class EtcdModel implements EtcdGateway {
     if (steps.some(({ request_put: put }) => put?.lease !== undefined && !this.#leases.has(put.lease)))
       return NO_LEASE
     const [state, mod_revision] = [new Map(this.#states.at(-1)), String(this.#states.length)]
-    const responses = steps.map(({ request_put: put, request_delete_range: gone, request_range: read }) => {
-      if (put) state.set(put.key, { ...put, mod_revision })
-      if (put) this.#events.push({ kv: { ...put, mod_revision } })
-      if (gone && state.delete(gone.key))
-        this.#events.push({ type: 'DELETE', kv: { key: gone.key, mod_revision } })
-      return { response_range: read && { kvs: state.has(read.key) ? [state.get(read.key)] : [] } }
-    })
+    const responses = steps.map(
+      ({ request_put: put, request_delete_range: deleted, request_range: read }) => {
+        if (put) state.set(put.key, { ...put, mod_revision })
+        if (put) this.#events.push({ kv: { ...put, mod_revision } })
+        if (deleted && state.delete(deleted.key))
+          this.#events.push({ type: 'DELETE', kv: { key: deleted.key, mod_revision } })
+        return { response_range: read && { kvs: state.has(read.key) ? [state.get(read.key)] : [] } }
+      },
+    )
     this.#states.push(state)
     return { header: this.#header(), responses }
   }
@@ -140,21 +142,21 @@ export class EtcdModel implements EtcdGateway {
     return [...(this.#states.at(revision)?.values() ?? [])]
   }
 
-  #header(revision = this.#states.length - 1): EtcdAnswer['header'] {
+  #header(revision = this.#states.length - 1): EtcdResponse['header'] {
     return { revision: String(revision) }
   }
 
   #wait(delayMs: number, signal: AbortSignal): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const leave = (): void => reject(new Fault('net/unreachable', 'request timed out'))
-    if (signal.aborted) leave()
-    signal.addEventListener('abort', leave)
+    const onAbort = (): void => reject(new Fault('net/unreachable', 'request timed out'))
+    if (signal.aborted) onAbort()
+    signal.addEventListener('abort', onAbort)
     this.#world.scheduler.after(delayMs, undefined, resolve)
-    return promise.finally(() => signal.removeEventListener('abort', leave))
+    return promise.finally(() => signal.removeEventListener('abort', onAbort))
   }
 }
 
-function isIn(pair: EtcdPair, { key, range_end }: Range): boolean {
+function isIn(pair: EtcdKeyValue, { key, range_end }: Range): boolean {
   return range_end === undefined
     ? pair.key === key
     : atob(pair.key) >= atob(key) && atob(pair.key) < atob(range_end)

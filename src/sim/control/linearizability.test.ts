@@ -3,13 +3,13 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { checkHistory, type Operation } from './linearizability.ts'
 
-function hasOrderByTrying(rest: readonly Operation[], value: string): boolean {
+function isLinearizableByBruteForce(rest: readonly Operation[], value: string): boolean {
   if (rest.every(({ returnedAt }) => returnedAt === undefined)) return true
   return rest.some(
     (first, i) =>
       rest.every(({ returnedAt = Infinity }) => returnedAt >= first.calledAt) &&
       (first.needs?.(value) ?? true) &&
-      hasOrderByTrying(rest.toSpliced(i, 1), first.makes?.(value) ?? value),
+      isLinearizableByBruteForce(rest.toSpliced(i, 1), first.makes?.(value) ?? value),
   )
 }
 
@@ -27,7 +27,7 @@ test('checkHistory agrees with a brute-force search over all orders', () => {
     fc.property(fc.array(operation, { maxLength: 7 }), (history) => {
       const { kind } = checkHistory(history)
       seen.add(kind)
-      assert.equal(kind, hasOrderByTrying(history, '') ? 'linearizable' : 'violated')
+      assert.equal(kind, isLinearizableByBruteForce(history, '') ? 'linearizable' : 'violated')
     }),
     { numRuns: 3_000 },
   )

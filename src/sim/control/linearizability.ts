@@ -43,7 +43,7 @@ export function checkHistory<O extends Operation>(history: readonly O[]): Linear
 }
 
 /** A search state: all operations with an index below `called` are linearized, except those in `open`. */
-interface Position {
+interface SearchState {
   readonly called: number
   readonly open: readonly number[]
   readonly value: string
@@ -58,7 +58,7 @@ function* search<O extends Operation>(ofKey: readonly O[]): Generator<undefined,
   const at = (i: number): O => operations[i] as O
   const endOf = (i: number): number => at(i).returnedAt ?? Number.MAX_VALUE
   const seen = new Set<string>()
-  const stack: Position[] = [{ called: 0, open: [], value: '' }]
+  const stack: SearchState[] = [{ called: 0, open: [], value: '' }]
   let furthest: number | undefined
   for (let position = stack.pop(), steps = 1; position !== undefined; position = stack.pop(), steps++) {
     if (steps % TURN_STEPS === 0) yield
@@ -77,10 +77,10 @@ function* search<O extends Operation>(ofKey: readonly O[]): Generator<undefined,
     seen.add(name)
     if (furthest === undefined || deadline > endOf(furthest))
       furthest = open.find((i) => endOf(i) === deadline)
-    const fitting = open.filter((i) => at(i).needs?.(value) ?? true)
+    const candidates = open.filter((i) => at(i).needs?.(value) ?? true)
     // A read that is valid now does not affect the other operations, so no other choice can be better.
-    const read = fitting.find((i) => at(i).makes === undefined)
-    for (const i of read === undefined ? fitting.sort((a, b) => endOf(b) - endOf(a)) : [read])
+    const read = candidates.find((i) => at(i).makes === undefined)
+    for (const i of read === undefined ? candidates.sort((a, b) => endOf(b) - endOf(a)) : [read])
       stack.push({ called, open: open.filter((other) => other !== i), value: at(i).makes?.(value) ?? value })
   }
   return at(furthest ?? 0)

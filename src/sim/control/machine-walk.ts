@@ -5,25 +5,25 @@
  */
 import type { Prng } from '#lib/prng.ts'
 import { type Effects, takeEffects } from '#control/raft/effects.ts'
-import { type Membership, membersOf, NO_MEMBERS, type Seat } from '#control/raft/membership.ts'
+import { type Membership, membersOf, NO_MEMBERS, type RoleAssignment } from '#control/raft/membership.ts'
 import type { EntryId, Message } from '#control/raft/messages.ts'
 import { propose } from '#control/raft/proposals.ts'
 import { type RaftEvent, step } from '#control/raft/raft.ts'
-import { createRaft, type Raft, type RaftOptions, type Stored } from '#control/raft/state.ts'
-import { raftOptionsOf, usualSizes } from '#control/server/settings.ts'
+import { createRaft, type Raft, type RaftOptions, type PersistedState } from '#control/raft/state.ts'
+import { raftOptionsOf, defaultSizes } from '#control/server/settings.ts'
 import type { World } from '#sim/world/world.ts'
 import { RaftChecker } from './raft-checker.ts'
 
 const IDS = [1, 2, 3, 4, 5]
 const ELECTION_TICKS = 4
-const ROUGH_TICKS = 200
-const CALM_TICKS_MAX = 600
+const FAULT_TICKS = 200
+const RECOVERY_TICKS_MAX = 600
 
-type Mishap = 'loss' | 'delay' | 'crash' | 'split' | 'slow' | 'pause' | 'change' | 'transfer' | 'snapshot'
+type FaultKind = 'loss' | 'delay' | 'crash' | 'split' | 'slow' | 'pause' | 'change' | 'transfer' | 'snapshot'
 
 interface Node {
   raft: Raft
-  disk: Stored
+  disk: PersistedState
   writes: Effects[]
   /** Partition side. No message passes between sides 1 and -1; a member on side 0 reaches both. */
   side: number
@@ -31,19 +31,19 @@ interface Node {
   pausedUntilMs: number
 }
 
-export class MachineWalk {
+export class RaftWalk {
   readonly checker: RaftChecker
   readonly #world: World
   readonly #random: Prng
   readonly #nodes: Node[]
-  readonly #chances: Record<Mishap, number>
-  readonly #flying: Message[] = []
+  readonly #chances: Record<FaultKind, number>
+  readonly #inFlight: Message[] = []
   readonly #delayed: Message[] = []
   /** The highest commit index at the time each read was issued, by read ID. */
   readonly #reads: number[] = []
   readonly #votes = new Map<number, number>()
   #nowMs = 0
-  #isRough = true
+  #hasFaults = true
 
   constructor(world: World) {
     const random = world.random.child('walk')
@@ -64,14 +64,14 @@ export class MachineWalk {
     }
     const voters = IDS.slice(0, random.pick([1, 2, 3, 3, 3, 4, 5, 5]))
     const sizes = {
-      ...usualSizes,
+      ...defaultSizes,
       electionMs: ELECTION_TICKS,
       electionTicks: ELECTION_TICKS,
       heartbeatTicks: 1,
       entryBytesMax: random.pick([1, 100]),
     }
     // Disabling these safeguards makes elections more frequent.
-    const manners = random.pick<Partial<RaftOptions>>([
+    const safeguards = random.pick<Partial<RaftOptions>>([
       {},
       {},
       { hasPreVote: false },
@@ -87,7 +87,7 @@ export class MachineWalk {
       const disk = { hardState: { term: index, vote: 0, commit: 0 }, snapshot, entries: [] }
       const options = {
         ...raftOptionsOf({ ...sizes, id }),
-        ...manners,
+        ...safeguards,
         inFlightAppendsMax: random.between(1, 4),
       }
       return {
@@ -102,17 +102,17 @@ export class MachineWalk {
   }
 
   run(): void {
-    for (let i = 0; i < ROUGH_TICKS && this.#world.violation() === undefined; i++) {
-      this.#disturb()
+    for (let i = 0; i < FAULT_TICKS && this.#world.violation() === undefined; i++) {
+      this.#injectFaults()
       this.#tick()
     }
-    this.#isRough = false
+    this.#hasFaults = false
     for (const node of this.#nodes) Object.assign(node, { side: 0, isDiskSlow: false })
     // Without PreVote a removed member can prevent elections forever (thesis §4.2.3). Production always
     // enables it.
     for (const { raft } of this.#nodes) Object.assign(raft.options, { hasPreVote: true })
     const { commit } = this.checker
-    for (let i = 0; i < CALM_TICKS_MAX && this.#world.violation() === undefined; i++) {
+    for (let i = 0; i < RECOVERY_TICKS_MAX && this.#world.violation() === undefined; i++) {
       this.#tick()
       const { membership } = this.#nodes.reduce((a, b) =>
         a.raft.log.applied > b.raft.log.applied ? a : b,
@@ -133,7 +133,7 @@ export class MachineWalk {
     this.#world.violate('live', `the Raft members did not recover: ${JSON.stringify(states)}`)
   }
 
-  #disturb(): void {
+  #injectFaults(): void {
     const random = this.#random
     if (this.#happens('split')) for (const node of this.#nodes) node.side = random.pick([1, 1, 0, -1])
     if (this.#happens('slow')) for (const node of this.#nodes) node.isDiskSlow = random.chance(0.25)
@@ -144,7 +144,7 @@ export class MachineWalk {
       if (node.pausedUntilMs > this.#nowMs ? node.pausedUntilMs === this.#nowMs + 1 : random.chance(0.06))
         this.#step(node, { kind: 'read', id: this.#reads.push(this.checker.commit) - 1 })
     for (let left = Math.ceil(this.#delayed.length / 8); left > 0; left--)
-      this.#flying.push(this.#draw(this.#delayed))
+      this.#inFlight.push(this.#draw(this.#delayed))
   }
 
   #tick(): void {
@@ -152,19 +152,19 @@ export class MachineWalk {
     this.#nowMs++
     for (const node of this.#nodes) {
       if (node.pausedUntilMs > this.#nowMs) continue
-      if (node.raft.role.kind === 'leader') this.#order(node)
+      if (node.raft.role.kind === 'leader') this.#driveLeader(node)
       if (random.chance(0.9)) this.#step(node, { kind: 'tick', chance: random.unit() })
     }
-    for (let left = this.#isRough ? random.between(5, 70) : 200; left > 0; left--) {
+    for (let left = this.#hasFaults ? random.between(5, 70) : 200; left > 0; left--) {
       const node = random.pick(this.#nodes)
       if (!node.isDiskSlow) this.#sync(node)
-      if (this.#flying.length > 0) this.#deliver(this.#draw(this.#flying))
+      if (this.#inFlight.length > 0) this.#deliver(this.#draw(this.#inFlight))
     }
   }
 
-  #order(node: Node): void {
+  #driveLeader(node: Node): void {
     const random = this.#random
-    const seat = (): Seat => ({
+    const drawAssignment = (): RoleAssignment => ({
       id: random.pick(IDS),
       as: random.pick(['voter', 'voter', 'voter', 'learner', 'removed']),
     })
@@ -173,8 +173,8 @@ export class MachineWalk {
       propose(node.raft, {
         data: '',
         change: {
-          way: random.pick(['direct', 'through']),
-          seats: Array.from({ length: random.between(1, 4) }, seat),
+          transition: random.pick(['direct', 'through']),
+          assignments: Array.from({ length: random.between(1, 4) }, drawAssignment),
         },
       })
     const kind = this.#happens('transfer')
@@ -202,7 +202,7 @@ export class MachineWalk {
     if (this.#world.isVerbose && event.kind === 'received')
       this.#world.trace.line(`tick ${this.#nowMs}`, JSON.stringify(event.message))
     step(raft, event, this.#nowMs)
-    this.checker.look(raft, this.#nowMs)
+    this.checker.check(raft, this.#nowMs)
     if (this.checker.commit > commit && event.kind === 'received')
       this.#checkSafe(raft.log.idAt(raft.log.commit), raft.membership)
     const effects = takeEffects(raft)
@@ -225,7 +225,7 @@ export class MachineWalk {
         this.#votes.set(ballot, to)
       }
       if (to === from) this.#step(node, { kind: 'received', message })
-      else this.#flying.push(message)
+      else this.#inFlight.push(message)
     }
   }
 
@@ -284,8 +284,8 @@ export class MachineWalk {
     }
   }
 
-  #happens(what: Mishap): boolean {
-    return this.#isRough && this.#random.chance(this.#chances[what])
+  #happens(what: FaultKind): boolean {
+    return this.#hasFaults && this.#random.chance(this.#chances[what])
   }
 
   #draw(messages: Message[]): Message {

@@ -30,7 +30,7 @@ export class RaftChecker {
    *
    * @param nowMs the time on that member's clock
    */
-  look(raft: Raft, nowMs: number): void {
+  check(raft: Raft, nowMs: number): void {
     const { log, term } = raft
     for (const entry of log.between(Math.max(log.baseIndex, this.#checked.get(raft) ?? 0), log.commit)) {
       const first = this.#committed.get(entry.index)?.entry

@@ -6,7 +6,7 @@
 import { faultCode } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Change, Control, Item, Read } from '#control/control.ts'
+import type { Change, Control, Item, ReadConsistency } from '#control/control.ts'
 import { checkHistory, type Operation } from './linearizability.ts'
 
 export interface User {
@@ -15,7 +15,7 @@ export interface User {
   readonly random: Prng
 }
 
-interface Memory {
+interface Session {
   readonly items: Map<string, Item | undefined>
   /** Call time of this user's last completed write. None of its later reads may return an earlier state. */
   wroteAt: number
@@ -54,25 +54,34 @@ export class Workload {
   }
 
   /** Issues reads at every consistency level, writes, deletes, compare-and-set and batches, two at a time. */
-  async use(user: User): Promise<void> {
+  async runOperations(user: User): Promise<void> {
     const { random } = user
-    const memory: Memory = { items: new Map(), wroteAt: 0 }
-    const reads: Read[] = ['linearizable', 'lease', 'follower', 'any', { staleMs: this.#options.pauseMs }]
+    const session: Session = { items: new Map(), wroteAt: 0 }
+    const reads: ReadConsistency[] = [
+      'linearizable',
+      'lease',
+      'follower',
+      'any',
+      { staleMs: this.#options.pauseMs },
+    ]
     const operate = (): Promise<void> => {
       const key = `k/${random.between(1, this.#options.keys)}`
       if (random.chance(0.1)) return this.#usePair(user, random.pick(reads))
       return random.chance(0.5)
-        ? this.#write(user, memory, key)
-        : this.#read(user, memory, { key, read: random.pick(reads) })
+        ? this.#write(user, session, key)
+        : this.#read(user, session, { key, read: random.pick(reads) })
     }
     await Promise.all([this.#repeat(user, operate), this.#repeat(user, operate)])
   }
 
   /** Issues reads only, so that no write of its own redirects this user away from a partitioned member. */
   observe(user: User): Promise<void> {
-    const memory: Memory = { items: new Map(), wroteAt: 0 }
-    const read = user.random.pick<Read>(['lease', { staleMs: Math.round(this.#options.pauseMs / 4) }])
-    return this.#repeat(user, () => this.#read(user, memory, { key: 'k/1', read }))
+    const session: Session = { items: new Map(), wroteAt: 0 }
+    const read = user.random.pick<ReadConsistency>([
+      'lease',
+      { staleMs: Math.round(this.#options.pauseMs / 4) },
+    ])
+    return this.#repeat(user, () => this.#read(user, session, { key: 'k/1', read }))
   }
 
   /** Repeatedly acquires a lock as a coordinator does, renews it a few times, and lets it expire. */
@@ -118,7 +127,7 @@ export class Workload {
             this.#violations.push(`a watch delivered revision ${change.revision} after ${watch.last}`)
           watch.last = change.revision
           watch.seen.add(change.revision)
-          this.#saw(change)
+          this.#recordChange(change)
           this.counts.changes++
         }
       }
@@ -135,10 +144,10 @@ export class Workload {
     for (let isSettled = false; !isSettled; await user.clock.sleep(isSettled ? 0 : this.#options.leaseMs)) {
       await this.#attempt(async () => {
         if ((await user.control.get('lock')) !== undefined) return
-        const memory: Memory = { items: new Map(), wroteAt: 0 }
+        const session: Session = { items: new Map(), wroteAt: 0 }
         for (let i = 1; i <= this.#options.keys; i++)
-          await this.#read(user, memory, { key: `k/${i}`, read: 'linearizable' })
-        await this.#write(user, memory, 'k/1')
+          await this.#read(user, session, { key: `k/${i}`, read: 'linearizable' })
+        await this.#write(user, session, 'k/1')
         isSettled = true
       })
     }
@@ -166,12 +175,16 @@ export class Workload {
     return [...this.#violations, ...missed]
   }
 
-  async #read({ control }: User, memory: Memory, { key, read }: { key: string; read: Read }): Promise<void> {
+  async #read(
+    { control }: User,
+    session: Session,
+    { key, read }: { key: string; read: ReadConsistency },
+  ): Promise<void> {
     const { nowMs } = this.#options
     const ageMs = typeof read === 'object' ? read.staleMs : read === 'any' ? Number.POSITIVE_INFINITY : 0
     // A stale read is checked as a linearizable read with an earlier call time.
-    const calledAt = Math.max(memory.wroteAt, nowMs() - ageMs)
-    const before = memory.items.get(key)
+    const calledAt = Math.max(session.wroteAt, nowMs() - ageMs)
+    const before = session.items.get(key)
     const item = await control.get(key, read)
     if (item && before && item.revision < before.revision)
       this.#violations.push(`a user read ${item.value} after ${before.value}`)
@@ -183,13 +196,13 @@ export class Workload {
       needs: (found) => found === value,
       text: `the read ${JSON.stringify(read)} = "${value}"`,
     })
-    memory.items.set(key, item)
-    if (item !== undefined) this.#saw(item)
+    session.items.set(key, item)
+    if (item !== undefined) this.#recordChange(item)
   }
 
-  async #write({ control, random }: User, memory: Memory, key: string): Promise<void> {
+  async #write({ control, random }: User, session: Session, key: string): Promise<void> {
     const value = random.chance(0.15) ? null : `v${++this.#values}`
-    const [known, isGuarded] = [memory.items.get(key), random.chance(0.4)]
+    const [known, isGuarded] = [session.items.get(key), random.chance(0.4)]
     const needs = (found: string): boolean => !isGuarded || found === (known?.value ?? '')
     const call = { key, calledAt: this.#options.nowMs(), text: `the write of ${value}` }
     const effect = { needs, makes: () => value ?? '' }
@@ -202,11 +215,11 @@ export class Workload {
     this.#history[at] = { ...call, ...outcome, returnedAt: this.#options.nowMs() }
     if (written.kind !== 'done') return
     if (isGuarded && known !== undefined) this.#changed.add(written.revision)
-    memory.wroteAt = Math.max(memory.wroteAt, call.calledAt)
-    this.#saw({ key, value, revision: written.revision })
+    session.wroteAt = Math.max(session.wroteAt, call.calledAt)
+    this.#recordChange({ key, value, revision: written.revision })
   }
 
-  async #usePair({ control, random }: User, read: Read): Promise<void> {
+  async #usePair({ control, random }: User, read: ReadConsistency): Promise<void> {
     const value = `v${++this.#values}`
     if (random.chance(0.5))
       return void (await control.write(['pair/a', 'pair/b'].map((key) => ({ key, value }))))
@@ -215,7 +228,7 @@ export class Workload {
       this.#violations.push(`a batch is not atomic: read ${a?.value} and ${b?.value}`)
   }
 
-  #saw({ value, revision }: Change): void {
+  #recordChange({ value, revision }: Change): void {
     if (value === null) return
     const first = this.#revisions.get(value) ?? revision
     if (first !== revision)
@@ -233,9 +246,9 @@ export class Workload {
     try {
       await work()
       this.counts.answered++
-    } catch (thrown) {
-      if (faultCode(thrown) === 'control/unavailable') this.counts.unavailable++
-      else if (faultCode(thrown) !== 'control/too-old') throw thrown
+    } catch (error) {
+      if (faultCode(error) === 'control/unavailable') this.counts.unavailable++
+      else if (faultCode(error) !== 'control/too-old') throw error
     }
   }
 }

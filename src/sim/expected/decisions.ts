@@ -6,12 +6,12 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { Checked, FeedRecord, Fence, HeadEvent, Rebase } from '#feed/records/records.ts'
+import type { CheckedBlock, FeedRecord, Fence, HeadEvent, Rebase } from '#feed/records/records.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 
-export interface Decided {
+export interface Decision {
   readonly head: BuiltBlock
   readonly safe: BuiltBlock
   readonly finalized: BuiltBlock
@@ -19,18 +19,18 @@ export interface Decided {
 
 export interface Decisions {
   /** Returns the decision after the record at this position. */
-  after(position: number): Decided
+  after(position: number): Decision
   /** Positions of the records that changed the decision, in ascending order. */
   readonly changes: readonly number[]
   /**
    * Returns the position of the record that first completed this block's frame with this delta, since the
    * last fence or rebase.
    */
-  wholeAt(hash: string, deltaHash: string): number | undefined
+  completedAt(hash: string, deltaHash: string): number | undefined
   readonly end: number
 }
 
-type Find = (hash: string) => BuiltBlock | undefined
+type FindBlock = (hash: string) => BuiltBlock | undefined
 
 /**
  * A producer is identified by its ID alone: after a restart, its earlier head event counts until it sends a
@@ -41,82 +41,85 @@ interface Producer {
   incarnation: bigint
   event: { readonly event: HeadEvent; readonly position: number } | undefined
   serving: boolean
-  beats: number[]
+  heartbeats: number[]
   lastPosition: number
   /**
    * Progress of the frame that the producer is sending. A frame is complete once all its parts have arrived
    * in order from one incarnation.
    */
-  parts: { readonly digest: string; readonly heard: number } | undefined
+  parts: { readonly digest: string; readonly received: number } | undefined
   rebase?: Rebase
 }
 
-export function decide(records: readonly LogRecord[], find: Find): Decisions {
-  const first = firstOf(records, find)
+export function replayForkChoice(records: readonly LogRecord[], find: FindBlock): Decisions {
+  const first = startBlockOfFeed(records, find)
   assert(first !== undefined, 'the feed must start at a simulated block')
-  const judge = new Judge(find, first)
-  const states: Decided[] = []
+  const forkChoice = new ReferenceForkChoice(find, first)
+  const states: Decision[] = []
   const changes: number[] = []
   for (const { position, bytes } of records) {
     assert(position === states.length, 'records must be consecutive from position 0')
-    const before = judge.now
-    judge.take(position, decodeRecord(bytes))
-    if (judge.now !== before || position === 0) changes.push(position)
-    states.push(judge.now)
+    const before = forkChoice.current
+    forkChoice.apply(position, decodeRecord(bytes))
+    if (forkChoice.current !== before || position === 0) changes.push(position)
+    states.push(forkChoice.current)
   }
   return {
-    after: (position) => states[position] as Decided,
+    after: (position) => states[position] as Decision,
     changes,
-    wholeAt: (hash, deltaHash) => judge.wholeAt.get(hash + deltaHash),
+    completedAt: (hash, deltaHash) => forkChoice.completedAt.get(hash + deltaHash),
     end: states.length,
   }
 }
 
 /** Returns the feed's start block. In the simulation it is always finalized from the outset. */
-export function firstOf([beginning]: readonly LogRecord[], find: Find): BuiltBlock | undefined {
-  const body = beginning && decodeRecord(beginning.bytes).body
+export function startBlockOfFeed(
+  [firstRecord]: readonly LogRecord[],
+  find: FindBlock,
+): BuiltBlock | undefined {
+  const body = firstRecord && decodeRecord(firstRecord.bytes).body
   return body?.kind === 'generation' ? find(body.base.hash) : undefined
 }
 
-class Judge {
-  now: Decided
-  readonly wholeAt = new Map<string, number>()
-  readonly #find: Find
+class ReferenceForkChoice {
+  current: Decision
+  readonly completedAt = new Map<string, number>()
+  readonly #find: FindBlock
   /** The feed's most recent base block. */
-  #first: BuiltBlock
-  #whole = new Set<BuiltBlock>()
+  #base: BuiltBlock
+  #completeBlocks = new Set<BuiltBlock>()
   readonly #producers = new Map<string, Producer>()
   #leader: string | undefined
-  #top: number
+  #highest: number
   #cluster: string | undefined
-  #agree = 1
+  #quorum = 1
   /** True if a fence has invalidated the head's frame. */
-  #isVoid = false
+  #isHeadInvalid = false
   /** For each valid complete frame, its delta hash and the execution clients that produced the same delta. */
   readonly #deltas = new Map<BuiltBlock, { readonly hash: string; readonly clients: Set<unknown> }>()
   #dispute: { readonly block: BuiltBlock; readonly by: string } | undefined
   readonly #fenced = new Map<string, number>()
 
-  constructor(find: Find, first: BuiltBlock) {
-    this.now = { head: first, safe: first, finalized: first }
+  constructor(find: FindBlock, first: BuiltBlock) {
+    this.current = { head: first, safe: first, finalized: first }
     this.#find = find
-    this.#first = first
-    this.#top = first.number
-    this.#whole.add(first)
+    this.#base = first
+    this.#highest = first.number
+    this.#completeBlocks.add(first)
   }
 
-  take(position: number, record: FeedRecord): void {
+  apply(position: number, record: FeedRecord): void {
     this.#cluster ??= record.cluster
     if (record.cluster !== this.#cluster || this.#fenced.has(record.producer)) return
-    if (position === 0 && record.body.kind === 'generation') this.#agree = record.body.settings.agree
+    if (position === 0 && record.body.kind === 'generation') this.#quorum = record.body.settings.agree
     const producer = this.#producerOf(record)
     if (producer === undefined) return
     producer.lastPosition = position
     const { body } = record
     if (body.kind === 'headEvent') {
       producer.event = { event: body, position }
-      for (const said of body.checked) this.#compare(record.producer, said)
-      this.#changing(record.producer, () => {
+      for (const checked of body.checked) this.#compare(record.producer, checked)
+      this.#applyChange(record.producer, () => {
         for (const { block } of body.checked)
           this.#deltas.get(this.#block(block.hash))?.clients.add(body.client)
       })
@@ -124,18 +127,18 @@ class Judge {
       this.#fence(body)
     } else if (body.kind === 'beat') {
       producer.serving = body.phase === 'serving'
-      producer.beats.push(position)
-      if (producer.event !== undefined) this.#judge(record.producer, producer.event.event)
+      producer.heartbeats.push(position)
+      if (producer.event !== undefined) this.#evaluate(record.producer, producer.event.event)
     } else if (body.kind === 'rebase') {
       this.#restart(record.producer, body)
     } else if (body.kind === 'framePart') {
       const { index, count, frameDigest: digest } = body
-      const isNext = index === 0 || (producer.parts?.digest === digest && producer.parts.heard === index)
-      producer.parts = isNext ? { digest, heard: index + 1 } : undefined
-      if (index === 0 || producer.parts?.heard === count) this.#compare(record.producer, body)
-      if (producer.parts?.heard !== count) return
+      const isNext = index === 0 || (producer.parts?.digest === digest && producer.parts.received === index)
+      producer.parts = isNext ? { digest, received: index + 1 } : undefined
+      if (index === 0 || producer.parts?.received === count) this.#compare(record.producer, body)
+      if (producer.parts?.received !== count) return
       const key = body.block.hash + body.deltaHash
-      if (!this.wholeAt.has(key)) this.wholeAt.set(key, position)
+      if (!this.completedAt.has(key)) this.completedAt.set(key, position)
       this.#complete(this.#block(body.block.hash), body.deltaHash)
     }
   }
@@ -148,7 +151,7 @@ class Judge {
     if (known !== undefined) return Object.assign(known, { epoch, incarnation, parts: undefined })
     const fresh = {
       ...{ epoch, incarnation, event: undefined, serving: false },
-      ...{ beats: [], lastPosition: 0, parts: undefined },
+      ...{ heartbeats: [], lastPosition: 0, parts: undefined },
     }
     this.#producers.set(id, fresh)
     return fresh
@@ -159,24 +162,24 @@ class Judge {
    * serving.
    */
   #restart(id: string, rebase: Rebase): void {
-    const { after, base, living } = rebase
-    const { head, safe, finalized } = this.now
-    if (after.hash !== head.hash || base.number <= this.#top || this.#othersServe(id)) return
+    const { after, base, startBlock } = rebase
+    const { head, safe, finalized } = this.current
+    if (after.hash !== head.hash || base.number <= this.#highest || this.#othersServe(id)) return
     if (this.#dispute !== undefined || !this.#isAgreed(id, rebase)) return
     const first = this.#block(base.hash)
-    const mark = (ref: BlockRef | undefined, before: BuiltBlock): BuiltBlock => {
+    const higherOf = (ref: BlockRef | undefined, before: BuiltBlock): BuiltBlock => {
       const theirs = ref && (ref.number < base.number ? this.#block(ref.hash) : first)
       return theirs !== undefined && theirs.number > before.number ? theirs : before
     }
-    const final = mark(living.finalized, finalized)
-    const safeNow = mark(living.safe, safe)
-    this.now = { head: first, finalized: final, safe: safeNow.number > final.number ? safeNow : final }
-    this.#first = first
-    this.#whole = new Set([first])
+    const final = higherOf(startBlock.finalized, finalized)
+    const safeNow = higherOf(startBlock.safe, safe)
+    this.current = { head: first, finalized: final, safe: safeNow.number > final.number ? safeNow : final }
+    this.#base = first
+    this.#completeBlocks = new Set([first])
     this.#deltas.clear()
-    this.wholeAt.clear()
-    this.#isVoid = false
-    this.#top = base.number
+    this.completedAt.clear()
+    this.#isHeadInvalid = false
+    this.#highest = base.number
     this.#leader = undefined
     for (const producer of this.#producers.values())
       Object.assign(producer, { event: undefined, parts: undefined })
@@ -189,10 +192,11 @@ class Judge {
         other !== id &&
         serving &&
         !all.some(
-          ([third, { beats }]) => third !== other && beats.filter((at) => at > lastPosition).length >= 3,
+          ([third, { heartbeats }]) =>
+            third !== other && heartbeats.filter((at) => at > lastPosition).length >= 3,
         ),
     )
-    return others.length >= this.#agree
+    return others.length >= this.#quorum
   }
 
   #isAgreed(id: string, rebase: Rebase): boolean {
@@ -200,37 +204,38 @@ class Judge {
     const same = [...this.#producers.values()]
       .map((producer) => producer.rebase)
       .filter((each) => each?.after.hash === rebase.after.hash && each.base.hash === rebase.base.hash)
-    return new Set(same.map((each) => each?.client)).size >= this.#agree
+    return new Set(same.map((each) => each?.client)).size >= this.#quorum
   }
 
-  #compare(by: string, said: Checked): void {
-    const block = this.#block(said.block.hash)
-    if ((this.#deltas.get(block)?.hash ?? said.deltaHash) !== said.deltaHash) this.#dispute ??= { block, by }
+  #compare(by: string, checked: CheckedBlock): void {
+    const block = this.#block(checked.block.hash)
+    if ((this.#deltas.get(block)?.hash ?? checked.deltaHash) !== checked.deltaHash)
+      this.#dispute ??= { block, by }
   }
 
   /** Applies a fence. Only canonical blocks below the fenced range keep their frames. */
   #fence({ master, from }: Fence): void {
     if ((this.#fenced.get(master) ?? Number.POSITIVE_INFINITY) <= from) return
     this.#fenced.set(master, from)
-    const kept = Math.max(from - 1, this.now.finalized.number, this.#first.number)
-    for (const block of this.#whole) {
-      if (block.number <= kept && isOn(this.now.head, block)) continue
-      this.#whole.delete(block)
+    const kept = Math.max(from - 1, this.current.finalized.number, this.#base.number)
+    for (const block of this.#completeBlocks) {
+      if (block.number <= kept && isOnChain(this.current.head, block)) continue
+      this.#completeBlocks.delete(block)
       this.#deltas.delete(block)
     }
-    if (this.#dispute && (this.#dispute.by === master || !this.#whole.has(this.#dispute.block)))
+    if (this.#dispute && (this.#dispute.by === master || !this.#completeBlocks.has(this.#dispute.block)))
       this.#dispute = undefined
-    this.#isVoid ||= !this.#whole.has(this.now.head)
-    this.wholeAt.clear()
+    this.#isHeadInvalid ||= !this.#completeBlocks.has(this.current.head)
+    this.completedAt.clear()
     this.#producers.delete(master)
     for (const producer of this.#producers.values())
       Object.assign(producer, { event: undefined, parts: undefined })
   }
 
   #complete(block: BuiltBlock, deltaHash: string): void {
-    if (this.#whole.has(block) || this.#dispute !== undefined) return
-    this.#changing(undefined, () => {
-      this.#whole.add(block)
+    if (this.#completeBlocks.has(block) || this.#dispute !== undefined) return
+    this.#applyChange(undefined, () => {
+      this.#completeBlocks.add(block)
       this.#deltas.set(block, { hash: deltaHash, clients: new Set() })
     })
   }
@@ -239,83 +244,83 @@ class Judge {
    * Applies a change to frames or votes, then evaluates the head events that were pending and that of
    * producer `fresh`.
    */
-  #changing(fresh: string | undefined, change: () => void): void {
+  #applyChange(fresh: string | undefined, change: () => void): void {
     const waited = [...this.#producers]
       .flatMap(([id, { event }]) => (event === undefined ? [] : [{ id, ...event }]))
-      .filter(({ id, event }) => id === fresh || !this.#isWhole(this.#block(event.head.hash)))
+      .filter(({ id, event }) => id === fresh || !this.#hasCompleteChain(this.#block(event.head.hash)))
       .toSorted((a, b) => a.position - b.position)
     change()
-    for (const { id, event } of waited) this.#judge(id, event)
+    for (const { id, event } of waited) this.#evaluate(id, event)
   }
 
   #lacksVotes(block: BuiltBlock): boolean {
-    return this.#agree > 1 && (this.#deltas.get(block)?.clients.size ?? 0) < this.#agree
+    return this.#quorum > 1 && (this.#deltas.get(block)?.clients.size ?? 0) < this.#quorum
   }
 
-  #isWhole(block: BuiltBlock): boolean {
-    for (let at = block; at !== this.#first; at = at.parent)
-      if (!this.#whole.has(at) || this.#lacksVotes(at) || at.parent === undefined) return false
+  #hasCompleteChain(block: BuiltBlock): boolean {
+    for (let at = block; at !== this.#base; at = at.parent)
+      if (!this.#completeBlocks.has(at) || this.#lacksVotes(at) || at.parent === undefined) return false
     return true
   }
 
-  #judge(id: string, event: HeadEvent): void {
-    const named = this.#block(event.head.hash)
-    if (!this.#isWhole(named) || this.#dispute !== undefined) return
-    if (this.#isVoid && named.number < this.now.head.number) return
-    const { finalized } = this.now
-    const isKnown = isOn(this.now.head, named)
-    if (!isKnown && !(isOn(named, finalized) && isOn(named, this.#first))) return // rule 1
-    let { head } = this.now
-    if (this.#isVoid || (!isKnown && this.#moves(id, event, named))) {
-      this.#isVoid = false
-      head = named
+  #evaluate(id: string, event: HeadEvent): void {
+    const proposed = this.#block(event.head.hash)
+    if (!this.#hasCompleteChain(proposed) || this.#dispute !== undefined) return
+    if (this.#isHeadInvalid && proposed.number < this.current.head.number) return
+    const { finalized } = this.current
+    const isKnown = isOnChain(this.current.head, proposed)
+    if (!isKnown && !(isOnChain(proposed, finalized) && isOnChain(proposed, this.#base))) return // rule 1
+    let { head } = this.current
+    if (this.#isHeadInvalid || (!isKnown && this.#movesHead(id, event, proposed))) {
+      this.#isHeadInvalid = false
+      head = proposed
       this.#leader = id
-      this.#top = Math.max(this.#top, named.number)
+      this.#highest = Math.max(this.#highest, proposed.number)
     }
-    this.#mark(event, head)
+    this.#updateFinality(event, head)
   }
 
-  #moves(id: string, event: HeadEvent, named: BuiltBlock): boolean {
-    const { head, finalized } = this.now
-    if (isOn(named, head)) return true // rule 3
+  #movesHead(id: string, event: HeadEvent, proposed: BuiltBlock): boolean {
+    const { head, finalized } = this.current
+    if (isOnChain(proposed, head)) return true // rule 3
     const theirs = event.finalized && this.#block(event.finalized.hash)
     if (
       theirs !== undefined &&
       theirs.number > finalized.number &&
-      !isOn(head, theirs) &&
-      isOn(named, theirs)
+      !isOnChain(head, theirs) &&
+      isOnChain(proposed, theirs)
     )
       return true // 4a
     return (
       id === this.#leader || // 4b
-      (named.number > head.number && this.#isGone()) || // 4c
-      named.number >= this.#top + 2 // 4d
+      (proposed.number > head.number && this.#isLeaderDown()) || // 4c
+      proposed.number >= this.#highest + 2 // 4d
     )
   }
 
-  #isGone(): boolean {
+  #isLeaderDown(): boolean {
     const leader = this.#leader === undefined ? undefined : this.#producers.get(this.#leader)
     if (leader === undefined || !leader.serving) return true
     return [...this.#producers.values()].some(
-      (other) => other !== leader && other.beats.filter((at) => at > leader.lastPosition).length >= 3,
+      (other) => other !== leader && other.heartbeats.filter((at) => at > leader.lastPosition).length >= 3,
     )
   }
 
-  #mark(event: HeadEvent, head: BuiltBlock): void {
-    let { safe, finalized } = this.now
+  #updateFinality(event: HeadEvent, head: BuiltBlock): void {
+    let { safe, finalized } = this.current
     const onChain = (ref: HeadEvent['safe']): BuiltBlock | undefined => {
       const block = ref && this.#block(ref.hash)
-      return block !== undefined && isOn(head, block) ? block : undefined
+      return block !== undefined && isOnChain(head, block) ? block : undefined
     }
     const theirFinal = onChain(event.finalized)
     if (theirFinal !== undefined && theirFinal.number > finalized.number) finalized = theirFinal
     const theirSafe = onChain(event.safe)
-    if (!isOn(head, safe)) safe = theirSafe ?? finalized
+    if (!isOnChain(head, safe)) safe = theirSafe ?? finalized
     else if (theirSafe !== undefined && theirSafe.number > safe.number) safe = theirSafe
     if (safe.number < finalized.number) safe = finalized
-    const { now } = this
-    if (head !== now.head || safe !== now.safe || finalized !== now.finalized)
-      this.now = { head, safe, finalized }
+    const { current } = this
+    if (head !== current.head || safe !== current.safe || finalized !== current.finalized)
+      this.current = { head, safe, finalized }
   }
 
   #block(hash: string): BuiltBlock {
@@ -326,6 +331,6 @@ class Judge {
 }
 
 /** Reports whether `block` is on the chain that ends in `tip`. */
-export function isOn(tip: BuiltBlock, block: BuiltBlock): boolean {
+export function isOnChain(tip: BuiltBlock, block: BuiltBlock): boolean {
   return ancestorAt(tip, block.number) === block
 }

@@ -3,26 +3,30 @@
  * even they have pruned.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { KEPT_STATES } from '#sim/client/state-answers.ts'
-import type { CheckerParts } from '#sim/checker/checker.ts'
-import { firstOf } from './decisions.ts'
+import { RETAINED_STATES } from '#sim/client/state-answers.ts'
+import type { CheckerDeps } from '#sim/checker/checker.ts'
+import { startBlockOfFeed } from './decisions.ts'
 
-export interface Reach {
+export interface StateAvailability {
   /** Returns the start block of an attached cluster's feed, once it is known. */
-  first(): BuiltBlock | undefined
+  startBlock(): BuiltBlock | undefined
   /**
    * Reports whether every execution client has pruned the block's state. A replica may never have had all of
    * it.
    */
-  isForgotten(block: BuiltBlock): boolean
+  isPruned(block: BuiltBlock): boolean
 }
 
-export function reachOf({ cluster, consensus }: Pick<CheckerParts, 'cluster' | 'consensus'>): Reach {
-  if (!cluster.isAttached) return { first: () => undefined, isForgotten: () => false }
+export function stateAvailabilityOf({
+  cluster,
+  consensus,
+}: Pick<CheckerDeps, 'cluster' | 'consensus'>): StateAvailability {
+  if (!cluster.isAttached) return { startBlock: () => undefined, isPruned: () => false }
   let known: BuiltBlock | undefined
-  const first = (): BuiltBlock | undefined => (known ??= firstOf(cluster.watch.records(), consensus.block))
+  const startBlock = (): BuiltBlock | undefined =>
+    (known ??= startBlockOfFeed(cluster.monitor.records(), consensus.block))
   return {
-    first,
-    isForgotten: ({ number }) => number + KEPT_STATES < consensus.highest(),
+    startBlock,
+    isPruned: ({ number }) => number + RETAINED_STATES < consensus.highest(),
   }
 }

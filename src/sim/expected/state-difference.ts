@@ -1,7 +1,7 @@
 /** Compares a state view with the reference model, key by key. */
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { bigintFrom, fromHex } from '#lib/bytes.ts'
-import { notebook } from '#sim/client/genesis.ts'
+import { contractAddress } from '#sim/client/genesis.ts'
 import { type Model, slotOf } from '#sim/client/model.ts'
 
 const SLOTS_MAX = 6
@@ -27,18 +27,18 @@ export function stateDifference(
       if (first?.balances.get(address) === balance && (first.nonces.get(address) ?? 0) === nonce) continue
       return `account ${address} is missing`
     }
-    const has = found === Lookup.found ? bigintFrom(account.subarray(8, 40)) : 0n
-    if (has !== balance) return `the balance of ${address} is ${has}, expected ${balance}`
-    const hasNonce = found === Lookup.found ? Number(bigintFrom(account.subarray(0, 8))) : 0
-    if (hasNonce !== nonce) return `the nonce of ${address} is ${hasNonce}, expected ${nonce}`
+    const actualBalance = found === Lookup.found ? bigintFrom(account.subarray(8, 40)) : 0n
+    if (actualBalance !== balance) return `the balance of ${address} is ${actualBalance}, expected ${balance}`
+    const actualNonce = found === Lookup.found ? Number(bigintFrom(account.subarray(0, 8))) : 0
+    if (actualNonce !== nonce) return `the nonce of ${address} is ${actualNonce}, expected ${nonce}`
   }
   for (let slot = 1; slot <= SLOTS_MAX; slot++) {
-    const wanted = model.slots.get(slot) ?? 0n
-    if (view.slot(notebook, slotOf(slot), word) === Lookup.missing) {
-      if (first !== undefined && (first.slots.get(slot) ?? 0n) === wanted) continue
+    const expected = model.slots.get(slot) ?? 0n
+    if (view.slot(contractAddress, slotOf(slot), word) === Lookup.missing) {
+      if (first !== undefined && (first.slots.get(slot) ?? 0n) === expected) continue
       return `slot ${slot} is missing`
     }
-    if (bigintFrom(word) !== wanted) return `slot ${slot} is ${bigintFrom(word)}, expected ${wanted}`
+    if (bigintFrom(word) !== expected) return `slot ${slot} is ${bigintFrom(word)}, expected ${expected}`
   }
   return undefined
 }

@@ -7,21 +7,21 @@ import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
-import { encodedFrame } from '#master/execute/answers.ts'
+import { toEncodedFrame } from '#master/execute/answers.ts'
 import type { Source } from '#master/source/source.ts'
-import { stored } from '#sim/storage/stored.ts'
+import { noCompression } from '#sim/storage/stored.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 
 /** Address of the forged account. No block touches it, and it sorts last in every delta. */
-const INVENTED = new Uint8Array(20).fill(0xff)
+const FORGED_ADDRESS = new Uint8Array(20).fill(0xff)
 
-export interface Lying {
+export interface Dishonesty {
   /** Index of the dishonest master. It claims the same execution client as the next master. */
-  readonly liar: number
+  readonly masterIndex: number
   /** Number of the first forged block. */
   readonly from: number
-  readonly agree: number
+  readonly quorum: number
   readonly fenceAtMs: number
 }
 
@@ -30,17 +30,17 @@ export interface Lying {
  * fence can undo, so such runs have no finality. Attached clusters need finality and therefore always use a
  * quorum.
  */
-export function drawLying(masters: number, blocksBefore: number | undefined, random: Prng): Lying {
+export function drawDishonesty(masters: number, blocksBefore: number | undefined, random: Prng): Dishonesty {
   return {
     // The first master usually leads, so choosing it makes replicas apply the forged frames.
-    liar: random.chance(0.6) ? 0 : random.between(1, masters - 1),
+    masterIndex: random.chance(0.6) ? 0 : random.between(1, masters - 1),
     from: (blocksBefore ?? 0) + random.between(1, 8),
-    agree: blocksBefore !== undefined || random.chance(0.3) ? 2 : 1,
+    quorum: blocksBefore !== undefined || random.chance(0.3) ? 2 : 1,
     fenceAtMs: random.between(800, 3_000),
   }
 }
 
-export function lyingSource(honest: Source, from: number): Source {
+export function forgingSource(honest: Source, from: number): Source {
   return {
     async identify(client) {
       const chain = await honest.identify(client)
@@ -49,14 +49,19 @@ export function lyingSource(honest: Source, from: number): Source {
         async execute(fetched, executor) {
           const outcome = await chain.execute(fetched, executor)
           if (outcome === 'gap' || 'refusal' in outcome || outcome.frame.block.number < from) return outcome
-          return { frame: encodedFrame(withInvented(decodeFrame(outcome.frame.bytes, stored)), stored) }
+          return {
+            frame: toEncodedFrame(
+              withForgedAccount(decodeFrame(outcome.frame.bytes, noCompression)),
+              noCompression,
+            ),
+          }
         },
       }
     },
   }
 }
 
-function withInvented(frame: Frame): Frame {
+function withForgedAccount(frame: Frame): Frame {
   const { accounts } = frame.delta
   const extended = (columns: Omit<typeof accounts, 'count' | 'addresses'>, balance: bigint) => ({
     exists: concatBytes(columns.exists, Uint8Array.of(1)),
@@ -64,7 +69,7 @@ function withInvented(frame: Frame): Frame {
     balances: concatBytes(columns.balances, bigintTo(balance, 32)),
     codeHashes: concatBytes(columns.codeHashes, fromHex(EMPTY_CODE_HASH)),
   })
-  const addresses = concatBytes(accounts.addresses, INVENTED)
+  const addresses = concatBytes(accounts.addresses, FORGED_ADDRESS)
   const delta = {
     ...frame.delta,
     accounts: { count: accounts.count + 1, addresses, ...extended(accounts, 2n) },
@@ -74,9 +79,9 @@ function withInvented(frame: Frame): Frame {
 }
 
 /** Returns the number of the lowest retained block whose state contains the forged account. */
-export function firstLie(snapshot: Snapshot): number | undefined {
+export function firstForgedBlock(snapshot: Snapshot): number | undefined {
   const account = new Uint8Array(ACCOUNT_BYTES)
   for (let number = snapshot.historyFrom; number <= snapshot.heads.head.number; number++)
-    if (snapshot.stateAt(number).account(INVENTED, account) === Lookup.found) return number
+    if (snapshot.stateAt(number).account(FORGED_ADDRESS, account) === Lookup.found) return number
   return undefined
 }

@@ -4,11 +4,11 @@
  * own random generator.
  */
 import type { Prng } from '#lib/prng.ts'
-import type { Cluster, Machine, Replica } from '#sim/cluster/cluster.ts'
+import type { Cluster, StatefulProcess, Replica } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
-import { type Fault, FAULTS, type Probabilities } from './probabilities.ts'
+import { type FaultName, FAULTS, type Probabilities } from './probabilities.ts'
 
 export interface FaultPlan {
   start(): void
@@ -16,7 +16,7 @@ export interface FaultPlan {
   heal(): void
 }
 
-interface Parts {
+interface Deps {
   readonly world: World
   readonly network: Network
   readonly cluster: Cluster
@@ -25,11 +25,11 @@ interface Parts {
 const TICK_MS = 60
 const LATENCY_MS = { min: 0.1, max: 1 }
 
-export function createFaultPlan(probabilities: Probabilities, parts: Parts): FaultPlan {
-  const { world } = parts
+export function createFaultPlan(probabilities: Probabilities, deps: Deps): FaultPlan {
+  const { world } = deps
   const randoms = new Map(FAULTS.map((fault) => [fault, world.random.child(`fault ${fault}`)]))
   let isOver = false
-  const effects = effectsOf(parts, () => isOver)
+  const effects = effectsOf(deps, () => isOver)
 
   const tick = (): void => {
     if (isOver) return
@@ -45,39 +45,39 @@ export function createFaultPlan(probabilities: Probabilities, parts: Parts): Fau
     heal() {
       isOver = true
       world.trace.line('faults', 'all faults healed')
-      healAll(parts)
+      healAll(deps)
     },
   }
 }
 
-type Effects = Readonly<Partial<Record<Fault, (random: Prng) => void>>>
+type Effects = Readonly<Partial<Record<FaultName, (random: Prng) => void>>>
 
-function effectsOf(parts: Parts, isOver: () => boolean): Effects {
+function effectsOf(deps: Deps, isOver: () => boolean): Effects {
   return {
-    ...processFaults(parts, isOver),
-    ...networkFaults(parts),
-    ...diskFaults(parts, isOver),
-    ...clientFaults(parts),
+    ...processFaults(deps, isOver),
+    ...networkFaults(deps),
+    ...diskFaults(deps, isOver),
+    ...clientFaults(deps),
   }
 }
 
-function processFaults({ world, network, cluster }: Parts, isOver: () => boolean): Effects {
-  const drovers = cluster.processes.filter(({ name }) => !name.startsWith('client'))
+function processFaults({ world, network, cluster }: Deps, isOver: () => boolean): Effects {
+  const droverProcesses = cluster.processes.filter(({ name }) => !name.startsWith('client'))
   const later = (random: Prng, maxMs: number, undo: () => void): void =>
     void world.scheduler.after(random.between(20, maxMs), undefined, undo)
   return {
     kill(random) {
-      const process = random.pick(drovers)
+      const process = random.pick(droverProcesses)
       process.kill('is killed')
       later(random, 1_200, () => process.start())
     },
     stop(random) {
-      const process = random.pick(drovers)
+      const process = random.pick(droverProcesses)
       process.stop()
       later(random, 1_800, () => process.start())
     },
     killAtCommit(random) {
-      const machine = random.pick<Machine>([...cluster.masters, ...cluster.replicas])
+      const machine = random.pick<StatefulProcess>([...cluster.masters, ...cluster.replicas])
       machine.faults.killAtCommit = 0.4
       later(random, 400, () => {
         machine.faults.killAtCommit = 0
@@ -109,23 +109,23 @@ function processFaults({ world, network, cluster }: Parts, isOver: () => boolean
     },
     sleep(random) {
       const at = random.between(0, cluster.masters.length - 1)
-      const { process } = cluster.masters[at] as Machine
-      const fallAsleep = (): void => {
+      const { process } = cluster.masters[at] as StatefulProcess
+      const suspend = (): void => {
         // Pause only one master at a time, so that the others keep publishing.
         if (isOver() || cluster.masters.some(({ process }) => process.isPaused())) return
         process.pause()
         world.scheduler.after(random.between(1_900, 3_000), undefined, () => process.resume())
       }
       // A master is rarely processing a block at a random moment, so usually wait until it receives one.
-      if (random.chance(0.3)) fallAsleep()
-      else cluster.clients[at]?.client.onceAnswered(fallAsleep)
+      if (random.chance(0.3)) suspend()
+      else cluster.clients[at]?.client.afterNextBlockResponse(suspend)
     },
     wrongReplica(random) {
-      if (cluster.replicas.some(({ wrongness }) => wrongness.isOn)) return
+      if (cluster.replicas.some(({ corruption }) => corruption.isOn)) return
       const replica = random.pick(cluster.replicas)
       world.trace.line(replica.process.name, 'returns corrupted data from the next head on')
-      replica.wrongness.isOn = true
-      later(random, 2_500, () => mend(replica))
+      replica.corruption.isOn = true
+      later(random, 2_500, () => repair(replica))
     },
     stall(random) {
       const { process } = random.pick(cluster.replicas)
@@ -134,36 +134,36 @@ function processFaults({ world, network, cluster }: Parts, isOver: () => boolean
       world.scheduler.after(random.between(500, 3_000), undefined, () => process.resume())
     },
     clockRate(random) {
-      const process = random.pick(drovers)
+      const process = random.pick(droverProcesses)
       // Read leases are safe only if clock rates differ by at most 5 %.
-      const holdsGrants = cluster.gateways.length > 1 && cluster.gateways.includes(process)
+      const holdsLeases = cluster.gateways.length > 1 && cluster.gateways.includes(process)
       process.setClock(
-        holdsGrants ? 1 + random.unit() * 0.05 : 0.9 + random.unit() * 0.2,
-        process.clockFacts().wallOffsetMs,
+        holdsLeases ? 1 + random.unit() * 0.05 : 0.9 + random.unit() * 0.2,
+        process.clockSkew().wallOffsetMs,
       )
     },
     clockJump(random) {
-      const process = random.pick(drovers)
-      process.setClock(process.clockFacts().rate, random.between(-3_600_000, 3_600_000))
+      const process = random.pick(droverProcesses)
+      process.setClock(process.clockSkew().rate, random.between(-3_600_000, 3_600_000))
     },
   }
 }
 
 /** Repairs a faulty replica, as an operator would by restarting it with the correct release. */
-function mend({ process, wrongness }: Replica): void {
-  if (!wrongness.isOn) return
-  Object.assign(wrongness, { isOn: false, from: undefined })
+function repair({ process, corruption }: Replica): void {
+  if (!corruption.isOn) return
+  Object.assign(corruption, { isOn: false, from: undefined })
   process.killAndRestart('is restarted to repair it')
 }
 
-function networkFaults({ world, network, cluster }: Parts): Effects {
+function networkFaults({ world, network, cluster }: Deps): Effects {
   const cutFor = (random: Prng, a: SimProcess, b: SimProcess): void => {
     network.cut(a.name, b.name)
     world.scheduler.after(random.between(30, 1_800), undefined, () => network.heal(a.name, b.name))
   }
   return {
     breakConnection(random) {
-      const broken = network.breakOne(random.between(0, 1_000))
+      const broken = network.resetOne(random.between(0, 1_000))
       if (broken !== undefined) world.trace.line('network', `resets ${broken}`)
     },
     partition(random) {
@@ -174,16 +174,18 @@ function networkFaults({ world, network, cluster }: Parts): Effects {
       cutFor(random, a, b)
     },
     isolate(random) {
-      const alone = random.pick(cluster.processes)
-      world.trace.line('network', `isolates ${alone.name}`)
-      for (const other of cluster.processes) if (other !== alone) cutFor(random, alone, other)
+      const isolated = random.pick(cluster.processes)
+      world.trace.line('network', `isolates ${isolated.name}`)
+      for (const other of cluster.processes) if (other !== isolated) cutFor(random, isolated, other)
     },
     storeUnreachable(random) {
       if (cluster.gateways.length === 1) return
       const { name } = random.pick(cluster.gateways)
       world.trace.line('network', `partitions ${name} from the control store`)
-      cluster.store.cutOff.add(name)
-      world.scheduler.after(random.between(30, 1_200), undefined, () => cluster.store.cutOff.delete(name))
+      cluster.store.partitioned.add(name)
+      world.scheduler.after(random.between(30, 1_200), undefined, () =>
+        cluster.store.partitioned.delete(name),
+      )
     },
     replicaLags(random) {
       const { process } = random.pick(cluster.replicas)
@@ -197,24 +199,24 @@ function networkFaults({ world, network, cluster }: Parts): Effects {
   }
 }
 
-function diskFaults({ world, cluster }: Parts, isOver: () => boolean): Effects {
+function diskFaults({ world, cluster }: Deps, isOver: () => boolean): Effects {
   const { feed, feedDisk } = cluster
   const { faults } = feedDisk
   const later = (random: Prng, undo: () => void): void =>
     void world.scheduler.after(random.between(30, 900), undefined, undo)
   return {
     powerLoss(random) {
-      const strike = (): void => {
+      const cutPower = (): void => {
         if (isOver()) return
         feed.kill('loses power')
         world.trace.line('feed', feedDisk.crash())
         later(random, () => feed.start())
       }
       // At a random moment everything is usually fsynced, so usually wait for a write.
-      if (random.chance(0.3)) strike()
+      if (random.chance(0.3)) cutPower()
       else
-        feedDisk.onceWriting(() =>
-          world.scheduler.after(random.unit() * 2 * faults.opMs.max, undefined, strike),
+        feedDisk.onNextWrite(() =>
+          world.scheduler.after(random.unit() * 2 * faults.opMs.max, undefined, cutPower),
         )
     },
     slowDisk(random) {
@@ -241,7 +243,7 @@ function diskFaults({ world, cluster }: Parts, isOver: () => boolean): Effects {
   }
 }
 
-function clientFaults({ world, cluster }: Parts): Effects {
+function clientFaults({ world, cluster }: Deps): Effects {
   return {
     clientRestart(random) {
       const { process } = random.pick(cluster.clients)
@@ -250,18 +252,18 @@ function clientFaults({ world, cluster }: Parts): Effects {
     },
     clientSlow(random) {
       const { client } = random.pick(cluster.clients)
-      client.faults.newsMs = { min: 1, max: random.between(50, 900) }
-      client.faults.answerMs = { min: 0.1, max: random.between(1, 100) }
+      client.faults.importDelayMs = { min: 1, max: random.between(50, 900) }
+      client.faults.responseDelayMs = { min: 0.1, max: random.between(1, 100) }
     },
     clientSilent(random) {
-      random.pick(cluster.clients).client.faults.forgets = random.unit()
+      random.pick(cluster.clients).client.faults.dropNotificationChance = random.unit()
     },
   }
 }
 
-function healAll({ network, cluster }: Parts): void {
+function healAll({ network, cluster }: Deps): void {
   network.healAll()
-  cluster.store.cutOff.clear()
+  cluster.store.partitioned.clear()
   network.setLatency(LATENCY_MS)
   Object.assign(cluster.feedDisk.faults, {
     opMs: { min: 0.01, max: 0.2 },
@@ -271,9 +273,13 @@ function healAll({ network, cluster }: Parts): void {
   })
   for (const { faults } of [...cluster.masters, ...cluster.replicas])
     Object.assign(faults, { killAtCommit: 0, killInSwitch: 0, full: false })
-  for (const replica of cluster.replicas) mend(replica)
+  for (const replica of cluster.replicas) repair(replica)
   for (const { client } of cluster.clients)
-    Object.assign(client.faults, { newsMs: { min: 1, max: 30 }, answerMs: { min: 0.1, max: 1 }, forgets: 0 })
+    Object.assign(client.faults, {
+      importDelayMs: { min: 1, max: 30 },
+      responseDelayMs: { min: 0.1, max: 1 },
+      dropNotificationChance: 0,
+    })
   for (const process of cluster.processes) {
     process.setClock(1, 0)
     process.resume()

@@ -10,9 +10,9 @@ export const FAULTS = [
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
   'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeUnreachable',
 ] as const // biome-ignore format: one table
-export type Fault = (typeof FAULTS)[number]
+export type FaultName = (typeof FAULTS)[number]
 
-export type Probabilities = Readonly<Record<Fault, number>>
+export type Probabilities = Readonly<Record<FaultName, number>>
 
 export const SCENARIOS = [
   'calm',
@@ -36,7 +36,7 @@ export const SCENARIOS = [
 export type ScenarioName = (typeof SCENARIOS)[number]
 
 /** Maximum probability of each fault per tick (per block for `reorg` and `split`). */
-const OFTEN: Probabilities = {
+const MAX_PROBABILITIES: Probabilities = {
   kill: 0.06,
   stop: 0.03,
   killAtCommit: 0.04,
@@ -66,7 +66,7 @@ const OFTEN: Probabilities = {
   storeUnreachable: 0.04,
 }
 
-const NAMED: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly Fault[]>> = {
+const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly FaultName[]>> = {
   calm: [],
   crashes: ['kill', 'stop', 'killAtCommit', 'powerLoss', 'clientRestart', 'reorg'],
   network: ['breakConnection', 'partition', 'isolate', 'slowNetwork', 'pause', 'reorg'],
@@ -98,16 +98,16 @@ const NAMED: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readon
 
 const MIXED_CHANCE = 0.45
 /** These faults outlast a `mixed` run, or need two correct replicas that stay up. */
-const NEVER_MIXED: readonly Fault[] = ['sleep', 'wrongReplica', 'stall']
+const NEVER_MIXED: readonly FaultName[] = ['sleep', 'wrongReplica', 'stall']
 
 export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities {
-  const of = (fault: Fault): number => {
+  const of = (fault: FaultName): number => {
     // Always draw both values, so that adding a scenario does not shift the random sequence.
     const isOn = random.chance(MIXED_CHANCE)
     const intensity = random.unit()
     if (name === 'mixed' || name === 'gateways')
-      return isOn && !NEVER_MIXED.includes(fault) ? OFTEN[fault] * intensity : 0
-    return NAMED[name].includes(fault) ? OFTEN[fault] : 0
+      return isOn && !NEVER_MIXED.includes(fault) ? MAX_PROBABILITIES[fault] * intensity : 0
+    return SCENARIO_FAULTS[name].includes(fault) ? MAX_PROBABILITIES[fault] : 0
   }
-  return Object.fromEntries(FAULTS.map((fault) => [fault, of(fault)])) as Record<Fault, number>
+  return Object.fromEntries(FAULTS.map((fault) => [fault, of(fault)])) as Record<FaultName, number>
 }

@@ -31,18 +31,18 @@ export function crash(
   { share, detector, rejoins }: Crash,
   prng: Prng,
 ): number[] {
-  const order = grown.map((_, node) => ({ node, place: prng.unit() })).sort((a, b) => a.place - b.place)
+  const order = grown.map((_, node) => ({ node, rank: prng.unit() })).sort((a, b) => a.rank - b.rank)
   const survivors = order.map(({ node }) => node)
   const victims = survivors.splice(0, Math.round(share * grown.length))
   const [origin, contact] = [prng.pick(survivors), prng.pick(survivors)]
   const copies = grown.map((node, self) => nodeWith(self, node, prng))
   const world = new World(copies, prng, rejoins ? { contact: () => contact } : {})
-  world.broadcast(origin).rest()
+  world.broadcast(origin).runUntilIdle()
   world.kill(victims, detector === 'break' ? 'breakingLinks' : 'silently')
   if (detector === 'keep-alive')
     for (const node of survivors) world.after(prng.between(1, KEEP_ALIVE_MS), node, { kind: 'probe' })
   return [0, 1, 2].map((cycle) => {
-    if (cycle > 0) world.everywhere('cycle').rest()
-    return world.broadcast(origin).rest().reached.size / survivors.length
+    if (cycle > 0) world.triggerAll('cycle').runUntilIdle()
+    return world.broadcast(origin).runUntilIdle().reached.size / survivors.length
   })
 }

@@ -12,7 +12,7 @@ import {
 import { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 
 /** Number of nodes that run their cycle in one batch, which lets the CPU overlap their cache misses. */
-const AT_ONCE = 32
+const BATCH_SIZE = 32
 const CYCLE = { kind: 'cycle' } as const
 const CONTACT = { kind: 'contactFound', peer: 0 } as const
 
@@ -32,7 +32,7 @@ export function grow(count: number, prng: Prng, cycles = 50): PeerSets<number>[]
   }
   for (const node of nodes) settle([node], CONTACT)
   for (let cycle = 0; cycle < cycles; cycle++)
-    for (let i = 0; i < count; i += AT_ONCE) settle(nodes.slice(i, i + AT_ONCE), CYCLE)
+    for (let i = 0; i < count; i += BATCH_SIZE) settle(nodes.slice(i, i + BATCH_SIZE), CYCLE)
   return nodes
 }
 

@@ -41,13 +41,13 @@ test('concurrent joins through one contact converge to a connected, symmetric ov
       contact: () => 0,
       delayMs: () => (prng.chance(loss) ? undefined : prng.between(1, 20)),
     })
-    for (let i = 0; i < 4; i++) world.everywhere('cycle').rest()
+    for (let i = 0; i < 4; i++) world.triggerAll('cycle').runUntilIdle()
     assert.ok(symmetry(world.graph()) < 1)
     loss = 0
     for (const kind of ['probe', 'cycle', 'probe', 'cycle', 'probe', 'probe'] as const)
-      world.everywhere(kind).rest()
+      world.triggerAll(kind).runUntilIdle()
     assert.deepEqual(
-      [symmetry(world.graph()), world.broadcast(0).rest().reached.size],
+      [symmetry(world.graph()), world.broadcast(0).runUntilIdle().reached.size],
       [1, 100],
       `seed ${seed}`,
     )
@@ -59,9 +59,9 @@ test('concurrent joins through one contact converge to a connected, symmetric ov
 test('the first broadcast floods, and later ones send N − 1 payloads and no grafts, even with jitter', () => {
   const prng = createPrng(1)
   const world = new World(grown, prng, { delayMs: () => prng.between(1, 10) })
-  assert.equal(world.broadcast(7).rest().sent.gossip, world.graph().flat().length - 499)
+  assert.equal(world.broadcast(7).runUntilIdle().sent.gossip, world.graph().flat().length - 499)
   for (let i = 0; i < 5; i++) {
-    const { gossip, graft } = world.broadcast(7).rest().sent
+    const { gossip, graft } = world.broadcast(7).runUntilIdle().sent
     assert.deepEqual([gossip, graft], [499, undefined])
   }
 })

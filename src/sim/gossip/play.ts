@@ -40,7 +40,7 @@ export interface Moment {
   readonly action: number
   readonly log: readonly string[]
   readonly sent: readonly Message[]
-  readonly nodes: readonly NodePicture[]
+  readonly nodes: readonly NodeView[]
   /**
    * Message counts of each broadcast so far. As in the article, the client's message to the origin counts as
    * the first.
@@ -50,7 +50,7 @@ export interface Moment {
   >[]
 }
 
-interface NodePicture extends Readonly<Record<'active' | 'passive' | 'lazy', readonly number[]>> {
+interface NodeView extends Readonly<Record<'active' | 'passive' | 'lazy', readonly number[]>> {
   readonly state: 'dead' | 'slow' | 'well'
   readonly isReached: boolean
 }
@@ -60,13 +60,13 @@ export function nameOf(node: number): string {
 }
 
 export function play(script: Script): Moment[] {
-  const stage = new Stage(script)
-  const moments = [stage.moment(-1, [])]
+  const playback = new Playback(script)
+  const moments = [playback.moment(-1, [])]
   for (const [index, action] of script.actions.entries()) {
-    stage.act(action)
-    moments.push(stage.moment(index, [`${action.kind} ${nameOf(action.node)}`]))
-    while (stage.world.advance()) {
-      const moment = stage.moment(index, [])
+    playback.act(action)
+    moments.push(playback.moment(index, [`${action.kind} ${nameOf(action.node)}`]))
+    while (playback.world.advance()) {
+      const moment = playback.moment(index, [])
       if (moment.sent.length > 0 || JSON.stringify(moment.nodes) !== JSON.stringify(moments.at(-1)?.nodes))
         moments.push(moment)
     }
@@ -74,7 +74,7 @@ export function play(script: Script): Moment[] {
   return moments
 }
 
-class Stage {
+class Playback {
   readonly world: World
   readonly #prng: Prng
   readonly #mode: Script['mode']
@@ -95,15 +95,15 @@ class Stage {
     })
     this.#mode = mode
     this.world = new World(nodes, prng, {
-      contact: () => prng.pick(this.world.living()),
-      delayMs: (message) => this.#carry(message),
+      contact: () => prng.pick(this.world.liveNodes()),
+      delayMs: (message) => this.#delayOf(message),
     })
   }
 
   act({ kind, node }: Action): void {
     const { world } = this
     const next = world.nodes.length
-    if (kind === 'cycle') world.everywhere('cycle').everywhere('probe')
+    if (kind === 'cycle') world.triggerAll('cycle').triggerAll('probe')
     else if (kind === 'kill') world.kill([node], 'breakingLinks')
     else if (kind === 'slow') this.#slow[this.#slow.has(node) ? 'delete' : 'add'](node)
     else if (kind === 'broadcast') this.#counts.push(world.broadcast((this.#origin = node)).counts)
@@ -137,7 +137,7 @@ class Stage {
     }
   }
 
-  #carry(message: Message): number | undefined {
+  #delayOf(message: Message): number | undefined {
     const { kind, from, to } = message
     if (kind === 'prune' && (this.#mode === 'flood' || this.#unpruned.delete(`${from} ${to}`))) {
       const { sent } = this.world.counts

@@ -9,7 +9,7 @@ import { mean } from './graph.ts'
 import { World } from './world.ts'
 
 /** Number of warm-up broadcasts from each origin before the measured round. */
-const ROUNDS_TO_LEARN = 3
+const WARM_UP_ROUNDS = 3
 
 export const TREE_RULES = {
   flood: { treesMax: 0 },
@@ -31,8 +31,8 @@ export function measureRule(
   prng: Prng,
 ): Record<'lastHop' | 'redundancy' | 'grafts' | 'trees', number> {
   const world = new World(grown, prng, { trees: { payloadsMax: 1, idsMax: 2, ...rule } })
-  const round = () => origins.map((origin) => world.broadcast(origin).rest())
-  for (let i = 0; i < ROUNDS_TO_LEARN; i++) round()
+  const round = () => origins.map((origin) => world.broadcast(origin).runUntilIdle())
+  for (let i = 0; i < WARM_UP_ROUNDS; i++) round()
   const all = round()
   return {
     lastHop: mean(all.map(({ lastHop }) => lastHop)),

@@ -7,10 +7,10 @@ import type { Prng } from '#lib/prng.ts'
 import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 import { TREE_OPTIONS, type TreeOptions } from '#gossip/plumtree/messages.ts'
 import { Trees } from '#gossip/plumtree/trees.ts'
-import { type NodeEvent, type NodeMessage, type OverlayNode, stepNode } from '#gossip/net/node.ts'
+import { type NodeEvent, type NodeMessage, type GossipNode, stepNode } from '#gossip/net/node.ts'
 import type { Graph } from './graph.ts'
 
-const REST_TIME_MAX_MS = 600_000
+const RUN_TIME_MAX_MS = 600_000
 
 export type Message = NodeMessage<number, number>
 export type Event = NodeEvent<number, number>
@@ -32,7 +32,7 @@ export interface Counts {
 }
 
 export class World {
-  readonly nodes: OverlayNode<number, number>[] = []
+  readonly nodes: GossipNode<number, number>[] = []
   readonly dead = new Set<number>()
   counts: Counts = { reached: new Set(), lastHop: 0, sent: {} }
   nowMs = 0
@@ -56,7 +56,7 @@ export class World {
     this.nodes.push({ peers, trees })
   }
 
-  living(): number[] {
+  liveNodes(): number[] {
     return [...this.nodes.keys()].filter((node) => !this.dead.has(node))
   }
 
@@ -79,8 +79,8 @@ export class World {
     return this.after(1, origin, { kind: 'broadcast', id: `${origin}/${payload}`, payload })
   }
 
-  everywhere(kind: 'cycle' | 'probe'): this {
-    for (const node of this.living()) this.after(1, node, { kind })
+  triggerAll(kind: 'cycle' | 'probe'): this {
+    for (const node of this.liveNodes()) this.after(1, node, { kind })
     return this
   }
 
@@ -92,8 +92,8 @@ export class World {
   }
 
   /** Runs until no event is pending, and returns the counters. */
-  rest(): Counts {
-    const untilMs = this.nowMs + REST_TIME_MAX_MS
+  runUntilIdle(): Counts {
+    const untilMs = this.nowMs + RUN_TIME_MAX_MS
     while (this.advance()) assert(this.nowMs < untilMs, 'the gossip network must become idle')
     return this.counts
   }
@@ -112,7 +112,7 @@ export class World {
   #step(node: number, event: Event): void {
     const { contact, delayMs } = this.#options
     const { counts } = this
-    for (const effect of stepNode(this.nodes[node] as OverlayNode<number, number>, event, this.nowMs)) {
+    for (const effect of stepNode(this.nodes[node] as GossipNode<number, number>, event, this.nowMs)) {
       if ('to' in effect) {
         counts.sent[effect.kind] = (counts.sent[effect.kind] ?? 0) + 1
         const delay = delayMs === undefined ? 1 : delayMs(effect)

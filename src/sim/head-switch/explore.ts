@@ -7,13 +7,13 @@ import { act, type Action, actionsOf, type Bounds, copyOf, createModel, type Mod
 
 const SMALL: Bounds = {
   gateways: 2,
-  granted: 2,
-  short: [],
+  leased: 2,
+  zeroLease: [],
   terms: 1,
   heads: 1,
   ticks: 2,
-  grantTicks: 1,
-  asks: 1,
+  leaseTicks: 1,
+  requests: 1,
   reopenings: 0,
   inFlight: 2,
   isCoarse: true,
@@ -22,13 +22,13 @@ const SMALL: Bounds = {
 /** The exhaustive searches, cheapest first. */
 export const SEARCHES: readonly (readonly [name: string, bounds: Bounds])[] = [
   ['one head switch', SMALL],
-  ['head switch, reopening, head switch', { ...SMALL, heads: 2, reopenings: 1, asks: 0 }],
-  ['only zero-length leases', { ...SMALL, short: [0, 1], heads: 2, asks: 2, ticks: 1 }],
-  ['one gateway with zero-length leases', { ...SMALL, short: [1], reopenings: 1 }],
+  ['head switch, reopening, head switch', { ...SMALL, heads: 2, reopenings: 1, requests: 0 }],
+  ['only zero-length leases', { ...SMALL, zeroLease: [0, 1], heads: 2, requests: 2, ticks: 1 }],
+  ['one gateway with zero-length leases', { ...SMALL, zeroLease: [1], reopenings: 1 }],
   ['a third gateway joins', { ...SMALL, gateways: 3 }],
   ['two terms', { ...SMALL, terms: 2, ticks: 3 }],
-  ['a cold start and two terms', { ...SMALL, granted: 0, terms: 2, asks: 2, ticks: 2 }],
-  ['two terms, both gateways report', { ...SMALL, terms: 2, asks: 2, ticks: 1 }],
+  ['a cold start and two terms', { ...SMALL, leased: 0, terms: 2, requests: 2, ticks: 2 }],
+  ['two terms, both gateways report', { ...SMALL, terms: 2, requests: 2, ticks: 1 }],
 ]
 
 /** Explores all interleavings depth first. Two states count as equal if their 53-bit hashes match. */
@@ -40,21 +40,21 @@ export function search(world: World, bounds: Bounds): { readonly states: number 
       const next = copyOf(model)
       const known = seen.size
       path.push(action)
-      const wrong =
+      const violation =
         act(next, action, bounds) ?? (seen.add(hashOf(next)).size > known ? visit(next) : undefined)
-      if (wrong !== undefined) return wrong
+      if (violation !== undefined) return violation
       path.pop()
     }
     return undefined
   }
-  tell(world, path, visit(createModel(bounds)))
+  report(world, path, visit(createModel(bounds)))
   return { states: seen.size }
 }
 
 const WALK_STEPS = 250
 /** Number of steps for which each actor keeps its speed: busy, slow or stopped. */
-const MOOD_STEPS = 25
-const MOODS = [0.001, 0.1, 1, 1, 1]
+const SPEED_STEPS = 25
+const SPEEDS = [0.001, 0.1, 1, 1, 1]
 /**
  * Action weights, keyed by the first word of the description. Most steps of a walk should be message
  * deliveries.
@@ -73,37 +73,37 @@ export function walk(world: World): { readonly steps: number; readonly terms: nu
   const bounds: Bounds = {
     ...{
       gateways: random.pick([2, 3, 3, 4]),
-      granted: random.pick([0, 2]),
-      short: random.pick([[], [], [1]]),
+      leased: random.pick([0, 2]),
+      zeroLease: random.pick([[], [], [1]]),
     },
-    ...{ terms: random.pick([1, 8, 8]), grantTicks: random.between(1, 2), inFlight: 10, isCoarse: false },
-    ...{ heads: WALK_STEPS, ticks: WALK_STEPS, asks: WALK_STEPS, reopenings: WALK_STEPS },
+    ...{ terms: random.pick([1, 8, 8]), leaseTicks: random.between(1, 2), inFlight: 10, isCoarse: false },
+    ...{ heads: WALK_STEPS, ticks: WALK_STEPS, requests: WALK_STEPS, reopenings: WALK_STEPS },
   }
   const model = createModel(bounds)
-  const moods = new Map<string, number>()
+  const speeds = new Map<string, number>()
   const weightOf = ({ actor, what }: Action): number => {
-    if (!moods.has(actor)) moods.set(actor, random.pick(MOODS))
-    return (moods.get(actor) as number) * (WEIGHTS[what.split(' ', 1)[0] as string] ?? 1)
+    if (!speeds.has(actor)) speeds.set(actor, random.pick(SPEEDS))
+    return (speeds.get(actor) as number) * (WEIGHTS[what.split(' ', 1)[0] as string] ?? 1)
   }
   const path: Action[] = []
-  let wrong: string | undefined
-  while (wrong === undefined && path.length < WALK_STEPS) {
-    if (path.length % MOOD_STEPS === 0) moods.clear()
+  let violation: string | undefined
+  while (violation === undefined && path.length < WALK_STEPS) {
+    if (path.length % SPEED_STEPS === 0) speeds.clear()
     const actions = actionsOf(model, bounds)
     const weights = actions.map(weightOf)
     let left = random.unit() * weights.reduce((sum, weight) => sum + weight)
     const action = actions.at(weights.findIndex((weight) => (left -= weight) < 0)) as Action
     path.push(action)
-    wrong = act(model, action, bounds)
+    violation = act(model, action, bounds)
   }
-  tell(world, path, wrong)
+  report(world, path, violation)
   return { steps: path.length, terms: model.terms.length }
 }
 
-function tell(world: World, path: readonly Action[], wrong: string | undefined): void {
-  if (wrong !== undefined || world.isVerbose)
+function report(world: World, path: readonly Action[], violation: string | undefined): void {
+  if (violation !== undefined || world.isVerbose)
     for (const { actor, what } of path) world.trace.line(actor, what)
-  if (wrong !== undefined) world.violate('P3', wrong)
+  if (violation !== undefined) world.violate('P3', violation)
 }
 
 /**
@@ -111,8 +111,8 @@ function tell(world: World, path: readonly Action[], wrong: string | undefined):
  * effects.
  */
 function hashOf(model: Model): number {
-  const letters = model.letters.map(hashOfValue).sort((a, b) => a - b)
-  return hashOfValue({ ...model, letters: letters.join(), terms: model.terms.at(-1) })
+  const messages = model.messages.map(hashOfValue).sort((a, b) => a - b)
+  return hashOfValue({ ...model, messages: messages.join(), terms: model.terms.at(-1) })
 }
 
 function hashOfValue(root: unknown): number {

@@ -17,10 +17,10 @@ import {
   type Ledger,
   stepCoordinator,
 } from '#gateway/head/leases/coordinator.ts'
-import { ask, bind, createHolder, type Holder, stepHolder } from '#gateway/head/leases/holder.ts'
+import { requestLease, bind, createHolder, type Holder, stepHolder } from '#gateway/head/leases/holder.ts'
 import {
   compareRounds,
-  type FrontHead,
+  type GroupHead,
   type ToCoordinator,
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
@@ -31,15 +31,15 @@ const GATEWAY_CLOCK_RATE = 0.96
 export interface Bounds {
   readonly gateways: number
   /** Number of gateways that start with a lease from the first term. */
-  readonly granted: number
+  readonly leased: number
   /** Gateways that receive only zero-length leases. */
-  readonly short: readonly number[]
+  readonly zeroLease: readonly number[]
   readonly terms: number
   readonly heads: number
   readonly ticks: number
-  readonly grantTicks: number
+  readonly leaseTicks: number
   /** Total number of spontaneous lease requests across all gateways. */
-  readonly asks: number
+  readonly requests: number
   readonly reopenings: number
   /** Maximum number of messages in flight. Further messages are dropped. */
   readonly inFlight: number
@@ -50,21 +50,21 @@ export interface Bounds {
   readonly isCoarse: boolean
 }
 
-type Letter = { readonly gateway: number; readonly term: number } & (
+type Envelope = { readonly gateway: number; readonly term: number } & (
   | { readonly up: ToCoordinator }
   | { readonly down: ToHolder }
 )
 
 export interface Model {
   /** The highest position served up to the end of each tick. The last element is the current tick. */
-  shown: number[]
+  served: number[]
   feedEnd: number
   stored: Ledger
   /** The coordinator of each term, with the feed's end at the start of that term. */
   terms: { readonly view: Coordinator; readonly end: number }[]
   holders: Holder[]
-  letters: Letter[]
-  asks: number
+  messages: Envelope[]
+  requests: number
   reopenings: number
 }
 
@@ -74,41 +74,42 @@ export interface Action {
   readonly apply: (model: Model) => void
 }
 
-function headAt(position: number): FrontHead {
+function headAt(position: number): GroupHead {
   const block = { number: position, hash: '0x' as BlockHash }
   return { feed: '', position, head: block, safe: block, finalized: block }
 }
 
-const nowOf = (model: Model): number => model.shown.length - 1
+const nowOf = (model: Model): number => model.served.length - 1
 
 export function createModel(bounds: Bounds): Model {
-  const members = Array.from({ length: bounds.granted }, (_, i) => String(i))
+  const members = Array.from({ length: bounds.leased }, (_, i) => String(i))
   const holders = Array.from({ length: bounds.gateways }, createHolder)
   const model: Model = {
-    shown: [0],
+    served: [0],
     feedEnd: 0,
     stored: { members, floor: headAt(0) },
     terms: [],
     holders,
-    letters: [],
-    asks: 0,
+    messages: [],
+    requests: 0,
     reopenings: 0,
   }
   if (members.length > 0) elect(model, bounds)
   for (const gateway of members.keys()) askOf(model, gateway, 1)
-  for (let letter = model.letters.shift(); letter; letter = model.letters.shift())
-    deliver(model, letter, bounds)
+  for (let envelope = model.messages.shift(); envelope; envelope = model.messages.shift())
+    deliver(model, envelope, bounds)
   return model
 }
 
 export function copyOf(model: Model): Model {
-  const seatsOf = ({ seats }: Coordinator) => new Map(Array.from(seats, ([id, seat]) => [id, { ...seat }]))
+  const copyMemberStates = ({ gateways }: Coordinator) =>
+    new Map(Array.from(gateways, ([id, state]) => [id, { ...state }]))
   return {
     ...model,
-    shown: [...model.shown],
-    terms: model.terms.map(({ view, end }) => ({ view: { ...view, seats: seatsOf(view) }, end })),
+    served: [...model.served],
+    terms: model.terms.map(({ view, end }) => ({ view: { ...view, gateways: copyMemberStates(view) }, end })),
     holders: model.holders.map((holder) => ({ ...holder })),
-    letters: [...model.letters],
+    messages: [...model.messages],
   }
 }
 
@@ -116,11 +117,11 @@ export function copyOf(model: Model): Model {
 export function act(model: Model, { apply }: Action, bounds: Bounds): string | undefined {
   apply(model)
   if (bounds.isCoarse) coarsen(model, bounds)
-  const { shown, holders, letters } = model
-  letters.length = Math.min(letters.length, bounds.inFlight)
-  shown[nowOf(model)] = Math.max(...shown, ...holders.map(({ head }) => head?.position ?? 0))
+  const { served, holders, messages } = model
+  messages.length = Math.min(messages.length, bounds.inFlight)
+  served[nowOf(model)] = Math.max(...served, ...holders.map(({ head }) => head?.position ?? 0))
   for (const [gateway, holder] of holders.entries())
-    for (const [tick, before] of shown.entries()) {
+    for (const [tick, before] of served.entries()) {
       const index = bind(holder, tick * GATEWAY_CLOCK_RATE)?.position ?? before
       if (index < before)
         return `gateway ${gateway} serves a request from tick ${tick} at position ${index}, after position ${before} was served`
@@ -131,15 +132,16 @@ export function act(model: Model, { apply }: Action, bounds: Bounds): string | u
 function coarsen(model: Model, bounds: Bounds): void {
   const term = model.terms.length
   const view = model.terms.at(-1)?.view
-  if (term === bounds.terms) give(model, { bounds, term }, { kind: 'authority', untilMs: nowOf(model) + 1 })
+  if (term === bounds.terms)
+    stepTerm(model, { bounds, term }, { kind: 'authority', untilMs: nowOf(model) + 1 })
   while (view?.writing !== undefined) {
     model.stored = view.writing
-    give(model, { bounds, term }, { kind: 'recorded' })
+    stepTerm(model, { bounds, term }, { kind: 'recorded' })
   }
-  model.letters = model.letters.filter((letter) =>
-    'up' in letter
-      ? letter.term === term
-      : compareRounds(letter.down.round, (model.holders[letter.gateway] as Holder).round) >= 0,
+  model.messages = model.messages.filter((envelope) =>
+    'up' in envelope
+      ? envelope.term === term
+      : compareRounds(envelope.down.round, (model.holders[envelope.gateway] as Holder).round) >= 0,
   )
 }
 
@@ -147,28 +149,29 @@ export function actionsOf(model: Model, bounds: Bounds): Action[] {
   const actions: Action[] = []
   const add: Add = (actor, what, apply) => void actions.push({ actor, what, apply })
   const term = model.terms.length
-  if (nowOf(model) < bounds.ticks) add('time', 'passes', (next) => next.shown.push(0))
+  if (nowOf(model) < bounds.ticks) add('time', 'passes', (next) => next.served.push(0))
   if (term < bounds.terms && nowOf(model) >= (model.terms.at(-1)?.view.authorityUntilMs ?? 0))
     add('store', 'begins a term', (next) => elect(next, bounds))
   for (let old = Math.max(1, bounds.isCoarse ? term : term - 1); old <= term; old++) {
-    addOfCoordinator(model, { bounds, term: old }, add)
+    addCoordinatorActions(model, { bounds, term: old }, add)
     for (const [gateway, { round }] of model.holders.entries())
-      if (model.asks < bounds.asks && round.term <= old)
+      if (model.requests < bounds.requests && round.term <= old)
         add(`gateway ${gateway}`, `requests a lease from coordinator ${old}`, (next) => {
-          next.asks++
+          next.requests++
           askOf(next, gateway, old)
         })
   }
-  for (const [i, letter] of model.letters.entries()) {
+  for (const [i, envelope] of model.messages.entries()) {
     const [actor, what] =
-      'up' in letter
-        ? [`coordinator ${letter.term}`, `receives ${letter.up.kind} from gateway ${letter.gateway}`]
+      'up' in envelope
+        ? [`coordinator ${envelope.term}`, `receives ${envelope.up.kind} from gateway ${envelope.gateway}`]
         : [
-            `gateway ${letter.gateway}`,
-            `receives ${letter.down.kind} of round ${letter.term}.${letter.down.round.step}`,
+            `gateway ${envelope.gateway}`,
+            `receives ${envelope.down.kind} of round ${envelope.term}.${envelope.down.round.step}`,
           ]
-    add(actor, what, (next) => deliver(next, next.letters.splice(i, 1)[0] as Letter, bounds))
-    if (!bounds.isCoarse) add('network', `repeats: ${actor} ${what}`, (next) => deliver(next, letter, bounds))
+    add(actor, what, (next) => deliver(next, next.messages.splice(i, 1)[0] as Envelope, bounds))
+    if (!bounds.isCoarse)
+      add('network', `repeats: ${actor} ${what}`, (next) => deliver(next, envelope, bounds))
   }
   return actions
 }
@@ -176,7 +179,7 @@ export function actionsOf(model: Model, bounds: Bounds): Action[] {
 type Add = (actor: string, what: string, apply: Action['apply']) => void
 type InTerm = { readonly bounds: Bounds; readonly term: number }
 
-function addOfCoordinator(model: Model, at: InTerm, add: Add): void {
+function addCoordinatorActions(model: Model, at: InTerm, add: Add): void {
   const { bounds, term } = at
   const { view, end } = model.terms[term - 1] as Model['terms'][number]
   const actor = `coordinator ${term}`
@@ -189,21 +192,21 @@ function addOfCoordinator(model: Model, at: InTerm, add: Add): void {
   for (let index = known + 1; index <= Math.min(model.feedEnd + 1, bounds.heads); index++)
     add(actor, `sees head ${index}`, (next) => {
       next.feedEnd = Math.max(next.feedEnd, index)
-      give(next, at, { kind: 'ready', head: headAt(index), isEnd: index >= end })
+      stepTerm(next, at, { kind: 'ready', head: headAt(index), isEnd: index >= end })
     })
   if (view.phase.kind === 'closing' && model.reopenings < bounds.reopenings)
     add(actor, 'times out', (next) => {
       next.reopenings++
-      give(next, at, { kind: 'tick' })
-      give(next, at, { kind: 'tick' })
+      stepTerm(next, at, { kind: 'tick' })
+      stepTerm(next, at, { kind: 'tick' })
     })
   if (term < model.terms.length) return
   const untilMs = nowOf(model) + 1
   if (view.authorityUntilMs < untilMs)
-    add(actor, 'gets authority', (next) => give(next, at, { kind: 'authority', untilMs }))
+    add(actor, 'gets authority', (next) => stepTerm(next, at, { kind: 'authority', untilMs }))
   const { writing } = view
   if (writing === model.stored)
-    add('store', 'confirms the write', (next) => give(next, at, { kind: 'recorded' }))
+    add('store', 'confirms the write', (next) => stepTerm(next, at, { kind: 'recorded' }))
   else if (writing !== undefined)
     add('store', `writes the members ${writing.members.join()}`, (next) => (next.stored = writing))
 }
@@ -211,34 +214,34 @@ function addOfCoordinator(model: Model, at: InTerm, add: Add): void {
 function elect(model: Model, bounds: Bounds): void {
   const term = model.terms.length + 1
   const view = createCoordinator(
-    { ...model.stored, term, grantMsMax: bounds.grantTicks },
-    bounds.grantTicks,
+    { ...model.stored, term, leaseMsMax: bounds.leaseTicks },
+    bounds.leaseTicks,
     nowOf(model),
   )
   model.terms.push({ view, end: model.feedEnd })
-  give(model, { bounds, term }, { kind: 'authority', untilMs: nowOf(model) + 1 })
+  stepTerm(model, { bounds, term }, { kind: 'authority', untilMs: nowOf(model) + 1 })
 }
 
 function askOf(model: Model, gateway: number, term: number): void {
-  model.letters.push({
+  model.messages.push({
     gateway,
     term,
-    up: ask(model.holders[gateway] as Holder, nowOf(model) * GATEWAY_CLOCK_RATE),
+    up: requestLease(model.holders[gateway] as Holder, nowOf(model) * GATEWAY_CLOCK_RATE),
   })
 }
 
-function deliver(model: Model, letter: Letter, bounds: Bounds): void {
-  const { gateway, term } = letter
-  if ('up' in letter)
-    return give(model, { bounds, term }, { kind: 'message', from: String(gateway), message: letter.up })
-  const up = stepHolder(model.holders[gateway] as Holder, letter.down, nowOf(model) * GATEWAY_CLOCK_RATE)
-  if (up !== undefined) model.letters.push({ gateway, term, up })
+function deliver(model: Model, envelope: Envelope, bounds: Bounds): void {
+  const { gateway, term } = envelope
+  if ('up' in envelope)
+    return stepTerm(model, { bounds, term }, { kind: 'message', from: String(gateway), message: envelope.up })
+  const up = stepHolder(model.holders[gateway] as Holder, envelope.down, nowOf(model) * GATEWAY_CLOCK_RATE)
+  if (up !== undefined) model.messages.push({ gateway, term, up })
 }
 
-function give(model: Model, { bounds, term }: InTerm, input: CoordinatorInput): void {
+function stepTerm(model: Model, { bounds, term }: InTerm, input: CoordinatorInput): void {
   const { view } = model.terms[term - 1] as Model['terms'][number]
-  for (const [id, seat] of view.seats)
-    if (bounds.short.includes(Number(id))) seat.shortUntilMs = bounds.ticks + 1
+  for (const [id, state] of view.gateways)
+    if (bounds.zeroLease.includes(Number(id))) state.shortUntilMs = bounds.ticks + 1
   for (const { to, message } of stepCoordinator(view, input, nowOf(model)))
-    model.letters.push({ gateway: Number(to), term, down: message })
+    model.messages.push({ gateway: Number(to), term, down: message })
 }

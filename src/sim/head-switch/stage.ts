@@ -3,31 +3,31 @@
  * Each gateway receives status updates from one replica per feed, with its own lag. No blocks are executed,
  * so runs are cheap. Every response is checked against all earlier responses.
  */
-import { readFront, type WantedFeed } from '#gateway/group/store.ts'
+import { readGroup, type TargetFeed } from '#gateway/group/store.ts'
 import { createConditions } from '#telemetry/conditions.ts'
 import { openScope } from '#lib/scope.ts'
 import { sameHead } from '#chain/block/decided-head.ts'
-import type { FrontHead } from '#gateway/head/leases/messages.ts'
-import { Front } from '#gateway/group/front.ts'
+import type { GroupHead } from '#gateway/head/leases/messages.ts'
+import { GatewayGroup } from '#gateway/group/front.ts'
 import type { FrontSettings } from '#gateway/group/options.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { aborted } from '#lib/abort.ts'
-import { lifeIn } from '#sim/control/run-seed.ts'
+import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { createNetwork, type Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
-import type { Life } from '#sim/world/life.ts'
-import { uncounted } from '#sim/world/meter.ts'
+import type { Incarnation } from '#sim/world/life.ts'
+import { noopMeter } from '#sim/world/meter.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { SimChain, type SimFeed } from './chain.ts'
 import { SimStore } from './store.ts'
 
-export const GRANT_MS = 200
+export const LEASE_MS = 200
 const STATUS_MS = 250
 
-export interface StageGateway {
+export interface HarnessGateway {
   readonly process: SimProcess
-  front: Front | undefined
+  group: GatewayGroup | undefined
   /** Settings that apply at the gateway's next start. */
   settings: Partial<FrontSettings>
   /** True while the gateway's replicas do not read their feeds. */
@@ -37,31 +37,31 @@ export interface StageGateway {
   readonly applied: Map<SimFeed, SimFeed['head']>
 }
 
-export class Stage {
+export class GroupHarness {
   readonly network: Network
   readonly store: SimStore
   readonly chain: SimChain
   readonly feeds: SimFeed[] = []
-  readonly gateways: readonly StageGateway[]
-  readonly counts = { answers: 0, refusals: 0, flips: 0, switches: 0 }
+  readonly gateways: readonly HarnessGateway[]
+  readonly counts = { answers: 0, refusals: 0, headSwitches: 0, switches: 0 }
   /** The latest head that any gateway has served under a read lease. */
-  shown: FrontHead | undefined
+  lastServed: GroupHead | undefined
   readonly #world: World
-  readonly #operator: Life
+  readonly #operator: Incarnation
 
   constructor(world: World) {
     this.#world = world
-    this.#operator = lifeIn(world, 'operator')
+    this.#operator = startIdleProcess(world, 'operator')
     this.network = createNetwork(world)
     this.store = new SimStore(world)
     this.chain = new SimChain(world.random.child('chain'))
     this.gateways = [1, 2, 3].map((n) => {
-      const process = new SimProcess(`gateway${n}`, world, (life) =>
-        this.#run(gateway, `127.0.0.1:${n}`, life),
+      const process = new SimProcess(`gateway${n}`, world, (incarnation) =>
+        this.#run(gateway, `127.0.0.1:${n}`, incarnation),
       )
-      const gateway: StageGateway = {
+      const gateway: HarnessGateway = {
         process,
-        front: undefined,
+        group: undefined,
         settings: {},
         isLagging: false,
         lost: new Set(),
@@ -77,7 +77,7 @@ export class Stage {
     return feed
   }
 
-  block(): void {
+  produceBlock(): void {
     const { random, scheduler } = this.#world
     this.chain.grow()
     for (const feed of this.feeds)
@@ -85,15 +85,15 @@ export class Stage {
         if (feed.isStopped) return
         feed.head = this.chain.headAt(feed.head.position + random.between(1, 3))
         for (const gateway of this.gateways)
-          gateway.process.life()?.after(random.unit() * 20, () => this.#tell(gateway, feed))
+          gateway.process.incarnation()?.after(random.unit() * 20, () => this.#sendStatus(gateway, feed))
       })
   }
 
   /** Sends a request now. A paused gateway handles it after resuming, and a dead one never responds. */
-  ask({ process, front }: StageGateway): Promise<FrontHead | undefined> {
-    const { promise, resolve } = Promise.withResolvers<FrontHead | undefined>()
-    const [life, before] = [process.life(), this.shown]
-    const take = (head: FrontHead | undefined): void => {
+  request({ process, group }: HarnessGateway): Promise<GroupHead | undefined> {
+    const { promise, resolve } = Promise.withResolvers<GroupHead | undefined>()
+    const [incarnation, before] = [process.incarnation(), this.lastServed]
+    const onResponse = (head: GroupHead | undefined): void => {
       this.counts[head === undefined ? 'refusals' : 'answers']++
       if (head && before && !('isOwn' in head) && head.position < before.position)
         this.#world.violate(
@@ -102,39 +102,39 @@ export class Stage {
         )
       resolve(head)
     }
-    life?.after(0, () => {
-      const arrivedMs = life.clock.nowMs()
-      const bind = () => front?.bind(arrivedMs, 0) as FrontHead | undefined
-      void front?.wait(bind, arrivedMs + GRANT_MS / 2, life.signal).then(take)
+    incarnation?.after(0, () => {
+      const arrivedMs = incarnation.clock.nowMs()
+      const bind = () => group?.bind(arrivedMs, 0) as GroupHead | undefined
+      void group?.wait(bind, arrivedMs + LEASE_MS / 2, incarnation.signal).then(onResponse)
     })
     return promise
   }
 
-  coordinator(): StageGateway | undefined {
-    return this.gateways.find(({ front }) => front?.hasAuthority())
+  coordinator(): HarnessGateway | undefined {
+    return this.gateways.find(({ group }) => group?.hasAuthority())
   }
 
   /** Checks that at most one coordinator has authority. Call it after each turn. */
-  look(): void {
-    if (this.gateways.filter(({ front }) => front?.hasAuthority()).length > 1)
+  checkInvariants(): void {
+    if (this.gateways.filter(({ group }) => group?.hasAuthority()).length > 1)
       this.#world.violate('P3', 'two coordinators have authority')
   }
 
-  stored(): ReturnType<typeof readFront> {
-    return readFront(this.store.client(this.#operator), 'main')
+  readStored(): ReturnType<typeof readGroup> {
+    return readGroup(this.store.client(this.#operator), 'main')
   }
 
-  async order(wanted: WantedFeed): Promise<void> {
-    await (await this.stored()).writeOrder({ ...wanted, lease: '1' })
+  async requestFeedSwitch(wanted: TargetFeed): Promise<void> {
+    await (await this.readStored()).writeOrder({ ...wanted, lease: '1' })
   }
 
-  async #run(gateway: StageGateway, groupListen: string, life: Life): Promise<void> {
-    const scope = openScope(life.name)
-    const metrics = createGatewayMetrics(uncounted)
-    const times = { leaseDurationMs: GRANT_MS, failoverMs: GRANT_MS }
-    const front: Front = new Front(
+  async #run(gateway: HarnessGateway, groupListen: string, incarnation: Incarnation): Promise<void> {
+    const scope = openScope(incarnation.name)
+    const metrics = createGatewayMetrics(noopMeter)
+    const times = { leaseDurationMs: LEASE_MS, failoverMs: LEASE_MS }
+    const group: GatewayGroup = new GatewayGroup(
       {
-        id: life.name,
+        id: incarnation.name,
         group: 'main',
         groupListen,
         consistency: 'strict',
@@ -144,38 +144,38 @@ export class Stage {
         ...gateway.settings,
       },
       {
-        ...{ clock: life.clock, random: life.random, log: life.log, metrics },
-        conditions: createConditions(GATEWAY_CONDITIONS, { log: life.log, gauge: metrics.condition }),
-        transport: createTransport(life, this.network),
-        control: this.store.client(life),
+        ...{ clock: incarnation.clock, random: incarnation.random, log: incarnation.log, metrics },
+        conditions: createConditions(GATEWAY_CONDITIONS, { log: incarnation.log, gauge: metrics.condition }),
+        transport: createTransport(incarnation, this.network),
+        control: this.store.client(incarnation),
         giveUp() {},
-        moved: (head) => this.#moved(gateway, head as FrontHead),
+        moved: (head) => this.#onHeadChange(gateway, head as GroupHead),
         hashAt: (_, at, number) =>
-          life.clock.sleep(life.random.unit() * 10).then(() => this.chain.hashAt(at, number)),
-        askFeedEnd: (feed, nonce) => {
+          incarnation.clock.sleep(incarnation.random.unit() * 10).then(() => this.chain.hashAt(at, number)),
+        requestFeedEnd: (feed, nonce) => {
           const { head } = this.feeds.find(({ name }) => name === feed) as SimFeed
-          life.after(1, () => front.take({ kind: 'feedEnd', nonce, next: head.position + 1 }, feed))
+          incarnation.after(1, () => group.take({ kind: 'feedEnd', nonce, next: head.position + 1 }, feed))
         },
       },
       scope,
     )
-    gateway.front = front
-    life.onEnd(() => (gateway.front = undefined))
-    const beat = (): void => {
-      for (const feed of this.feeds) this.#tell(gateway, feed)
-      life.after(STATUS_MS, beat)
+    gateway.group = group
+    incarnation.onEnd(() => (gateway.group = undefined))
+    const heartbeat = (): void => {
+      for (const feed of this.feeds) this.#sendStatus(gateway, feed)
+      incarnation.after(STATUS_MS, heartbeat)
     }
-    beat()
-    await Promise.race([aborted(life.signal), scope.failed])
+    heartbeat()
+    await Promise.race([aborted(incarnation.signal), scope.failed])
     await scope.close()
   }
 
-  #tell({ front, isLagging, applied, lost }: StageGateway, feed: SimFeed): void {
-    if (lost.has(feed)) return front?.take({ kind: 'lost', id: feed.name }, feed.name)
+  #sendStatus({ group, isLagging, applied, lost }: HarnessGateway, feed: SimFeed): void {
+    if (lost.has(feed)) return group?.take({ kind: 'lost', id: feed.name }, feed.name)
     const head = (isLagging ? applied.get(feed) : undefined) ?? feed.head
     applied.set(feed, head)
     const { name } = feed
-    front?.take(
+    group?.take(
       {
         kind: 'status',
         id: name,
@@ -194,12 +194,12 @@ export class Stage {
    * Checks a new served head, and acts as a subscriber that is notified of it and immediately queries the
    * other gateways.
    */
-  #moved(gateway: StageGateway, head: FrontHead): void {
+  #onHeadChange(gateway: HarnessGateway, head: GroupHead): void {
     const { trace, violate } = this.#world
-    const before = this.shown ?? head
+    const before = this.lastServed ?? head
     trace.line(gateway.process.name, `serves block ${head.head.number} of ${head.feed} at ${head.position}`)
     if ('isOwn' in head || head.position < before.position) return
-    this.shown = head
+    this.lastServed = head
     if (sameHead(head, before)) return
     this.counts[head.feed === before.feed ? 'headSwitches' : 'switches']++
     if (head.position === before.position) violate('P3', `two different heads have position ${head.position}`)
@@ -207,6 +207,6 @@ export class Stage {
       violate('P3', `block ${head.head.number} follows block ${before.head.number}`)
     if (this.chain.hashAt(head, before.finalized.number) !== before.finalized.hash)
       violate('P3', `finalized block ${before.finalized.number} is no longer on the served chain`)
-    for (const other of this.gateways) if (other !== gateway) void this.ask(other)
+    for (const other of this.gateways) if (other !== gateway) void this.request(other)
   }
 }

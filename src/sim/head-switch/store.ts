@@ -3,18 +3,18 @@
  * partitioned process it drops requests and responses, and executes some writes long after the caller has
  * timed out.
  */
-import type { FrontStore } from '#gateway/group/store.ts'
+import type { GroupStore } from '#gateway/group/store.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Item } from '#control/control.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import type { World } from '#sim/world/world.ts'
 
 const TIMEOUT_MS = 100
 
 export class SimStore {
   /** Names of the processes that are partitioned from the store. */
-  readonly cutOff = new Set<string>()
+  readonly partitioned = new Set<string>()
   delayMsMax = 2
   readonly #items = new Map<string, Item>()
   readonly #world: World
@@ -26,21 +26,21 @@ export class SimStore {
     this.#random = world.random.child('store')
   }
 
-  client(life: Life): FrontStore {
+  client(incarnation: Incarnation): GroupStore {
     const items = this.#items
     return {
       list: (prefix) =>
-        this.#call(life, () => ({
+        this.#call(incarnation, () => ({
           revision: this.#revision,
           items: [...items.values()].filter(({ key }) => key.startsWith(prefix)),
         })),
       write: (puts, guards = []) =>
-        this.#call(life, () => {
+        this.#call(incarnation, () => {
           if (guards.some(({ key, revision }) => (items.get(key)?.revision ?? 0) !== revision))
             return { kind: 'conflict' }
           const revision = ++this.#revision
           for (const { key, value } of puts) {
-            if (this.#world.isVerbose) this.#world.trace.line(life.name, `writes ${key} ${value}`)
+            if (this.#world.isVerbose) this.#world.trace.line(incarnation.name, `writes ${key} ${value}`)
             if (value === null) items.delete(key)
             else items.set(key, { key, value, revision })
           }
@@ -49,18 +49,18 @@ export class SimStore {
     }
   }
 
-  #call<const T>(life: Life, work: () => T): Promise<T> {
+  #call<const T>(incarnation: Incarnation, work: () => T): Promise<T> {
     const random = this.#random
     const { promise, resolve, reject } = Promise.withResolvers<T>()
-    if (this.cutOff.has(life.name)) {
+    if (this.partitioned.has(incarnation.name)) {
       if (random.chance(0.5)) this.#world.scheduler.after(random.unit() * 3 * TIMEOUT_MS, undefined, work)
-      life.after(TIMEOUT_MS, () =>
+      incarnation.after(TIMEOUT_MS, () =>
         reject(new Fault('control/unavailable', 'request to the simulated control store timed out')),
       )
     } else
       this.#world.scheduler.after(random.unit() * this.delayMsMax, undefined, () => {
         const result = work()
-        life.after(random.unit() * this.delayMsMax, () => resolve(result))
+        incarnation.after(random.unit() * this.delayMsMax, () => resolve(result))
       })
     return promise
   }

@@ -3,33 +3,33 @@
  * group of three gateways that must recover from injected faults.
  */
 import type { Prng } from '#lib/prng.ts'
-import type { Host } from '#sim/scenario/run-seed.ts'
+import type { Driver } from '#sim/scenario/run-seed.ts'
 import type { World } from '#sim/world/world.ts'
 import { walk } from './explore.ts'
-import { GRANT_MS, Stage, type StageGateway } from './stage.ts'
+import { LEASE_MS, GroupHarness, type HarnessGateway } from './stage.ts'
 
-const FAULTS_MS = 4 * GRANT_MS
-const RECOVERY_MS_MAX = 40 * GRANT_MS
-const LOOK_MS = 40
+const FAULTS_MS = 4 * LEASE_MS
+const RECOVERY_MS_MAX = 40 * LEASE_MS
+const REQUEST_INTERVAL_MS = 40
 
-export const FLIP_WORLDS = { machines: async (world: World) => walk(world), gateways: runGateways }
+export const HEAD_SWITCH_WORLDS = { machines: async (world: World) => walk(world), gateways: runGateways }
 
-async function runGateways(world: World, host: Host): Promise<Readonly<Record<string, number>>> {
+async function runGateways(world: World, drive: Driver): Promise<Readonly<Record<string, number>>> {
   const { random, scheduler } = world
-  const stage = new Stage(world)
+  const harness = new GroupHarness(world)
   const every = (ms: number, work: () => unknown): void =>
     void scheduler.after(2 * ms * random.unit(), undefined, () => {
       work()
       every(ms, work)
     })
-  for (let feeds = random.between(1, 2); feeds > 0; feeds--) stage.addFeed()
-  for (const gateway of stage.gateways) {
-    gateway.settings = { leaseDurationMs: random.chance(0.1) ? 2 * GRANT_MS : GRANT_MS }
+  for (let feeds = random.between(1, 2); feeds > 0; feeds--) harness.addFeed()
+  for (const gateway of harness.gateways) {
+    gateway.settings = { leaseDurationMs: random.chance(0.1) ? 2 * LEASE_MS : LEASE_MS }
     gateway.process.setClock(random.pick([1, 1.049]), 0)
     gateway.process.start()
   }
-  every(random.pick([50, 120]), () => stage.block())
-  every(LOOK_MS, () => stage.ask(random.pick(stage.gateways)))
+  every(random.pick([50, 120]), () => harness.produceBlock())
+  every(REQUEST_INTERVAL_MS, () => harness.request(random.pick(harness.gateways)))
   const faults = random.between(3, 9)
   let left = faults
   /**
@@ -38,70 +38,78 @@ async function runGateways(world: World, host: Host): Promise<Readonly<Record<st
   let healedAt = Infinity
   for (let i = 0; i < faults; i++)
     scheduler.after(random.unit() * FAULTS_MS, undefined, () => {
-      const end = disturb(stage, world)
-      scheduler.after(random.pick([0.3, 1.5, 3]) * GRANT_MS * random.unit(), undefined, () => {
+      const end = injectFault(harness, world)
+      scheduler.after(random.pick([0.3, 1.5, 3]) * LEASE_MS * random.unit(), undefined, () => {
         end()
-        if (--left === 0) healedAt = stage.chain.headAt(0).head.number
+        if (--left === 0) healedAt = harness.chain.headAt(0).head.number
       })
     })
-  const behind = new Set(stage.gateways)
-  every(LOOK_MS, () => {
+  const behind = new Set(harness.gateways)
+  every(REQUEST_INTERVAL_MS, () => {
     for (const gateway of left === 0 ? behind : [])
-      void stage.ask(gateway).then((at) => at && at.head.number > healedAt && behind.delete(gateway))
+      void harness.request(gateway).then((at) => at && at.head.number > healedAt && behind.delete(gateway))
   })
-  await host(() => {
-    stage.look()
+  await drive(() => {
+    harness.checkInvariants()
     return world.violation() === undefined && behind.size > 0 && scheduler.turn(FAULTS_MS + RECOVERY_MS_MAX)
   })
   for (const { process } of behind)
     world.violate('live', `${process.name} did not resume following the chain`)
   return {
-    ...stage.counts,
+    ...harness.counts,
     faults,
-    terms: Math.max(...stage.gateways.map(({ front }) => front?.status().term ?? 0)),
+    terms: Math.max(...harness.gateways.map(({ group }) => group?.status().term ?? 0)),
   }
 }
 
-type Fault = readonly [begin: () => unknown, end?: () => unknown]
+type FaultActions = readonly [begin: () => unknown, end?: () => unknown]
 
 /** Injects one random fault, and returns the function that heals it. */
-function disturb(stage: Stage, { random, trace }: World): () => unknown {
-  const victim = (random.chance(0.5) ? stage.coordinator() : undefined) ?? random.pick(stage.gateways)
-  const faults = { ...processFaults(stage, victim, random), ...wayFaults(stage, victim, random) }
+function injectFault(harness: GroupHarness, { random, trace }: World): () => unknown {
+  const victim = (random.chance(0.5) ? harness.coordinator() : undefined) ?? random.pick(harness.gateways)
+  const faults = { ...processFaults(harness, victim, random), ...networkFaults(harness, victim, random) }
   const [name, [begin, end = () => {}]] = random.pick(Object.entries(faults))
   trace.line('fault', `${name} at ${victim.process.name}`)
   begin()
   return end
 }
 
-function processFaults(stage: Stage, victim: StageGateway, random: Prng): Record<string, Fault> {
+function processFaults(
+  harness: GroupHarness,
+  victim: HarnessGateway,
+  random: Prng,
+): Record<string, FaultActions> {
   const { process } = victim
-  const all = stage.gateways.map((gateway) => gateway.process)
-  const feed = stage.feeds.find(({ name }) => name === stage.shown?.feed) ?? random.pick(stage.feeds)
+  const all = harness.gateways.map((gateway) => gateway.process)
+  const feed =
+    harness.feeds.find(({ name }) => name === harness.lastServed?.feed) ?? random.pick(harness.feeds)
   return {
     kill: [() => process.kill('is killed'), () => process.start()],
     stop: [() => process.stop(), () => process.start()],
     pause: [() => process.pause(), () => process.resume()],
     blackout: [() => all.forEach((one) => one.kill('is killed')), () => all.forEach((one) => one.start())],
-    'clock jump': [() => process.setClock(process.clockFacts().rate, random.between(-1e6, 1e6))],
+    'clock jump': [() => process.setClock(process.clockSkew().rate, random.between(-1e6, 1e6))],
     'lagging replicas': [() => (victim.isLagging = true), () => (victim.isLagging = false)],
     'lost replicas': [() => victim.lost.add(feed), () => victim.lost.delete(feed)],
     'dead masters': [() => (feed.isStopped = true), () => (feed.isStopped = false)],
-    switch: [() => stage.order({ generation: feed === stage.feeds[0] ? 2 : 1 })],
+    switch: [() => harness.requestFeedSwitch({ generation: feed === harness.feeds[0] ? 2 : 1 })],
   }
 }
 
-function wayFaults(
-  { network, store, gateways }: Stage,
-  { process: { name } }: StageGateway,
+function networkFaults(
+  { network, store, gateways }: GroupHarness,
+  { process: { name } }: HarnessGateway,
   random: Prng,
-): Record<string, Fault> {
+): Record<string, FaultActions> {
   const names = gateways.map(({ process }) => process.name)
-  const cut = (others: readonly string[], fromStore: readonly string[]): Fault => [
-    () => [others.map((other) => network.cut(name, other)), fromStore.map((one) => store.cutOff.add(one))],
+  const cut = (others: readonly string[], fromStore: readonly string[]): FaultActions => [
+    () => [
+      others.map((other) => network.cut(name, other)),
+      fromStore.map((one) => store.partitioned.add(one)),
+    ],
     () => [
       others.map((other) => network.heal(name, other)),
-      fromStore.map((one) => store.cutOff.delete(one)),
+      fromStore.map((one) => store.partitioned.delete(one)),
     ],
   ]
   return {
@@ -111,7 +119,7 @@ function wayFaults(
     ),
     isolation: cut(names, [name]),
     'no store': cut([], random.pick([[name], names])),
-    'lost connection': [() => network.breakOne(random.between(0, 999))],
+    'lost connection': [() => network.resetOne(random.between(0, 999))],
     'slow network': [
       () => network.setLatency({ min: 1, max: 60 }),
       () => network.setLatency({ min: 0.1, max: 1 }),

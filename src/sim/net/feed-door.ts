@@ -2,7 +2,7 @@
 import { openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
 import type { Role } from '#net/handshake-machine.ts'
 import type { TrimmableLog } from '#io/record-log/record-log.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import { SECRET } from '#sim/cluster/addresses.ts'
 import type { Network } from './network.ts'
 import { createTransport } from './transport.ts'
@@ -15,15 +15,15 @@ export const FEED_SECRETS = {
 /**
  * Returns a function that opens a new connection to the feed on each call. Only the operator role may trim.
  */
-export function feedDoor(
+export function createFeedConnector(
   address: string,
   role: Role,
-  { life, network }: { readonly life: Life; readonly network: Network },
+  { incarnation, network }: { readonly incarnation: Incarnation; readonly network: Network },
 ): () => Promise<TrimmableLog> {
   const { secret, trimSecret } = FEED_SECRETS
   const mayTrim = role === 'operator'
-  const rights = { door: mayTrim ? 'trim' : 'feed', secret: mayTrim ? trimSecret : secret } as const
-  const { clock, random, name } = life
-  const transport = createTransport(life, network)
-  return () => openRemoteRecordLog(address, { role, name, ...rights }, { transport, clock, random })
+  const credentials = { service: mayTrim ? 'trim' : 'feed', secret: mayTrim ? trimSecret : secret } as const
+  const { clock, random, name } = incarnation
+  const transport = createTransport(incarnation, network)
+  return () => openRemoteRecordLog(address, { role, name, ...credentials }, { transport, clock, random })
 }

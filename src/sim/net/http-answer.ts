@@ -10,60 +10,65 @@ import {
   type HttpUpgrade,
   isStream,
   offersUpgrade,
-  wholeBody,
+  bodyToBytes,
 } from '#io/net/http.ts'
 import { StreamPump } from '#io/net/stream-pump.ts'
-import { Upgraded } from '#io/net/upgraded.ts'
-import type { Life } from '#sim/world/life.ts'
+import { UpgradedConnection } from '#io/net/upgraded.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import { HEAD_BYTES, type Message } from './http-message.ts'
-import type { End } from './network.ts'
+import type { ConnectionEnd } from './network.ts'
 
 /** Number of unread bytes on an upgraded connection above which writes signal backpressure. */
 const UNREAD_BYTES_MAX = 65_536
 const FAILED: HttpResponse = { status: 500, headers: {}, body: 'internal error' }
 
 export interface ServerSide {
-  readonly life: Life
-  readonly end: End<Message>
+  readonly incarnation: Incarnation
+  readonly end: ConnectionEnd<Message>
   readonly onBroken: (cause: unknown) => void
 }
 
 /** A response that takes more than one message: a stream or an upgraded connection. */
-export interface Underway {
+export interface ActiveResponse {
   /** Handles a message that the client sends after its request. */
-  heard(message: Message): void
-  draining(): void
-  lost(): void
+  onMessage(message: Message): void
+  onDraining(): void
+  onLost(): void
 }
 
-export function sendAnswer(
+export function sendResponse(
   side: ServerSide,
   request: HttpHead,
-  answer: HttpResponse | HttpUpgrade,
-): Underway | undefined {
-  if ('upgrade' in answer) {
-    if (offersUpgrade(request, answer.protocol)) return upgrade(side, answer)
-    return sendAnswer(side, request, FAILED)
+  response: HttpResponse | HttpUpgrade,
+): ActiveResponse | undefined {
+  if ('upgrade' in response) {
+    if (offersUpgrade(request, response.protocol)) return upgrade(side, response)
+    return sendResponse(side, request, FAILED)
   }
-  if (isStream(answer.body)) return stream(side, request, answer, answer.body)
-  const body = wholeBody(answer)
-  const { status, headers } = answer
+  if (isStream(response.body)) return stream(side, request, response, response.body)
+  const body = bodyToBytes(response)
+  const { status, headers } = response
   // Copy a body that came as one array, because its owner may reuse it.
-  const copy = body === answer.body ? body.slice() : body
+  const copy = body === response.body ? body.slice() : body
   side.end.send({ kind: 'response', head: { status, headers }, body: copy }, HEAD_BYTES + copy.length)
-  answer.taken?.()
-  answer.sent?.()
+  response.taken?.()
+  response.sent?.()
   return undefined
 }
 
-function stream(side: ServerSide, request: HttpHead, answer: HttpResponse, body: ByteStream): Underway {
+function stream(
+  side: ServerSide,
+  request: HttpHead,
+  response: HttpResponse,
+  body: ByteStream,
+): ActiveResponse {
   const { end, onBroken } = side
-  const { status, headers, taken } = answer
-  let askNext = (): void => {}
+  const { status, headers, taken } = response
+  let requestNext = (): void => {}
   const pump = new StreamPump(body, {
     begin: () => end.send({ kind: 'head', head: { status, headers } }, HEAD_BYTES),
     send(parts, hasTaken) {
-      askNext = hasTaken
+      requestNext = hasTaken
       const bytes = joinParts(parts)
       end.send({ kind: 'part', bytes }, bytes.length)
     },
@@ -71,25 +76,25 @@ function stream(side: ServerSide, request: HttpHead, answer: HttpResponse, body:
     broke(cause, begun) {
       onBroken(cause)
       if (begun) end.close()
-      else sendAnswer(side, request, FAILED)
+      else sendResponse(side, request, FAILED)
     },
     over: () => taken?.(),
   })
   if (request.method === 'HEAD') {
-    sendAnswer(side, request, { status, headers, body: '' })
+    sendResponse(side, request, { status, headers, body: '' })
     pump.cancel()
-  } else pump.ask()
+  } else pump.pull()
   return {
-    heard(message) {
-      if (message.kind === 'taken') askNext()
+    onMessage(message) {
+      if (message.kind === 'taken') requestNext()
     },
-    draining() {},
-    lost: () => pump.cancel(),
+    onDraining() {},
+    onLost: () => pump.cancel(),
   }
 }
 
-function upgrade({ life, end, onBroken }: ServerSide, answer: HttpUpgrade): Underway {
-  const waiting: Uint8Array[] = []
+function upgrade({ incarnation, end, onBroken }: ServerSide, response: HttpUpgrade): ActiveResponse {
+  const queued: Uint8Array[] = []
   let isPaused = false
   let isOver = false
   let unreadBytes = 0
@@ -98,9 +103,9 @@ function upgrade({ life, end, onBroken }: ServerSide, answer: HttpUpgrade): Unde
     end.close()
   }
   const deliver = (): void => {
-    while (!isPaused && !isOver && waiting.length > 0) upgraded.heard(waiting.shift() as Uint8Array)
+    while (!isPaused && !isOver && queued.length > 0) upgraded.receive(queued.shift() as Uint8Array)
   }
-  const upgraded = new Upgraded(
+  const upgraded = new UpgradedConnection(
     {
       remote: end.peer,
       write(parts) {
@@ -116,28 +121,28 @@ function upgrade({ life, end, onBroken }: ServerSide, answer: HttpUpgrade): Unde
       },
       resume() {
         isPaused = false
-        life.after(0, deliver)
+        incarnation.after(0, deliver)
       },
       end: close,
       cut: close,
     },
     onBroken,
   )
-  const headers = { ...answer.headers, upgrade: answer.protocol, connection: 'upgrade' }
+  const headers = { ...response.headers, upgrade: response.protocol, connection: 'upgrade' }
   end.send({ kind: 'head', head: { status: 101, headers } }, HEAD_BYTES)
-  upgraded.start(answer.upgrade)
+  upgraded.start(response.upgrade)
   return {
-    heard(message) {
+    onMessage(message) {
       if (message.kind === 'part') {
-        waiting.push(message.bytes)
+        queued.push(message.bytes)
         deliver()
       } else if (message.kind === 'taken') {
         unreadBytes -= message.bytes
         if (unreadBytes === 0) upgraded.drained()
       }
     },
-    draining: () => upgraded.draining(),
-    lost() {
+    onDraining: () => upgraded.draining(),
+    onLost() {
       isOver = true
       upgraded.closed()
     },

@@ -1,8 +1,8 @@
 /** Wire messages of simulated HTTP, and the client's reader for a response. */
 import type { HttpExchange } from '#io/net/http-exchange.ts'
-import type { End } from './network.ts'
+import type { ConnectionEnd } from './network.ts'
 
-export interface AnswerHead {
+export interface ResponseHead {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
 }
@@ -15,9 +15,9 @@ export type Message =
       readonly headers: Readonly<Record<string, string>>
       readonly body: Uint8Array
     }
-  | { readonly kind: 'response'; readonly head: AnswerHead; readonly body: Uint8Array }
+  | { readonly kind: 'response'; readonly head: ResponseHead; readonly body: Uint8Array }
   /** Followed by `part` messages: a streamed body, or an upgraded protocol in both directions. */
-  | { readonly kind: 'head'; readonly head: AnswerHead }
+  | { readonly kind: 'head'; readonly head: ResponseHead }
   | { readonly kind: 'part'; readonly bytes: Uint8Array }
   /** Flow control: the client has read this many bytes of the parts. */
   | { readonly kind: 'taken'; readonly bytes: number }
@@ -26,45 +26,45 @@ export type Message =
 /** Nominal size of a message's headers, used to count the bytes in flight. */
 export const HEAD_BYTES = 200
 
-export interface AnswerReader {
+export interface ResponseReader {
   /** Rejects if the connection is lost before the headers arrive. */
-  readonly head: Promise<AnswerHead>
+  readonly head: Promise<ResponseHead>
   readonly read: HttpExchange['read']
 }
 
-export function readAnswer(end: End<Message>): AnswerReader {
-  const head = Promise.withResolvers<AnswerHead>()
+export function readResponse(end: ConnectionEnd<Message>): ResponseReader {
+  const head = Promise.withResolvers<ResponseHead>()
   head.promise.catch(() => {}) // a client that has aborted never awaits it
   const parts: Uint8Array[] = []
   let isUpgraded = false
-  let isWhole = false
+  let isComplete = false
   let lost: { readonly cause: unknown } | undefined
-  let moved = (): void => {}
+  let wake = (): void => {}
   end.onLost((cause) => {
-    if (isUpgraded) isWhole = true
+    if (isUpgraded) isComplete = true
     lost = { cause }
     head.reject(cause)
-    moved()
+    wake()
   })
   end.onMessage((message) => {
     if (message.kind === 'response' || message.kind === 'head') head.resolve(message.head)
     if (message.kind === 'head') isUpgraded = message.head.status === 101
     if (message.kind === 'response') parts.push(message.body)
     if (message.kind === 'part') parts.push(message.bytes)
-    isWhole ||= message.kind === 'response' || message.kind === 'end'
-    moved()
+    isComplete ||= message.kind === 'response' || message.kind === 'end'
+    wake()
   })
   return {
     head: head.promise,
     async read() {
       for (;;) {
         const part = parts.shift()
-        if (part !== undefined && !isWhole) end.send({ kind: 'taken', bytes: part.length }, HEAD_BYTES)
+        if (part !== undefined && !isComplete) end.send({ kind: 'taken', bytes: part.length }, HEAD_BYTES)
         if (part !== undefined && part.length > 0) return part
         if (part !== undefined) continue
-        if (isWhole) return undefined
+        if (isComplete) return undefined
         if (lost !== undefined) throw lost.cause
-        await new Promise<void>((resolve) => (moved = resolve))
+        await new Promise<void>((resolve) => (wake = resolve))
       }
     },
   }

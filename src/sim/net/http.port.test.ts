@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { type ExchangeRig, httpExchangeContract } from '#io/net/http-exchange.contract.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createHttpServer, openExchange } from './http.ts'
@@ -20,8 +20,8 @@ function rig(): ExchangeRig {
   const [server, client] = ['server', 'client'].map((name) => {
     const process = new SimProcess(name, world, () => new Promise(() => {}))
     process.start()
-    return process.life() as Life
-  }) as [Life, Life]
+    return process.incarnation() as Incarnation
+  }) as [Incarnation, Incarnation]
   let isRunning = true
   const run = (): void => {
     world.scheduler.turn(Number.POSITIVE_INFINITY)

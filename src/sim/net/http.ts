@@ -7,34 +7,34 @@ import { concatBytes, utf8 } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { HttpClient, HttpServer } from '#io/net/http.ts'
 import type { ExchangeRequest, HttpExchange } from '#io/net/http-exchange.ts'
-import type { Life } from '#sim/world/life.ts'
-import { sendAnswer, type Underway } from './http-answer.ts'
-import { type AnswerReader, HEAD_BYTES, type Message, readAnswer } from './http-message.ts'
-import type { End, Network } from './network.ts'
+import type { Incarnation } from '#sim/world/life.ts'
+import { sendResponse, type ActiveResponse } from './http-answer.ts'
+import { type ResponseReader, HEAD_BYTES, type Message, readResponse } from './http-message.ts'
+import type { ConnectionEnd, Network } from './network.ts'
 
-export function createHttpServer(life: Life, network: Network): HttpServer {
+export function createHttpServer(incarnation: Incarnation, network: Network): HttpServer {
   return {
     async listen({ host, port, bodyBytesMax, onBroken = () => {} }, handler) {
-      const open = new Map<End<Message>, Underway | undefined>()
-      const listening = network.listen<Message>(life, `${host}:${port}`, (end) => {
-        const side = { life, end, onBroken }
+      const open = new Map<ConnectionEnd<Message>, ActiveResponse | undefined>()
+      const listening = network.listen<Message>(incarnation, `${host}:${port}`, (end) => {
+        const side = { incarnation, end, onBroken }
         open.set(end, undefined)
-        const gone = new AbortController()
+        const disconnect = new AbortController()
         end.onLost((cause) => {
-          const underway = open.get(end)
+          const active = open.get(end)
           open.delete(end)
-          gone.abort(cause)
-          underway?.lost()
+          disconnect.abort(cause)
+          active?.onLost()
         })
         end.onMessage((message) => {
-          if (message.kind !== 'request') return open.get(end)?.heard(message)
-          const request = { ...message, remote: end.peer, signal: gone.signal }
+          if (message.kind !== 'request') return open.get(end)?.onMessage(message)
+          const request = { ...message, remote: end.peer, signal: disconnect.signal }
           if (message.body.length > bodyBytesMax)
-            return void sendAnswer(side, request, { status: 413, headers: {}, body: '' })
-          void Promise.resolve(handler(request)).then((answer) => {
-            const underway = sendAnswer(side, request, answer)
-            if (open.has(end)) open.set(end, underway)
-            else underway?.lost()
+            return void sendResponse(side, request, { status: 413, headers: {}, body: '' })
+          void Promise.resolve(handler(request)).then((response) => {
+            const active = sendResponse(side, request, response)
+            if (open.has(end)) open.set(end, active)
+            else active?.onLost()
           })
         })
       })
@@ -43,8 +43,8 @@ export function createHttpServer(life: Life, network: Network): HttpServer {
         port,
         async close({ graceMs }) {
           listening.close()
-          for (const underway of open.values()) underway?.draining()
-          if (open.size > 0) await life.clock.sleep(graceMs)
+          for (const active of open.values()) active?.onDraining()
+          if (open.size > 0) await incarnation.clock.sleep(graceMs)
           for (const end of open.keys()) end.close()
         },
       }
@@ -52,25 +52,25 @@ export function createHttpServer(life: Life, network: Network): HttpServer {
   }
 }
 
-export function createHttpClient(life: Life, network: Network): HttpClient {
+export function createHttpClient(incarnation: Incarnation, network: Network): HttpClient {
   return {
     async request(url, options) {
-      const { host, target } = partsOf(url)
+      const { host, target } = splitUrl(url)
       let isOver = false
       const outcome = Promise.withResolvers<Awaited<ReturnType<HttpClient['request']>>>()
       outcome.promise.catch(() => {}) // awaited below, or abandoned together with the connection
-      let end: End<Message> | undefined
-      const late = life.clock.after(options.timeoutMs, () =>
+      let end: ConnectionEnd<Message> | undefined
+      const timeout = incarnation.clock.after(options.timeoutMs, () =>
         outcome.reject(
           new Fault('net/timeout', `${url} did not respond within ${options.timeoutMs} ms`, { url }),
         ),
       )
       const aborted = (): void => outcome.reject(options.signal?.reason)
       options.signal?.addEventListener('abort', aborted, { once: true })
-      network.connect<Message>(life, host, options.timeoutMs).then((opened) => {
+      network.connect<Message>(incarnation, host, options.timeoutMs).then((opened) => {
         end = opened
-        const answer = readAnswer(opened)
-        collect(answer, url, options.responseBytesMax).then(outcome.resolve, outcome.reject)
+        const response = readResponse(opened)
+        collect(response, url, options.responseBytesMax).then(outcome.resolve, outcome.reject)
         const body =
           typeof options.body === 'string' ? utf8(options.body) : (options.body ?? new Uint8Array())
         if (isOver) opened.close()
@@ -83,7 +83,7 @@ export function createHttpClient(life: Life, network: Network): HttpClient {
         return await outcome.promise
       } finally {
         isOver = true
-        late.cancel()
+        timeout.cancel()
         options.signal?.removeEventListener('abort', aborted)
         end?.close()
       }
@@ -91,7 +91,7 @@ export function createHttpClient(life: Life, network: Network): HttpClient {
   }
 }
 
-async function collect({ head, read }: AnswerReader, url: string, bytesMax: number) {
+async function collect({ head, read }: ResponseReader, url: string, bytesMax: number) {
   const pieces: Uint8Array[] = []
   let length = 0
   try {
@@ -103,9 +103,9 @@ async function collect({ head, read }: AnswerReader, url: string, bytesMax: numb
       pieces.push(piece)
     }
     return { status, headers, body: pieces.length === 1 ? (pieces[0] as Uint8Array) : concatBytes(...pieces) }
-  } catch (thrown) {
-    if (thrown instanceof Fault && thrown.code === 'net/response-too-large') throw thrown
-    throw new Fault('net/unreachable', `${url} cannot be reached: ${messageOf(thrown)}`, { url })
+  } catch (error) {
+    if (error instanceof Fault && error.code === 'net/response-too-large') throw error
+    throw new Fault('net/unreachable', `${url} cannot be reached: ${messageOf(error)}`, { url })
   }
 }
 
@@ -115,26 +115,26 @@ async function collect({ head, read }: AnswerReader, url: string, bytesMax: numb
  * @throws Fault net/unreachable, net/lost
  */
 export async function openExchange(
-  life: Life,
+  incarnation: Incarnation,
   network: Network,
   address: string,
   { method = 'GET', target = '/', headers = {} }: ExchangeRequest,
 ): Promise<HttpExchange> {
-  const end = await network.connect<Message>(life, address, CONNECT_MS_MAX)
-  const { head, read } = readAnswer(end)
+  const end = await network.connect<Message>(incarnation, address, CONNECT_MS_MAX)
+  const { head, read } = readResponse(end)
   end.send({ kind: 'request', method, target, headers, body: new Uint8Array() }, HEAD_BYTES)
   return {
     ...(await head),
     read,
     send: (bytes) => end.send({ kind: 'part', bytes: bytes.slice() }, bytes.length),
-    leave: () => end.close(),
+    disconnect: () => end.close(),
   }
 }
 
 const CONNECT_MS_MAX = 1_000
 
 /** Splits a URL of the form `http://host:port/path` into its address and request target. */
-function partsOf(url: string): { host: string; target: string } {
+function splitUrl(url: string): { host: string; target: string } {
   const [, host = '', target = ''] = /^http:\/\/([^/]+)(.*)$/.exec(url) ?? []
   return { host, target: target === '' ? '/' : target }
 }

@@ -3,43 +3,43 @@
  * each in its own turn.
  */
 import type { Mailbox } from '#io/mailbox.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 
 const HOP_MS_MAX = 0.2
 
-export function mailboxPair<A, B>(life: Life): [Mailbox<A, B>, Mailbox<B, A>] {
-  const first = createBox<B>(life)
-  const second = createBox<A>(life)
+export function mailboxPair<A, B>(incarnation: Incarnation): [Mailbox<A, B>, Mailbox<B, A>] {
+  const first = createBox<B>(incarnation)
+  const second = createBox<A>(incarnation)
   return [
     { post: second.put, onMessage: first.onMessage },
     { post: first.put, onMessage: second.onMessage },
   ]
 }
 
-function createBox<T>(life: Life) {
-  const random = life.random.child('mailbox')
-  const waiting: T[] = []
-  let take: ((message: T) => void) | undefined
-  let lastDelayed = 0
+function createBox<T>(incarnation: Incarnation) {
+  const random = incarnation.random.child('mailbox')
+  const queue: T[] = []
+  let receiver: ((message: T) => void) | undefined
+  let delayedCount = 0
   return {
     put(message: T): void {
       const delay = random.unit() * HOP_MS_MAX
-      lastDelayed++
-      waiting.push(message)
+      delayedCount++
+      queue.push(message)
       // Whichever timer fires first delivers the oldest message, so the delays never change the order.
-      life.after(delay, () => {
-        lastDelayed--
+      incarnation.after(delay, () => {
+        delayedCount--
         deliver()
       })
     },
     onMessage(handler: (message: T) => void): void {
-      take = handler
-      while (waiting.length > lastDelayed) deliver()
+      receiver = handler
+      while (queue.length > delayedCount) deliver()
     },
   }
   function deliver(): void {
-    if (take === undefined) return
-    const message = waiting.shift()
-    if (message !== undefined) take(message)
+    if (receiver === undefined) return
+    const message = queue.shift()
+    if (message !== undefined) receiver(message)
   }
 }

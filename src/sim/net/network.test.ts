@@ -1,20 +1,23 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
-import { createNetwork, type End, type Network } from './network.ts'
+import { createNetwork, type ConnectionEnd, type Network } from './network.ts'
 import { createTransport } from './transport.ts'
 
 /** Starts two processes with a connection between them. */
-async function joined(seed: number) {
+async function connectedPair(seed: number) {
   const world = createWorld(seed, 'short')
   const network = createNetwork(world)
   const processes = ['a', 'b'].map((name) => new SimProcess(name, world, () => new Promise(() => {})))
   for (const process of processes) process.start()
-  const [a, b] = processes.map((process) => process.life() as Life) as [Life, Life]
-  let far: End<number> | undefined
+  const [a, b] = processes.map((process) => process.incarnation() as Incarnation) as [
+    Incarnation,
+    Incarnation,
+  ]
+  let far: ConnectionEnd<number> | undefined
   network.listen<number>(b, 'b:1', (end) => (far = end))
   const connecting = network.connect<number>(a, 'b:1', 1_000)
   const run = (ms: number): void => {
@@ -23,14 +26,14 @@ async function joined(seed: number) {
   }
   run(100)
   const near = await connecting
-  return { network, near, far: far as End<number>, run, processes }
+  return { network, near, far: far as ConnectionEnd<number>, run, processes }
 }
 
 test('the network delivers each message once and in order across partitions', async () => {
   const steps = fc.array(fc.constantFrom('send', 'send', 'cut', 'heal', 'wait'), { maxLength: 40 })
   await fc.assert(
     fc.asyncProperty(fc.nat(), steps, async (seed, plan) => {
-      const { network, near, far, run } = await joined(seed)
+      const { network, near, far, run } = await connectedPair(seed)
       const arrived: number[] = []
       far.onMessage((message) => arrived.push(message))
       let sent = 0
@@ -54,13 +57,13 @@ test('the network delivers each message once and in order across partitions', as
 
 test('a closed, reset or killed connection fires onLost once at each surviving end, and does not leak', async () => {
   for (const end of ['near closes', 'far closes', 'reset', 'near is killed', 'far is killed'] as const) {
-    const { network, near, far, run, processes } = await joined(7)
+    const { network, near, far, run, processes } = await connectedPair(7)
     const lost: string[] = []
     near.onLost(() => lost.push('near'))
     far.onLost(() => lost.push('far'))
     if (end === 'near closes') near.close()
     else if (end === 'far closes') far.close()
-    else if (end === 'reset') network.breakOne(0)
+    else if (end === 'reset') network.resetOne(0)
     else processes[end === 'near is killed' ? 0 : 1]?.kill('is killed')
     run(100)
     const expected = end.endsWith('killed') ? [end === 'near is killed' ? 'far' : 'near'] : ['far', 'near']
@@ -70,22 +73,22 @@ test('a closed, reset or killed connection fires onLost once at each surviving e
 })
 
 test('onLost fires asynchronously if the connection is already closed', async () => {
-  const lost: End<unknown> = {
+  const lost: ConnectionEnd<unknown> = {
     ...{ peer: 'a', send: () => {}, queuedBytes: () => 0, drained: async () => {} },
     ...{ onMessage: () => {}, close: () => {} },
     onLost: (handler) => handler('closed'),
   }
   const network = {
-    listen: (_life: Life, _address: string, accept: (end: End<unknown>) => void) => {
+    listen: (_incarnation: Incarnation, _address: string, accept: (end: ConnectionEnd<unknown>) => void) => {
       accept(lost)
       return { close: () => {} }
     },
   } as unknown as Network
-  const told: unknown[] = []
-  await createTransport({} as Life, network).listen('b:1', (connection) => {
-    connection.onLost((cause) => told.push(cause))
-    assert.deepEqual(told, [])
+  const causes: unknown[] = []
+  await createTransport({} as Incarnation, network).listen('b:1', (connection) => {
+    connection.onLost((cause) => causes.push(cause))
+    assert.deepEqual(causes, [])
   })
   await Promise.resolve()
-  assert.deepEqual(told, ['closed'])
+  assert.deepEqual(causes, ['closed'])
 })

@@ -5,14 +5,14 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import type { World } from '#sim/world/world.ts'
 
 /**
  * One end of a connection that carries messages of type `M`. Messages are passed by reference, so copy any
  * that you retain.
  */
-export interface End<M> {
+export interface ConnectionEnd<M> {
   /** Name of the process at the other end. */
   readonly peer: string
   send(message: M, bytes: number): void
@@ -26,13 +26,17 @@ export interface End<M> {
 }
 
 export interface Network {
-  listen<M>(life: Life, address: string, accept: (end: End<M>) => void): { close(): void }
+  listen<M>(
+    incarnation: Incarnation,
+    address: string,
+    accept: (end: ConnectionEnd<M>) => void,
+  ): { close(): void }
   /**
    * Connects to the process that listens at `address`.
    *
    * @throws Fault net/unreachable
    */
-  connect<M>(life: Life, address: string, timeoutMs: number): Promise<End<M>>
+  connect<M>(incarnation: Incarnation, address: string, timeoutMs: number): Promise<ConnectionEnd<M>>
   /** Sets the range, in milliseconds, from which each message's latency is drawn. */
   setLatency(ms: { readonly min: number; readonly max: number }): void
   /** Partitions two processes from each other until `heal` is called. */
@@ -42,14 +46,14 @@ export interface Network {
   /**
    * Resets the open connection selected by `choice`. Returns its description, or undefined if none is open.
    */
-  breakOne(choice: number): string | undefined
+  resetOne(choice: number): string | undefined
   connections(): number
   connectionsOf(process: string): readonly string[]
 }
 
 interface Listening {
-  readonly life: Life
-  readonly accept: (end: End<unknown>) => void
+  readonly incarnation: Incarnation
+  readonly accept: (end: ConnectionEnd<unknown>) => void
 }
 
 interface Item {
@@ -66,9 +70,9 @@ export function createNetwork(world: World): Network {
   const cuts = new Set<string>()
   let latency = { min: 0.1, max: 1 }
 
-  const isCut = (a: string, b: string): boolean => cuts.size > 0 && cuts.has(way(a, b))
+  const isCut = (a: string, b: string): boolean => cuts.size > 0 && cuts.has(pathKey(a, b))
   const latencyMs = (): number => latency.min + random.unit() * (latency.max - latency.min)
-  const openLink = (near: Life, far: Life): Link => {
+  const openLink = (near: Incarnation, far: Incarnation): Link => {
     const link = new Link(near, far, { world, random, isCut, latencyMs, ended: () => links.delete(link) })
     links.add(link)
     return link
@@ -78,34 +82,34 @@ export function createNetwork(world: World): Network {
   }
 
   return {
-    listen(life, address, accept) {
-      if (listeners.get(address)?.life.isAlive() === true)
+    listen(incarnation, address, accept) {
+      if (listeners.get(address)?.incarnation.isAlive() === true)
         throw new Fault('net/port-in-use', `${address} is already in use`, { address })
-      const entry: Listening = { life, accept: accept as Listening['accept'] }
+      const entry: Listening = { incarnation, accept: accept as Listening['accept'] }
       listeners.set(address, entry)
       const close = (): void => {
         if (listeners.get(address) === entry) listeners.delete(address)
       }
-      life.onEnd(close)
+      incarnation.onEnd(close)
       return { close }
     },
-    connect<M>(life: Life, address: string, timeoutMs: number): Promise<End<M>> {
-      const { promise, resolve, reject } = Promise.withResolvers<End<M>>()
-      const refuse = (why: string): void =>
+    connect<M>(incarnation: Incarnation, address: string, timeoutMs: number): Promise<ConnectionEnd<M>> {
+      const { promise, resolve, reject } = Promise.withResolvers<ConnectionEnd<M>>()
+      const fail = (why: string): void =>
         reject(new Fault('net/unreachable', `${address} cannot be reached: ${why}`, { address }))
-      life.after(latencyMs(), () => {
-        const there = listeners.get(address)
-        if (there === undefined || !there.life.isAlive()) return refuse('connection refused')
-        const peer = there.life.name
-        if (isCut(life.name, peer)) {
-          life.after(timeoutMs, () => refuse('connection timed out'))
+      incarnation.after(latencyMs(), () => {
+        const listener = listeners.get(address)
+        if (listener === undefined || !listener.incarnation.isAlive()) return fail('connection refused')
+        const peer = listener.incarnation.name
+        if (isCut(incarnation.name, peer)) {
+          incarnation.after(timeoutMs, () => fail('connection timed out'))
           return
         }
-        const link = openLink(life, there.life)
+        const link = openLink(incarnation, listener.incarnation)
         // The kernel accepts connections on behalf of a paused process, so the dialer connects without
         // waiting for it.
-        there.life.after(latencyMs(), () => there.accept(link.far))
-        life.after(latencyMs(), () => resolve(link.near as End<M>))
+        listener.incarnation.after(latencyMs(), () => listener.accept(link.far))
+        incarnation.after(latencyMs(), () => resolve(link.near as ConnectionEnd<M>))
       })
       return promise
     },
@@ -113,17 +117,17 @@ export function createNetwork(world: World): Network {
       latency = ms
     },
     cut(a, b) {
-      cuts.add(way(a, b))
+      cuts.add(pathKey(a, b))
     },
     heal(a, b) {
-      cuts.delete(way(a, b))
+      cuts.delete(pathKey(a, b))
       deliverOver((link) => link.joins(a, b))
     },
     healAll() {
       cuts.clear()
       deliverOver(() => true)
     },
-    breakOne(choice) {
+    resetOne(choice) {
       const open = [...links]
       const link = open[choice % Math.max(1, open.length)]
       link?.break()
@@ -135,11 +139,11 @@ export function createNetwork(world: World): Network {
   }
 }
 
-function way(a: string, b: string): string {
+function pathKey(a: string, b: string): string {
   return a < b ? `${a} ${b}` : `${b} ${a}`
 }
 
-interface LinkParts {
+interface LinkDeps {
   readonly world: World
   readonly random: Prng
   readonly isCut: (a: string, b: string) => boolean
@@ -148,30 +152,30 @@ interface LinkParts {
 }
 
 class Link {
-  readonly near: End<unknown>
-  readonly far: End<unknown>
-  readonly #there: Direction
-  readonly #back: Direction
+  readonly near: ConnectionEnd<unknown>
+  readonly far: ConnectionEnd<unknown>
+  readonly #outbound: Direction
+  readonly #inbound: Direction
   readonly #names: readonly [string, string]
 
-  constructor(near: Life, far: Life, parts: LinkParts) {
+  constructor(near: Incarnation, far: Incarnation, deps: LinkDeps) {
     this.#names = [near.name, far.name]
     const endWhenBoth = (): void => {
-      if (this.#there.isEnded() && this.#back.isEnded()) parts.ended()
+      if (this.#outbound.isEnded() && this.#inbound.isEnded()) deps.ended()
     }
-    this.#there = new Direction(near, far, parts, endWhenBoth)
-    this.#back = new Direction(far, near, parts, endWhenBoth)
-    this.near = endOf(near, this.#there, this.#back, this.#names[1])
-    this.far = endOf(far, this.#back, this.#there, this.#names[0])
+    this.#outbound = new Direction(near, far, deps, endWhenBoth)
+    this.#inbound = new Direction(far, near, deps, endWhenBoth)
+    this.near = endOf(near, this.#outbound, this.#inbound, this.#names[1])
+    this.far = endOf(far, this.#inbound, this.#outbound, this.#names[0])
     // Data sent before a crash may still arrive, or the crash may reset the connection.
     const died = (own: Direction, other: Direction) => (): void => {
-      const gone = new Fault('net/lost', 'the peer process exited')
-      if (parts.random.chance(0.5)) own.dropAll()
-      own.close(gone)
+      const cause = new Fault('net/lost', 'the peer process exited')
+      if (deps.random.chance(0.5)) own.dropAll()
+      own.close(cause)
       other.end()
     }
-    near.onEnd(died(this.#there, this.#back))
-    far.onEnd(died(this.#back, this.#there))
+    near.onEnd(died(this.#outbound, this.#inbound))
+    far.onEnd(died(this.#inbound, this.#outbound))
   }
 
   describe(): string {
@@ -184,12 +188,12 @@ class Link {
     return this.touches(a) && this.touches(b)
   }
   healed(): void {
-    this.#there.healed()
-    this.#back.healed()
+    this.#outbound.healed()
+    this.#inbound.healed()
   }
   break(): void {
     const cause = new Fault('net/lost', 'the connection was reset')
-    for (const direction of [this.#there, this.#back]) {
+    for (const direction of [this.#outbound, this.#inbound]) {
       direction.dropAll()
       direction.close(cause)
     }
@@ -198,9 +202,9 @@ class Link {
 
 /** One direction of a connection. */
 class Direction {
-  readonly #from: Life
-  readonly #to: Life
-  readonly #parts: LinkParts
+  readonly #from: Incarnation
+  readonly #to: Incarnation
+  readonly #deps: LinkDeps
   readonly #onEnded: () => void
   #onMessage: ((message: unknown) => void) | undefined
   #onLost: ((cause: unknown) => void) | undefined
@@ -208,65 +212,65 @@ class Direction {
   #lost: { readonly cause: unknown } | undefined
   readonly #queue: Item[] = []
   /** Number of deliveries blocked by a partition. */
-  #heldUp = 0
+  #blocked = 0
   #lastDueMs = 0
-  #onTheWay = 0
+  #inFlightBytes = 0
   /** Incremented by `dropAll`, which invalidates the deliveries scheduled before it. */
-  #age = 0
+  #epoch = 0
   #closed = false
   #ended = false
   #awaitingDrain: (() => void)[] = []
 
-  constructor(from: Life, to: Life, parts: LinkParts, onEnded: () => void) {
+  constructor(from: Incarnation, to: Incarnation, deps: LinkDeps, onEnded: () => void) {
     this.#from = from
     this.#to = to
-    this.#parts = parts
+    this.#deps = deps
     this.#onEnded = onEnded
   }
 
   send(message: unknown, bytes: number): void {
     if (this.#closed || this.#ended || !this.#from.isAlive()) return
-    this.#onTheWay += bytes
-    this.#travel({ message, bytes })
+    this.#inFlightBytes += bytes
+    this.#enqueue({ message, bytes })
   }
   queuedBytes(): number {
-    return this.#onTheWay
+    return this.#inFlightBytes
   }
   drained(): Promise<void> {
     return new Promise((resolve) => {
       this.#awaitingDrain.push(resolve)
-      this.#tellDrained()
+      this.#notifyDrained()
     })
   }
   close(closed: Fault): void {
     if (this.#closed || this.#ended) return
     this.#closed = true
-    this.#travel({ message: undefined, bytes: 0, closed })
+    this.#enqueue({ message: undefined, bytes: 0, closed })
   }
   /** Drops everything in flight, including the close notification. */
   dropAll(): void {
-    this.#age++
-    this.#onTheWay = 0
-    this.#tellDrained()
+    this.#epoch++
+    this.#inFlightBytes = 0
+    this.#notifyDrained()
     this.#queue.length = 0
-    this.#heldUp = 0
+    this.#blocked = 0
     this.#closed = false
   }
   /** Stops the delivery of messages in this direction. */
   end(): void {
     if (this.#ended) return
     this.#ended = true
-    this.#onTheWay = 0
-    this.#tellDrained()
+    this.#inFlightBytes = 0
+    this.#notifyDrained()
     this.#onEnded()
   }
   isEnded(): boolean {
     return this.#ended
   }
   healed(): void {
-    const { world, latencyMs } = this.#parts
+    const { world, latencyMs } = this.#deps
     this.#lastDueMs = Math.max(this.#lastDueMs, world.scheduler.nowMs() + latencyMs())
-    for (; this.#heldUp > 0; this.#heldUp--) this.#arriveAt(this.#lastDueMs)
+    for (; this.#blocked > 0; this.#blocked--) this.#arriveAt(this.#lastDueMs)
   }
   listen(handler: (message: unknown) => void): void {
     this.#onMessage = handler
@@ -278,15 +282,15 @@ class Direction {
   }
 
   /** Ends this direction at the receiving side, and calls the receiver's `onLost` handler. */
-  loseHere(cause: Fault): void {
+  closeReceiver(cause: Fault): void {
     if (this.#ended) return
     this.#lost = { cause }
     this.end()
     this.#onLost?.(cause)
   }
 
-  #travel(item: Item): void {
-    const { world, latencyMs } = this.#parts
+  #enqueue(item: Item): void {
+    const { world, latencyMs } = this.#deps
     this.#queue.push(item)
     this.#lastDueMs = Math.max(this.#lastDueMs, world.scheduler.nowMs() + latencyMs())
     this.#arriveAt(this.#lastDueMs)
@@ -294,9 +298,9 @@ class Direction {
 
   /** Each arrival delivers the oldest item, so delays never change the order. */
   #arriveAt(dueMs: number): void {
-    const age = this.#age
-    this.#to.after(dueMs - this.#parts.world.scheduler.nowMs(), () => {
-      if (age === this.#age) this.#arrive()
+    const epoch = this.#epoch
+    this.#to.after(dueMs - this.#deps.world.scheduler.nowMs(), () => {
+      if (epoch === this.#epoch) this.#arrive()
     })
   }
 
@@ -304,28 +308,33 @@ class Direction {
    * Resolves the pending `drained` promises once nothing is in flight. They run in a turn of the sender, and
    * only while it is alive.
    */
-  #tellDrained(): void {
-    if (this.#onTheWay > 0) return
+  #notifyDrained(): void {
+    if (this.#inFlightBytes > 0) return
     for (const drained of this.#awaitingDrain.splice(0)) this.#from.after(0, drained)
   }
 
   #arrive(): void {
     if (this.#ended) return
-    if (this.#parts.isCut(this.#from.name, this.#to.name)) {
-      this.#heldUp++
+    if (this.#deps.isCut(this.#from.name, this.#to.name)) {
+      this.#blocked++
       return
     }
     const item = this.#queue.shift()
     if (item === undefined) return
-    this.#onTheWay -= item.bytes
-    this.#tellDrained()
-    if (item.closed !== undefined) this.loseHere(item.closed)
+    this.#inFlightBytes -= item.bytes
+    this.#notifyDrained()
+    if (item.closed !== undefined) this.closeReceiver(item.closed)
     else if (this.#onMessage === undefined) this.#inbox.push(item.message)
     else this.#onMessage(item.message)
   }
 }
 
-function endOf(life: Life, out: Direction, back: Direction, peer: string): End<unknown> {
+function endOf(
+  incarnation: Incarnation,
+  out: Direction,
+  back: Direction,
+  peer: string,
+): ConnectionEnd<unknown> {
   return {
     peer,
     send: (message, bytes) => out.send(message, bytes),
@@ -338,7 +347,7 @@ function endOf(life: Life, out: Direction, back: Direction, peer: string): End<u
       out.close(closed)
       if (back.isEnded()) return
       // Like a socket's own close event, this fires asynchronously and only once.
-      life.after(0, () => back.loseHere(closed))
+      incarnation.after(0, () => back.closeReceiver(closed))
     },
   }
 }

@@ -3,20 +3,20 @@ import { concatBytes } from '#lib/bytes.ts'
 import type { Fault } from '#lib/fault.ts'
 import {
   type Connection,
-  lending,
-  losing,
+  poisonAfterUse,
+  guardHandler,
   MESSAGE_BYTES_MAX,
-  tooLong,
+  messageTooLong,
   type Transport,
 } from '#io/net/transport.ts'
-import type { Life } from '#sim/world/life.ts'
-import type { End, Network } from './network.ts'
+import type { Incarnation } from '#sim/world/life.ts'
+import type { ConnectionEnd, Network } from './network.ts'
 
-export function createTransport(life: Life, network: Network): Transport {
+export function createTransport(incarnation: Incarnation, network: Network): Transport {
   return {
     async listen(address, onConnection) {
-      const open = new Set<End<Uint8Array>>()
-      const listening = network.listen<Uint8Array>(life, address, (end) => {
+      const open = new Set<ConnectionEnd<Uint8Array>>()
+      const listening = network.listen<Uint8Array>(incarnation, address, (end) => {
         open.add(end)
         onConnection(connectionOf(end, () => open.delete(end)))
       })
@@ -30,11 +30,11 @@ export function createTransport(life: Life, network: Network): Transport {
       }
     },
     connect: async (address, { timeoutMs }) =>
-      connectionOf(await network.connect<Uint8Array>(life, address, timeoutMs), () => {}),
+      connectionOf(await network.connect<Uint8Array>(incarnation, address, timeoutMs), () => {}),
   }
 }
 
-function connectionOf(end: End<Uint8Array>, ended: () => void): Connection {
+function connectionOf(end: ConnectionEnd<Uint8Array>, ended: () => void): Connection {
   let handler: ((cause: unknown) => void) | undefined
   let lost: { readonly cause: unknown } | undefined
   let failure: Fault | undefined
@@ -56,12 +56,12 @@ function connectionOf(end: End<Uint8Array>, ended: () => void): Connection {
     queuedBytes: () => end.queuedBytes(),
     drained: () => end.drained(),
     onMessage(next, bytes, bytesMax = MESSAGE_BYTES_MAX) {
-      const take = bytes === 'lent' ? lending(next) : next
+      const take = bytes === 'lent' ? poisonAfterUse(next) : next
       const bounded = (message: Uint8Array): void => {
-        if (message.length > bytesMax) throw tooLong(end.peer, message.length, bytesMax)
+        if (message.length > bytesMax) throw messageTooLong(end.peer, message.length, bytesMax)
         take(message)
       }
-      end.onMessage(losing(bounded, lose))
+      end.onMessage(guardHandler(bounded, lose))
     },
     onLost(next) {
       handler = next

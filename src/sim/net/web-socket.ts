@@ -5,13 +5,13 @@
 import { joinParts } from '#lib/bytes.ts'
 import { offersUpgrade } from '#io/net/http.ts'
 import type { WebSocketClient, WebSocketServer } from '#io/net/web-socket.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import type { Network } from './network.ts'
 
-export function createWebSocketClient(life: Life, network: Network): WebSocketClient {
+export function createWebSocketClient(incarnation: Incarnation, network: Network): WebSocketClient {
   return {
     async connect(url, { timeoutMs }) {
-      const end = await network.connect<string>(life, url, timeoutMs)
+      const end = await network.connect<string>(incarnation, url, timeoutMs)
       return {
         send: (text) => end.send(text, text.length),
         onMessage: (handler) => end.onMessage(handler),
@@ -28,7 +28,7 @@ export function createWebSocketClient(life: Life, network: Network): WebSocketCl
  */
 export function createWebSocketServer(): WebSocketServer {
   return {
-    together: (run) => run(),
+    batchWrites: (run) => run(),
     accept(head, onConnection) {
       if (!offersUpgrade(head, 'websocket')) return { status: 426, headers: {}, body: '' }
       return {
@@ -49,7 +49,7 @@ export function createWebSocketServer(): WebSocketServer {
           })
           return {
             onBytes: (bytes) => onMessage(bytes),
-            onRoom() {},
+            onWritable() {},
             onDraining: () => onDraining(),
             onClosed: () => onLost(),
           }

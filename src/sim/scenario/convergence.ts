@@ -4,16 +4,16 @@
  */
 import { ancestorAt, type Consensus } from '#sim/client/consensus.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
-import { stored } from '#sim/storage/stored.ts'
+import { noCompression } from '#sim/storage/stored.ts'
 import { openStore } from '#store/open-store.ts'
 
 /** Describes the first process that has not converged. Returns undefined once the whole cluster has. */
-export function atRest(cluster: Cluster, consensus: Consensus): string | undefined {
+export function findUnconverged(cluster: Cluster, consensus: Consensus): string | undefined {
   const { head, safe, finalized } = consensus.canonical()
   for (const { client, process } of cluster.clients)
     if (client.head() !== head) return `${process.name} is at block ${client.head().number}`
   for (const { process, disk } of cluster.replicas) {
-    const store = openStore(disk.kv, { compress: stored })
+    const store = openStore(disk.kv, { compress: noCompression })
     if (store.identity() === undefined) return `${process.name} has no store`
     const snapshot = store.snapshot()
     const { heads } = snapshot
@@ -25,15 +25,17 @@ export function atRest(cluster: Cluster, consensus: Consensus): string | undefin
     if (!isSafe || heads.finalized.hash !== finalized.hash)
       return `${process.name} has safe ${heads.safe.number} and finalized ${heads.finalized.number}, expected ${safe.number} and ${finalized.number}`
   }
-  return cluster.gateways.map((_, place) => gatewayAtRest(cluster, place, head.hash)).find(Boolean)
+  return cluster.gateways.map((_, index) => gatewayDivergence(cluster, index, head.hash)).find(Boolean)
 }
 
-function gatewayAtRest(cluster: Cluster, place: number, hash: string): string | undefined {
-  const status = cluster.runningGateway(place)?.status()
+function gatewayDivergence(cluster: Cluster, index: number, hash: string): string | undefined {
+  const status = cluster.runningGateway(index)?.status()
   if (status?.conditions.includes('gateway/no-lease')) return 'the gateway has no read lease'
   if (status?.head?.hash !== hash) return `the gateway serves block ${status?.head?.number ?? 'none'}`
   if (status.replicas.some(({ routable }) => !routable)) return 'the gateway does not route to every replica'
-  const unlinked = status.masters.find(({ client }, i) => client === 'unlinked' && i !== cluster.lying?.liar)
+  const unlinked = status.masters.find(
+    ({ client }, i) => client === 'unlinked' && i !== cluster.dishonesty?.masterIndex,
+  )
   if (unlinked !== undefined) return `the gateway has no link to ${unlinked.address}`
   return undefined
 }
@@ -42,9 +44,9 @@ function gatewayAtRest(cluster: Cluster, place: number, hash: string): string | 
  * Reports whether any replica's head is on a branch that the execution clients have abandoned. If they have
  * pruned the state at the fork point, the feed resumes only once a block above that branch is finalized.
  */
-export function isBeside({ replicas }: Cluster, { canonical }: Consensus): boolean {
+export function hasNonCanonicalHead({ replicas }: Cluster, { canonical }: Consensus): boolean {
   return replicas.some(({ disk }) => {
-    const store = openStore(disk.kv, { compress: stored })
+    const store = openStore(disk.kv, { compress: noCompression })
     if (store.identity() === undefined) return false
     const { heads, release } = store.snapshot()
     release()

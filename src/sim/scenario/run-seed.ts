@@ -7,13 +7,13 @@
  * identical is compared. The first violation ends the run.
  */
 import { type BlockBuilder, createBlockBuilder, type StateRoots } from '#sim/client/block-builder.ts'
-import { createConsensus, DEEP, describe, FORGETFUL, SHALLOW } from '#sim/client/consensus.ts'
+import { createConsensus, DEEP, describe, SHORT_HISTORY, SHALLOW } from '#sim/client/consensus.ts'
 import { createGenesis } from '#sim/client/genesis.ts'
 import { createCluster } from '#sim/cluster/cluster.ts'
-import { drawLying } from '#sim/fault/liar.ts'
+import { drawDishonesty } from '#sim/fault/liar.ts'
 import { createFaultPlan } from '#sim/fault/plan.ts'
 import { probabilitiesOf } from '#sim/fault/probabilities.ts'
-import { createMaintenanceWatch } from '#sim/checker/one-maintenance.ts'
+import { createMaintenanceMonitor } from '#sim/checker/one-maintenance.ts'
 import { createNetwork } from '#sim/net/network.ts'
 import { fencingProgram, operatorProgram } from '#sim/user/operator.ts'
 import { userProgram } from '#sim/user/user.ts'
@@ -21,14 +21,14 @@ import { SimProcess } from '#sim/world/process.ts'
 import type { Violation } from '#sim/world/violation.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createCheckers } from './checkers.ts'
-import { atRest, isBeside } from './convergence.ts'
+import { findUnconverged, hasNonCanonicalHead } from './convergence.ts'
 import { drawBlocksBefore, drawSizes, drawTries, faultsMsOf, type ScenarioOptions } from './options.ts'
 
 /**
  * Drives the simulation by calling `turn` until it returns false. The promises of each turn must settle
  * before the next call.
  */
-export type Host = (turn: () => boolean) => Promise<void>
+export type Driver = (turn: () => boolean) => Promise<void>
 
 export interface SeedRun {
   readonly seed: number
@@ -37,9 +37,9 @@ export interface SeedRun {
   readonly turns: number
   readonly virtualMs: number
   readonly blocks: number
-  readonly answers: number
+  readonly responses: number
   /** Number of results for state that was fetched on demand. */
-  readonly coldReads: number
+  readonly onDemandReads: number
   /** Number of completed maintenance windows. */
   readonly maintenances: number
 }
@@ -47,17 +47,17 @@ export interface SeedRun {
 /** Number and interval of the blocks in the recovery phase. */
 const HEALED_BLOCKS = 3
 const HEALED_BLOCK_MS = 200
-const GROWN_MS_MAX = 10_000
+const GROWTH_MS_MAX = 10_000
 /** Time allowed for all processes to reach the last block. It exceeds any role's backoff plus one retry. */
-const LIVE_WITHIN_MS = 20_000
+const CONVERGE_MS_MAX = 20_000
 /** Time allowed for remaining work to finish, such as request deadlines and history pruning. */
-const REST_MS = { min: 200, max: 1_500 }
+const DRAIN_MS = { min: 200, max: 1_500 }
 const SAMPLE_MS = 120
-const REST_STEP_MS = 50
-const HEARD_MS_MAX = 500
-const HEARD_STEP_MS = 10
+const STEP_MS = 50
+const AUDIT_MS_MAX = 500
+const AUDIT_STEP_MS = 10
 /** Length of the final period, in which every user request must succeed. */
-const ANSWERED_MS = 300
+const LIVENESS_CHECK_MS = 300
 
 /**
  * State history of the replicas, in blocks: deeper than any reorg, but short enough that history is pruned.
@@ -66,28 +66,28 @@ const HORIZON_BLOCKS = 9
 const HORIZON_BLOCKS_DEEP = 70
 
 /** Block builders are shared by all runs in this process, which is safe because blocks are immutable. */
-const shared = new Map<StateRoots, BlockBuilder>()
+const builders = new Map<StateRoots, BlockBuilder>()
 
 function builderOf(roots: StateRoots): BlockBuilder {
-  const builder = shared.get(roots) ?? createBlockBuilder(createGenesis(), roots)
-  shared.set(roots, builder)
-  builder.tidy()
+  const builder = builders.get(roots) ?? createBlockBuilder(createGenesis(), roots)
+  builders.set(roots, builder)
+  builder.trimCache()
   return builder
 }
 
 export async function runSeed(
   seed: number,
   options: ScenarioOptions,
-  parts: { readonly host: Host; readonly verbosity: 'short' | 'full' },
+  parts: { readonly drive: Driver; readonly verbosity: 'short' | 'full' },
 ): Promise<SeedRun> {
   const world = createWorld(seed, parts.verbosity)
   const sizes = drawSizes(options, world.random.child('sizes'))
   const tries = drawTries(options, sizes, world.random.child('tries'))
   const blocksBefore = drawBlocksBefore(options, tries, world.random.child('attaching'))
   const isAttached = blocksBefore !== undefined
-  const lying =
+  const dishonesty =
     options.scenario === 'liars'
-      ? drawLying(sizes.masters, blocksBefore, world.random.child('lying'))
+      ? drawDishonesty(sizes.masters, blocksBefore, world.random.child('lying'))
       : undefined
   const builder = builderOf(tries === undefined && !isAttached ? 'fake' : 'true')
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
@@ -98,19 +98,30 @@ export async function runSeed(
     {
       blockMs: sizes.blockMs,
       clients: sizes.masters,
-      reorg: lying?.agree === 1 ? reorg / 5 : reorg, // fewer reorgs, or they would remove the forged blocks before the fence
+      reorg: dishonesty?.quorum === 1 ? reorg / 5 : reorg, // fewer reorgs, or they would remove the forged blocks before the fence
       split,
       missed: 0.1,
-      finalize: lying?.agree === 1 ? 0 : 0.3,
+      finalize: dishonesty?.quorum === 1 ? 0 : 0.3,
       depths:
-        blocksBefore === undefined ? (isDeep ? DEEP : SHALLOW) : { ...FORGETFUL, firstBlocks: blocksBefore },
+        blocksBefore === undefined
+          ? isDeep
+            ? DEEP
+            : SHALLOW
+          : { ...SHORT_HISTORY, initialBlocks: blocksBefore },
     },
     builder,
     world,
   )
   const horizonBlocks = isDeep ? HORIZON_BLOCKS_DEEP : HORIZON_BLOCKS
   const cluster = createCluster(
-    { ...sizes, tries, horizonBlocks, isAttached, lying, gateways: options.scenario === 'gateways' ? 3 : 1 },
+    {
+      ...sizes,
+      tries,
+      horizonBlocks,
+      isAttached,
+      dishonesty,
+      gateways: options.scenario === 'gateways' ? 3 : 1,
+    },
     { world, network, consensus, builder },
   )
   const checkers = createCheckers({ world, network, consensus, cluster }, builder.genesis, options.scenario)
@@ -127,43 +138,43 @@ export async function runSeed(
           block: consensus.block,
           newest: () => consensus.canonical().head,
           nowMs: () => world.scheduler.nowMs(),
-          told: checkers.told,
+          onExchange: checkers.onExchange,
           thinkMs: { min: 20, max: 200 },
-          asksForCode: isAttached,
-          asksForProofs: isAttached || cluster.replicas.every(({ trie }) => trie),
+          requestsCode: isAttached,
+          requestsProofs: isAttached || cluster.replicas.every(({ trie }) => trie),
         }),
       ),
   )
   let isOver = false
-  const maintenance = createMaintenanceWatch(world, cluster.watch)
+  const maintenance = createMaintenanceMonitor(world, cluster.monitor)
   const operators = (options.scenario === 'maintenance' ? cluster.masters : []).map((master, i) => {
     const client = (cluster.clients[i] as (typeof cluster.clients)[number]).process
     const program = operatorProgram({
-      ...{ network, master: master.process.name, watch: maintenance, isOver: () => isOver },
+      ...{ network, master: master.process.name, monitor: maintenance, isOver: () => isOver },
       stall: () => client.pause(),
-      goOn: () => client.resume(),
+      resume: () => client.resume(),
     })
     return new SimProcess(`operator-${i}`, world, program)
   })
-  let isLiarLeft = lying !== undefined
-  if (lying !== undefined) {
+  let needsFence = dishonesty !== undefined
+  if (dishonesty !== undefined) {
     const masters = cluster.masters.map(({ process }) => process.name)
-    const program = fencingProgram(lying, { network, masters, fenced: () => (isLiarLeft = false) })
+    const program = fencingProgram(dishonesty, { network, masters, onFenced: () => (needsFence = false) })
     operators.push(new SimProcess('operator', world, program))
   }
   const runUntil = async (untilMs: number): Promise<void> => {
     try {
-      await parts.host(() => world.violation() === undefined && world.scheduler.turn(untilMs))
-    } catch (thrown) {
+      await parts.drive(() => world.violation() === undefined && world.scheduler.turn(untilMs))
+    } catch (error) {
       // An uncaught exception would have ended a real process.
       world.violate(
         'bug',
-        `uncaught: ${thrown instanceof Error ? (thrown.stack ?? thrown.message) : String(thrown)}`,
+        `uncaught: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`,
       )
     }
   }
   const sample = (): void => {
-    checkers.sampled()
+    checkers.onSample()
     world.scheduler.after(SAMPLE_MS, undefined, sample)
   }
 
@@ -185,8 +196,8 @@ export async function runSeed(
     turns: world.scheduler.turns(),
     virtualMs: world.scheduler.nowMs(),
     blocks: consensus.canonical().head.number,
-    answers: checkers.answers(),
-    coldReads: checkers.coldReads(),
+    responses: checkers.responses(),
+    onDemandReads: checkers.onDemandReads(),
     maintenances: maintenance.count(),
   }
 
@@ -195,12 +206,12 @@ export async function runSeed(
    * `maxMs`.
    */
   async function runWhile(
-    isNotYet: () => boolean,
+    shouldContinue: () => boolean,
     fromMs: number,
     maxMs: number,
-    stepMs = REST_STEP_MS,
+    stepMs = STEP_MS,
   ): Promise<void> {
-    for (let atMs = fromMs; isNotYet() && world.violation() === undefined && atMs < fromMs + maxMs; ) {
+    for (let atMs = fromMs; shouldContinue() && world.violation() === undefined && atMs < fromMs + maxMs; ) {
       atMs += stepMs
       await runUntil(atMs)
     }
@@ -210,37 +221,50 @@ export async function runSeed(
     faults.heal()
     isOver = true
     consensus.settle(HEALED_BLOCK_MS)
-    await runWhile(() => isLiarLeft, world.scheduler.nowMs(), LIVE_WITHIN_MS)
-    if (isLiarLeft) world.violate('live', 'the dishonest master could not be fenced')
+    await runWhile(() => needsFence, world.scheduler.nowMs(), CONVERGE_MS_MAX)
+    if (needsFence) world.violate('live', 'the dishonest master could not be fenced')
     const highest = consensus.highest()
     const healedMs = world.scheduler.nowMs() + HEALED_BLOCKS * HEALED_BLOCK_MS
     await runUntil(healedMs)
     // The chain must reach the highest announced block, because requests for a higher block get a retryable
     // error.
     const isLow = (): boolean => consensus.canonical().head.number < highest
-    await runWhile(() => isLow() || (isAttached && isBeside(cluster, consensus)), healedMs, GROWN_MS_MAX)
+    await runWhile(
+      () => isLow() || (isAttached && hasNonCanonicalHead(cluster, consensus)),
+      healedMs,
+      GROWTH_MS_MAX,
+    )
     consensus.stop()
     const stopMs = world.scheduler.nowMs()
-    let awake: string | undefined
-    await runWhile(() => (awake = atRest(cluster, consensus)) !== undefined, stopMs, LIVE_WITHIN_MS)
-    if (awake !== undefined)
-      world.violate('live', `${awake}; the chain is at ${describe(consensus.canonical().head)}`)
+    let unconverged: string | undefined
+    await runWhile(
+      () => (unconverged = findUnconverged(cluster, consensus)) !== undefined,
+      stopMs,
+      CONVERGE_MS_MAX,
+    )
+    if (unconverged !== undefined)
+      world.violate('live', `${unconverged}; the chain is at ${describe(consensus.canonical().head)}`)
     let stalled: string | undefined
     await runWhile(
-      () => (stalled = maintenance.left()) !== undefined,
+      () => (stalled = maintenance.pendingWork()) !== undefined,
       world.scheduler.nowMs(),
-      LIVE_WITHIN_MS,
+      CONVERGE_MS_MAX,
     )
     if (stalled !== undefined) world.violate('P6', stalled)
     for (const operator of operators) operator.stop()
-    checkers.wantAnswers()
-    await runUntil(world.scheduler.nowMs() + ANSWERED_MS)
+    checkers.requireResponses()
+    await runUntil(world.scheduler.nowMs() + LIVENESS_CHECK_MS)
     for (const user of users) user.stop()
-    const restMs = world.scheduler.nowMs() + REST_MS.min
-    await runUntil(restMs)
-    await runWhile(() => checkers.isAnythingLeft(), restMs, REST_MS.max)
+    const drainMs = world.scheduler.nowMs() + DRAIN_MS.min
+    await runUntil(drainMs)
+    await runWhile(() => checkers.hasPendingWork(), drainMs, DRAIN_MS.max)
     // Masters keep sending heartbeats, so the auditor needs time to read the last acknowledged records.
-    await runWhile(() => !cluster.watch.hasHeardAll(), world.scheduler.nowMs(), HEARD_MS_MAX, HEARD_STEP_MS)
-    if (world.violation() === undefined) checkers.ended()
+    await runWhile(
+      () => !cluster.monitor.isAuditorCaughtUp(),
+      world.scheduler.nowMs(),
+      AUDIT_MS_MAX,
+      AUDIT_STEP_MS,
+    )
+    if (world.violation() === undefined) checkers.onEnd()
   }
 }

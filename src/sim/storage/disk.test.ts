@@ -3,7 +3,7 @@ import test from 'node:test'
 import fc from 'fast-check'
 import { createPrng } from '#lib/prng.ts'
 import { pump } from '#sim/testing/pump.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createSimDisk } from './disk.ts'
@@ -16,13 +16,13 @@ test('SimDisk.crash keeps all fsynced bytes and a prefix of the rest, sometimes 
       const process = new SimProcess('feed', world, () => new Promise(() => {}))
       process.start()
       const disk = createSimDisk(createPrng(seed))
-      const file = await disk.open(process.life() as Life).open('log')
+      const file = await disk.open(process.incarnation() as Incarnation).open('log')
       await file.write(0, [new Uint8Array(synced).fill(1)])
       await file.sync()
       await file.write(synced, [new Uint8Array(unsynced).fill(2)])
-      await disk.open(process.life() as Life).syncNames()
+      await disk.open(process.incarnation() as Incarnation).syncDirectory()
       disk.crash()
-      const bytes = (await disk.open(process.life() as Life).readAll('log')) ?? new Uint8Array()
+      const bytes = (await disk.open(process.incarnation() as Incarnation).readAll('log')) ?? new Uint8Array()
       running.stop()
       assert.ok(bytes.length >= synced && bytes.length <= synced + unsynced)
       assert.ok(bytes.subarray(0, synced).every((byte) => byte === 1))
@@ -38,7 +38,7 @@ test('SimDisk fails a write partway when full, and makes nothing durable on a fa
   const process = new SimProcess('feed', world, () => new Promise(() => {}))
   process.start()
   const disk = createSimDisk(createPrng(3))
-  const file = await disk.open(process.life() as Life).open('log')
+  const file = await disk.open(process.incarnation() as Incarnation).open('log')
   disk.faults.full = true
   await assert.rejects(file.write(0, [new Uint8Array(100)]), { code: 'disk/full' })
   disk.faults.full = false

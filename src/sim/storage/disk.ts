@@ -7,7 +7,7 @@ import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 
 export interface DiskFaults {
   /** Duration of each operation, in simulated time. */
@@ -19,10 +19,10 @@ export interface DiskFaults {
 }
 
 export interface SimDisk {
-  open(life: Life): Disk
+  open(incarnation: Incarnation): Disk
   readonly faults: DiskFaults
   /** Calls `listener` once, when the next write starts. A crash at that moment hits unsynced bytes. */
-  onceWriting(seen: () => void): void
+  onNextWrite(listener: () => void): void
   /**
    * Simulates a power loss or kernel crash, which loses some unsynced bytes. Returns a description for the
    * trace.
@@ -33,7 +33,7 @@ export interface SimDisk {
 interface File {
   bytes: Uint8Array
   durable: Uint8Array
-  named: boolean
+  isEntryDurable: boolean
 }
 
 export function createSimDisk(random: Prng): SimDisk {
@@ -41,27 +41,27 @@ export function createSimDisk(random: Prng): SimDisk {
   /** Removed files whose removal is not durable yet. */
   const removed = new Map<string, File>()
   const faults: DiskFaults = { opMs: { min: 0.01, max: 0.2 }, full: false, failSync: 0, failWrite: 0 }
-  let waiting: (() => void)[] = []
-  const writing = (): void => {
-    const seen = waiting
-    waiting = []
-    for (const each of seen) each()
+  let writeListeners: (() => void)[] = []
+  const onWrite = (): void => {
+    const listeners = writeListeners
+    writeListeners = []
+    for (const each of listeners) each()
   }
   return {
     faults,
-    open: (life) => openDisk(life, { files, removed }, { faults, writing }, random),
-    onceWriting: (seen) => void waiting.push(seen),
+    open: (incarnation) => openDisk(incarnation, { files, removed }, { faults, onWrite }, random),
+    onNextWrite: (listener) => void writeListeners.push(listener),
     crash() {
       let lost = 0
       for (const [name, file] of removed) if (!files.has(name) && random.chance(0.5)) files.set(name, file)
       removed.clear()
       for (const [name, file] of files) {
-        if (!file.named && random.chance(0.5)) files.delete(name)
+        if (!file.isEntryDurable && random.chance(0.5)) files.delete(name)
         const after = torn(file, random)
         lost += Math.max(0, file.bytes.length - after.length)
         file.bytes = after
         file.durable = after
-        file.named = true
+        file.isEntryDurable = true
       }
       return `loses ${lost} unsynced bytes`
     },
@@ -85,30 +85,30 @@ function torn({ bytes, durable }: File, random: Prng): Uint8Array {
   return kept
 }
 
-interface DiskParts {
+interface DiskDeps {
   readonly faults: DiskFaults
   /** Called when a write begins. */
-  readonly writing: () => void
+  readonly onWrite: () => void
 }
 
 function openDisk(
-  life: Life,
+  incarnation: Incarnation,
   { files, removed }: Record<'files' | 'removed', Map<string, File>>,
-  parts: DiskParts,
+  deps: DiskDeps,
   random: Prng,
 ): Disk {
-  const { faults } = parts
+  const { faults } = deps
   const at = (name: string): File => {
     const known = files.get(name)
     if (known !== undefined) return known
-    const file: File = { bytes: new Uint8Array(), durable: new Uint8Array(), named: false }
+    const file: File = { bytes: new Uint8Array(), durable: new Uint8Array(), isEntryDurable: false }
     files.set(name, file)
     return file
   }
   /** Runs an operation after a random delay. It never completes if the process has exited in the meantime. */
   const op = async <T>(work: () => T): Promise<T> => {
     const { promise, resolve } = Promise.withResolvers<void>()
-    life.after(faults.opMs.min + random.unit() * (faults.opMs.max - faults.opMs.min), resolve)
+    incarnation.after(faults.opMs.min + random.unit() * (faults.opMs.max - faults.opMs.min), resolve)
     await promise
     return work()
   }
@@ -116,19 +116,19 @@ function openDisk(
   const quick = <T>(work: () => T): Promise<T> => (faults.opMs.min >= 1 ? op(work) : Promise.resolve(work()))
   return {
     list: () => quick(() => [...files.keys()].toSorted()),
-    open: (name) => quick(() => openFile(at(name), { op, quick }, parts, random)),
+    open: (name) => quick(() => openFile(at(name), { op, quick }, deps, random)),
     remove: (name) =>
       op(() => {
         const file = files.get(name)
-        if (file?.named === true) removed.set(name, file)
+        if (file?.isEntryDurable === true) removed.set(name, file)
         files.delete(name)
       }),
     replace: (name, bytes) =>
-      op(() => void files.set(name, { bytes: bytes.slice(), durable: bytes.slice(), named: true })),
+      op(() => void files.set(name, { bytes: bytes.slice(), durable: bytes.slice(), isEntryDurable: true })),
     readAll: (name) => quick(() => files.get(name)?.bytes.slice()),
-    syncNames: () =>
+    syncDirectory: () =>
       op(() => {
-        for (const file of files.values()) file.named = true
+        for (const file of files.values()) file.isEntryDurable = true
         removed.clear()
       }),
   }
@@ -137,7 +137,7 @@ function openDisk(
 function openFile(
   file: File,
   { op, quick }: Record<'op' | 'quick', <T>(work: () => T) => Promise<T>>,
-  { faults, writing }: DiskParts,
+  { faults, onWrite }: DiskDeps,
   random: Prng,
 ): DiskFile {
   return {
@@ -150,7 +150,7 @@ function openFile(
       const failure = writeFailure(faults, random)
       const wrote = failure === undefined ? all : all.subarray(0, random.between(0, all.length))
       file.bytes = written(file.bytes, offset, wrote)
-      writing()
+      onWrite()
       await op(() => {})
       if (failure !== undefined) throw failure
     },
@@ -176,11 +176,11 @@ function written(bytes: Uint8Array, offset: number, wrote: Uint8Array): Uint8Arr
   if (offset !== bytes.length)
     return concatBytes(bytes.subarray(0, offset), wrote, bytes.subarray(offset + wrote.length))
   const length = offset + wrote.length
-  const hasRoom = bytes.byteOffset === 0 && bytes.buffer.byteLength >= length
-  const wider = hasRoom
+  const hasCapacity = bytes.byteOffset === 0 && bytes.buffer.byteLength >= length
+  const wider = hasCapacity
     ? new Uint8Array(bytes.buffer, 0, length)
     : new Uint8Array(2 * length).subarray(0, length)
-  if (!hasRoom) wider.set(bytes)
+  if (!hasCapacity) wider.set(bytes)
   wider.set(wrote, offset)
   return wider
 }

@@ -7,17 +7,17 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
-import { Killed, type Life } from '#sim/world/life.ts'
+import { Killed, type Incarnation } from '#sim/world/life.ts'
 import { openStore } from '#store/open-store.ts'
-import { stored } from './stored.ts'
+import { noCompression } from './stored.ts'
 
 export interface StoreDisk {
   /** All committed rows of this machine's store. Checkers read them too. */
   readonly kv: KeyValue
   /** Opens the store for one incarnation of the process. */
-  open(life: Life, faults: StoreFaults, random: Prng): KeyValue
+  open(incarnation: Incarnation, faults: StoreFaults, random: Prng): KeyValue
   /** Calls `listener` after each commit. */
-  onCommit(seen: () => void): void
+  onCommit(listener: () => void): void
 }
 
 export interface StoreFaults {
@@ -34,31 +34,31 @@ export function createStoreDisk(): StoreDisk {
   const listeners: (() => void)[] = []
   return {
     kv,
-    onCommit: (seen) => void listeners.push(seen),
-    open(life, faults, random) {
-      const alive = (): void => {
-        if (!life.isAlive()) throw new Killed('the process was killed')
+    onCommit: (listener) => void listeners.push(listener),
+    open(incarnation, faults, random) {
+      const assertAlive = (): void => {
+        if (!incarnation.isAlive()) throw new Killed('the process was killed')
       }
       return {
         read() {
-          alive()
+          assertAlive()
           return kv.read()
         },
         clear(table) {
-          alive()
-          if (random.chance(faults.killAtCommit)) kill(life, 'before')
+          assertAlive()
+          if (random.chance(faults.killAtCommit)) kill(incarnation, 'before')
           kv.clear(table)
         },
         write(change) {
-          alive()
+          assertAlive()
           if (faults.full) throw new Fault('store/disk-low', 'not enough disk space for the transaction')
           const isLast = random.chance(faults.killAtCommit)
-          if (isLast && random.chance(0.5)) kill(life, 'before')
+          if (isLast && random.chance(0.5)) kill(incarnation, 'before')
           const result = kv.write(change)
-          for (const seen of listeners) seen()
-          if (isLast) kill(life, 'after')
-          if (faults.killInSwitch > 0 && isInSwitch(kv) && random.chance(faults.killInSwitch))
-            kill(life, 'during a reorg, after')
+          for (const listener of listeners) listener()
+          if (isLast) kill(incarnation, 'after')
+          if (faults.killInSwitch > 0 && isMidReorg(kv) && random.chance(faults.killInSwitch))
+            kill(incarnation, 'during a reorg, after')
           return result
         },
         bytes: (table) => kv.bytes(table),
@@ -69,15 +69,15 @@ export function createStoreDisk(): StoreDisk {
 }
 
 /** Reports whether the last commit is part of a reorg that needs further transactions. */
-function isInSwitch(kv: KeyValue): boolean {
-  const store = openStore(kv, { compress: stored })
+function isMidReorg(kv: KeyValue): boolean {
+  const store = openStore(kv, { compress: noCompression })
   if (store.identity() === undefined) return false
   const snapshot = store.snapshot()
   snapshot.release()
   return snapshot.catchingUpTo !== undefined
 }
 
-function kill(life: Life, when: string): never {
-  life.killAndRestart(`is killed ${when} a commit`)
+function kill(incarnation: Incarnation, when: string): never {
+  incarnation.killAndRestart(`is killed ${when} a commit`)
   throw new Killed('the process was killed')
 }

@@ -10,7 +10,7 @@ import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { pump } from '#sim/testing/pump.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { checksum } from './checksum.ts'
@@ -23,7 +23,7 @@ test('a log reopened after a kill fsyncs unsynced records before serving them', 
   const process = new SimProcess('feed', world, () => new Promise(() => {}))
   process.start()
   const simulated = createSimDisk(random)
-  const disk = simulated.open(process.life() as Life)
+  const disk = simulated.open(process.incarnation() as Incarnation)
   const clock = createVirtualClock()
   const open = () =>
     openSegmentedLog({ segmentBytesMax: 1_000_000 }, { disk, random, checksum, clock, log: silent })

@@ -1,11 +1,11 @@
 /** Pass-through `Compressor` for the simulation: frames are stored uncompressed. */
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 
-export const stored: Compress = {
+export const noCompression: Compressor = {
   codec: 'stored',
   compress: (raw) => raw,
-  expand(codec, bytes, rawLength) {
+  decompress(codec, bytes, rawLength) {
     if (codec !== 'stored' || bytes.length !== rawLength)
       throw new Fault(
         'compress/damaged',

@@ -12,7 +12,7 @@ import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openSegmentedLog, type SegmentedLog } from '#io/record-log/segmented-log.ts'
 import { pump } from '#sim/testing/pump.ts'
-import type { Life } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/life.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { checksum } from './checksum.ts'
@@ -34,18 +34,18 @@ test('after a power loss during a trim, the log has no gap and starts no later t
         const process = new SimProcess('feed', world, () => new Promise(() => {}))
         process.start()
         const simulated = createSimDisk(createPrng(seed))
-        const disk = simulated.open(process.life() as Life)
-        const { dying, dieAfter } = mortal(disk)
+        const disk = simulated.open(process.incarnation() as Incarnation)
+        const { failing, failAfter } = failingDisk(disk)
         const open = (on: Disk): Promise<SegmentedLog> =>
           openSegmentedLog(
             { segmentBytesMax: 400 },
             { disk: on, random: createPrng(seed), checksum, clock: createVirtualClock(), log: silent },
           )
-        const log = await open(dying)
+        const log = await open(failing)
         for (let i = 0; i < RECORDS; i++) await log.append([Uint8Array.of(...Array(50).fill(i))])
         assert.ok(log.segments().length > 5)
 
-        dieAfter(steps)
+        failAfter(steps)
         const { first: wasFirst } = await log.trim(before).catch(() => log.bounds())
         simulated.crash()
         const found = await open(disk)
@@ -67,17 +67,17 @@ test('after a power loss during a trim, the log has no gap and starts no later t
 })
 
 /** Wraps a disk so that file removals and directory syncs fail after a given number of steps. */
-function mortal(disk: Disk): { dying: Disk; dieAfter(steps: number): void } {
+function failingDisk(disk: Disk): { failing: Disk; failAfter(steps: number): void } {
   let left = Number.POSITIVE_INFINITY
   const step = <T>(act: () => Promise<T>): Promise<T> =>
     left-- > 0 ? act() : Promise.reject(new Fault('disk/failed', 'simulated power loss'))
   return {
-    dying: {
+    failing: {
       ...disk,
       remove: (name) => step(() => disk.remove(name)),
-      syncNames: () => step(() => disk.syncNames()),
+      syncDirectory: () => step(() => disk.syncDirectory()),
     },
-    dieAfter(steps) {
+    failAfter(steps) {
       left = steps
     },
   }

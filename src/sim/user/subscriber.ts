@@ -8,8 +8,8 @@ import { fromUtf8 } from '#lib/bytes.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'
-import { isOn } from '#sim/expected/decisions.ts'
-import type { Checker, CheckerParts } from '#sim/checker/checker.ts'
+import { isOnChain } from '#sim/expected/decisions.ts'
+import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
 
 interface Log {
   readonly blockHash: BlockHash
@@ -17,54 +17,54 @@ interface Log {
   readonly removed: boolean
 }
 
-export function createSubscribedChecker({ world, consensus, cluster }: CheckerParts): Checker {
-  let followed: Subscriber | undefined
+export function createSubscriptionChecker({ world, consensus, cluster }: CheckerDeps): Checker {
+  let current: Subscriber | undefined
   let subscribers = 0
   const attach = (): void => {
     const gateway = cluster.runningGateway()
     const head = headOf(gateway)
     if (gateway === undefined || head === undefined) return
-    if (followed?.gateway === gateway) return followed.served(head)
+    if (current?.gateway === gateway) return current.served(head)
     const subscriber = new Subscriber(gateway, head)
-    followed = subscriber
+    current = subscriber
     const { events } = gateway.sockets
     const id = `subscriber ${++subscribers}`
     const lost = (): void => {
-      if (followed === subscriber) followed = undefined
+      if (current === subscriber) current = undefined
       events.close(`${id}, logs`)
       events.close(`${id}, heads`)
     }
-    const judge = (block: BuiltBlock | undefined, wrong: string | undefined): void => {
+    const check = (block: BuiltBlock | undefined, violation: string | undefined): void => {
       if (block !== undefined && isAbove(block, headOf(gateway)))
         world.violate('P3', `a subscriber was notified of ${describe(block)} before it was served`)
-      if (wrong !== undefined) world.violate('P5', wrong)
+      if (violation !== undefined) world.violate('P5', violation)
     }
-    const tellLog = (result: Uint8Array): void => {
+    const onLog = (result: Uint8Array): void => {
       const log = JSON.parse(fromUtf8(result)) as Log
       const block = consensus.block(log.blockHash) as BuiltBlock
-      judge(log.removed ? undefined : block, subscriber.take(block, log))
+      check(log.removed ? undefined : block, subscriber.receiveLog(block, log))
     }
-    const tellHead = (result: Uint8Array): void => {
+    const onHead = (result: Uint8Array): void => {
       const block = consensus.block((JSON.parse(fromUtf8(result)) as { hash: BlockHash }).hash) as BuiltBlock
-      judge(block, subscriber.takeHead(block))
+      check(block, subscriber.receiveHead(block))
     }
-    events.open(`${id}, logs`, { kind: 'logs', addresses: [], topics: [] }, { tell: tellLog, lost })
-    events.open(`${id}, heads`, { kind: 'headers' }, { tell: tellHead, lost })
+    events.open(`${id}, logs`, { kind: 'logs', addresses: [], topics: [] }, { notify: onLog, onLost: lost })
+    events.open(`${id}, heads`, { kind: 'headers' }, { notify: onHead, onLost: lost })
   }
   const missing = (): string | undefined => {
-    const head = headOf(followed?.gateway)
-    return head && followed?.missing(head)
+    const head = headOf(current?.gateway)
+    return head && current?.missing(head)
   }
   function headOf(gateway: Gateway | undefined): BuiltBlock | undefined {
     const hash = gateway?.status().head?.hash
     return hash === undefined ? undefined : consensus.block(hash)
   }
   return {
-    sampled: attach,
-    left: missing,
-    ended() {
-      const wrong = missing()
-      if (wrong !== undefined) world.violate('P5', wrong)
+    onSample: attach,
+    pendingWork: missing,
+    onEnd() {
+      const violation = missing()
+      if (violation !== undefined) world.violate('P5', violation)
     },
   }
 }
@@ -74,41 +74,41 @@ class Subscriber {
   readonly gateway: Gateway
   readonly #from: BuiltBlock
   /** Blocks whose logs were delivered, and whether each is currently on the chain. */
-  readonly #told = new Map<BuiltBlock, boolean>()
+  readonly #notified = new Map<BuiltBlock, boolean>()
   #nextIndex = 0
   #lastHead: BuiltBlock
-  readonly #toldHeads = new Set<BuiltBlock>()
+  readonly #notifiedHeads = new Set<BuiltBlock>()
   /** Heads that the gateway was seen to serve, but that have not been delivered yet. */
   readonly #dueHeads = new Set<BuiltBlock>()
 
   constructor(gateway: Gateway, from: BuiltBlock) {
     this.gateway = gateway
     this.#from = this.#lastHead = from
-    this.#toldHeads.add(from)
+    this.#notifiedHeads.add(from)
   }
 
   served(head: BuiltBlock): void {
-    if (!this.#toldHeads.has(head)) this.#dueHeads.add(head)
+    if (!this.#notifiedHeads.has(head)) this.#dueHeads.add(head)
   }
 
   /** Records a head notification, and returns a description of the violation, if any. */
-  takeHead(head: BuiltBlock): string | undefined {
+  receiveHead(head: BuiltBlock): string | undefined {
     const last = this.#lastHead
     this.#lastHead = head
-    this.#toldHeads.add(head)
+    this.#notifiedHeads.add(head)
     this.#dueHeads.delete(head)
     // An ancestor may follow: the served head steps down if the chain returns to it from another branch.
     return head === last ? `a subscriber was notified twice of head ${describe(head)}` : undefined
   }
 
   /** Records a log notification, and returns a description of the violation, if any. */
-  take(block: BuiltBlock, { logIndex, removed }: Log): string | undefined {
+  receiveLog(block: BuiltBlock, { logIndex, removed }: Log): string | undefined {
     const event = `log ${Number(logIndex)} of ${describe(block)}, ${removed ? 'removed' : 'new'}`
     if (this.#has(block) !== removed)
       return `a subscriber received a duplicate or late notification of ${event}`
     if (Number(logIndex) !== this.#nextIndex++) return `a subscriber missed a log before ${event}`
     if (this.#nextIndex < logCount(block)) return undefined
-    this.#told.set(block, !removed)
+    this.#notified.set(block, !removed)
     this.#nextIndex = 0
     return undefined
   }
@@ -120,22 +120,26 @@ class Subscriber {
     for (let block: BuiltBlock | undefined = head; block !== undefined; block = block.parent) {
       if (logCount(block) > 0 && !this.#has(block))
         return `a subscriber never received the logs of ${describe(block)}`
-      if (isOn(this.#from, block)) break
+      if (isOnChain(this.#from, block)) break
     }
-    const known = [...this.#told.keys()]
-    for (let block: BuiltBlock | undefined = this.#from; block && !isOn(head, block); block = block.parent)
+    const known = [...this.#notified.keys()]
+    for (
+      let block: BuiltBlock | undefined = this.#from;
+      block && !isOnChain(head, block);
+      block = block.parent
+    )
       if (logCount(block) > 0) known.push(block)
-    const gone = known.find((block) => this.#has(block) && !isOn(head, block))
-    return gone && `a subscriber was never notified that the logs of ${describe(gone)} were removed`
+    const reorged = known.find((block) => this.#has(block) && !isOnChain(head, block))
+    return reorged && `a subscriber was never notified that the logs of ${describe(reorged)} were removed`
   }
 
   #has(block: BuiltBlock): boolean {
-    return this.#told.get(block) ?? isOn(this.#from, block)
+    return this.#notified.get(block) ?? isOnChain(this.#from, block)
   }
 }
 
 function isAbove(block: BuiltBlock, served: BuiltBlock | undefined): boolean {
-  return served !== undefined && block !== served && isOn(block, served)
+  return served !== undefined && block !== served && isOnChain(block, served)
 }
 
 function logCount({ receipts }: BuiltBlock): number {

@@ -6,14 +6,14 @@ import { messageOf } from '#lib/fault.ts'
 import { fromUtf8, toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { address, notebook, sender, SENDERS } from '#sim/client/genesis.ts'
+import { address, contractAddress, sender, SENDERS } from '#sim/client/genesis.ts'
 import { gatewayUrl } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
-import type { Life, Program } from '#sim/world/life.ts'
-import { asText, type Exchange, itemsOf, type Place, type Question } from './exchange.ts'
+import type { Incarnation, Program } from '#sim/world/life.ts'
+import { encodeBatch, type Exchange, parseBatchResponse, type BlockSelector, type Query } from './exchange.ts'
 
-export interface UserParts {
+export interface UserDeps {
   readonly network: Network
   /** Gateways to send requests to, in round-robin order. */
   readonly gateways: readonly string[]
@@ -24,45 +24,47 @@ export interface UserParts {
    */
   readonly newest: () => BuiltBlock
   readonly nowMs: () => number
-  readonly told: (exchange: Exchange) => void
+  readonly onExchange: (exchange: Exchange) => void
   /** Range of the think time between a response and the next request, in milliseconds. */
   readonly thinkMs: { readonly min: number; readonly max: number }
   /** True if every replica can serve eth_getProof or forward it to an execution client. */
-  readonly asksForProofs: boolean
+  readonly requestsProofs: boolean
   /** True if replicas may not have the contract's code locally. */
-  readonly asksForCode: boolean
+  readonly requestsCode: boolean
 }
 
 const TIMEOUT_MS = 3_000
 const RESPONSE_BYTES_MAX = 1_000_000
-const SHOWN_MAX = 12
+const SEEN_BLOCKS_MAX = 12
 /** Number of simultaneous requests in an occasional burst. */
 const BURST = 8
 const BURST_CHANCE = 0.03
 
-export function userProgram(parts: UserParts): Program {
-  return async (life) => {
-    const random = life.random.child('questions')
-    const shown: BuiltBlock[] = []
-    let asked = 0
+export function userProgram(deps: UserDeps): Program {
+  return async (incarnation) => {
+    const random = incarnation.random.child('questions')
+    const seen: BuiltBlock[] = []
+    let proofCount = 0
     let turn = 0
-    const ask = async (isInBurst: boolean): Promise<void> => {
-      const questions = draw(random, shown, parts.newest())
-      if (parts.asksForProofs) questions.push(proof(life.random.child(`proof ${asked++}`), shown))
-      if (parts.asksForCode) questions.push({ kind: 'code', address: toHex(notebook), place: 'latest' })
-      const exchange = await askOnce(life, parts, questions, {
-        minBlock: minBlockOf(random, shown),
+    const sendNext = async (isInBurst: boolean): Promise<void> => {
+      const queries = drawQueries(random, seen, deps.newest())
+      if (deps.requestsProofs)
+        queries.push(drawProofQuery(incarnation.random.child(`proof ${proofCount++}`), seen))
+      if (deps.requestsCode)
+        queries.push({ kind: 'code', address: toHex(contractAddress), selector: 'latest' })
+      const exchange = await sendBatch(incarnation, deps, queries, {
+        minBlock: minBlockOf(random, seen),
         isInBurst,
-        gateway: parts.gateways[turn++ % parts.gateways.length] as string,
+        gateway: deps.gateways[turn++ % deps.gateways.length] as string,
       })
-      remember(exchange, shown, parts)
-      parts.told(exchange)
+      remember(exchange, seen, deps)
+      deps.onExchange(exchange)
     }
-    while (!life.signal.aborted) {
+    while (!incarnation.signal.aborted) {
       const times = random.chance(BURST_CHANCE) ? BURST : 1
-      await Promise.all(Array.from({ length: times }, () => ask(times > 1)))
-      const { min, max } = parts.thinkMs
-      await life.clock.sleep(min + random.unit() * (max - min), life.signal).catch(() => {}) // aborted: the loop ends
+      await Promise.all(Array.from({ length: times }, () => sendNext(times > 1)))
+      const { min, max } = deps.thinkMs
+      await incarnation.clock.sleep(min + random.unit() * (max - min), incarnation.signal).catch(() => {}) // aborted: the loop ends
     }
   }
 }
@@ -70,56 +72,56 @@ export function userProgram(parts: UserParts): Program {
 /**
  * Returns the request's minimum block: occasionally the newest block that the user has seen, and otherwise 0.
  */
-function minBlockOf(random: Prng, shown: readonly BuiltBlock[]): number {
-  return shown.length > 0 && random.chance(0.2) ? (shown.at(-1) as BuiltBlock).number : 0
+function minBlockOf(random: Prng, seen: readonly BuiltBlock[]): number {
+  return seen.length > 0 && random.chance(0.2) ? (seen.at(-1) as BuiltBlock).number : 0
 }
 
-function draw(random: Prng, shown: readonly BuiltBlock[], newest: BuiltBlock): Question[] {
+function drawQueries(random: Prng, seen: readonly BuiltBlock[], newest: BuiltBlock): Query[] {
   const account = (): string =>
     toHex(
       random.chance(0.7) ? sender(random.between(0, SENDERS - 1)) : address(0x9000 + random.between(0, 9)),
     )
-  const questions: Question[] = [{ kind: 'blockNumber' }, { kind: 'latest' }]
-  const stateAt = (place: Place): Question =>
+  const queries: Query[] = [{ kind: 'blockNumber' }, { kind: 'latest' }]
+  const stateAt = (selector: BlockSelector): Query =>
     random.chance(0.5)
-      ? { kind: 'balance', address: account(), place }
+      ? { kind: 'balance', address: account(), selector }
       : random.chance(0.5)
-        ? { kind: 'slot', slot: random.between(1, 6), place }
-        : { kind: 'nonce', address: account(), place }
-  questions.push(stateAt('latest'))
+        ? { kind: 'slot', slot: random.between(1, 6), selector }
+        : { kind: 'nonce', address: account(), selector }
+  queries.push(stateAt('latest'))
   if (random.chance(0.3))
-    questions.push({ kind: 'blockTag', tag: 'finalized' }, { kind: 'blockTag', tag: 'safe' })
+    queries.push({ kind: 'blockTag', tag: 'finalized' }, { kind: 'blockTag', tag: 'safe' })
   const [sent] = newest.block.transactions
   if (sent !== undefined && random.chance(0.2))
-    questions.push({ kind: random.pick(['receipt', 'transaction'] as const), transaction: toHex(sent.hash) })
-  if (random.chance(0.05)) questions.push({ kind: 'pending', address: account() })
+    queries.push({ kind: random.pick(['receipt', 'transaction'] as const), transaction: toHex(sent.hash) })
+  if (random.chance(0.05)) queries.push({ kind: 'pending', address: account() })
   // This transaction is already in a block. The gateway either finds it there or keeps rebroadcasting it to
   // every execution client.
   if (sent !== undefined && random.chance(0.08))
-    questions.push({ kind: 'send', raw: toHex(sent.raw), transaction: toHex(sent.hash) })
-  if (shown.length > 0 && random.chance(0.7)) questions.push(about(random.pick(shown), random, stateAt))
-  if (shown.length > 0 && random.chance(0.1))
-    questions.push({
+    queries.push({ kind: 'send', raw: toHex(sent.raw), transaction: toHex(sent.hash) })
+  if (seen.length > 0 && random.chance(0.7)) queries.push(drawQueryAbout(random.pick(seen), random, stateAt))
+  if (seen.length > 0 && random.chance(0.1))
+    queries.push({
       kind: 'byNumber',
-      number: Math.max(0, (shown.at(-1) as BuiltBlock).number + random.between(-2, 2)),
+      number: Math.max(0, (seen.at(-1) as BuiltBlock).number + random.between(-2, 2)),
     })
-  return questions
+  return queries
 }
 
 /**
  * Draws a proof query for a sender account or one contract slot, at the latest block or at one that the user
  * has seen.
  */
-function proof(random: Prng, shown: readonly BuiltBlock[]): Question {
-  const block = shown.length > 0 && random.chance(0.6) ? random.pick(shown) : undefined
-  const place: Place =
+function drawProofQuery(random: Prng, seen: readonly BuiltBlock[]): Query {
+  const block = seen.length > 0 && random.chance(0.6) ? random.pick(seen) : undefined
+  const selector: BlockSelector =
     block === undefined ? 'latest' : random.chance(0.5) ? block.number : { hash: block.hash }
   const slot = random.chance(0.5) ? random.between(1, 6) : undefined
-  const who = slot === undefined ? sender(random.between(0, SENDERS - 1)) : notebook
-  return { kind: 'proof', address: toHex(who), slot, place }
+  const who = slot === undefined ? sender(random.between(0, SENDERS - 1)) : contractAddress
+  return { kind: 'proof', address: toHex(who), slot, selector }
 }
 
-function about(block: BuiltBlock, random: Prng, stateAt: (place: Place) => Question): Question {
+function drawQueryAbout(block: BuiltBlock, random: Prng, stateAt: (selector: BlockSelector) => Query): Query {
   const transaction = block.block.transactions[0]
   switch (random.between(1, 5)) {
     case 1:
@@ -140,26 +142,29 @@ function about(block: BuiltBlock, random: Prng, stateAt: (place: Place) => Quest
   }
 }
 
-async function askOnce(
-  life: Life,
-  { network, nowMs }: UserParts,
-  questions: readonly Question[],
+async function sendBatch(
+  incarnation: Incarnation,
+  { network, nowMs }: UserDeps,
+  queries: readonly Query[],
   { minBlock, isInBurst, gateway }: Pick<Exchange, 'minBlock' | 'isInBurst'> & { readonly gateway: string },
 ): Promise<Exchange> {
   const sentMs = nowMs()
-  const facts = { user: life.name, sentMs, minBlock, isInBurst, questions }
+  const request = { user: incarnation.name, sentMs, minBlock, isInBurst, queries }
   try {
-    const { status, headers, body } = await createHttpClient(life, network).request(gatewayUrl(gateway), {
-      method: 'POST',
-      headers: {
-        'content-type': 'application/json',
-        ...(minBlock > 0 && { 'x-min-block': String(minBlock) }),
+    const { status, headers, body } = await createHttpClient(incarnation, network).request(
+      gatewayUrl(gateway),
+      {
+        method: 'POST',
+        headers: {
+          'content-type': 'application/json',
+          ...(minBlock > 0 && { 'x-min-block': String(minBlock) }),
+        },
+        body: encodeBatch(queries),
+        timeoutMs: TIMEOUT_MS,
+        responseBytesMax: RESPONSE_BYTES_MAX,
       },
-      body: asText(questions),
-      timeoutMs: TIMEOUT_MS,
-      responseBytesMax: RESPONSE_BYTES_MAX,
-    })
-    const items = itemsOf(fromUtf8(body), questions.length)
+    )
+    const items = parseBatchResponse(fromUtf8(body), queries.length)
     const number = headers['x-block-number']
     const hash = headers['x-block-hash']
     const head = number === undefined || hash === undefined ? undefined : { number: Number(number), hash }
@@ -167,17 +172,17 @@ async function askOnce(
       items === undefined
         ? { kind: 'failed', why: `status ${status}` }
         : { kind: 'answered', status, head, items }
-    return { ...facts, receivedMs: nowMs(), outcome }
-  } catch (thrown) {
-    return { ...facts, receivedMs: nowMs(), outcome: { kind: 'failed', why: messageOf(thrown) } }
+    return { ...request, receivedMs: nowMs(), outcome }
+  } catch (error) {
+    return { ...request, receivedMs: nowMs(), outcome: { kind: 'failed', why: messageOf(error) } }
   }
 }
 
-function remember({ outcome }: Exchange, shown: BuiltBlock[], { block }: UserParts): void {
+function remember({ outcome }: Exchange, seen: BuiltBlock[], { block }: UserDeps): void {
   if (outcome.kind !== 'answered') return
   const hash = (outcome.items[1] as { result?: { hash?: string } }).result?.hash
   const built = hash === undefined ? undefined : block(hash)
-  if (built === undefined || shown.includes(built)) return
-  shown.push(built)
-  if (shown.length > SHOWN_MAX) shown.shift()
+  if (built === undefined || seen.includes(built)) return
+  seen.push(built)
+  if (seen.length > SEEN_BLOCKS_MAX) seen.shift()
 }

@@ -3,32 +3,32 @@
  * global time.
  */
 import type { Clock } from '#io/clock.ts'
-import type { Life } from './life.ts'
+import type { Incarnation } from './life.ts'
 import type { World } from './world.ts'
 
 const EPOCH_MS = 1_700_000_000_000
 
-export function createLifeClock(life: Life, world: World): Clock {
+export function createSimClock(incarnation: Incarnation, world: World): Clock {
   // The clock stays monotonic when its rate changes.
   let seenMs = world.scheduler.nowMs()
   let ownMs = seenMs
   const nowMs = (): number => {
     const worldMs = world.scheduler.nowMs()
-    ownMs += (worldMs - seenMs) * life.clockFacts().rate
+    ownMs += (worldMs - seenMs) * incarnation.clockSkew().rate
     seenMs = worldMs
     return ownMs
   }
-  const after: Clock['after'] = (delayMs, fire) => {
+  const after: Clock['after'] = (delayMs, callback) => {
     let armed = true
-    life.timerArmed(1)
+    incarnation.timerArmed(1)
     const disarm = (): void => {
-      if (armed) life.timerArmed(-1)
+      if (armed) incarnation.timerArmed(-1)
       armed = false
     }
-    const { rate } = life.clockFacts()
-    const scheduled = life.after(Math.max(0, delayMs) / rate, () => {
+    const { rate } = incarnation.clockSkew()
+    const scheduled = incarnation.after(Math.max(0, delayMs) / rate, () => {
       disarm()
-      fire()
+      callback()
     })
     return {
       cancel() {
@@ -39,7 +39,7 @@ export function createLifeClock(life: Life, world: World): Clock {
   }
   return {
     nowMs,
-    wallMs: () => EPOCH_MS + world.scheduler.nowMs() + life.clockFacts().wallOffsetMs,
+    wallMs: () => EPOCH_MS + world.scheduler.nowMs() + incarnation.clockSkew().wallOffsetMs,
     after,
     sleep(delayMs, signal) {
       const { promise, resolve, reject } = Promise.withResolvers<void>()

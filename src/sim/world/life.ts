@@ -7,7 +7,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Owner, Scheduled } from './scheduler.ts'
 
-export interface Life extends Owner {
+export interface Incarnation extends Owner {
   /** Name of the process. */
   readonly name: string
   /** Sequence number of this incarnation, starting at 1. */
@@ -19,12 +19,12 @@ export interface Life extends Owner {
   readonly signal: AbortSignal
   isAlive(): boolean
   /** Runs `callback` after `delayMs` of simulated time. */
-  after(delayMs: number, fire: () => void): Scheduled
+  after(delayMs: number, callback: () => void): Scheduled
   /** Runs `cleanup` when this incarnation ends, for any reason. */
   onEnd(cleanup: () => void): void
   killAndRestart(why: string): void
   /** Returns the rate of the process's clock and the offset of its wall clock. */
-  clockFacts(): ClockFacts
+  clockSkew(): ClockSkew
   /** Returns the most recent pause, or undefined if the process was never paused. */
   lastPause(): { readonly fromMs: number; readonly untilMs: number } | undefined
   /** Returns the number of armed timers. */
@@ -32,12 +32,12 @@ export interface Life extends Owner {
   timerArmed(change: 1 | -1): void
 }
 
-export interface ClockFacts {
+export interface ClockSkew {
   readonly rate: number
   readonly wallOffsetMs: number
 }
 
-export type Program = (life: Life) => Promise<void>
+export type Program = (incarnation: Incarnation) => Promise<void>
 
 /** Thrown to unwind the stack of a process that is killed during a call. No code handles it. */
 export class Killed extends Error {

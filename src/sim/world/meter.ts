@@ -3,7 +3,7 @@
  */
 import type { ScrapableMeter } from '#io/meter.ts'
 
-export const uncounted: ScrapableMeter = {
+export const noopMeter: ScrapableMeter = {
   counter: () => ({ add: () => {} }),
   gauge: () => ({ set: () => {} }),
   additiveGauge: () => ({ set: () => {} }),

@@ -9,14 +9,14 @@
 import { assert } from '#lib/assert.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
-import { createLifeClock } from './clock.ts'
-import type { ClockFacts, Life, Program } from './life.ts'
-import { createLifeLog } from './log.ts'
+import { createSimClock } from './clock.ts'
+import type { ClockSkew, Incarnation, Program } from './life.ts'
+import { createSimLogger } from './log.ts'
 import type { SchedulerEvent } from './scheduler.ts'
 import type { World } from './world.ts'
 
 /** Fault codes with which a process may legitimately exit during a run. The supervisor then restarts it. */
-const EXITS: readonly (readonly [process: string, code: string])[] = [
+const EXPECTED_EXITS: readonly (readonly [process: string, code: string])[] = [
   // The master restarted while records of its previous incarnation were still in transit, so its epoch is
   // already in use (docs/fork-choice.md).
   ['master', 'master/duplicate-id'],
@@ -38,14 +38,14 @@ export class SimProcess {
   readonly #world: World
   readonly #program: Program
   readonly #random: Prng
-  #life: (Life & { end(): void; abort(): void }) | undefined
-  #lives = 0
+  #incarnation: (Incarnation & { end(): void; abort(): void }) | undefined
+  #incarnations = 0
   #isPaused = false
   #pausedMs = 0
-  #lastPause: ReturnType<Life['lastPause']>
+  #lastPause: ReturnType<Incarnation['lastPause']>
   #held: SchedulerEvent[] = []
   /** True if the supervisor should restart the process; false while a fault keeps it down. */
-  #isWanted = false
+  #shouldRun = false
   #rate = 1
   #wallOffsetMs = 0
 
@@ -57,19 +57,19 @@ export class SimProcess {
   }
 
   isUp(): boolean {
-    return this.#life !== undefined
+    return this.#incarnation !== undefined
   }
   isPaused(): boolean {
     return this.#isPaused
   }
-  life(): Life | undefined {
-    return this.#life
+  incarnation(): Incarnation | undefined {
+    return this.#incarnation
   }
-  lives(): number {
-    return this.#lives
+  incarnations(): number {
+    return this.#incarnations
   }
   /** Returns the rate of the process's clock and the offset of its wall clock. */
-  clockFacts(): ClockFacts {
+  clockSkew(): ClockSkew {
     return { rate: this.#rate, wallOffsetMs: this.#wallOffsetMs }
   }
   /** Sets the clock's rate and wall offset. Timers that are already armed are unaffected. */
@@ -79,37 +79,37 @@ export class SimProcess {
   }
 
   start(): void {
-    this.#isWanted = true
-    if (this.#life !== undefined) return
-    const life = this.#newLife()
-    this.#life = life
-    this.#world.trace.line(this.name, `starts (incarnation ${this.#lives})`)
-    void this.#run(life)
+    this.#shouldRun = true
+    if (this.#incarnation !== undefined) return
+    const incarnation = this.#newIncarnation()
+    this.#incarnation = incarnation
+    this.#world.trace.line(this.name, `starts (incarnation ${this.#incarnations})`)
+    void this.#run(incarnation)
   }
 
   /** Simulates SIGKILL. The process stays down until `start` is called. */
   kill(why: string): void {
-    this.#isWanted = false
-    this.#endLife(why)
+    this.#shouldRun = false
+    this.#endIncarnation(why)
   }
   /** Simulates SIGKILL, followed by a restart by the supervisor. */
   killAndRestart(why: string): void {
-    this.#endLife(why)
+    this.#endIncarnation(why)
     this.#restartSoon()
   }
   /** Simulates SIGTERM, which lets the process shut down cleanly. */
   stop(): void {
-    this.#isWanted = false
-    const life = this.#life
-    if (life === undefined) return
+    this.#shouldRun = false
+    const incarnation = this.#incarnation
+    if (incarnation === undefined) return
     this.#world.trace.line(this.name, 'receives SIGTERM')
-    life.abort()
+    incarnation.abort()
     this.#world.scheduler.after(STOP_MS_MAX, undefined, () => {
-      if (this.#life === life) this.#endLife('did not stop in time and is killed')
+      if (this.#incarnation === incarnation) this.#endIncarnation('did not stop in time and is killed')
     })
   }
   pause(): void {
-    if (this.#life === undefined || this.#isPaused) return
+    if (this.#incarnation === undefined || this.#isPaused) return
     this.#isPaused = true
     this.#pausedMs = this.#world.scheduler.nowMs()
     this.#world.trace.line(this.name, 'is paused')
@@ -119,29 +119,29 @@ export class SimProcess {
     this.#isPaused = false
     this.#lastPause = { fromMs: this.#pausedMs, untilMs: this.#world.scheduler.nowMs() }
     this.#world.trace.line(this.name, 'is resumed')
-    for (const event of this.#held.splice(0)) this.#world.scheduler.again(event)
+    for (const event of this.#held.splice(0)) this.#world.scheduler.reschedule(event)
   }
 
-  #newLife() {
+  #newIncarnation() {
     const controller = new AbortController()
     const cleanups: (() => void)[] = []
     let alive = true
     let timers = 0
-    const random = this.#random.child(`life ${++this.#lives}`)
-    const life: Life & { end(): void; abort(): void } = {
+    const random = this.#random.child(`life ${++this.#incarnations}`)
+    const incarnation: Incarnation & { end(): void; abort(): void } = {
       name: this.name,
-      number: this.#lives,
+      number: this.#incarnations,
       random,
       clock: undefined as never,
-      log: createLifeLog(this.name, this.#world, () => alive),
+      log: createSimLogger(this.name, this.#world, () => alive),
       signal: controller.signal,
       isAlive: () => alive,
-      fate: () => (!alive ? 'drop' : this.#isPaused ? 'hold' : 'run'),
+      disposition: () => (!alive ? 'drop' : this.#isPaused ? 'hold' : 'run'),
       hold: (event) => void this.#held.push(event),
-      after: (delayMs, fire) => this.#world.scheduler.after(delayMs, life, fire),
+      after: (delayMs, callback) => this.#world.scheduler.after(delayMs, incarnation, callback),
       onEnd: (cleanup) => void cleanups.push(cleanup),
       killAndRestart: (why) => this.killAndRestart(why),
-      clockFacts: () => this.clockFacts(),
+      clockSkew: () => this.clockSkew(),
       lastPause: () => this.#lastPause,
       timers: () => timers,
       timerArmed: (change) => (timers += change),
@@ -151,46 +151,46 @@ export class SimProcess {
       },
       abort: () => controller.abort(new Fault('scope/closed', `${this.name} was asked to stop`)),
     }
-    return Object.assign(life, { clock: createLifeClock(life, this.#world) })
+    return Object.assign(incarnation, { clock: createSimClock(incarnation, this.#world) })
   }
 
-  async #run(life: Life): Promise<void> {
+  async #run(incarnation: Incarnation): Promise<void> {
     let failure: unknown
     try {
-      await this.#program(life)
-    } catch (thrown) {
-      failure = thrown
+      await this.#program(incarnation)
+    } catch (error) {
+      failure = error
     }
-    if (!life.isAlive()) return
-    if (failure !== undefined) this.#judge(failure)
-    this.#endLife(failure === undefined ? 'exits cleanly' : `exits: ${messageOf(failure)}`)
-    if (this.#isWanted) this.#restartSoon()
+    if (!incarnation.isAlive()) return
+    if (failure !== undefined) this.#checkExit(failure)
+    this.#endIncarnation(failure === undefined ? 'exits cleanly' : `exits: ${messageOf(failure)}`)
+    if (this.#shouldRun) this.#restartSoon()
   }
 
   #restartSoon(): void {
     const delayMs = this.#random.between(RESTART_MS_MIN, RESTART_MS_MAX)
     this.#world.scheduler.after(delayMs, undefined, () => {
-      if (this.#isWanted) this.start()
+      if (this.#shouldRun) this.start()
     })
   }
 
   /** Reports a bug unless the process exited with one of the expected Fault codes. */
-  #judge(failure: unknown): void {
+  #checkExit(failure: unknown): void {
     const code = faultCode(failure)
-    if (EXITS.some(([name, known]) => this.name.startsWith(name) && code === known)) return
+    if (EXPECTED_EXITS.some(([name, known]) => this.name.startsWith(name) && code === known)) return
     const stack = failure instanceof Error ? (failure.stack ?? '') : ''
     this.#world.violate('bug', `${this.name} exits: ${code ?? ''} ${messageOf(failure)} ${stack}`)
   }
 
-  #endLife(why: string): void {
-    const life = this.#life
-    if (life === undefined) return
-    assert(life.isAlive(), 'an incarnation must end only once')
+  #endIncarnation(why: string): void {
+    const incarnation = this.#incarnation
+    if (incarnation === undefined) return
+    assert(incarnation.isAlive(), 'an incarnation must end only once')
     this.#world.trace.line(this.name, why)
-    this.#life = undefined
+    this.#incarnation = undefined
     this.#isPaused = false
     this.#lastPause = undefined
     this.#held = []
-    life.end()
+    incarnation.end()
   }
 }

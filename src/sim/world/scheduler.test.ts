@@ -27,7 +27,7 @@ test('Scheduler skips cancelled events and runs nothing after the end time', () 
   scheduler.after(1, undefined, () => ran.push('cancelled')).cancel()
   scheduler.after(5, undefined, () => ran.push('in time'))
   scheduler.after(11, undefined, () => ran.push('late'))
-  assert.equal(scheduler.waiting(), 2)
+  assert.equal(scheduler.pendingCount(), 2)
   while (scheduler.turn(10)) continue
   assert.deepEqual(ran, ['in time'])
 })
@@ -37,14 +37,14 @@ test('Scheduler defers the events of a paused owner in order, and drops those of
   const ran: string[] = []
   const held: SchedulerEvent[] = []
   let fate: 'run' | 'hold' | 'drop' = 'hold'
-  const owner: Owner = { fate: () => fate, hold: (event) => void held.push(event) }
+  const owner: Owner = { disposition: () => fate, hold: (event) => void held.push(event) }
   scheduler.after(1, owner, () => ran.push('first'))
   const second = scheduler.after(2, owner, () => ran.push('second'))
   scheduler.after(3, owner, () => ran.push('third'))
   while (scheduler.turn(10)) continue
   assert.equal(ran.length, 0)
   fate = 'run'
-  for (const event of held) scheduler.again(event)
+  for (const event of held) scheduler.reschedule(event)
   second.cancel()
   while (scheduler.turn(20)) continue
   assert.deepEqual(ran, ['first', 'third'])

@@ -17,7 +17,7 @@ export interface Owner {
    * Returns whether to `run` a due event now, `drop` it, or `hold` it. The owner reschedules held events when
    * it resumes.
    */
-  fate(): 'run' | 'drop' | 'hold'
+  disposition(): 'run' | 'drop' | 'hold'
   hold(event: SchedulerEvent): void
 }
 
@@ -25,7 +25,7 @@ export interface SchedulerEvent {
   readonly dueMs: number
   readonly sequence: number
   readonly owner: Owner | undefined
-  readonly fire: () => void
+  readonly callback: () => void
   cancelled: boolean
 }
 
@@ -45,7 +45,7 @@ export class Scheduler {
    * Returns the number of events that have neither run nor been cancelled. Cancelled events stay in the heap
    * until due.
    */
-  waiting(): number {
+  pendingCount(): number {
     return this.#heap.reduce((count, { cancelled }) => (cancelled ? count : count + 1), 0)
   }
   /** Returns the number of events that have run. */
@@ -53,9 +53,9 @@ export class Scheduler {
     return this.#turns
   }
 
-  after(delayMs: number, owner: Owner | undefined, fire: () => void): Scheduled {
+  after(delayMs: number, owner: Owner | undefined, callback: () => void): Scheduled {
     const dueMs = this.#nowMs + Math.max(0, delayMs)
-    const event: SchedulerEvent = { dueMs, sequence: this.#sequence++, owner, fire, cancelled: false }
+    const event: SchedulerEvent = { dueMs, sequence: this.#sequence++, owner, callback, cancelled: false }
     this.#push(event)
     return {
       cancel() {
@@ -65,10 +65,10 @@ export class Scheduler {
   }
 
   /** Reschedules a held event to run now, after all events that are already due. */
-  again(held: SchedulerEvent): void {
+  reschedule(held: SchedulerEvent): void {
     if (held.cancelled) return
     this.after(0, held.owner, () => {
-      if (!held.cancelled) held.fire() // it may be cancelled in the meantime
+      if (!held.cancelled) held.callback() // it may be cancelled in the meantime
     })
   }
 
@@ -79,16 +79,16 @@ export class Scheduler {
       if (event === undefined || event.dueMs > untilMs) return false
       this.#pop()
       if (event.cancelled) continue
-      const fate = event.owner?.fate() ?? 'run'
-      if (fate === 'drop') continue
-      if (fate === 'hold') {
+      const disposition = event.owner?.disposition() ?? 'run'
+      if (disposition === 'drop') continue
+      if (disposition === 'hold') {
         event.owner?.hold(event)
         continue
       }
       assert(event.dueMs >= this.#nowMs, 'simulated time must not go backwards')
       this.#nowMs = event.dueMs
       this.#turns++
-      event.fire()
+      event.callback()
       return true
     }
   }

@@ -3,7 +3,7 @@
  * byte.
  */
 export interface Trace {
-  line(who: string, what: string): void
+  line(source: string, message: string): void
   lines(): readonly string[]
 }
 
@@ -13,9 +13,9 @@ const LINES_MAX = 20_000
 export function createTrace(nowMs: () => number): Trace {
   const lines: string[] = []
   return {
-    line(who, what) {
+    line(source, message) {
       if (lines.length < LINES_MAX)
-        lines.push(`${(nowMs() / 1_000).toFixed(4).padStart(9)} ${who.padEnd(10)} ${what}`)
+        lines.push(`${(nowMs() / 1_000).toFixed(4).padStart(9)} ${source.padEnd(10)} ${message}`)
     },
     lines: () => lines,
   }

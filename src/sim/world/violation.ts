@@ -3,14 +3,14 @@
  * (`control`), liveness (`live`), and the absence of unexpected errors (`bug`). The first violation ends the
  * run.
  */
-export type Promised = 'P1' | 'P2' | 'P3' | 'P4' | 'P5' | 'P6' | 'P7' | 'P8' | 'control' | 'live' | 'bug'
+export type Invariant = 'P1' | 'P2' | 'P3' | 'P4' | 'P5' | 'P6' | 'P7' | 'P8' | 'control' | 'live' | 'bug'
 
 export class Violation extends Error {
   override name = 'Violation'
-  readonly promised: Promised
+  readonly invariant: Invariant
 
-  constructor(promised: Promised, message: string) {
-    super(`${promised}: ${message}`)
-    this.promised = promised
+  constructor(invariant: Invariant, message: string) {
+    super(`${invariant}: ${message}`)
+    this.invariant = invariant
   }
 }

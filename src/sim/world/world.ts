@@ -5,7 +5,7 @@
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { Scheduler } from './scheduler.ts'
 import { createTrace, type Trace } from './trace.ts'
-import { type Promised, Violation } from './violation.ts'
+import { type Invariant, Violation } from './violation.ts'
 
 export interface World {
   readonly random: Prng
@@ -13,7 +13,7 @@ export interface World {
   readonly trace: Trace
   readonly isVerbose: boolean
   /** Records a violation. The first one ends the run after the current turn, and later ones are ignored. */
-  violate(promised: Promised, message: string): void
+  violate(invariant: Invariant, message: string): void
   violation(): Violation | undefined
 }
 
@@ -26,9 +26,9 @@ export function createWorld(seed: number, verbosity: 'short' | 'full'): World {
     scheduler,
     trace,
     isVerbose: verbosity === 'full',
-    violate(promised, message) {
+    violate(invariant, message) {
       if (violation !== undefined) return
-      violation = new Violation(promised, message)
+      violation = new Violation(invariant, message)
       trace.line('VIOLATION', violation.message)
     },
     violation: () => violation,

@@ -12,8 +12,8 @@ import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
-import type { LayerParts } from './layers.ts'
-import type { Still } from './still.ts'
+import type { LayerDeps } from './layers.ts'
+import type { PinnedBlock } from './still.ts'
 
 /** A last chunk below this size is rewritten. Otherwise frequent snapshots would leave many small chunks. */
 const SMALL_BYTES = CHUNK_BYTES_MAX / 4
@@ -23,9 +23,9 @@ const SMALL_BYTES = CHUNK_BYTES_MAX / 4
  * combined run. Chunks below a gap that the store cannot fill are left out.
  */
 export async function writeBlocks(
-  { point, read }: Still,
+  { point, read }: PinnedBlock,
   before: Run,
-  { repository, step }: Omit<LayerParts, 'base'>,
+  { repository, step }: Omit<LayerDeps, 'base'>,
 ): Promise<Run> {
   const oldest = read(({ chainFrom }) => chainFrom)
   async function* rows(from: number, to: number): SortedRows {

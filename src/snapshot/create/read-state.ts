@@ -6,17 +6,17 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { type KeyValue, reading, type Row } from '#io/storage/key-value.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
-import type { Step } from '#snapshot/repository/verify.ts'
-import { copiedPacks, rangeIn } from '#store/base-state/copy.ts'
-import { readMark } from '#store/base-state/copy-mark.ts'
-import { FIRST_KEY, HASH_BYTES, isEnd, keyOf, shareBelow } from '#store/base-state/entries.ts'
-import { FIRST_ROW, OVERLAY, valueIn } from '#store/base-state/overlay.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
+import { readPacks, decodeRange } from '#store/base-state/copy.ts'
+import { readSyncMarker } from '#store/base-state/copy-mark.ts'
+import { FIRST_KEY, HASH_BYTES, isEnd, keyOf, fractionBelow } from '#store/base-state/entries.ts'
+import { FIRST_ROW, OVERLAY, readEncodedValue } from '#store/base-state/overlay.ts'
 import { codeKey, hashedKey, withPlainKey } from '#store/chunks/keys.ts'
-import { overlay, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
+import { mergeLayers, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
 import { getParts } from '#store/parts.ts'
 import { Tag } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import { moved, type Still } from './still.ts'
+import { storeMoved, type PinnedBlock } from './still.ts'
 
 /** Rows read per transaction of the replica's store. */
 const ROWS_MAX = 4_096
@@ -26,14 +26,14 @@ const ACCOUNTS_SHARE = 0.25
 
 type Reads = Pick<KeyValue, 'read'>
 
-export interface StateParts {
+export interface StateDeps {
   /** The tables of the store. */
   readonly kv: Reads
   readonly copy: Reads | undefined
   /** Holds the snapshot that the store is based on. */
   readonly base: Repository
   readonly scratch: KeyValue
-  readonly step: Step
+  readonly step: ProgressCallback
   readonly rowsMax?: number
 }
 
@@ -46,52 +46,57 @@ export interface StateParts {
  */
 export async function readState(
   number: number,
-  read: Still['read'],
-  parts: StateParts,
+  read: PinnedBlock['read'],
+  deps: StateDeps,
 ): Promise<() => SortedRows> {
-  const { kv, copy, base, scratch } = parts
-  const { mark, hasHoles } = read((view) => ({ mark: view.baseMark(), hasHoles: view.hasHoles }))
+  const { kv, copy, base, scratch } = deps
+  const { mark, hasPartialState } = read((view) => ({
+    mark: view.baseMarker(),
+    hasPartialState: view.hasPartialState,
+  }))
   const layers = mark && (await base.manifest('manifests', mark.id)).layers
-  const readKept: Still['read'] = (use) =>
+  const readKept: PinnedBlock['read'] = (use) =>
     read((view) => {
-      if (view.historyFrom > number) throw moved(`replica has pruned the state of block ${number}`)
-      const now = view.baseMark()
+      if (view.historyFrom > number) throw storeMoved(`replica has pruned the state of block ${number}`)
+      const now = view.baseMarker()
       if (now?.id !== mark?.id || (now?.sweptAt ?? 0) > number)
-        throw moved('replica has rebased onto another snapshot')
+        throw storeMoved('replica has rebased onto another snapshot')
       return use(view)
     })
-  await sortTop({ number, hasHoles }, readKept, parts)
+  await sortLocalLayer({ number, hasPartialState }, readKept, deps)
   const below = (): SortedRows[] => {
     if (layers !== undefined) return layers.map((run) => base.rows(run))
-    return hasHoles && copy ? [copiedRows(copy), codesIn(copy)] : []
+    return hasPartialState && copy ? [syncedRows(copy), codesIn(copy)] : []
   }
-  return () => withoutRemoved(overlay([...below(), sortedRows(scratch), codesIn(kv)]))
+  return () => withoutRemoved(mergeLayers([...below(), sortedRows(scratch), codesIn(kv)]))
 }
 
-async function sortTop(
-  { number, hasHoles }: { readonly number: number; readonly hasHoles: boolean },
-  read: Still['read'],
-  { scratch, step, rowsMax = ROWS_MAX }: StateParts,
+async function sortLocalLayer(
+  { number, hasPartialState }: { readonly number: number; readonly hasPartialState: boolean },
+  read: PinnedBlock['read'],
+  { scratch, step, rowsMax = ROWS_MAX }: StateDeps,
 ): Promise<void> {
   const seen = new Set<BlockHash | undefined>()
   // A full-state store drops the row of a key that a later block deletes. That block's change list still has
   // the key.
-  const nextRows = (view: Snapshot, from: Uint8Array): ReturnType<Snapshot['topRows']> => {
+  const nextRows = (view: Snapshot, from: Uint8Array): ReturnType<Snapshot['localRows']> => {
     let later = view.heads.head.number + 1
-    while (!hasHoles && later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
+    while (!hasPartialState && later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
     let rows: Row[] = []
     for (const state = view.stateAt(number); later <= view.heads.head.number; later++) {
       if (rows.length >= ROWS_MAX) return { rows, next: from }
       seen.add(view.hashAt(later))
-      rows = rows.concat(changedKeys(view, later).map((key) => ({ key, value: valueIn(state, key) })))
+      rows = rows.concat(
+        changedKeys(view, later).map((key) => ({ key, value: readEncodedValue(state, key) })),
+      )
     }
-    const top = view.topRows(number, { from, rowsMax })
-    return { rows: rows.concat(top.rows), next: top.next }
+    const local = view.localRows(number, { from, rowsMax })
+    return { rows: rows.concat(local.rows), next: local.next }
   }
   scratch.clear(OVERLAY)
   for (let next: Uint8Array | undefined = FIRST_ROW; next !== undefined; ) {
     const from: Uint8Array = next
-    const share = shareBelow(from.slice(1))
+    const share = fractionBelow(from.slice(1))
     await step(
       "reading the replica's state",
       from[0] === Tag.slot ? ACCOUNTS_SHARE + (1 - ACCOUNTS_SHARE) * share : ACCOUNTS_SHARE * share,
@@ -103,7 +108,7 @@ async function sortTop(
           tx.put(
             OVERLAY,
             hashedKey(row.key),
-            hasHoles || row.value.length === 0 ? row.value : withPlainKey(row),
+            hasPartialState || row.value.length === 0 ? row.value : withPlainKey(row),
           )
       })
     next = page.next
@@ -131,14 +136,14 @@ function* sortedRows(scratch: Reads): SortedRows {
     })
 }
 
-function* copiedRows(copy: Reads): SortedRows {
+function* syncedRows(copy: Reads): SortedRows {
   for (let from = FIRST_KEY; !isEnd(from); ) {
     const packed = reading(copy, (tx) => {
-      const mark = readMark(tx)
-      if (mark === undefined || !isEnd(mark.next)) throw moved('replica has restarted state sync')
-      return copiedPacks(tx, mark, { from, packsMax: PACKS_MAX })
+      const mark = readSyncMarker(tx)
+      if (mark === undefined || !isEnd(mark.next)) throw storeMoved('replica has restarted state sync')
+      return readPacks(tx, mark, { from, packsMax: PACKS_MAX })
     })
-    yield rangeIn(packed, from).entries.map((entry) => ({ key: keyOf(entry), value: entry.value }))
+    yield decodeRange(packed, from).entries.map((entry) => ({ key: keyOf(entry), value: entry.value }))
     from = packed.to
   }
 }

@@ -9,11 +9,11 @@ import { isEnd } from '#store/base-state/entries.ts'
 import type { JoinPoint } from '#store/base-state/join-point.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
-import { branchesAt, planIn } from '#store/progress/switch-plan.ts'
+import { commonAncestorNumber, readPlan } from '#store/progress/switch-plan.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 
-export interface Still {
+export interface PinnedBlock {
   readonly point: JoinPoint
   /**
    * Runs `read` in a short transaction.
@@ -26,10 +26,10 @@ export interface Still {
  * Pins the store's head, the only block for which the store has the fork-choice state.
  * @throws Fault snapshot/not-ready
  */
-export function stillOfHead(store: Pick<Store, 'snapshot'>): Still {
+export function pinHead(store: Pick<Store, 'snapshot'>): PinnedBlock {
   const { point, revision } = inSnapshot(store, (view) => ({
     point: pointOf(view),
-    revision: trustIn(view).revision,
+    revision: readForkChoiceState(view).revision,
   }))
   const { number, hash } = point.header
   return {
@@ -38,14 +38,14 @@ export function stillOfHead(store: Pick<Store, 'snapshot'>): Still {
       inSnapshot(store, (view) => {
         // Each transaction of a large reorg leaves complete blocks, so the blocks below its fork point can be
         // read.
-        const plan = planIn(view)
+        const plan = readPlan(view)
         if (view.catchingUpTo !== undefined && plan === undefined)
-          throw moved('replica is in the middle of a catch-up batch')
-        const willGo = plan !== undefined && branchesAt(plan) < number
+          throw storeMoved('replica is in the middle of a catch-up batch')
+        const willBeUndone = plan !== undefined && commonAncestorNumber(plan) < number
         // A new store cannot undo its first block, even briefly.
-        if (willGo || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
-          throw moved(`block ${describeBlock(point.header)} was reorged out`)
-        if (trustIn(view).revision !== revision) throw moved('a master was fenced')
+        if (willBeUndone || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
+          throw storeMoved(`block ${describeBlock(point.header)} was reorged out`)
+        if (readForkChoiceState(view).revision !== revision) throw storeMoved('a master was fenced')
         return read(view)
       }),
   }
@@ -57,29 +57,32 @@ function pointOf(view: Snapshot): JoinPoint {
       'store/part',
       `a store with --serve ${view.holds} has only part of the data: take the snapshot from another replica`,
     )
-  if (view.machine() === undefined) throw notNow('store has not read a feed: pass the --datadir of a replica')
-  if (view.catchingUpTo !== undefined) throw notNow('replica is catching up')
-  const { dispute, voidFrom } = trustIn(view)
-  if (dispute !== undefined || voidFrom !== undefined) throw notNow('masters dispute a block')
-  const copied = view.copied()
-  if (view.hasHoles && !view.baseMark() && !(copied && isEnd(copied.next)))
-    throw notNow('replica does not have the full state: let state sync finish (--state-sync or --state-from)')
+  if (view.machine() === undefined)
+    throw notReady('store has not read a feed: pass the --datadir of a replica')
+  if (view.catchingUpTo !== undefined) throw notReady('replica is catching up')
+  const { dispute, voidFrom } = readForkChoiceState(view)
+  if (dispute !== undefined || voidFrom !== undefined) throw notReady('masters dispute a block')
+  const copied = view.stateSyncMarker()
+  if (view.hasPartialState && !view.baseMarker() && !(copied && isEnd(copied.next)))
+    throw notReady(
+      'replica does not have the full state: let state sync finish (--state-sync or --state-from)',
+    )
   const point = view.joinPoint()
-  if (point === undefined) throw notNow('store has too many non-canonical blocks')
+  if (point === undefined) throw notReady('store has too many non-canonical blocks')
   return point
 }
 
 /** Decodes the store's fork-choice state, which includes its fences and disputes. */
-export function trustIn(view: Snapshot) {
+export function readForkChoiceState(view: Snapshot) {
   return decodeState(decodeFeedProgress(view.machine() as Uint8Array).machine).state
 }
 
 /** Creates the Fault snapshot/not-ready, which reports why no snapshot can be taken at the moment. */
-export function notNow(why: string): Fault {
+export function notReady(why: string): Fault {
   return new Fault('snapshot/not-ready', `cannot take a snapshot now: ${why}`)
 }
 
 /** Creates the Fault snapshot/moved, which reports that the store changed under a snapshot in progress. */
-export function moved(why: string): Fault {
+export function storeMoved(why: string): Fault {
   return new Fault('snapshot/moved', `snapshot aborted: ${why}`)
 }

@@ -9,8 +9,8 @@ import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Lock } from '#snapshot/repository/lock.ts'
-import { noting, type Repository } from '#snapshot/repository/repository.ts'
-import { verify, type VerifyParts } from '#snapshot/repository/verify.ts'
+import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
+import { verifySnapshot, type VerifyDeps } from '#snapshot/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
 import { hashedKey } from '#store/chunks/keys.ts'
@@ -19,16 +19,16 @@ import type { Manifest, Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
-import { type LayerParts, writeLayers } from './layers.ts'
-import { changedKeys, readState, type StateParts } from './read-state.ts'
-import { notNow, type Still, stillOfHead, trustIn } from './still.ts'
+import { type LayerDeps, writeLayers } from './layers.ts'
+import { changedKeys, readState, type StateDeps } from './read-state.ts'
+import { notReady, type PinnedBlock, pinHead, readForkChoiceState } from './still.ts'
 
 /** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
 const ATTEMPTS_MAX = 5
-const LOOK_EVERY_MS = 200
+const POLL_INTERVAL_MS = 200
 const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
 
-export interface TakeParts extends StateParts, LayerParts, VerifyParts {
+export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
   readonly store: Pick<Store, 'snapshot'>
   /**
    * Requests that the replica keep the state of this block and all later ones. Undefined releases the hold.
@@ -51,85 +51,92 @@ export interface TakeParts extends StateParts, LayerParts, VerifyParts {
  */
 export async function takeSnapshot(
   { waitMs, dropsBlocks = false }: { readonly waitMs: number; readonly dropsBlocks?: boolean },
-  parts: TakeParts,
+  deps: TakeDeps,
 ): Promise<Manifest> {
   for (let attempt = 1; ; attempt++) {
     try {
-      await parts.holdHistory(inSnapshot(parts.store, ({ historyFrom }) => historyFrom))
-      const [still, takenAtMs] = [stillOfHead(parts.store), Math.floor(parts.clock.wallMs())]
-      const state = await readState(still.point.header.number, still.read, parts)
-      await parts.holdHistory(undefined)
-      await untilFinal(still, waitMs, parts)
-      return await publish({ still, state, takenAtMs, dropsBlocks }, parts)
-    } catch (thrown) {
-      if (faultCode(thrown) !== 'snapshot/moved' || attempt === ATTEMPTS_MAX) throw thrown
-      parts.log.warn('restarting snapshot', { reason: messageOf(thrown) })
+      await deps.holdHistory(inSnapshot(deps.store, ({ historyFrom }) => historyFrom))
+      const [pinned, takenAtMs] = [pinHead(deps.store), Math.floor(deps.clock.wallMs())]
+      const state = await readState(pinned.point.header.number, pinned.read, deps)
+      await deps.holdHistory(undefined)
+      await untilFinalized(pinned, waitMs, deps)
+      return await publish({ pinned, state, takenAtMs, dropsBlocks }, deps)
+    } catch (error) {
+      if (faultCode(error) !== 'snapshot/moved' || attempt === ATTEMPTS_MAX) throw error
+      deps.log.warn('restarting snapshot', { reason: messageOf(error) })
     }
   }
 }
 
-async function untilFinal({ point, read }: Still, waitMs: number, { clock, step }: TakeParts): Promise<void> {
+async function untilFinalized(
+  { point, read }: PinnedBlock,
+  waitMs: number,
+  { clock, step }: TakeDeps,
+): Promise<void> {
   const { number } = point.header
   const left = (): number => number - read(({ heads }) => heads.finalized.number)
   for (
     const [untilMs, all] = [clock.nowMs() + waitMs, left()];
     left() > 0;
-    await clock.sleep(LOOK_EVERY_MS)
+    await clock.sleep(POLL_INTERVAL_MS)
   ) {
     if (clock.nowMs() >= untilMs)
-      throw notNow(
+      throw notReady(
         `block ${number} was not finalized within --wait. The replica must be running and its chain must be advancing`,
       )
     await step(`waiting for block ${number} to be finalized`, 1 - left() / all)
   }
 }
 
-interface Taken {
-  readonly still: Still
+interface Capture {
+  readonly pinned: PinnedBlock
   readonly state: () => SortedRows
   readonly takenAtMs: number
   readonly dropsBlocks: boolean
 }
 
-async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: TakeParts): Promise<Manifest> {
-  const { repository } = parts
-  const { header, joined, identity } = still.point
+async function publish(
+  { pinned, state, takenAtMs, dropsBlocks }: Capture,
+  deps: TakeDeps,
+): Promise<Manifest> {
+  const { repository } = deps
+  const { header, joined, identity } = pinned.point
   const { cluster, chainId, generation, feed } = identity
   const { found, faults } = await repository.list('manifests')
   const last = found.find((one) => one.feed === feed && one.position <= joined.position)
   // The previous snapshot may hold old blocks that the replica lacks, and pruning would delete them
   // permanently.
-  const away = faults.find(({ code }) => code === 'snapshot/storage')
-  if (last === undefined && away !== undefined && !dropsBlocks) throw away
-  const checkpoint = await parts.checkpointAt?.(still.point)
+  const storageFault = faults.find(({ code }) => code === 'snapshot/storage')
+  if (last === undefined && storageFault !== undefined && !dropsBlocks) throw storageFault
+  const checkpoint = await deps.checkpointAt?.(pinned.point)
   const fields = {
     ...{ cluster, chainId: String(chainId), generation, feed, position: joined.position },
     ...{ block: refOf(header), stateRoot: toHex(header.stateRoot), takenAtMs },
-    hasPlainKeys: still.read(({ hasHoles }) => !hasHoles),
-    joinPoint: await repository.put(encodeJoinPoint(still.point)),
+    hasPlainKeys: pinned.read(({ hasPartialState }) => !hasPartialState),
+    joinPoint: await repository.put(encodeJoinPoint(pinned.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
   const writeOn = async (
     before: Pick<Manifest, 'layers' | 'blocks'>,
     target: Repository,
   ): Promise<Omit<Manifest, 'id'>> => {
-    const blocks = await writeBlocks(still, before.blocks, { ...parts, repository: target })
-    if (last !== undefined && !dropsBlocks) refuseFewerBlocks(blocks, last, still)
-    const layers = await writeLayers(state(), before.layers, { ...parts, repository: target })
-    const draft = { ...fields, layers, blocks, hot: hotChunks(still, layers) }
-    await verify(draft, parts, before.blocks)
+    const blocks = await writeBlocks(pinned, before.blocks, { ...deps, repository: target })
+    if (last !== undefined && !dropsBlocks) requireOldBlocks(blocks, last, pinned)
+    const layers = await writeLayers(state(), before.layers, { ...deps, repository: target })
+    const draft = { ...fields, layers, blocks, hot: hotChunks(pinned, layers) }
+    await verifySnapshot(draft, deps, before.blocks)
     return draft
   }
   // A killed run may have left chunks that this one needs.
-  const skipping = await repository.skippingStock()
-  const draft = await writeOn(last ?? { layers: [], blocks: [] }, skipping).catch(async (thrown: unknown) => {
-    if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
-    parts.log.warn('found a damaged chunk: writing a new base for this snapshot', {
-      reason: messageOf(thrown),
+  const skipping = await repository.skippingStoredChunks()
+  const draft = await writeOn(last ?? { layers: [], blocks: [] }, skipping).catch(async (error: unknown) => {
+    if (faultCode(error) !== 'snapshot/damaged') throw error
+    deps.log.warn('found a damaged chunk: writing a new base for this snapshot', {
+      reason: messageOf(error),
     })
-    return writeOn({ layers: [], blocks: await readable(last?.blocks ?? [], parts) }, repository)
+    return writeOn({ layers: [], blocks: await readable(last?.blocks ?? [], deps) }, repository)
   })
-  parts.lock.check()
+  deps.lock.check()
   return repository.publish('manifests', draft)
 }
 
@@ -137,19 +144,19 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
  * Rejects a snapshot that lacks old blocks of the previous one: pruning would delete them, and the feed may
  * no longer have them. After a feed gap they are lost in any case.
  */
-function refuseFewerBlocks(blocks: Run, last: Manifest, { read }: Still): void {
+function requireOldBlocks(blocks: Run, last: Manifest, { read }: PinnedBlock): void {
   const [from, had] = [Number(blocks[0]?.first ?? Number.POSITIVE_INFINITY), Number(last.blocks[0]?.first)]
-  if (from > had && (read(trustIn).livingFrom ?? 0) <= last.block.number)
-    throw notNow(
+  if (from > had && (read(readForkChoiceState).startBlockNumber ?? 0) <= last.block.number)
+    throw notReady(
       `it would lack blocks from ${had} on, which the previous snapshot has. Take it from a replica that has them, or add --drop-old-blocks`,
     )
 }
 
-async function readable(run: Run, { repository, step }: TakeParts): Promise<Run> {
+async function readable(run: Run, { repository, step }: TakeDeps): Promise<Run> {
   const good: Chunk[] = []
   for (const [i, chunk] of run.entries()) {
     await step('checking for damaged blocks', i / run.length)
-    if (await noting([], repository.get(chunk))) good.push(chunk)
+    if (await collectFault([], repository.get(chunk))) good.push(chunk)
   }
   return good
 }
@@ -158,7 +165,7 @@ async function readable(run: Run, { repository, step }: TakeParts): Promise<Run>
  * Ranks the chunks that recent blocks wrote to, because callers mostly read those contracts. A restore
  * fetches them early.
  */
-function hotChunks({ read }: Still, layers: readonly Run[]): string[] {
+function hotChunks({ read }: PinnedBlock, layers: readonly Run[]): string[] {
   const finders = layers.map(chunkFinder)
   const uses = new Map<string, number>()
   for (let depth = 0; depth < HOT_BLOCKS; depth++) {

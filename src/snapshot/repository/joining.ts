@@ -11,12 +11,12 @@ const READ_BYTES_MAX = 4 << 20
 const RECENT_RECORDS = 64
 
 /** Returns the reason why the feed cannot be joined at a snapshot, or undefined if it can. */
-export type WhyNot = (snapshot: Pick<Manifest, 'feed' | 'position'>) => string | undefined
+export type JoinCheck = (snapshot: Pick<Manifest, 'feed' | 'position'>) => string | undefined
 
 /**
  * Creates a join check from the feed's identity and bounds. It reads no records, so it does not detect a gap.
  */
-export async function judgeByBounds(feed: RecordLog): Promise<WhyNot> {
+export async function joinCheckFromBounds(feed: RecordLog): Promise<JoinCheck> {
   const [identity, { first, next }] = [await feed.identity(), await feed.bounds()]
   return (snapshot) => {
     if (snapshot.feed !== identity || snapshot.position > next) return 'it belongs to another feed'
@@ -28,8 +28,11 @@ export async function judgeByBounds(feed: RecordLog): Promise<WhyNot> {
  * Creates a join check for `snapshots` that also detects gaps, by reading the feed from the oldest joinable
  * one. A `rebase` record that still lacks votes counts as a gap.
  */
-export async function judgeByRecords(feed: RecordLog, snapshots: readonly Manifest[]): Promise<WhyNot> {
-  const [byBounds, { next }] = [await judgeByBounds(feed), await feed.bounds()]
+export async function joinCheckFromRecords(
+  feed: RecordLog,
+  snapshots: readonly Manifest[],
+): Promise<JoinCheck> {
+  const [byBounds, { next }] = [await joinCheckFromBounds(feed), await feed.bounds()]
   const from = Math.min(...snapshots.filter((one) => !byBounds(one)).map(({ position }) => position))
   let rebasedAt = -1
   for await (const { position, bytes } of recordsBetween(feed, from, next))
@@ -47,15 +50,15 @@ export async function judgeByRecords(feed: RecordLog, snapshots: readonly Manife
  */
 export async function hasGapAfter(feed: RecordLog, { position, block }: Manifest): Promise<boolean> {
   const { next } = await feed.bounds()
-  let toldTo = position
+  let coveredTo = position
   for await (const { bytes } of recordsBetween(feed, Math.max(position, next - RECENT_RECORDS), next)) {
     const { body } = decodeRecord(bytes)
-    if (body.kind !== 'beat' || body.livingFrom === undefined) continue
-    if (body.livingFrom > block.number) return true
+    if (body.kind !== 'beat' || body.startBlockNumber === undefined) continue
+    if (body.startBlockNumber > block.number) return true
     // Not the heartbeat's own position: its master may not have read a `rebase` record that precedes it.
-    toldTo = Math.max(toldTo, body.readTo ?? 0)
+    coveredTo = Math.max(coveredTo, body.readTo ?? 0)
   }
-  for await (const { bytes } of recordsBetween(feed, toldTo, next))
+  for await (const { bytes } of recordsBetween(feed, coveredTo, next))
     if (decodeRecord(bytes).body.kind === 'rebase') return true
   return false
 }

@@ -8,12 +8,12 @@ import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
 import { openScope } from '#lib/scope.ts'
-import type { Objects } from '#io/storage/objects.ts'
+import type { ObjectStore } from '#io/storage/objects.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
-import { noting } from './repository.ts'
+import { collectFault } from './repository.ts'
 
-const LIFE_MS = snapshotLimits.snapshotLockTtlMs.value
-const RENEW_EVERY_MS = LIFE_MS / 12
+const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
+const RENEW_EVERY_MS = TTL_MS / 12
 
 export interface Lock extends AsyncDisposable {
   /**
@@ -29,13 +29,13 @@ export interface Lock extends AsyncDisposable {
  * @throws Fault snapshot/busy, snapshot/storage
  */
 export async function lockRepository(
-  objects: Objects,
+  objects: ObjectStore,
   kind: 'write' | 'prune',
   { clock, random }: { readonly clock: Clock; readonly random: Random },
 ): Promise<Lock> {
   const own = `${kind}-${toHex(random.bytes(8)).slice(2)}`
   let renewedMs = clock.nowMs()
-  const isHeld = (): boolean => clock.nowMs() - renewedMs < 0.75 * LIFE_MS
+  const isHeld = (): boolean => clock.nowMs() - renewedMs < 0.75 * TTL_MS
   const renew = async (): Promise<void> => {
     const startedMs = clock.nowMs()
     await objects.put(`locks/${own}`, Uint8Array.of(1))
@@ -44,22 +44,22 @@ export async function lockRepository(
   const scope = openScope('lock')
   const release = async (): Promise<void> => {
     await scope.close()
-    await noting([], objects.remove(`locks/${own}`)) // if this fails, the lock expires
+    await collectFault([], objects.remove(`locks/${own}`)) // if this fails, the lock expires
   }
   await renew()
-  const rival = await findRival(objects, own)
-  if (rival !== undefined) {
+  const conflict = await findConflictingLock(objects, own)
+  if (conflict !== undefined) {
     await release()
     throw new Fault(
       'snapshot/busy',
-      `${objects.address} is locked by ${rival}: try again later. The lock of a killed command expires after ${LIFE_MS / 1_000} s`,
+      `${objects.address} is locked by ${conflict}: try again later. The lock of a killed command expires after ${TTL_MS / 1_000} s`,
     )
   }
   scope.spawn('renew', async (signal) => {
     for (;;) {
       await clock.sleep(RENEW_EVERY_MS, signal)
       // Not awaited, so that one hanging write cannot make the lock expire.
-      scope.spawn('renew once', () => noting([], renew()))
+      scope.spawn('renew once', () => collectFault([], renew()))
     }
   })
   return {
@@ -71,11 +71,11 @@ export async function lockRepository(
   }
 }
 
-async function findRival(objects: Objects, own: string): Promise<string | undefined> {
+async function findConflictingLock(objects: ObjectStore, own: string): Promise<string | undefined> {
   const locks = await objects.list('locks')
   const nowMs = locks.find(({ file }) => file === own)?.writtenAtMs ?? 0
   for (const { file, writtenAtMs } of locks) {
-    if (nowMs - writtenAtMs > LIFE_MS) await objects.remove(`locks/${file}`)
+    if (nowMs - writtenAtMs > TTL_MS) await objects.remove(`locks/${file}`)
     else if (file !== own && (file.startsWith('prune') || own.startsWith('prune'))) return file
   }
   return undefined

@@ -5,11 +5,11 @@
  */
 import { concatBytes, releaseIfLong } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { firstOf } from '#lib/abort.ts'
+import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
-import type { ObjectFiles, Objects } from '#io/storage/objects.ts'
+import type { ObjectFiles, ObjectStore } from '#io/storage/objects.ts'
 import { Slots } from '#gossip/admission/slots.ts'
-import type { AskState, StateHandlers } from '#link/codec/state-sync.ts'
+import type { StateRequester, StateHandlers } from '#link/codec/state-sync.ts'
 
 /** Largest chunk or manifest accepted from a peer. */
 const OBJECT_BYTES_MAX = 256 << 20
@@ -22,7 +22,7 @@ export const PIECE_BYTES = 1 << 20
 const NAME = /^(chunks|manifests|clients|locks|trials)(\/\w[\w.-]{0,127})?$/
 /** Download slots. Each piece that a replica fetches renews its slot. */
 const SLOTS = { count: PEER_DOWNLOADS_MAX, holdMs: 10_000 }
-const TAKER_CHARACTERS_MAX = 300
+const CALLER_NAME_LENGTH_MAX = 300
 /** After a failure, a replica skips the peer for this long, so that not every chunk waits for it. */
 const COOLDOWN_MS = 4_000
 
@@ -30,8 +30,8 @@ const COOLDOWN_MS = 4_000
  * Creates the handlers that let peers list objects and download them in pieces. A replica needs a download
  * slot for a chunk that is longer than one piece, and gets `isBusy` if none is free.
  */
-export function giveObjects(
-  objects: Objects,
+export function objectReadHandlers(
+  objects: ObjectStore,
   files: Pick<ObjectFiles, 'read'>,
   { clock }: { readonly clock: Pick<Clock, 'nowMs'> },
 ): StateHandlers {
@@ -42,12 +42,12 @@ export function giveObjects(
     name.startsWith('chunks/') && files.read(name, PIECE_BYTES, new Uint8Array(1)) > 0
   return {
     listObjects: async ({ folder }) => ({ listed: await objects.list(checked(folder)) }),
-    getObject({ name, offset, taker }) {
+    getObject({ name, offset, callerName }) {
       checked(name)
       if (
-        taker !== '' &&
+        callerName !== '' &&
         isLongChunk(name) &&
-        !slots.take(taker.slice(0, TAKER_CHARACTERS_MAX), clock.nowMs())
+        !slots.acquire(callerName.slice(0, CALLER_NAME_LENGTH_MAX), clock.nowMs())
       )
         return { piece: new Uint8Array(), isLast: false, isBusy: true }
       piece ??= new Uint8Array(PIECE_BYTES)
@@ -62,14 +62,14 @@ function checked(name: string): string {
   throw new Fault('snapshot/storage', 'invalid object name for a snapshot repository')
 }
 
-interface PeerParts {
+interface PeerDeps {
   /** Opens a connection that closes when its signal is aborted. Concurrent calls get one each. */
-  readonly dial: (signal: AbortSignal) => Promise<AskState>
+  readonly dial: (signal: AbortSignal) => Promise<StateRequester>
   readonly clock: Clock
   /**
    * Set if the caller is a replica. `get` then throws Fault snapshot/no-slot while the peer has no free slot.
    */
-  readonly taker?: string | undefined
+  readonly callerName?: string | undefined
 }
 
 /**
@@ -78,25 +78,25 @@ interface PeerParts {
  */
 export function peerObjects(
   address: string,
-  { dial, clock, taker = '' }: PeerParts,
+  { dial, clock, callerName = '' }: PeerDeps,
   signal: AbortSignal,
-): Objects {
-  let away: { readonly fault: Fault; readonly untilMs: number } | undefined
-  const idle: { readonly ask: AskState; readonly end: AbortController }[] = []
+): ObjectStore {
+  let cooldown: { readonly fault: Fault; readonly untilMs: number } | undefined
+  const idle: { readonly sendRequest: StateRequester; readonly end: AbortController }[] = []
   let timer: Timer | undefined
   const closeIdle = (): void => {
     timer?.cancel()
     signal.removeEventListener('abort', closeIdle)
     for (const { end } of idle.splice(0)) end.abort()
   }
-  const call = async <T>(work: (ask: AskState) => Promise<T>): Promise<T> => {
-    if (away !== undefined && clock.nowMs() < away.untilMs) throw away.fault
+  const call = async <T>(work: (sendRequest: StateRequester) => Promise<T>): Promise<T> => {
+    if (cooldown !== undefined && clock.nowMs() < cooldown.untilMs) throw cooldown.fault
     const old = idle.pop()
     const end = old?.end ?? new AbortController()
     try {
-      const ask = old?.ask ?? (await dial(firstOf(signal, end.signal)))
-      const result = await work(ask)
-      idle.push({ ask, end })
+      const sendRequest = old?.sendRequest ?? (await dial(anySignal(signal, end.signal)))
+      const result = await work(sendRequest)
+      idle.push({ sendRequest, end })
       timer?.cancel()
       timer = clock.after(IDLE_TIMEOUT_MS, closeIdle)
       signal.addEventListener('abort', closeIdle)
@@ -107,7 +107,7 @@ export function peerObjects(
       if (old !== undefined && cause.code === 'net/lost') return call(work) // the peer may have restarted
       const why = `cannot access ${address}: ${cause.message}`
       const fault = new Fault('snapshot/storage', why, { address }, { cause })
-      if (taker !== '') away = { fault, untilMs: clock.nowMs() + COOLDOWN_MS }
+      if (callerName !== '') cooldown = { fault, untilMs: clock.nowMs() + COOLDOWN_MS }
       throw fault
     }
   }
@@ -115,9 +115,9 @@ export function peerObjects(
     Promise.reject(new Fault('snapshot/storage', `${address} is read-only: write to a directory or to S3`))
   return {
     address,
-    list: (folder) => call(async (ask) => (await ask('listObjects', { folder })).listed),
+    list: (folder) => call(async (sendRequest) => (await sendRequest('listObjects', { folder })).listed),
     async get(name) {
-      const content = await call((ask) => getInPieces({ name, taker }, ask))
+      const content = await call((sendRequest) => getInPieces({ name, callerName }, sendRequest))
       if (content !== 'busy') return content
       throw new Fault(
         'snapshot/no-slot',
@@ -133,12 +133,12 @@ export function peerObjects(
  * Downloads an object piece by piece. No object is empty, so an empty response means that it does not exist.
  */
 async function getInPieces(
-  { name, taker }: { readonly name: string; readonly taker: string },
-  ask: AskState,
+  { name, callerName }: { readonly name: string; readonly callerName: string },
+  sendRequest: StateRequester,
 ): Promise<Uint8Array | 'busy' | undefined> {
   const pieces: Uint8Array[] = []
   for (let offset = 0; offset < OBJECT_BYTES_MAX; ) {
-    const { piece, isLast, isBusy } = await ask('getObject', { name, offset, taker })
+    const { piece, isLast, isBusy } = await sendRequest('getObject', { name, offset, callerName })
     if (isBusy) return 'busy'
     pieces.push(piece)
     offset += piece.length

@@ -7,7 +7,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import { blobsOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
 import type { Lock } from './lock.ts'
-import { type ClientCopy, inParallel, type Repository } from './repository.ts'
+import { type ClientBackup, inParallel, type Repository } from './repository.ts'
 
 export interface PruneOptions {
   /** How many complete snapshots to keep. At least 1. */
@@ -34,14 +34,14 @@ export async function prune(
   const [fault] = [...snapshots.faults, ...clients.faults]
   if (fault !== undefined)
     throw new Fault(fault.code, `cannot prune until this is repaired or removed: ${fault.message}`)
-  const isThere = await repository.stock()
-  const keptSnapshots = snapshotsToKeep(snapshots.found, options, isThere)
+  const isStored = await repository.inventory()
+  const keptSnapshots = snapshotsToKeep(snapshots.found, options, isStored)
   const keptClients = [
     ...Map.groupBy(
       clients.found.filter(({ name }) => name !== options.dropClient),
       ({ name }) => name,
     ).values(),
-  ].flatMap((copies) => newest(copies, options.keep, (copy) => blobsOfClient(copy).every(isThere)))
+  ].flatMap((copies) => newest(copies, options.keep, (copy) => blobsOfClient(copy).every(isStored)))
   const remove = async (name: string): Promise<void> => {
     lock.check()
     await repository.first.remove(name)
@@ -52,7 +52,7 @@ export async function prune(
   ]
   await inParallel([...old, ...(await unfinishedWrites(repository))], remove)
   const used = [...keptSnapshots.flatMap(blobsOf), ...keptClients.flatMap(blobsOfClient)]
-  const freedBytes = await removeOtherChunks(repository, used, remove)
+  const freedBytes = await removeUnusedChunks(repository, used, remove)
   return { removed: old.length, kept: keptSnapshots.length + keptClients.length, freedBytes }
 }
 
@@ -71,40 +71,40 @@ async function unfinishedWrites({ first }: Repository): Promise<string[]> {
 function snapshotsToKeep(
   all: readonly Manifest[],
   { keep, dropGeneration }: PruneOptions,
-  isThere: (blob: Blob) => boolean,
+  isStored: (blob: Blob) => boolean,
 ): Manifest[] {
-  const isWhole = (one: Manifest): boolean => blobsOf(one).every(isThere)
+  const isComplete = (one: Manifest): boolean => blobsOf(one).every(isStored)
   const isDropped = ({ cluster, generation }: Manifest): boolean =>
     generation === dropGeneration &&
-    all.some((one) => one.cluster === cluster && one.generation > generation && isWhole(one))
+    all.some((one) => one.cluster === cluster && one.generation > generation && isComplete(one))
   const byFeed = Map.groupBy(
     all.filter((one) => !isDropped(one)),
     ({ feed }) => feed,
   )
   const kept = [...byFeed.values()].flatMap((some) => [
-    ...newest(some, keep, isWhole),
+    ...newest(some, keep, isComplete),
     ...newest(
       some.filter(({ checkpoint }) => checkpoint),
       keep,
-      isWhole,
+      isComplete,
     ),
   ])
   return [...new Set(kept)]
 }
 
 /** Returns the entries up to and including the `count`th complete one. */
-function newest<T>(all: readonly T[], count: number, isWhole: (one: T) => boolean): readonly T[] {
-  const last = all.filter(isWhole)[count - 1]
+function newest<T>(all: readonly T[], count: number, isComplete: (one: T) => boolean): readonly T[] {
+  const last = all.filter(isComplete)[count - 1]
   return last === undefined ? all : all.slice(0, all.indexOf(last) + 1)
 }
 
 /** Lists the blobs of all files in an execution client's backup. */
-export function blobsOfClient({ files }: Pick<ClientCopy, 'files'>): Blob[] {
+export function blobsOfClient({ files }: Pick<ClientBackup, 'files'>): Blob[] {
   return files.flatMap(({ blobs }) => blobs)
 }
 
 /** Deletes the chunks that are not in `used`, including unfinished writes. Returns the bytes freed. */
-export async function removeOtherChunks(
+export async function removeUnusedChunks(
   { first }: Repository,
   used: readonly Blob[],
   remove = first.remove,

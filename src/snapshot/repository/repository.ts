@@ -5,11 +5,11 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import type { Objects } from '#io/storage/objects.ts'
+import type { ObjectStore } from '#io/storage/objects.ts'
 import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import { type Blob, type Checksum, type Chunk, ChunkWriter, rowsOfChunk } from '#store/chunks/chunk.ts'
 import { chunkName, decodeManifest, encodeManifest, type Manifest, type Run } from '#store/chunks/manifest.ts'
-import { overlay, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
+import { mergeLayers, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
 
 /** Chunks that a process fetches concurrently. Those that reads have missed go first. */
 const FETCH_CONCURRENCY = 4
@@ -23,7 +23,7 @@ export interface Hashing {
 }
 
 /** A backup of an execution client's files, taken after a clean shutdown. */
-export interface ClientCopy {
+export interface ClientBackup {
   readonly id: string
   readonly name: string
   readonly takenAtMs: number
@@ -34,15 +34,15 @@ export interface ClientCopy {
 
 interface Kinds {
   readonly manifests: Manifest
-  readonly clients: ClientCopy
+  readonly clients: ClientBackup
 }
 
 /**
  * A replica's storage locations, which change as gossip members join and leave. A peer may also have no free
  * slot.
  */
-export interface ChangingPlaces {
-  readonly now: () => readonly Objects[]
+export interface DynamicLocations {
+  readonly now: () => readonly ObjectStore[]
   /**
    * Waits before busy peers are retried. Returns false if a read that has paused this many times must fail.
    */
@@ -54,44 +54,44 @@ export interface ChangingPlaces {
  * returns an intact object; writes go to the first location.
  */
 export class Repository {
-  readonly #places: ChangingPlaces
+  readonly #locations: DynamicLocations
   readonly #hashing: Hashing
-  readonly #isThere: ((blob: Blob) => boolean) | undefined
+  readonly #isStored: ((blob: Blob) => boolean) | undefined
 
   /**
    * @param locations read in this order; only the first is written
    * @param isStored identifies chunks that need not be written again
    */
   constructor(
-    places: readonly Objects[] | ChangingPlaces,
+    locations: readonly ObjectStore[] | DynamicLocations,
     hashing: Hashing,
-    isThere?: (blob: Blob) => boolean,
+    isStored?: (blob: Blob) => boolean,
   ) {
-    this.#isThere = isThere
-    this.#places = 'now' in places ? places : { now: () => places }
+    this.#isStored = isStored
+    this.#locations = 'now' in locations ? locations : { now: () => locations }
     this.#hashing = hashing
   }
 
-  get places(): readonly Objects[] {
-    return this.#places.now()
+  get locations(): readonly ObjectStore[] {
+    return this.#locations.now()
   }
 
-  get first(): Objects {
-    return this.places[0] as Objects
+  get first(): ObjectStore {
+    return this.locations[0] as ObjectStore
   }
 
   /** Returns a repository that reads from this one and falls back to `other`. */
-  before(other: Repository): Repository {
-    const now = () => [...this.places, ...other.places]
-    return new Repository({ now, pause: other.#places.pause }, this.#hashing)
+  withFallback(other: Repository): Repository {
+    const now = () => [...this.locations, ...other.locations]
+    return new Repository({ now, pause: other.#locations.pause }, this.#hashing)
   }
 
   /**
    * Returns the same repository, except that it skips writing the chunks that it has now. Such a chunk may be
    * damaged, so read it back.
    */
-  async skippingStock(): Promise<Repository> {
-    return new Repository(this.#places, this.#hashing, await this.stock())
+  async skippingStoredChunks(): Promise<Repository> {
+    return new Repository(this.#locations, this.#hashing, await this.inventory())
   }
 
   /**
@@ -100,15 +100,15 @@ export class Repository {
    */
   async list<K extends keyof Kinds>(kind: K): Promise<{ found: Kinds[K][]; faults: Fault[] }> {
     const [found, faults, ids] = [[] as Kinds[K][], [] as Fault[], new Set<string>()]
-    for (const place of this.places)
-      for (const { file } of (await noting(faults, place.list(kind))) ?? [])
+    for (const location of this.locations)
+      for (const { file } of (await collectFault(faults, location.list(kind))) ?? [])
         if (HASH.test(file)) ids.add(file)
     for (const id of ids) {
-      const manifest = await noting(faults, this.manifest(kind, id))
+      const manifest = await collectFault(faults, this.manifest(kind, id))
       if (manifest !== undefined) found.push(manifest)
     }
     // Sort by block number first, because the clocks of two machines may differ.
-    const numberOf = (one: Manifest | ClientCopy): number => ('block' in one ? one.block.number : 0)
+    const numberOf = (one: Manifest | ClientBackup): number => ('block' in one ? one.block.number : 0)
     return { found: found.sort((a, b) => numberOf(b) - numberOf(a) || b.takenAtMs - a.takenAtMs), faults }
   }
 
@@ -138,9 +138,9 @@ export class Repository {
   }
 
   /** Stores a chunk under its hash, unless `isStored` returns true for it. */
-  async put(bytes: Uint8Array, isThere = this.#isThere): Promise<Blob> {
+  async put(bytes: Uint8Array, isStored = this.#isStored): Promise<Blob> {
     const blob = { hash: await this.#hashing.sha256(bytes), bytes: bytes.length }
-    if (!isThere?.(blob)) await this.first.put(chunkName(blob.hash), bytes)
+    if (!isStored?.(blob)) await this.first.put(chunkName(blob.hash), bytes)
     return blob
   }
 
@@ -148,9 +148,9 @@ export class Repository {
    * Lists the chunks in all locations, and returns a membership test by name and size. With `faults`, an
    * unreachable location counts as empty.
    */
-  async stock(faults?: Fault[]): Promise<(blob: Blob) => boolean> {
-    const lists = this.places.map((place) =>
-      faults ? noting(faults, place.list('chunks')) : place.list('chunks'),
+  async inventory(faults?: Fault[]): Promise<(blob: Blob) => boolean> {
+    const lists = this.locations.map((location) =>
+      faults ? collectFault(faults, location.list('chunks')) : location.list('chunks'),
     )
     const all = new Set(
       (await Promise.all(lists)).flatMap((list = []) => list.map(({ file, bytes }) => `${file} ${bytes}`)),
@@ -176,7 +176,7 @@ export class Repository {
 
   /** Streams the state that results from merging a base with its layers. */
   state(layers: readonly Run[]): SortedRows {
-    return withoutRemoved(overlay(layers.map((run) => this.rows(run))))
+    return withoutRemoved(mergeLayers(layers.map((run) => this.rows(run))))
   }
 
   async writeRun(stream: SortedRows, filters: 'filters' | 'none'): Promise<Run> {
@@ -196,20 +196,20 @@ export class Repository {
     return run
   }
 
-  async #read<T>(name: string, check: (bytes: Uint8Array, place: Objects) => Promise<T>): Promise<T> {
+  async #read<T>(name: string, check: (bytes: Uint8Array, location: ObjectStore) => Promise<T>): Promise<T> {
     if (!HASH.test(name.slice(name.indexOf('/') + 1)))
       throw new Fault('snapshot/damaged', `object name ${name} is not a hash`)
     for (let pauses = 0; ; pauses++) {
-      const [faults, { places }] = [[] as Fault[], this]
-      for (const place of places) {
-        const bytes = await noting(faults, place.get(name))
-        const checked = bytes && (await noting(faults, check(bytes, place)))
+      const [faults, { locations }] = [[] as Fault[], this]
+      for (const location of locations) {
+        const bytes = await collectFault(faults, location.get(name))
+        const checked = bytes && (await collectFault(faults, check(bytes, location)))
         if (checked !== undefined) return checked
       }
       const busy = faults.find(({ code }) => code === 'snapshot/no-slot')
-      if (busy && (await this.#places.pause?.(pauses))) continue
+      if (busy && (await this.#locations.pause?.(pauses))) continue
       const where =
-        places.map(({ address }) => address).join(', ') || 'this replica, which has no --snapshots'
+        locations.map(({ address }) => address).join(', ') || 'this replica, which has no --snapshots'
       throw busy ?? faults[0] ?? new Fault('snapshot/damaged', `${name} is missing from ${where}`, { name })
     }
   }
@@ -219,12 +219,12 @@ export class Repository {
  * Awaits `work`. If it throws a Fault, appends that to `faults` and returns undefined. Other errors
  * propagate.
  */
-export async function noting<T>(faults: Fault[], work: Promise<T>): Promise<T | undefined> {
+export async function collectFault<T>(faults: Fault[], work: Promise<T>): Promise<T | undefined> {
   try {
     return await work
-  } catch (thrown) {
-    if (!(thrown instanceof Fault)) throw thrown
-    faults.push(thrown)
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    faults.push(error)
     return undefined
   }
 }
@@ -236,10 +236,10 @@ export async function noting<T>(faults: Fault[], work: Promise<T>): Promise<T | 
 export async function inParallel<T>(items: Iterable<T>, work: (item: T) => Promise<unknown>): Promise<void> {
   const left = items[Symbol.iterator]()
   const failures: unknown[] = []
-  const lane = async (): Promise<void> => {
+  const worker = async (): Promise<void> => {
     for (let next = left.next(); !next.done && failures.length === 0; next = left.next())
-      await work(next.value).catch((thrown: unknown) => failures.push(thrown))
+      await work(next.value).catch((error: unknown) => failures.push(error))
   }
-  await Promise.all(Array.from({ length: FETCH_CONCURRENCY }, lane))
+  await Promise.all(Array.from({ length: FETCH_CONCURRENCY }, worker))
   if (failures.length > 0) throw failures[0]
 }

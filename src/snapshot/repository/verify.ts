@@ -6,8 +6,8 @@ import { type BlockHash, sameBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
-import { shareBelow } from '#store/base-state/entries.ts'
+import type { Compressor } from '#io/compress.ts'
+import { fractionBelow } from '#store/base-state/entries.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
 import type { Manifest, Run } from '#store/chunks/manifest.ts'
@@ -15,7 +15,7 @@ import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { type Counts, proveRows } from '#store/chunks/state-root.ts'
 import { getU32 } from '#store/codec/bytes.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
-import { notAsCommitted } from '#feed/codec/frame-check.ts'
+import { findRootMismatch } from '#feed/codec/frame-check.ts'
 import type { Repository } from './repository.ts'
 
 /**
@@ -23,12 +23,12 @@ import type { Repository } from './repository.ts'
  * cancel the task.
  * @param share the fraction that is done, 0 to 1
  */
-export type Step = (what: string, share: number) => Promise<void>
+export type ProgressCallback = (what: string, share: number) => Promise<void>
 
-export interface VerifyParts {
+export interface VerifyDeps {
   readonly repository: Repository
-  readonly compress: Compress
-  readonly step: Step
+  readonly compress: Compressor
+  readonly step: ProgressCallback
 }
 
 /**
@@ -38,25 +38,25 @@ export interface VerifyParts {
  *   are checked again.
  * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
  */
-export async function verify(
+export async function verifySnapshot(
   manifest: Omit<Manifest, 'id'>,
-  parts: VerifyParts,
+  deps: VerifyDeps,
   proven: Run = [],
 ): Promise<Counts> {
-  const { repository, step } = parts
+  const { repository, step } = deps
   const { header, joined, identity } = decodeJoinPoint(await repository.get(manifest.joinPoint))
-  const isSamePlace = joined.position === manifest.position && identity.feed === manifest.feed
-  if (!sameBlock(header, manifest.block) || toHex(header.stateRoot) !== manifest.stateRoot || !isSamePlace)
+  const isSamePosition = joined.position === manifest.position && identity.feed === manifest.feed
+  if (!sameBlock(header, manifest.block) || toHex(header.stateRoot) !== manifest.stateRoot || !isSamePosition)
     throw new Fault('snapshot/unproven', 'manifest and its join point refer to different blocks')
   if (manifest.checkpoint) await repository.get(manifest.checkpoint)
-  await verifyBlocks(manifest, new Set(proven), parts)
-  return proveRows(stepped('verifying the state', repository.state(manifest.layers), step), manifest)
+  await verifyBlocks(manifest, new Set(proven), deps)
+  return proveRows(withProgress('verifying the state', repository.state(manifest.layers), step), manifest)
 }
 
 async function verifyBlocks(
   { blocks, block }: Pick<Manifest, 'blocks' | 'block'>,
   proven: ReadonlySet<Chunk>,
-  { repository, compress, step }: VerifyParts,
+  { repository, compress, step }: VerifyDeps,
 ): Promise<void> {
   const first = Number(blocks[0]?.first)
   let parent: BlockHash | undefined
@@ -79,7 +79,7 @@ function provenHash(frame: Frame, number: number, parent: BlockHash | undefined)
   const { header } = frame.block
   const isLinked = header.number === number && header.parentHash === (parent ?? header.parentHash)
   // A store generates the body of block 0 itself.
-  const why = isLinked ? number > 0 && notAsCommitted(frame) : 'it does not follow the block before it'
+  const why = isLinked ? number > 0 && findRootMismatch(frame) : 'it does not follow the block before it'
   if (why) throw new Fault('snapshot/unproven', `block ${number} is invalid: ${why}`)
   return header.hash
 }
@@ -88,9 +88,9 @@ function provenHash(frame: Frame, number: number, parent: BlockHash | undefined)
  * Passes a stream of rows through, and calls `step` before each batch. The keys must be hashes, because
  * progress is derived from them.
  */
-export async function* stepped(what: string, stream: SortedRows, step: Step): SortedRows {
+export async function* withProgress(what: string, stream: SortedRows, step: ProgressCallback): SortedRows {
   for await (const rows of stream) {
-    if (rows[0] !== undefined) await step(what, shareBelow(rows[0].key))
+    if (rows[0] !== undefined) await step(what, fractionBelow(rows[0].key))
     yield rows
   }
 }

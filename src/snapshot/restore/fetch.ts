@@ -5,16 +5,16 @@
 import { releaseIfLong } from '#lib/bytes.ts'
 import type { Fault } from '#lib/fault.ts'
 import { inParallel, type Repository } from '#snapshot/repository/repository.ts'
-import type { Step } from '#snapshot/repository/verify.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import { blobsOf, bytesOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
 
-export interface FetchParts {
+export interface FetchDeps {
   readonly repository: Repository
   readonly base: Repository
   /** Names of chunks that reads have missed. They are fetched first, and each is removed when it arrives. */
   readonly wanted?: Set<string>
-  readonly step: Step
+  readonly step: ProgressCallback
 }
 
 /**
@@ -24,15 +24,15 @@ export interface FetchParts {
  */
 export async function fetchChunks(
   manifest: Manifest,
-  { repository, base, wanted = new Set(), step }: FetchParts,
+  { repository, base, wanted = new Set(), step }: FetchDeps,
 ): Promise<void> {
-  const isThere = await base.stock()
+  const isStored = await base.inventory()
   const all = inOrder(manifest)
-  const left = new Map(all.filter((blob) => !isThere(blob)).map((blob) => [chunkName(blob.hash), blob]))
+  const left = new Map(all.filter((blob) => !isStored(blob)).map((blob) => [chunkName(blob.hash), blob]))
   const allBytes = bytesOf(all)
   let leftBytes = bytesOf([...left.values()])
   let damage: Fault | undefined
-  function* turns(): Generator<Blob> {
+  function* queue(): Generator<Blob> {
     while (left.size > 0) {
       const name = [...wanted].find((one) => left.has(one)) ?? (left.keys().next().value as string)
       const blob = left.get(name) as Blob
@@ -40,11 +40,11 @@ export async function fetchChunks(
       yield blob
     }
   }
-  await inParallel(turns(), async (blob) => {
+  await inParallel(queue(), async (blob) => {
     await step('fetching chunks', 1 - leftBytes / allBytes)
-    const content = await repository.get(blob).catch((thrown: Fault) => {
-      if (thrown.code !== 'snapshot/damaged') throw thrown
-      damage = thrown
+    const content = await repository.get(blob).catch((error: Fault) => {
+      if (error.code !== 'snapshot/damaged') throw error
+      damage = error
     })
     if (content === undefined) return
     await base.first.put(chunkName(blob.hash), content)

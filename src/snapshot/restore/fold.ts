@@ -6,10 +6,10 @@
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Compress } from '#io/compress.ts'
-import { type Logger, logTrouble } from '#io/logger.ts'
+import type { Compressor } from '#io/compress.ts'
+import { type Logger, createProblemLog } from '#io/logger.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import { noting, type Repository } from '#snapshot/repository/repository.ts'
+import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import type { ReadKey } from '#store/chunks/lookup.ts'
 import { chunkName, type Manifest } from '#store/chunks/manifest.ts'
 import { getU32 } from '#store/codec/bytes.ts'
@@ -19,20 +19,20 @@ import { decodeFrame } from '#feed/codec/frame.ts'
 
 /** Time budget of one transaction that stores a snapshot's blocks while the replica serves. */
 const RESTORE_STEP_MS = 20
-const LOOK_EVERY_MS = 250
+const POLL_INTERVAL_MS = 250
 /** Time budget of one transaction that removes rows which the new snapshot covers. */
 const SWEEP_MS = 2
 
-export interface BlockParts {
+export interface BlockDeps {
   readonly store: Pick<Store, 'snapshot'>
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
   readonly base: Repository
-  readonly compress: Compress
+  readonly compress: Compressor
   readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
 }
 
-export interface FoldParts extends BlockParts {
+export interface RebaseDeps extends BlockDeps {
   readonly chunks: (id: string) => ReadKey
   /** Requests a chunk from the chunk fetcher (keep-base.ts). */
   readonly wanted: (name: string) => void
@@ -48,12 +48,12 @@ export interface FoldParts extends BlockParts {
  * Checks whether the store can rebase onto a snapshot. Its state root was verified, so a snapshot from any
  * feed will do if its block is on this chain.
  */
-export function canFoldInto(
+export function canRebaseOnto(
   { block, hasPlainKeys }: Pick<Manifest, 'block' | 'hasPlainKeys'>,
   view: Snapshot,
 ): boolean {
-  if (!view.hasHoles || hasPlainKeys || view.catchingUpTo !== undefined) return false
-  const mark = view.baseMark()
+  if (!view.hasPartialState || hasPlainKeys || view.catchingUpTo !== undefined) return false
+  const mark = view.baseMarker()
   if (mark !== undefined && mark.next.length > 0) return false
   const oldest = mark === undefined ? view.headersFrom : Math.max(mark.sweptAt, mark.block.number + 1)
   return (
@@ -68,42 +68,42 @@ export function canFoldInto(
  * blocks. Retries after a Fault. The store must have caught up.
  * @throws the signal's reason when it is aborted
  */
-export async function keepFolding(parts: FoldParts, signal: AbortSignal): Promise<never> {
-  const trouble = logTrouble(parts.log, {
-    says: 'cannot rebase onto snapshot or store its blocks: retrying',
-    over: 'snapshot rebase resumed',
+export async function runRebaseLoop(deps: RebaseDeps, signal: AbortSignal): Promise<never> {
+  const problem = createProblemLog(deps.log, {
+    message: 'cannot rebase onto snapshot or store its blocks: retrying',
+    resolved: 'snapshot rebase resumed',
   })
   let own: { readonly files: string; readonly found: readonly Manifest[] } | undefined
-  const look = async (): Promise<void> => {
-    const files = JSON.stringify(await parts.base.first.list('manifests'))
-    if (own?.files !== files) own = { files, found: (await parts.base.list('manifests')).found }
+  const poll = async (): Promise<void> => {
+    const files = JSON.stringify(await deps.base.first.list('manifests'))
+    if (own?.files !== files) own = { files, found: (await deps.base.list('manifests')).found }
     signal.throwIfAborted()
-    await fold(own.found, parts, signal)
-    const id = inSnapshot(parts.store, (view) => view.baseMark()?.id)
+    await rebase(own.found, deps, signal)
+    const id = inSnapshot(deps.store, (view) => view.baseMarker()?.id)
     const current = own.found.find((one) => one.id === id)
-    const missing = current && (await storeBlocks(current, parts, signal))
-    if (missing !== undefined) parts.wanted(missing)
+    const missing = current && (await storeBlocks(current, deps, signal))
+    if (missing !== undefined) deps.wanted(missing)
   }
   for (;;) {
     const faults: Fault[] = []
-    await noting(faults, look())
+    await collectFault(faults, poll())
     signal.throwIfAborted()
-    if (faults[0] === undefined) trouble.over()
-    else trouble.met({ code: faults[0].code, reason: faults[0].message })
-    await parts.clock.sleep(LOOK_EVERY_MS, signal)
+    if (faults[0] === undefined) problem.resolved()
+    else problem.report({ code: faults[0].code, reason: faults[0].message })
+    await deps.clock.sleep(POLL_INTERVAL_MS, signal)
   }
 }
 
-async function fold(own: readonly Manifest[], parts: FoldParts, signal: AbortSignal): Promise<void> {
-  const { store, commit, clock, log, held } = parts
-  const next = inSnapshot(store, (view) => own.find((one) => canFoldInto(one, view)))
-  if (next !== undefined && held() === undefined && commit((writer) => writer.standOn(next)))
+async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortSignal): Promise<void> {
+  const { store, commit, clock, log, held } = deps
+  const next = inSnapshot(store, (view) => own.find((one) => canRebaseOnto(one, view)))
+  if (next !== undefined && held() === undefined && commit((writer) => writer.setBaseSnapshot(next)))
     log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
-  const isToSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMark()?.next.length))
-  while (held() !== 'top' && isToSweep()) {
+  const needsSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMarker()?.next.length))
+  while (held() !== 'top' && needsSweep()) {
     const untilMs = clock.nowMs() + SWEEP_MS
-    if (!commit((writer) => writer.sweep(parts.chunks, () => clock.nowMs() < untilMs))) return
-    if (!isToSweep()) log.info('rebased store onto snapshot')
+    if (!commit((writer) => writer.sweep(deps.chunks, () => clock.nowMs() < untilMs))) return
+    if (!needsSweep()) log.info('rebased store onto snapshot')
     await clock.sleep(2 * SWEEP_MS, signal)
   }
 }
@@ -116,14 +116,14 @@ async function fold(own: readonly Manifest[], parts: FoldParts, signal: AbortSig
  */
 export async function storeBlocks(
   { blocks }: Pick<Manifest, 'blocks'>,
-  parts: BlockParts,
+  parts: BlockDeps,
   signal: AbortSignal,
 ): Promise<string | undefined> {
   for (;;) {
     const number = inSnapshot(parts.store, ({ chainFrom }) => chainFrom - 1)
     const chunk = blocks.find(({ last }) => Number(last) >= number)
     if (chunk === undefined || Number(chunk.first) > number) return undefined
-    const rows = await noting([], allRows(parts.base.rows([chunk])))
+    const rows = await collectFault([], allRows(parts.base.rows([chunk])))
     if (rows === undefined) return chunkName(chunk.hash)
     do await parts.clock.sleep(0, signal)
     while (prependSome(rows, parts))
@@ -140,7 +140,7 @@ async function allRows(stream: AsyncIterable<Row[]>): Promise<Map<number, Uint8A
 /** Stores as many blocks as fit in one short transaction. Returns false if it stored none. */
 function prependSome(
   frames: ReadonlyMap<number, Uint8Array>,
-  { store, commit, compress, clock }: BlockParts,
+  { store, commit, compress, clock }: BlockDeps,
 ): boolean {
   let { number, hash } = inSnapshot(store, ({ chainFrom, hashAt, header }) => ({
     number: chainFrom - 1,

@@ -6,15 +6,15 @@
 import { describeBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
-import { hasGapAfter, judgeByBounds } from '#snapshot/repository/joining.ts'
+import { hasGapAfter, joinCheckFromBounds } from '#snapshot/repository/joining.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
-import { type Step, stepped } from '#snapshot/repository/verify.ts'
+import { type ProgressCallback, withProgress } from '#snapshot/repository/verify.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
-import { beginOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
+import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
 import { blobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
@@ -22,13 +22,13 @@ import { decodeFrame } from '#feed/codec/frame.ts'
 /** Blocks per transaction: about 20,000 rows on mainnet. */
 const BLOCKS_AT_ONCE = 16
 
-export interface RestoreParts {
+export interface RestoreDeps {
   readonly kv: KeyValue
   readonly repository: Repository
   /** The store's local directory of chunks. */
   readonly base: Repository
-  readonly compress: Compress
-  readonly step: Step
+  readonly compress: Compressor
+  readonly step: ProgressCallback
 }
 
 /**
@@ -41,29 +41,25 @@ export interface RestoreParts {
 export async function restoreStore(
   manifest: Manifest,
   { trie, holds = 'all' }: { readonly trie: boolean; readonly holds?: Snapshot['holds'] },
-  parts: RestoreParts,
+  deps: RestoreDeps,
 ): Promise<void> {
-  const { kv, repository, compress, step } = parts
+  const { kv, repository, compress, step } = deps
   const whole = decodeJoinPoint(await repository.get(manifest.joinPoint))
   const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
   if (manifest.hasPlainKeys) {
-    const state = stepped('restoring the state', repository.state(manifest.layers), step)
-    return fillFromSnapshot(
-      kv,
-      { point, state, blocks: framesIn(manifest.blocks, parts) },
-      { compress, trie },
-    )
+    const state = withProgress('restoring the state', repository.state(manifest.layers), step)
+    return fillFromSnapshot(kv, { point, state, blocks: framesIn(manifest.blocks, deps) }, { compress, trie })
   }
   if (trie)
     throw new Fault(
       'store/no-state',
       'snapshot has no plain keys, so a state trie cannot be built: omit --trie',
     )
-  await parts.base.publish('manifests', manifest)
-  beginOnSnapshot(kv, manifest.id, point)
+  await deps.base.publish('manifests', manifest)
+  initialiseOnSnapshot(kv, manifest.id, point)
 }
 
-async function* framesIn(blocks: Run, { repository, compress, step }: RestoreParts): AsyncGenerator<Frame[]> {
+async function* framesIn(blocks: Run, { repository, compress, step }: RestoreDeps): AsyncGenerator<Frame[]> {
   const count = Number(blocks.at(-1)?.last) + 1 - Number(blocks[0]?.first)
   let done = 0
   for await (const rows of repository.rows(blocks))
@@ -77,15 +73,15 @@ async function* framesIn(blocks: Run, { repository, compress, step }: RestorePar
     }
 }
 
-export interface Starter {
+export interface RestoreTarget {
   /** The feed that the process has read, and its position there. Undefined if its data directory is empty. */
-  readonly place: Pick<Manifest, 'feed' | 'position'> | undefined
+  readonly cursor: Pick<Manifest, 'feed' | 'position'> | undefined
   /** Set if no option requests a snapshot. The process then starts normally even if none can be read. */
   readonly isOptional?: boolean
   /**
    * What the process needs from a snapshot. A feed gap invalidates its state, but not a master's checkpoint.
    */
-  readonly takes: 'state' | 'checkpoint'
+  readonly needs: 'state' | 'checkpoint'
   readonly restore: (snapshot: Manifest) => Promise<void>
 }
 
@@ -95,24 +91,24 @@ export interface Starter {
  * @throws Fault snapshot/* if a suitable snapshot may exist but cannot be read
  */
 export async function restoreIfNeeded(
-  { place, takes, restore, isOptional }: Starter,
+  { cursor, needs, restore, isOptional }: RestoreTarget,
   {
     feed,
     repository,
     log,
   }: { readonly feed: RecordLog; readonly repository: Repository; readonly log: Logger },
 ): Promise<void> {
-  if (place && (place.feed !== (await feed.identity()) || place.position >= (await feed.bounds()).first))
+  if (cursor && (cursor.feed !== (await feed.identity()) || cursor.position >= (await feed.bounds()).first))
     return
   const { found, faults } = await repository.list('manifests')
-  const whyNot = await judgeByBounds(feed)
-  const usable = found.filter((one) => (takes === 'state' || one.checkpoint) && whyNot(one) === undefined)
-  const isThere = usable.length > 1 ? await repository.stock([]) : () => true
+  const checkJoin = await joinCheckFromBounds(feed)
+  const usable = found.filter((one) => (needs === 'state' || one.checkpoint) && checkJoin(one) === undefined)
+  const isStored = usable.length > 1 ? await repository.inventory([]) : () => true
   // A store never goes back to an older snapshot, so one that lacks a chunk is the last choice.
-  for (const snapshot of new Set([...usable.filter((one) => blobsOf(one).every(isThere)), ...usable])) {
+  for (const snapshot of new Set([...usable.filter((one) => blobsOf(one).every(isStored)), ...usable])) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
     // A feed that started at genesis has no gaps, so it need not be read.
-    if (takes === 'state' && !snapshot.hasPlainKeys && (await hasGapAfter(feed, snapshot))) {
+    if (needs === 'state' && !snapshot.hasPlainKeys && (await hasGapAfter(feed, snapshot))) {
       log.warn(
         'skipping a snapshot from before a feed gap: create a new one from a replica with the full state',
         facts,
@@ -120,21 +116,23 @@ export async function restoreIfNeeded(
       continue
     }
     log.info(
-      place ? 'feed has been trimmed past the stored position: restoring a snapshot' : 'restoring a snapshot',
+      cursor
+        ? 'feed has been trimmed past the stored position: restoring a snapshot'
+        : 'restoring a snapshot',
       facts,
     )
     try {
       return await restore(snapshot)
-    } catch (thrown) {
-      if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
-      log.error('snapshot is damaged: trying the previous one', { ...facts, reason: messageOf(thrown) })
-      faults.push(thrown as Fault)
+    } catch (error) {
+      if (faultCode(error) !== 'snapshot/damaged') throw error
+      log.error('snapshot is damaged: trying the previous one', { ...facts, reason: messageOf(error) })
+      faults.push(error as Fault)
     }
   }
   if (faults[0] !== undefined && !isOptional) throw faults[0]
   if (isOptional && found.length + faults.length === 0) return
   log.warn('no snapshot found at which to join this feed', {
     reason: faults[0]?.message,
-    locations: repository.places.map(({ address }) => address),
+    locations: repository.locations.map(({ address }) => address),
   })
 }

@@ -4,7 +4,7 @@ import fs from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { openFolder } from './folder.ts'
+import { openDirectoryStorage } from './folder.ts'
 
 // A test cannot cut the power, so this one spies on the call to Node.
 test('directory storage flushes each object to disk when it is written', async (t) => {
@@ -16,6 +16,6 @@ test('directory storage flushes each object to disk when it is written', async (
     syncBuiltinESMExports()
     await fs.rm(root, { recursive: true })
   })
-  await openFolder(root).put('chunks/a', Uint8Array.of(1))
+  await openDirectoryStorage(root).put('chunks/a', Uint8Array.of(1))
   assert.deepEqual(mock.calls[0]?.arguments[2], { flush: true })
 })

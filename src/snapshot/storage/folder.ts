@@ -5,7 +5,7 @@ import { mkdir, open, readdir, rename, rm, stat, statfs, writeFile } from 'node:
 import { dirname, join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
-import type { Listed, ObjectFiles, Objects } from '#io/storage/objects.ts'
+import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/objects.ts'
 
 /** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
 const OPEN_FILE_TTL_MS = 2_000
@@ -21,7 +21,7 @@ const SMALL_BYTES_MAX = 4_096
  * Fault snapshot/storage.
  * @param freeBytesMin disk space that writes must leave free, for a store on the same disk
  */
-export function openFolder(root: string, freeBytesMin = 0): Objects {
+export function openDirectoryStorage(root: string, freeBytesMin = 0): ObjectStore {
   const failed = (cause: unknown): never => {
     throw new Fault('snapshot/storage', `cannot access ${root}: ${messageOf(cause)}`, { root }, { cause })
   }
@@ -30,7 +30,7 @@ export function openFolder(root: string, freeBytesMin = 0): Objects {
   return {
     address: root,
     async list(folder) {
-      const listed: Listed[] = []
+      const listed: ObjectInfo[] = []
       for (const file of (await readdir(join(root, folder)).catch(absent)) ?? []) {
         const found = await stat(join(root, folder, file)).catch(absent)
         if (found?.isFile()) listed.push({ file, bytes: found.size, writtenAtMs: Math.floor(found.mtimeMs) })
@@ -57,9 +57,9 @@ async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): P
   try {
     await writeFile(unfinished, bytes, { flush: true })
     await rename(unfinished, path)
-  } catch (thrown) {
+  } catch (error) {
     await rm(unfinished, { force: true })
-    throw thrown
+    throw error
   }
   for (const changed of made === undefined ? [path] : [path, dirname(path), made]) {
     await using folder = await open(dirname(changed), 'r')
@@ -73,7 +73,7 @@ async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): P
  * @param keptOpen `briefly` closes the file after each read, so that every read sees the file that now has
  *   the name
  */
-export function openFolderFiles(
+export function openDirectoryFiles(
   root: string,
   keptOpen: 'briefly' | 'for a while',
 ): ObjectFiles & { close(): void } {
@@ -112,8 +112,8 @@ export function openFolderFiles(
 function orAbsent<T>(call: () => T): T | undefined {
   try {
     return call()
-  } catch (thrown) {
-    if ((thrown as NodeJS.ErrnoException).syscall === undefined) throw thrown
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
     return undefined
   }
 }

@@ -7,7 +7,7 @@ import {
   S3Client,
 } from '@aws-sdk/client-s3'
 import { Fault, messageOf } from '#lib/fault.ts'
-import type { Listed, Objects } from '#io/storage/objects.ts'
+import type { ObjectInfo, ObjectStore } from '#io/storage/objects.ts'
 import { storageLimits } from './limits.ts'
 
 /**
@@ -15,12 +15,12 @@ import { storageLimits } from './limits.ts'
  * @param address `s3://BUCKET/PREFIX`
  * @param endpoint URL of an S3-compatible server other than Amazon's
  */
-export function openS3(address: string, endpoint: string | undefined, signal: AbortSignal): Objects {
+export function openS3(address: string, endpoint: string | undefined, signal: AbortSignal): ObjectStore {
   const [Bucket, ...path] = address.split('/').slice(1).filter(Boolean)
   const client = createClient(endpoint)
   signal.addEventListener('abort', () => client.destroy(), { once: true })
   const at = (name: string) => ({ Bucket, Key: [...path, name].join('/') })
-  const inTime = () => ({ abortSignal: AbortSignal.timeout(storageLimits.s3TimeoutMs.value) })
+  const withTimeout = () => ({ abortSignal: AbortSignal.timeout(storageLimits.s3TimeoutMs.value) })
   const failed = (cause: unknown): never => {
     throw new Fault(
       'snapshot/storage',
@@ -33,11 +33,11 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
     address,
     async list(folder) {
       const Prefix = at(`${folder}/`).Key
-      const listed: Listed[] = []
+      const listed: ObjectInfo[] = []
       let ContinuationToken: string | undefined
       do {
         const command = new ListObjectsV2Command({ Bucket, Prefix, ContinuationToken })
-        const page = await client.send(command, inTime()).catch(failed)
+        const page = await client.send(command, withTimeout()).catch(failed)
         for (const { Key = '', Size = 0, LastModified } of page.Contents ?? [])
           listed.push({ file: Key.slice(Prefix.length), bytes: Size, writtenAtMs: Number(LastModified) })
         ContinuationToken = page.NextContinuationToken
@@ -46,12 +46,12 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
     },
     get: (name) =>
       client
-        .send(new GetObjectCommand(at(name)), inTime())
+        .send(new GetObjectCommand(at(name)), withTimeout())
         .then(({ Body }) => Body?.transformToByteArray())
         .catch((cause: Error) => (cause.name === 'NoSuchKey' ? undefined : failed(cause))),
     put: (name, Body) =>
-      client.send(new PutObjectCommand({ ...at(name), Body }), inTime()).then(() => {}, failed),
-    remove: (name) => client.send(new DeleteObjectCommand(at(name)), inTime()).then(() => {}, failed),
+      client.send(new PutObjectCommand({ ...at(name), Body }), withTimeout()).then(() => {}, failed),
+    remove: (name) => client.send(new DeleteObjectCommand(at(name)), withTimeout()).then(() => {}, failed),
   }
 }
 

@@ -7,7 +7,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, utf8 } from '#lib/bytes.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { type BaseReader, openBase } from './base.ts'
+import { type BaseReader, openBaseStore } from './base.ts'
 
 const FIRST = `0x${'01'.repeat(32)}` as BlockHash
 const OTHER = `0x${'02'.repeat(32)}` as BlockHash
@@ -17,9 +17,9 @@ const CODE = utf8('a code that takes more than one row '.repeat(100))
 const HASH = keccak256(CODE)
 
 test('the base store returns inserted values and distinguishes absent keys from missing ones', () => {
-  const base = openBase(memoryKeyValue())
+  const base = openBaseStore(memoryKeyValue())
   const account = new Uint8Array(ACCOUNT_BYTES).fill(5)
-  base.keep(FIRST, [
+  base.insert(FIRST, [
     { kind: 'account', address: ALICE, account },
     { kind: 'account', address: NOBODY, account: undefined },
     { kind: 'slot', address: ALICE, slot: KEY, value: bigintTo(9n, 32) },
@@ -43,11 +43,11 @@ test('the base store returns inserted values and distinguishes absent keys from 
 })
 
 test('the base store ignores rows of another start block and drops them on the next insert', () => {
-  const base = openBase(memoryKeyValue())
-  base.keep(OTHER, [{ kind: 'account', address: ALICE, account: undefined }])
+  const base = openBaseStore(memoryKeyValue())
+  base.insert(OTHER, [{ kind: 'account', address: ALICE, account: undefined }])
   const out = new Uint8Array(ACCOUNT_BYTES)
   reading(base.reader(FIRST), (reader) => assert.equal(reader.account(ALICE, out), Lookup.missing))
-  base.keep(FIRST, [{ kind: 'account', address: NOBODY, account: undefined }])
+  base.insert(FIRST, [{ kind: 'account', address: NOBODY, account: undefined }])
   reading(base.reader(FIRST), (reader) => {
     assert.equal(reader.account(ALICE, out), Lookup.missing)
     assert.equal(reader.account(NOBODY, out), Lookup.absent)

@@ -22,15 +22,15 @@ const FORMAT = 1
 const NAME_KEY = utf8('name')
 const ABSENT = new Uint8Array(0)
 
-export interface Base extends BaseReads {
+export interface BaseStore extends ReadonlyBaseStore {
   /**
    * Inserts proven values for a store whose start block is `first`. Existing rows are kept, unless they
    * belong to a different start block.
    */
-  keep(first: BlockHash, found: readonly Found[]): void
+  insert(first: BlockHash, found: readonly FetchedValue[]): void
 }
 
-export interface BaseReads {
+export interface ReadonlyBaseStore {
   /**
    * Opens a reader for a store whose start block is `first`. If the rows belong to a different start block,
    * the reader reports every key as missing.
@@ -47,7 +47,7 @@ export interface BaseReader {
   release(): void
 }
 
-export type Found =
+export type FetchedValue =
   /**
    * `account` has the `ACCOUNT_BYTES` layout of `StateView`, or is undefined if the account does not exist.
    */
@@ -57,11 +57,11 @@ export type Found =
   | { readonly kind: 'code'; readonly hash: Hash32; readonly code: Uint8Array }
 
 /** Opens the base store in `kv` for reading and writing. */
-export function openBase(kv: KeyValue): Base {
+export function openBaseStore(kv: KeyValue): BaseStore {
   let named: string | undefined
   return {
-    ...readBase(kv),
-    keep(first, found) {
+    ...openReadonlyBaseStore(kv),
+    insert(first, found) {
       const name = nameOf(first)
       if (named !== name && reading(kv, nameIn) !== name) {
         emptyTables(kv)
@@ -69,18 +69,18 @@ export function openBase(kv: KeyValue): Base {
       }
       named = name
       kv.write((tx) => {
-        for (const one of found) keep(tx, one)
+        for (const one of found) insertValue(tx, one)
       })
     },
   }
 }
 
 /** Opens the base store in `kv` read-only, for threads other than the writer. */
-export function readBase(kv: Pick<KeyValue, 'read'>): BaseReads {
+export function openReadonlyBaseStore(kv: Pick<KeyValue, 'read'>): ReadonlyBaseStore {
   return {
     reader(first) {
       const tx = kv.read()
-      return nameIn(tx) === nameOf(first) ? bind(tx) : bindNothing(tx)
+      return nameIn(tx) === nameOf(first) ? bind(tx) : bindEmpty(tx)
     },
   }
 }
@@ -94,12 +94,12 @@ function nameIn(tx: ReadTx): string | undefined {
   return row && fromUtf8(row)
 }
 
-function bindNothing(tx: ReadTx): BaseReader {
+function bindEmpty(tx: ReadTx): BaseReader {
   const missing = (): Lookup => Lookup.missing
   return { account: missing, slot: missing, code: () => undefined, release: () => tx.release() }
 }
 
-function keep(tx: WriteTx, one: Found): void {
+function insertValue(tx: WriteTx, one: FetchedValue): void {
   switch (one.kind) {
     case 'account': {
       const { account } = one

@@ -9,37 +9,37 @@ import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
-import type { BaseMark } from '#store/chunks/base-mark.ts'
+import type { BaseMarker } from '#store/chunks/base-mark.ts'
 import { codeKey } from '#store/chunks/keys.ts'
 import type { ReadKey } from '#store/chunks/lookup.ts'
 import { getParts } from '#store/parts.ts'
 import { decodeAccount, decodeSlot } from '#store/rows/rows.ts'
-import { type BaseReader, type BaseReads, slotKey } from './base.ts'
-import { copiedValue } from './copy.ts'
-import { type CopyMark, isTrueFor, readMark, type StoreChain } from './copy-mark.ts'
+import { type BaseReader, type ReadonlyBaseStore, slotKey } from './base.ts'
+import { readSyncedValue } from './copy.ts'
+import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } from './copy-mark.ts'
 
 /**
  * The sources of base state: the synced state (`copy`), the base store, and snapshot chunks by manifest id.
  */
-export interface Layers {
+export interface BaseSources {
   readonly copy?: Pick<KeyValue, 'read'> | undefined
-  readonly base?: BaseReads | undefined
+  readonly base?: ReadonlyBaseStore | undefined
   readonly chunks?: ((id: string) => ReadKey) | undefined
 }
 
-export class Below implements BaseReader {
+export class BaseLayers implements BaseReader {
   /** The state sync marker, or undefined if there is no synced state that is valid for this chain. */
-  readonly copied: CopyMark | undefined
+  readonly syncMarker: StateSyncMarker | undefined
   readonly #copy: ReadTx | undefined
   readonly #chunks: ReadKey | undefined
   readonly #openBase: () => BaseReader | undefined
   #base: BaseReader | undefined
 
-  constructor({ copy, base, chunks }: Layers, chain: StoreChain, snapshot?: BaseMark) {
+  constructor({ copy, base, chunks }: BaseSources, chain: StoreChain, snapshot?: BaseMarker) {
     this.#chunks = snapshot && chunks?.(snapshot.id)
     this.#copy = snapshot ? undefined : copy?.read()
-    const mark = this.#copy && readMark(this.#copy)
-    this.copied = mark && isTrueFor(mark, chain) ? mark : undefined
+    const marker = this.#copy && readSyncMarker(this.#copy)
+    this.syncMarker = marker && isValidFor(marker, chain) ? marker : undefined
     this.#openBase = () => (this.#base ??= base?.reader((snapshot?.block ?? chain.first()).hash))
   }
 
@@ -74,6 +74,8 @@ export class Below implements BaseReader {
   }
 
   #value(key: Uint8Array): Uint8Array | undefined {
-    return this.#copy && this.copied ? copiedValue(this.#copy, this.copied, key) : this.#chunks?.(key)
+    return this.#copy && this.syncMarker
+      ? readSyncedValue(this.#copy, this.syncMarker, key)
+      : this.#chunks?.(key)
   }
 }

@@ -10,11 +10,11 @@ import { Fault } from '#lib/fault.ts'
 import { reading } from '#io/storage/key-value.ts'
 import { codeHashIn, decodeAccount } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import type { CheckParts, Verdict } from '#store/trie/check.ts'
-import type { Layers } from './below.ts'
-import { copiedPacks, rangeIn } from './copy.ts'
-import { type Entry, FIRST_KEY, isEnd, shareBelow } from './entries.ts'
-import { FIRST_ROW, overlaid, putOverlay } from './overlay.ts'
+import type { CheckDeps, CheckResult } from '#store/trie/check.ts'
+import type { BaseSources } from './below.ts'
+import { readPacks, decodeRange } from './copy.ts'
+import { type Entry, FIRST_KEY, isEnd, fractionBelow } from './entries.ts'
+import { FIRST_ROW, applyOverlay, putOverlay } from './overlay.ts'
 
 const ROWS_AT_ONCE = 10_000
 const PACKS_AT_ONCE = 256
@@ -25,17 +25,22 @@ const PACKS_AT_ONCE = 256
  *
  * @throws Fault check/incomplete if state sync has not finished
  */
-export function checkCopy(snapshot: Snapshot, copy: Layers['copy'], parts: CheckParts): Verdict {
+export function checkSyncedState(
+  snapshot: Snapshot,
+  copy: BaseSources['copy'],
+  deps: CheckDeps,
+): CheckResult {
   const block = snapshot.heads.head.number
   const state = snapshot.stateAt(block)
   const [trie, storage] = [new RootBuilder(), new RootBuilder()]
   const counts = { accounts: 0, slots: 0 }
   let owner: Entry | undefined
-  const finishOwner = (): void => owner && trie.leaf(owner.account, leafOf(owner.value, storage.root()))
-  for (const entry of entriesAtHead(snapshot, copy, parts)) {
+  const finishOwner = (): void =>
+    owner && trie.leaf(owner.account, encodeAccountLeaf(owner.value, storage.root()))
+  for (const entry of entriesAtHead(snapshot, copy, deps)) {
     if (entry.slot.length > 0) {
       if (owner === undefined || !equalBytes(owner.account, entry.account))
-        return differs(`the owner of slot ${toHex(entry.slot)}`, entry.account)
+        return mismatch(`the owner of slot ${toHex(entry.slot)}`, entry.account)
       storage.leaf(entry.slot, encodeRlp(entry.value))
       counts.slots++
       continue
@@ -44,45 +49,45 @@ export function checkCopy(snapshot: Snapshot, copy: Layers['copy'], parts: Check
     owner = entry
     counts.accounts++
     const codeHash = codeHashIn(entry.value)
-    if (codeHash && !state.code(codeHash)) return differs(`the code of ${toHex(entry.account)}`, codeHash)
+    if (codeHash && !state.code(codeHash)) return mismatch(`the code of ${toHex(entry.account)}`, codeHash)
   }
   finishOwner()
   const [root, expected] = [trie.root(), snapshot.header(block)?.stateRoot as Uint8Array]
-  if (!equalBytes(root, expected)) return differs(`the state root of block ${block}`, expected, root)
+  if (!equalBytes(root, expected)) return mismatch(`the state root of block ${block}`, expected, root)
   return { kind: 'equal', block, root, ...counts }
 }
 
-function* entriesAtHead(snapshot: Snapshot, copy: Layers['copy'], parts: CheckParts): Generator<Entry> {
-  const mark = snapshot.copied()
-  if (copy === undefined || mark === undefined || !isEnd(mark.next))
+function* entriesAtHead(snapshot: Snapshot, copy: BaseSources['copy'], deps: CheckDeps): Generator<Entry> {
+  const marker = snapshot.stateSyncMarker()
+  if (copy === undefined || marker === undefined || !isEnd(marker.next))
     throw new Fault(
       'check/incomplete',
       'cannot check a partial-state store before state sync is complete: let the replica finish with --state-sync or --state-from',
     )
-  const scratch = parts.scratch()
+  const scratch = deps.scratch()
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
-    const { rows, next } = snapshot.topRows(snapshot.heads.head.number, { from, rowsMax: ROWS_AT_ONCE })
+    const { rows, next } = snapshot.localRows(snapshot.heads.head.number, { from, rowsMax: ROWS_AT_ONCE })
     scratch.write((tx) => putOverlay(tx, rows))
     from = next
   }
   for (let from = FIRST_KEY; !isEnd(from); ) {
-    const packed = reading(copy, (tx) => copiedPacks(tx, mark, { from, packsMax: PACKS_AT_ONCE }))
-    const range = reading(scratch, (tx) => overlaid(tx, rangeIn(packed, from), ROWS_AT_ONCE))
+    const packed = reading(copy, (tx) => readPacks(tx, marker, { from, packsMax: PACKS_AT_ONCE }))
+    const range = reading(scratch, (tx) => applyOverlay(tx, decodeRange(packed, from), ROWS_AT_ONCE))
     yield* range.entries
     from = range.to
-    parts.onProgress(shareBelow(from), 1)
+    deps.onProgress(fractionBelow(from), 1)
   }
 }
 
 /** Encodes a stored account as the RLP value of its state trie leaf. */
-export function leafOf(row: Uint8Array, storageRoot: Uint8Array): Uint8Array {
+export function encodeAccountLeaf(row: Uint8Array, storageRoot: Uint8Array): Uint8Array {
   const account = new Uint8Array(ACCOUNT_BYTES)
   decodeAccount(row, account)
   const [nonce, balance] = [account.subarray(0, 8), account.subarray(8, 40)]
   return encodeRlp([trimZeros(nonce), trimZeros(balance), storageRoot, account.subarray(40)])
 }
 
-function differs(what: string, expected: Uint8Array, computed?: Uint8Array): Verdict {
+function mismatch(what: string, expected: Uint8Array, computed?: Uint8Array): CheckResult {
   return {
     kind: 'differs',
     what,

@@ -13,9 +13,9 @@ import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
  * them instead of dropping them.
  */
 const FORMAT = 1
-export const MARK_KEY = utf8('copy')
+export const SYNC_MARKER_KEY = utf8('copy')
 
-export interface CopyMark {
+export interface StateSyncMarker {
   /** No entry was read at an older block than this one. */
   readonly since: BlockRef
   /** Every entry was read at this block or at one of its ancestors. */
@@ -42,7 +42,7 @@ export interface StoreChain {
  * key that changed between these blocks has a local row in every store that has applied them all. Such a
  * store reads only unchanged keys from the synced state.
  */
-export function isTrueFor({ since, readAt }: CopyMark, chain: StoreChain): boolean {
+export function isValidFor({ since, readAt }: StateSyncMarker, chain: StoreChain): boolean {
   return chain.first().number <= since.number && chain.hashAt(readAt.number) === readAt.hash
 }
 
@@ -51,8 +51,8 @@ export function isTrueFor({ since, readAt }: CopyMark, chain: StoreChain): boole
  *
  * @throws Fault state-sync/format if this release cannot read the format
  */
-export function readMark(tx: Pick<ReadTx, 'get'>): CopyMark | undefined {
-  const row = tx.get('meta', MARK_KEY)
+export function readSyncMarker(tx: Pick<ReadTx, 'get'>): StateSyncMarker | undefined {
+  const row = tx.get('meta', SYNC_MARKER_KEY)
   if (row === undefined) return undefined
   const from = new ByteReader(row.slice())
   const format = from.u8()
@@ -73,16 +73,16 @@ export function readMark(tx: Pick<ReadTx, 'get'>): CopyMark | undefined {
 }
 
 /** Writes the state sync marker in the current format. */
-export function putMark(tx: WriteTx, mark: CopyMark): void {
+export function putSyncMarker(tx: WriteTx, marker: StateSyncMarker): void {
   const out = new ByteWriter()
   out.u8(FORMAT)
-  for (const { number, hash } of [mark.since, mark.readAt]) {
+  for (const { number, hash } of [marker.since, marker.readAt]) {
     out.u32(number)
     out.raw(fromHex(hash))
   }
-  out.sized(mark.next)
-  out.u32(mark.packs)
-  out.u32(Math.min(0xffff_ffff, Math.ceil(mark.secondsLeft)))
-  out.u64(BigInt(mark.joinFrom))
-  tx.put('meta', MARK_KEY, out.done())
+  out.sized(marker.next)
+  out.u32(marker.packs)
+  out.u32(Math.min(0xffff_ffff, Math.ceil(marker.secondsLeft)))
+  out.u64(BigInt(marker.joinFrom))
+  tx.put('meta', SYNC_MARKER_KEY, out.done())
 }

@@ -6,10 +6,17 @@ import { compareBytes, concatBytes } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { reading } from '#io/storage/key-value.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { addRange, beginCopy, copiedPacks, copiedSlotCount, copiedValue, rangeIn } from './copy.ts'
-import { type CopyMark, MARK_KEY, readMark } from './copy-mark.ts'
+import {
+  addRange,
+  resetSyncedState,
+  readPacks,
+  estimateSlotCount,
+  readSyncedValue,
+  decodeRange,
+} from './copy.ts'
+import { type StateSyncMarker, SYNC_MARKER_KEY, readSyncMarker } from './copy-mark.ts'
 import { compareEntries, END_KEY, type Entry, FIRST_KEY, isEnd, keyOf, nextHash, NO_SLOT } from './entries.ts'
-import { FIRST_ROW, OVERLAY, overlaid, putOverlay } from './overlay.ts'
+import { FIRST_ROW, OVERLAY, applyOverlay, putOverlay } from './overlay.ts'
 import { pack } from './packs.ts'
 
 const prng = createPrng('copy')
@@ -30,31 +37,31 @@ function randomEntries(accounts: number): Entry[] {
 }
 
 /** Builds a synced state that holds the first `count` entries. */
-function copyOf(count: number) {
+function syncedStateOf(count: number) {
   const kv = memoryKeyValue()
-  let from = beginCopy(kv, BLOCK).next
+  let from = resetSyncedState(kv, BLOCK).next
   for (let at = 0; at < count; ) {
     const entries = ENTRIES.slice(at, (at = Math.min(count, at + prng.between(1, 300))))
     const to = at === ENTRIES.length ? END_KEY : keyOf(ENTRIES[at] as Entry)
     addRange(kv, { from, to, entries }, { readAt: BLOCK, secondsLeft: 0 })
     from = to
   }
-  return { kv, tx: kv.read(), mark: reading(kv, readMark) as CopyMark }
+  return { kv, tx: kv.read(), mark: reading(kv, readSyncMarker) as StateSyncMarker }
 }
 
 test('readSyncedValue returns a value or absent for covered keys, and undefined for all others', () => {
   const count = ENTRIES.length >> 1
-  const { tx, mark } = copyOf(count)
+  const { tx, mark } = syncedStateOf(count)
   for (const [i, entry] of ENTRIES.entries()) {
-    assert.deepEqual(copiedValue(tx, mark, keyOf(entry)), i < count ? entry.value : undefined)
+    assert.deepEqual(readSyncedValue(tx, mark, keyOf(entry)), i < count ? entry.value : undefined)
     const stranger = nextHash(entry.account)
     for (const key of [nextHash(keyOf(entry)), keyOf({ ...entry, account: stranger })])
-      assert.deepEqual(copiedValue(tx, mark, key), compareBytes(key, mark.next) < 0 ? NOTHING : undefined)
+      assert.deepEqual(readSyncedValue(tx, mark, key), compareBytes(key, mark.next) < 0 ? NOTHING : undefined)
   }
 })
 
 test('readPacks yields each entry once for any page size, with the overlay applied', () => {
-  const { tx, mark } = copyOf(ENTRIES.length)
+  const { tx, mark } = syncedStateOf(ENTRIES.length)
   const [kept, changes] = [[] as Entry[], randomEntries(10)]
   for (const entry of ENTRIES)
     if (prng.chance(0.8)) kept.push(entry)
@@ -63,8 +70,8 @@ test('readPacks yields each entry once for any page size, with the overlay appli
   overlay.write((into) => changes.forEach((entry) => into.put(OVERLAY, keyOf(entry), entry.value)))
   const found: Entry[] = []
   for (let from = FIRST_KEY; !isEnd(from); ) {
-    const page = rangeIn(copiedPacks(tx, mark, { from, packsMax: prng.between(1, 3) }), from)
-    const range = reading(overlay, (rows) => overlaid(rows, page, prng.between(1, 30)))
+    const page = decodeRange(readPacks(tx, mark, { from, packsMax: prng.between(1, 3) }), from)
+    const range = reading(overlay, (rows) => applyOverlay(rows, page, prng.between(1, 30)))
     found.push(...range.entries)
     from = range.to
   }
@@ -80,21 +87,22 @@ test('pack stores an account hash once and keeps the layout of format 1', () => 
 })
 
 test('decodeRange rejects a page that is truncated, unsorted or extends past its end key', () => {
-  const { tx, mark } = copyOf(ENTRIES.length)
-  const { packs, to } = copiedPacks(tx, mark, { from: FIRST_KEY, packsMax: 1 })
+  const { tx, mark } = syncedStateOf(ENTRIES.length)
+  const { packs, to } = readPacks(tx, mark, { from: FIRST_KEY, packsMax: 1 })
   const wrong = [
     { packs: packs.subarray(0, -1), to },
     { packs: concatBytes(packs, packs), to },
     { packs, to: keyOf(ENTRIES[0] as Entry) },
     { packs, to: Uint8Array.of(0xff) },
   ]
-  for (const page of wrong) assert.throws(() => rangeIn(page, FIRST_KEY), { code: 'state-sync/malformed' })
+  for (const page of wrong)
+    assert.throws(() => decodeRange(page, FIRST_KEY), { code: 'state-sync/malformed' })
 })
 
 test('readSyncMarker rejects the format of a later release instead of dropping the data', () => {
   const kv = memoryKeyValue()
-  kv.write((tx) => tx.put('meta', MARK_KEY, Uint8Array.of(2)))
-  assert.throws(() => reading(kv, readMark), { code: 'state-sync/format' })
+  kv.write((tx) => tx.put('meta', SYNC_MARKER_KEY, Uint8Array.of(2)))
+  assert.throws(() => reading(kv, readSyncMarker), { code: 'state-sync/format' })
 })
 
 test('putOverlay rejects a row whose key or value has the wrong length', () => {
@@ -109,9 +117,9 @@ test('putOverlay rejects a row whose key or value has the wrong length', () => {
 
 test('estimateSlotCount approximates the size of a contract from its packs', () => {
   const kv = memoryKeyValue()
-  beginCopy(kv, BLOCK)
+  resetSyncedState(kv, BLOCK)
   addRange(kv, { from: FIRST_KEY, to: END_KEY, entries: ENTRIES }, { readAt: BLOCK, secondsLeft: 0 })
   const tx = kv.read()
   for (const [account, { length }] of Map.groupBy(ENTRIES, (entry) => entry.account))
-    assert.ok(Math.abs(copiedSlotCount(tx, readMark(tx) as CopyMark, account) - length) < 60)
+    assert.ok(Math.abs(estimateSlotCount(tx, readSyncMarker(tx) as StateSyncMarker, account) - length) < 60)
 })

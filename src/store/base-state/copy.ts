@@ -15,7 +15,7 @@ import { Fault } from '#lib/fault.ts'
 import type { KeyValue, ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { ByteWriter, u32 } from '#store/codec/bytes.ts'
 import { insertParts, partKey } from '#store/parts.ts'
-import { type CopyMark, MARK_KEY, putMark, readMark } from './copy-mark.ts'
+import { type StateSyncMarker, SYNC_MARKER_KEY, putSyncMarker, readSyncMarker } from './copy-mark.ts'
 import { emptyTables } from './empty-tables.ts'
 import {
   compareEntries,
@@ -34,13 +34,13 @@ const PACKS = 'storage'
 const ABSENT = new Uint8Array(0)
 
 /** Drops all rows and writes the initial sync marker for a store whose start block is `since`. */
-export function beginCopy(kv: KeyValue, since: BlockRef): CopyMark {
+export function resetSyncedState(kv: KeyValue, since: BlockRef): StateSyncMarker {
   // Remove the marker first. Otherwise the emptied tables would report every key as absent.
-  kv.write((tx) => tx.remove('meta', MARK_KEY))
+  kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY))
   emptyTables(kv)
-  const mark = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0 }
-  kv.write((tx) => putMark(tx, mark))
-  return mark
+  const marker = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0 }
+  kv.write((tx) => putSyncMarker(tx, marker))
+  return marker
 }
 
 /**
@@ -50,31 +50,31 @@ export function beginCopy(kv: KeyValue, since: BlockRef): CopyMark {
 export function addRange(
   kv: KeyValue,
   { from, to, entries }: Range,
-  { readAt, secondsLeft }: Pick<CopyMark, 'readAt' | 'secondsLeft'>,
+  { readAt, secondsLeft }: Pick<StateSyncMarker, 'readAt' | 'secondsLeft'>,
 ): void {
   kv.write((tx) => {
-    const mark = readMark(tx)
+    const marker = readSyncMarker(tx)
     assert(
-      mark !== undefined && equalBytes(mark.next, from),
+      marker !== undefined && equalBytes(marker.next, from),
       'a range must start where the synced state ends',
     )
     assert(compareBytes(from, to) < 0, 'a range must end after its start')
     const added: PackKeys[] = []
     pack(entries, (bytes, first, last) => {
-      tx.append(PACKS, u32(mark.packs + added.length), bytes)
+      tx.append(PACKS, u32(marker.packs + added.length), bytes)
       added.push({ first: keyOf(first), last: keyOf(last) })
     })
-    indexPacks(tx, mark.packs, added)
-    putMark(tx, { ...mark, next: to, packs: mark.packs + added.length, secondsLeft })
-    noteRead(tx, readAt)
+    indexPacks(tx, marker.packs, added)
+    putSyncMarker(tx, { ...marker, next: to, packs: marker.packs + added.length, secondsLeft })
+    recordReadBlock(tx, readAt)
   })
 }
 
 /** Records in the sync marker that this transaction stores values read at block `readAt`. */
-export function noteRead(tx: WriteTx, readAt: BlockRef): void {
-  const mark = readMark(tx)
-  assert(mark !== undefined, 'the sync marker must exist before values are stored')
-  if (readAt.number > mark.readAt.number) putMark(tx, { ...mark, readAt })
+export function recordReadBlock(tx: WriteTx, readAt: BlockRef): void {
+  const marker = readSyncMarker(tx)
+  assert(marker !== undefined, 'the sync marker must exist before values are stored')
+  if (readAt.number > marker.readAt.number) putSyncMarker(tx, { ...marker, readAt })
 }
 
 /** Stores contract code by its keccak-256 hash, in one transaction. Code that already exists is skipped. */
@@ -95,7 +95,11 @@ export function hasCode(tx: Pick<ReadTx, 'get'>, hash: Uint8Array): boolean {
  * @returns a view that is valid until the next read; empty if the key is absent; undefined if the synced
  *   state does not cover the key yet
  */
-export function copiedValue(tx: ReadTx, { next }: CopyMark, key: Uint8Array): Uint8Array | undefined {
+export function readSyncedValue(
+  tx: ReadTx,
+  { next }: StateSyncMarker,
+  key: Uint8Array,
+): Uint8Array | undefined {
   if (compareBytes(key, next) >= 0) return undefined
   const number = packNumber(tx, key)
   return number === undefined ? ABSENT : findInPack(packAt(tx, number), key)
@@ -105,14 +109,14 @@ export function copiedValue(tx: ReadTx, { next }: CopyMark, key: Uint8Array): Ui
  * Estimates a contract's number of storage slots from the number of packs it spans. Returns 0 for a small
  * contract. The synced state must cover the account.
  */
-export function copiedSlotCount(tx: ReadTx, { packs }: CopyMark, account: Uint8Array): number {
+export function estimateSlotCount(tx: ReadTx, { packs }: StateSyncMarker, account: Uint8Array): number {
   const first = packNumber(tx, account) ?? packs
   const last = packNumber(tx, keyOf({ account, slot: END_KEY })) ?? packs
   return last - first < 2 ? 0 : (last - first) * unpack(packAt(tx, first + 1)).length
 }
 
 /** Consecutive packs that contain all entries up to the key `to`. */
-export interface Packed {
+export interface PackedRange {
   readonly packs: Uint8Array
   readonly to: Uint8Array
 }
@@ -121,18 +125,18 @@ export interface Packed {
  * Reads at most `packsMax` packs, starting with the one that holds the key `from`. The synced state must
  * cover that key.
  */
-export function copiedPacks(
+export function readPacks(
   tx: ReadTx,
-  mark: CopyMark,
+  marker: StateSyncMarker,
   { from, packsMax }: { readonly from: Uint8Array; readonly packsMax: number },
-): Packed {
-  const first = packNumber(tx, from) ?? mark.packs
-  const end = Math.min(mark.packs, first + packsMax)
+): PackedRange {
+  const first = packNumber(tx, from) ?? marker.packs
+  const end = Math.min(marker.packs, first + packsMax)
   const out = new ByteWriter()
   for (let number = first; number < end; number++) out.raw(packAt(tx, number))
   return {
     packs: out.done(),
-    to: end === mark.packs ? mark.next : keyOf(unpack(packAt(tx, end))[0] as Entry),
+    to: end === marker.packs ? marker.next : keyOf(unpack(packAt(tx, end))[0] as Entry),
   }
 }
 
@@ -141,7 +145,7 @@ export function copiedPacks(
  *
  * @throws Fault state-sync/malformed if a pack is malformed or the keys do not ascend
  */
-export function rangeIn({ packs, to }: Packed, from: Uint8Array): Range {
+export function decodeRange({ packs, to }: PackedRange, from: Uint8Array): Range {
   const [first, end] = [splitKey(from), splitKey(to)]
   const entries = unpack(packs).filter((entry) => compareEntries(entry, first) >= 0)
   const ascends = entries.every((entry, i) => compareEntries(entry, entries[i + 1] ?? end) < 0)

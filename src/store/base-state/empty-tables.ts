@@ -7,17 +7,17 @@ import { type KeyValue, TABLES } from '#io/storage/key-value.ts'
  *
  * @param keep `'meta'` to keep that whole table, or the key of the only `meta` row to keep
  */
-export function emptyTables(kv: KeyValue, spared?: 'meta' | Uint8Array): void {
+export function emptyTables(kv: KeyValue, keep?: 'meta' | Uint8Array): void {
   for (const table of TABLES) if (table !== 'meta') kv.clear(table)
-  if (spared === undefined) kv.clear('meta')
-  else if (spared !== 'meta') emptyMeta(kv, spared)
+  if (keep === undefined) kv.clear('meta')
+  else if (keep !== 'meta') emptyMeta(kv, keep)
 }
 
 /** Removes all other rows of `meta` one by one, which is cheap because the table is small. */
-function emptyMeta(kv: KeyValue, spared: Uint8Array): void {
+function emptyMeta(kv: KeyValue, keep: Uint8Array): void {
   kv.write((tx) => {
     const keys: Uint8Array[] = []
     for (let row = tx.seek('meta', new Uint8Array(1)); row; row = tx.next('meta')) keys.push(row.key.slice())
-    for (const key of keys) if (!equalBytes(key, spared)) tx.remove('meta', key)
+    for (const key of keys) if (!equalBytes(key, keep)) tx.remove('meta', key)
   })
 }

@@ -61,6 +61,6 @@ export function nextHash(hash: Uint8Array): Uint8Array {
 /**
  * Returns the fraction of the account hash space that lies below `key`. The result is 1 only for `END_KEY`.
  */
-export function shareBelow(key: Uint8Array): number {
+export function fractionBelow(key: Uint8Array): number {
   return isEnd(key) ? 1 : key.slice(0, 4).reduce((sum, byte) => 256 * sum + byte, 0) / 2 ** 32
 }

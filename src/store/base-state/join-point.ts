@@ -15,7 +15,7 @@ import {
 } from '#chain/codec/rlp-fields.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import type { ReadTx, Row } from '#io/storage/key-value.ts'
-import type { LivingStart, StoreIdentity } from '#store/identity.ts'
+import type { StoreStartBlock, StoreIdentity } from '#store/identity.ts'
 import {
   decodeIdentity,
   encodeIdentity,
@@ -24,7 +24,7 @@ import {
   readMachine,
   readStatus,
 } from '#store/meta.ts'
-import { isRowOfRemoved } from '#store/progress/removed-blocks.ts'
+import { isRemovedBlockRow } from '#store/progress/removed-blocks.ts'
 import { readBlockHash, readHeader } from '#store/rows/chain-rows.ts'
 import { getParts } from '#store/parts.ts'
 import { HASH_BYTES } from './entries.ts'
@@ -40,7 +40,7 @@ const SIDE_ROWS_MAX = 16_384
  */
 const [HASHES_BELOW_MIN, HASHES_BELOW_MAX] = [2_048, 65_536]
 
-export interface JoinPoint extends Required<LivingStart> {
+export interface JoinPoint extends Required<StoreStartBlock> {
   readonly identity: StoreIdentity
 }
 
@@ -57,18 +57,21 @@ export type FetchJoinPoint = (feedFirst: number, signal: AbortSignal) => Promise
  */
 export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   const { heads, position } = readStatus(tx)
-  const { head, ...marks } = heads
+  const { head, ...finality } = heads
   const [identity, header, machine] = [readIdentity(tx), readHeader(tx, head.number), readMachine(tx)]
   if (!identity || !header || !machine) return undefined
   if (identity.holds !== undefined) return undefined // its side-chain frames are incomplete
   const side: Row[] = []
   for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side')) {
-    if (isRowOfRemoved(row.key)) continue
+    if (isRemovedBlockRow(row.key)) continue
     if (side.push({ key: row.key.slice(), value: row.value.slice() }) > SIDE_ROWS_MAX) return undefined
   }
-  const count = Math.min(Math.max(HASHES_BELOW_MIN, head.number - marks.finalized.number), HASHES_BELOW_MAX)
+  const count = Math.min(
+    Math.max(HASHES_BELOW_MIN, head.number - finality.finalized.number),
+    HASHES_BELOW_MAX,
+  )
   const forks = getParts(tx, 'meta', FORKS_KEY)
-  const joined = { position, machine, marks, side, ...(forks && { forks }) }
+  const joined = { position, machine, finality, side, ...(forks && { forks }) }
   return { identity, header, hashesBelow: readHashesBelow(tx, head.number, count), joined }
 }
 
@@ -87,10 +90,10 @@ function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Arra
 
 /** Encodes a join point as RLP. */
 export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {
-  const { position, machine, marks, side, forks } = joined
+  const { position, machine, finality, side, forks } = joined
   return encodeRlp([
     ...[encodeIdentity(identity), header.rlp, hashesBelow, rlpOf(position), machine],
-    ...[marks.safe, marks.finalized].map(rlpOfBlockRef),
+    ...[finality.safe, finality.finalized].map(rlpOfBlockRef),
     side.map(({ key, value }) => [key, value]),
     ...(forks ? [forks] : []),
   ])
@@ -113,7 +116,7 @@ export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
     joined: {
       position: rlpNumber(position, 'position'),
       machine: rlpBytes(machine, 'machine'),
-      marks: {
+      finality: {
         safe: rlpBlockRef(safe, 'safe'),
         finalized: rlpBlockRef(finalized, 'finalized'),
       },

@@ -16,7 +16,7 @@ import {
   SLOT_KEY_BYTES,
   Tag,
 } from '#store/rows/rows.ts'
-import { type WaitingBlocks, waitingKeys } from '#store/diff-layers/waiting.ts'
+import { type DiffLayers, keysInLayers } from '#store/diff-layers/waiting.ts'
 import { compareEntries, type Entry, keyOf, NO_SLOT, type Range, splitKey } from './entries.ts'
 
 export const OVERLAY = 'changes'
@@ -28,7 +28,7 @@ const TABLES = [
   [Tag.slot, 'storage'],
 ] as const
 
-export interface TopRows {
+export interface LocalRows {
   /** Tagged plain keys. An empty value means absent. */
   readonly rows: readonly Row[]
   /** The key at which the next page starts, or undefined on the last page. */
@@ -39,11 +39,11 @@ export interface TopRows {
  * Reads one page of the keys in a store's tables and diff layers, starting at a tagged key, with their values
  * in `state`.
  */
-export function readTopRows(
+export function readLocalRows(
   tx: ReadTx,
-  { state, waiting }: { readonly state: StateView; readonly waiting: WaitingBlocks },
+  { state, diffLayers }: { readonly state: StateView; readonly diffLayers: DiffLayers },
   { from, rowsMax }: { readonly from: Uint8Array; readonly rowsMax: number },
-): TopRows {
+): LocalRows {
   const merged: Uint8Array[] = []
   for (const [tag, table] of TABLES) {
     if (tag < (from[0] as number)) continue
@@ -51,11 +51,11 @@ export function readTopRows(
     for (; row !== undefined && merged.length <= rowsMax; row = tx.next(table))
       merged.push(concatBytes(Uint8Array.of(tag), row.key))
   }
-  const keys = [...merged, ...waitingKeys(waiting, from, rowsMax + 1)]
+  const keys = [...merged, ...keysInLayers(diffLayers, from, rowsMax + 1)]
     .sort(compareBytes)
     .filter((key, i, all) => i === 0 || compareBytes(key, all[i - 1] as Uint8Array) !== 0)
   return {
-    rows: keys.slice(0, rowsMax).map((key) => ({ key, value: valueIn(state, key) })),
+    rows: keys.slice(0, rowsMax).map((key) => ({ key, value: readEncodedValue(state, key) })),
     next: keys[rowsMax],
   }
 }
@@ -64,7 +64,7 @@ export function readTopRows(
  * Reads the value of a tagged key from `state` in its stored encoding. The result is empty if the key is
  * absent.
  */
-export function valueIn(state: StateView, tagged: Uint8Array): Uint8Array {
+export function readEncodedValue(state: StateView, tagged: Uint8Array): Uint8Array {
   const address = tagged.slice(1, ACCOUNT_KEY_BYTES)
   const out = new Uint8Array(ACCOUNT_BYTES)
   if (tagged[0] === Tag.slot) {
@@ -96,7 +96,7 @@ export function putOverlay(tx: WriteTx, rows: readonly Row[]): void {
  * Merges the overlay's values into a range. The result ends early if the overlay has more than `changesMax`
  * rows within the range.
  */
-export function overlaid(tx: ReadTx, range: Range, changesMax: number): Range {
+export function applyOverlay(tx: ReadTx, range: Range, changesMax: number): Range {
   const changes: Entry[] = []
   let { to } = range
   for (let row = tx.seek(OVERLAY, range.from); row && compareBytes(row.key, to) < 0; row = tx.next(OVERLAY)) {

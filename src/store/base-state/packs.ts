@@ -24,7 +24,7 @@ const NO_VALUE = new Uint8Array(0)
  */
 export function pack(
   entries: readonly Entry[],
-  take: (bytes: Uint8Array, first: Entry, last: Entry) => void,
+  onPack: (bytes: Uint8Array, first: Entry, last: Entry) => void,
 ): void {
   const row = new Uint8Array(VALUE_BYTES_MAX)
   let end = 0
@@ -41,7 +41,7 @@ export function pack(
     const isSlot = slot.length > 0
     const isNewOwner = isSlot && last?.account !== account && !equalBytes(last?.account ?? NO_VALUE, account)
     if (last !== undefined && end + (isNewOwner ? 2 : 1) * VALUE_AT + value.length > row.length) {
-      take(row.subarray(0, end), first, last)
+      onPack(row.subarray(0, end), first, last)
       first = entry
       end = 0
     }
@@ -49,7 +49,7 @@ export function pack(
     put(isSlot ? 0 : ACCOUNT, isSlot ? slot : account, value)
     last = entry
   }
-  if (last !== undefined) take(row.subarray(0, end), first, last)
+  if (last !== undefined) onPack(row.subarray(0, end), first, last)
 }
 
 /**

@@ -16,7 +16,7 @@ import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes, fromHex, release, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
 import { readBlockHash, readHeader, removeBlock } from '#store/rows/chain-rows.ts'
 import { readStoredReceipts } from '#store/stored-block.ts'
@@ -26,19 +26,25 @@ import { putStatus, readStatus } from '#store/meta.ts'
 import { writePacked } from '#store/rows/packed-rows.ts'
 import { prune } from '#store/history/pruning.ts'
 import type { BulkApply, StoreWriter } from '#store/store.ts'
-import { type Latest, rebuildTrie, type StagedTrie, stageTrie, writeStaged } from '#store/trie/bulk-trie.ts'
-import { settle } from '#store/diff-layers/merge.ts'
-import { storeWriter, type Writing } from '#store/writer.ts'
+import {
+  type LatestState,
+  rebuildTrie,
+  type StagedTrie,
+  stageTrie,
+  writeStaged,
+} from '#store/trie/bulk-trie.ts'
+import { flushDiffLayers } from '#store/diff-layers/merge.ts'
+import { storeWriter, type WriteContext } from '#store/writer.ts'
 
 /** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
 /** Capacity kept free for the next delta. A single delta has fewer changes than this. */
-const ROOM_FOR_A_DELTA = CHANGES_MAX / 4
+const DELTA_HEADROOM = CHANGES_MAX / 4
 
 /** Maximum changes for which the new trie rows are staged in memory. Each change needs about a kilobyte. */
 const STAGED_CHANGES_MAX = 50_000
 
-export interface BulkParts extends Writing {
+export interface BulkDeps extends WriteContext {
   readonly kv: KeyValue
   readonly keepsTrie: boolean
 }
@@ -50,36 +56,36 @@ export interface BulkParts extends Writing {
  * @param bytesMax approximate limit of the changes held in memory
  */
 export function bulkApply(
-  { kv, keepsTrie, ...how }: BulkParts,
+  { kv, keepsTrie, ...context }: BulkDeps,
   {
     head,
     isHalfWay,
     bytesMax,
   }: { readonly head: BlockRef; readonly isHalfWay: boolean; readonly bytesMax: number },
 ): BulkApply {
-  const { hasHoles } = how
+  const { hasPartialState } = context
   const accounts = new LatestValues(ACCOUNT_KEY)
   const slots = new LatestValues(SLOT_KEY)
-  let waiting: Uint8Array[] = []
-  let waitingRows = 0
+  let pending: Uint8Array[] = []
+  let pendingRows = 0
   let last = head
   let lastRoot: Uint8Array = new Uint8Array(0)
   /** True when the trie's rows no longer match the head. */
-  let isTrieLost = isHalfWay
+  let isTrieStale = isHalfWay
   /** The values and trie rows to write at the end, after their root was computed. */
-  let proven: { readonly latest: Latest; readonly trie: StagedTrie } | undefined
+  let proven: { readonly latest: LatestState; readonly trie: StagedTrie } | undefined
   /** Addresses whose storage was wiped, with the number of slot changes before that. */
   const cleared = new Map<string, number>()
 
   const writeBlocks = (): void => {
     kv.write((tx) => {
-      for (const rows of waiting) writePacked(tx, rows)
+      for (const rows of pending) writePacked(tx, rows)
     })
-    for (const rows of waiting) release(rows)
-    waiting = []
-    waitingRows = 0
+    for (const rows of pending) release(rows)
+    pending = []
+    pendingRows = 0
   }
-  const mark = (): void => {
+  const writeMarker = (): void => {
     kv.write((tx) => {
       const status = readStatus(tx)
       status.catchingUpTo = Math.max(last.number, status.catchingUpTo ?? 0)
@@ -87,24 +93,24 @@ export function bulkApply(
       putStatus(tx, status)
     })
   }
-  const isWiped = ({ key, place }: LatestValue): boolean =>
-    cleared.size > 0 && place < (cleared.get(toHex(key, 0, 20)) ?? 0)
+  const isWiped = ({ key, index }: LatestValue): boolean =>
+    cleared.size > 0 && index < (cleared.get(toHex(key, 0, 20)) ?? 0)
   const writeState = ({
     accounts: ofAccounts,
     slots: ofSlots,
   }: Record<'accounts' | 'slots', Iterable<LatestValue>>): void => {
-    mark()
+    writeMarker()
     for (const address of cleared.keys()) clearStorage(kv, fromHex(address))
-    writeValues({ kv, hasHoles }, 'accounts', ofAccounts)
-    writeValues({ kv, hasHoles }, 'storage', ofSlots, isWiped)
+    writeValues({ kv, hasPartialState }, 'accounts', ofAccounts)
+    writeValues({ kv, hasPartialState }, 'storage', ofSlots, isWiped)
     for (const written of [accounts, slots, cleared]) written.clear()
   }
   const count = (): number => Math.max(accounts.count(), slots.count())
   const provesRoot = (): boolean => {
     // If the trie is rebuilt, its root is known only after that.
-    if (!keepsTrie || isTrieLost || proven !== undefined) return true
-    if (count() > STAGED_CHANGES_MAX + ROOM_FOR_A_DELTA) isTrieLost = true
-    if (isTrieLost) return true
+    if (!keepsTrie || isTrieStale || proven !== undefined) return true
+    if (count() > STAGED_CHANGES_MAX + DELTA_HEADROOM) isTrieStale = true
+    if (isTrieStale) return true
     const latest = {
       accounts: [...accounts.take()],
       slots: [...slots.take()].filter((value) => !isWiped(value)),
@@ -116,7 +122,7 @@ export function bulkApply(
   }
   const writeTrie = (): void => {
     if (proven !== undefined) return writeStaged(kv, proven.trie)
-    if (keepsTrie) refuseOtherRoot(rebuildTrie(kv), last, lastRoot)
+    if (keepsTrie) verifyStateRoot(rebuildTrie(kv), last, lastRoot)
   }
 
   return {
@@ -124,10 +130,10 @@ export function bulkApply(
     add({ block, parent, stateRoot, chain, chainCount, ...values }) {
       assert(parent === last.hash, 'each added block must extend the previous one')
       assert(proven === undefined, 'no block may be added after the state root was verified')
-      if (last === head) settle(kv, how)
-      if (count() > CHANGES_MAX - ROOM_FOR_A_DELTA) {
+      if (last === head) flushDiffLayers(kv, context)
+      if (count() > CHANGES_MAX - DELTA_HEADROOM) {
         writeState({ accounts: accounts.take(), slots: slots.take() })
-        isTrieLost = true
+        isTrieStale = true
       }
       for (let at = 0; at < values.cleared.length; at += 20)
         cleared.set(toHex(values.cleared, at, at + 20), slots.count())
@@ -136,21 +142,21 @@ export function bulkApply(
       for (const rows of [values.accounts, values.slots]) release(rows)
       last = block
       lastRoot = stateRoot
-      waiting.push(chain)
-      waitingRows += chainCount
-      if (waitingRows >= ROWS_MAX) writeBlocks()
+      pending.push(chain)
+      pendingRows += chainCount
+      if (pendingRows >= ROWS_MAX) writeBlocks()
     },
     isFull: () =>
       count() > (keepsTrie ? STAGED_CHANGES_MAX : CHANGES_MAX / 2) ||
       accounts.bytes() + slots.bytes() > bytesMax,
-    provesRoot,
+    verifyRoot: provesRoot,
     finish(change) {
       assert(provesRoot(), 'a state with the wrong root must not be written')
       writeBlocks()
       writeState(proven?.latest ?? { accounts: accounts.take(), slots: slots.take() })
       writeTrie()
       while (!kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX)));
-      return kv.write((tx) => moveHead(tx, last, how, change))
+      return kv.write((tx) => moveHead(tx, last, context, change))
     },
   }
 }
@@ -159,7 +165,7 @@ export function bulkApply(
  * Removes the blocks that an unfinished run left above the head, newest first so that an interruption leaves
  * no gap.
  */
-export function dropAboveHead(kv: KeyValue, compress: Compress): void {
+export function dropAboveHead(kv: KeyValue, compress: Compressor): void {
   const { heads, catchingUpTo } = reading(kv, readStatus)
   if (catchingUpTo !== undefined) return
   let last = heads.head.number
@@ -175,7 +181,12 @@ export function dropAboveHead(kv: KeyValue, compress: Compress): void {
     })
 }
 
-function moveHead(tx: WriteTx, last: BlockRef, how: Writing, change: (writer: StoreWriter) => void): number {
+function moveHead(
+  tx: WriteTx,
+  last: BlockRef,
+  context: WriteContext,
+  change: (writer: StoreWriter) => void,
+): number {
   const status = readStatus(tx)
   assert(
     (status.catchingUpTo ?? 0) <= last.number,
@@ -185,13 +196,13 @@ function moveHead(tx: WriteTx, last: BlockRef, how: Writing, change: (writer: St
   status.heads = { ...status.heads, head: last }
   status.historyFrom = last.number
   status.catchingUpTo = undefined
-  change(storeWriter(tx, status, how))
+  change(storeWriter(tx, status, context))
   putStatus(tx, status)
   return status.sequence
 }
 
 function writeValues(
-  { kv, hasHoles }: Pick<BulkParts, 'kv' | 'hasHoles'>,
+  { kv, hasPartialState }: Pick<BulkDeps, 'kv' | 'hasPartialState'>,
   table: 'accounts' | 'storage',
   latest: Iterable<LatestValue>,
   isWiped: (value: LatestValue) => boolean = () => false,
@@ -205,7 +216,7 @@ function writeValues(
           more = false
           return
         }
-        if ((value.value.length === 0 && !hasHoles) || isWiped(value)) tx.remove(table, value.key)
+        if ((value.value.length === 0 && !hasPartialState) || isWiped(value)) tx.remove(table, value.key)
         else tx.put(table, value.key, value.value)
       }
     })
@@ -216,7 +227,7 @@ function writeValues(
  *
  * @throws Fault store/state-root
  */
-function refuseOtherRoot(root: Uint8Array, last: BlockRef, expected: Uint8Array): void {
+function verifyStateRoot(root: Uint8Array, last: BlockRef, expected: Uint8Array): void {
   if (equalBytes(root, expected)) return
   const roots = { expected: toHex(expected), computed: toHex(root) }
   throw new Fault(

@@ -9,7 +9,7 @@ import { release } from '#lib/bytes.ts'
 
 /** Maximum number of changes. The index of a change must fit in 21 bits. */
 export const CHANGES_MAX = 2 ** 21
-const PLACE_BITS = 21
+const INDEX_BITS = 21
 const FIRST_CHANGES = 4_096
 /**
  * Log2 of the buffer size. A row's position consists of its buffer's number and, in this many low bits, its
@@ -23,7 +23,7 @@ export interface LatestValue {
   /** Empty where the key is absent. */
   readonly value: Uint8Array
   /** The number of changes before this one. */
-  readonly place: number
+  readonly index: number
 }
 
 export class LatestValues {
@@ -84,9 +84,9 @@ export class LatestValues {
     for (let from = 0; from < order.length; ) {
       // The words are little-endian: the lowest bits of the low word are the change's index.
       const prefixHigh = words[2 * from + 1]
-      const prefixLow = (words[2 * from] as number) >>> PLACE_BITS
+      const prefixLow = (words[2 * from] as number) >>> INDEX_BITS
       let to = from + 1
-      while (words[2 * to + 1] === prefixHigh && (words[2 * to] as number) >>> PLACE_BITS === prefixLow) to++
+      while (words[2 * to + 1] === prefixHigh && (words[2 * to] as number) >>> INDEX_BITS === prefixLow) to++
       if (to === from + 1) yield this.#row((words[2 * from] as number) & (CHANGES_MAX - 1))
       else yield* this.#lastOfEach(words, from, to)
       from = to
@@ -107,7 +107,7 @@ export class LatestValues {
       const bytes = this.#buffers[start >>> BUFFER_BITS] as Uint8Array
       const at = start & (BUFFER_BYTES - 1)
       const eleven = ((bytes[at + second] as number) << 3) | ((bytes[at + second + 1] as number) >>> 5)
-      words[2 * i] = ((eleven << PLACE_BITS) | i) >>> 0
+      words[2 * i] = ((eleven << INDEX_BITS) | i) >>> 0
       words[2 * i + 1] =
         (((bytes[at] as number) << 24) |
           ((bytes[at + 1] as number) << 16) |
@@ -123,18 +123,18 @@ export class LatestValues {
    * in their original order.
    */
   *#lastOfEach(words: Uint32Array, from: number, to: number): Generator<LatestValue> {
-    const places: number[] = []
+    const indexes: number[] = []
     for (let i = from; i < to; i++) {
-      const place = (words[2 * i] as number) & (CHANGES_MAX - 1)
-      const last = places.length - 1
+      const index = (words[2 * i] as number) & (CHANGES_MAX - 1)
+      const last = indexes.length - 1
       // Usually all of them change the same key.
-      if (last >= 0 && this.#compare(places[last] as number, place) === 0) places[last] = place
-      else places.push(place)
+      if (last >= 0 && this.#compare(indexes[last] as number, index) === 0) indexes[last] = index
+      else indexes.push(index)
     }
-    if (places.length > 1) places.sort((a, b) => this.#compare(a, b)) // stable: the last value of a key stays last
-    for (let i = 0; i < places.length; i++) {
-      const [place, following] = [places[i] as number, places[i + 1]]
-      if (following === undefined || this.#compare(place, following) !== 0) yield this.#row(place)
+    if (indexes.length > 1) indexes.sort((a, b) => this.#compare(a, b)) // stable: the last value of a key stays last
+    for (let i = 0; i < indexes.length; i++) {
+      const [index, following] = [indexes[i] as number, indexes[i + 1]]
+      if (following === undefined || this.#compare(index, following) !== 0) yield this.#row(index)
     }
   }
 
@@ -151,12 +151,12 @@ export class LatestValues {
     return 0
   }
 
-  #row(place: number): LatestValue {
-    const bytes = this.#buffers[(this.#starts[place] as number) >>> BUFFER_BITS] as Uint8Array
-    const at = (this.#starts[place] as number) & (BUFFER_BYTES - 1)
+  #row(index: number): LatestValue {
+    const bytes = this.#buffers[(this.#starts[index] as number) >>> BUFFER_BITS] as Uint8Array
+    const at = (this.#starts[index] as number) & (BUFFER_BYTES - 1)
     const valueAt = at + this.#keyBytes + 1
     return {
-      place,
+      index,
       key: bytes.subarray(at, at + this.#keyBytes),
       value: bytes.subarray(valueAt, valueAt + (bytes[valueAt - 1] as number)),
     }

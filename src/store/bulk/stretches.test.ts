@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { equalBytes, toHex, utf8 } from '#lib/bytes.ts'
 import {
-  countStretches,
+  countSegments,
   historyKey,
   keyedTo,
   LEVELS,
@@ -25,7 +25,7 @@ const KEYS = ['a-hot', 'b-other', 'c-one-that-is-longer', 'd-one-that-is-longer'
 const BLOCKS = 2_300
 
 /** History rows in a store, paired with a reference model that lists the blocks that changed each key. */
-class Twin {
+class HistoryModel {
   readonly kv: KeyValue = memoryKeyValue()
   readonly changed: number[][] = KEYS.map(() => [])
   head = 0
@@ -52,8 +52,8 @@ class Twin {
       this.changed.forEach((blocks, key) => {
         if (blocks.at(-1) !== block) return
         blocks.pop()
-        const place = { block, widening: NOT_WIDENED }
-        assert.ok(removeHistory(tx, utf8(KEYS[key] as string), place))
+        const position = { block, widening: NOT_WIDENED }
+        assert.ok(removeHistory(tx, utf8(KEYS[key] as string), position))
       }),
     )
   }
@@ -80,8 +80,8 @@ class Twin {
     this.kv.write((tx) =>
       this.changed.forEach((blocks, key) => {
         while (blocks[0] !== undefined && blocks[0] <= number) {
-          const place = { block: blocks.shift() as number, widening: this.widening }
-          assert.ok(removeHistory(tx, utf8(KEYS[key] as string), place))
+          const position = { block: blocks.shift() as number, widening: this.widening }
+          assert.ok(removeHistory(tx, utf8(KEYS[key] as string), position))
         }
       }),
     )
@@ -144,7 +144,7 @@ test('valueBefore matches the model after any sequence of apply, undo, prune and
       fc.integer({ min: 1, max: 40 }),
       fc.integer({ min: 2, max: 400 }),
       (commands, rowsMax, every) => {
-        const twin = new Twin()
+        const twin = new HistoryModel()
         let finalized = 0
         for (const each of commands) {
           if (each.kind === 'grow') twin.grow(each.blocks, (key, block) => block % (every * key) === key)
@@ -171,7 +171,7 @@ test('valueBefore matches the model after any sequence of apply, undo, prune and
 })
 
 test('valueBefore matches the model after every step of widening', () => {
-  const twin = new Twin()
+  const twin = new HistoryModel()
   twin.grow(BLOCKS, (key, block) => block % (37 * key) === key)
   const blocks = Array.from({ length: BLOCKS / 7 }, (_, i) => 7 * i)
   const levels = new Set<number>()
@@ -189,7 +189,7 @@ test('valueBefore matches the model after every step of widening', () => {
 })
 
 test('an archive reaches the widest segments, so a historical read needs few seeks', () => {
-  const twin = new Twin()
+  const twin = new HistoryModel()
   for (let i = 0; i < 17; i++) twin.grow(1_000, (key, block) => block % (1_000 * key) === key)
   while (twin.step(64, 2_000));
   assert.deepEqual(twin.widening.from, [16_896, 16_384, 8_192])
@@ -208,13 +208,13 @@ test('an archive reaches the widest segments, so a historical read needs few see
     undefined,
   )
   assert.ok(seeks < 40, `${seeks} seeks`)
-  assert.equal(countStretches({ number: 0, head: twin.head, widening: twin.widening }), seeks)
+  assert.equal(countSegments({ number: 0, head: twin.head, widening: twin.widening }), seeks)
   tx.release()
   twin.compare(Array.from({ length: 170 }, (_, i) => 100 * i))
 })
 
 test('widening moves nothing while the history is too short', () => {
-  const twin = new Twin()
+  const twin = new HistoryModel()
   for (let i = 0; i < 30; i++) {
     twin.grow(20, (key, block) => block % (10 * key) === key)
     twin.prune(Math.max(0, twin.head - 128))

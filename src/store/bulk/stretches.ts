@@ -20,7 +20,7 @@ export const LEVELS = SHIFTS.length
 const LEVEL_AT = 2 ** 28
 
 /** A level is used only if the history spans at least this many of its segments. */
-const KEPT_STRETCHES = 2
+const RETAINED_SEGMENTS_MIN = 2
 
 export type HistoryTable = 'history' | 'trieHistory'
 
@@ -42,7 +42,7 @@ export interface Widening {
 
 export const NOT_WIDENED: Widening = { from: [0, 0, 0], moving: 0, keyed: 0 }
 
-const STRETCH_BYTES = 4
+const SEGMENT_BYTES = 4
 const BLOCK_BYTES = 4
 
 /**
@@ -50,29 +50,29 @@ const BLOCK_BYTES = 4
  * 0.
  */
 export function historyKey(tagged: Uint8Array, block: number, level = 0): Uint8Array {
-  const key = new Uint8Array(STRETCH_BYTES + tagged.length + BLOCK_BYTES)
-  putU32(key, 0, stretchOf(block, level))
-  for (let i = 0; i < tagged.length; i++) key[STRETCH_BYTES + i] = tagged[i] as number
-  putU32(key, STRETCH_BYTES + tagged.length, block)
+  const key = new Uint8Array(SEGMENT_BYTES + tagged.length + BLOCK_BYTES)
+  putU32(key, 0, segmentOf(block, level))
+  for (let i = 0; i < tagged.length; i++) key[SEGMENT_BYTES + i] = tagged[i] as number
+  putU32(key, SEGMENT_BYTES + tagged.length, block)
   return key
 }
 
 /** Returns the prefix of the run that receives a block's history when the block is merged. */
 export function newestRun(block: number): Uint8Array {
-  return u32(stretchOf(block, 0))
+  return u32(segmentOf(block, 0))
 }
 
 /** Returns the key of a state history row whose segment ends at or below `block`, if there is one. */
-export function rowOfOldStretch(tx: Pick<ReadTx, 'seek'>, block: number): Uint8Array | undefined {
+export function findPrunableRow(tx: Pick<ReadTx, 'seek'>, block: number): Uint8Array | undefined {
   for (let level = 0; level < LEVELS; level++) {
-    const key = tx.seek('history', u32(stretchOf(0, level)))?.key
+    const key = tx.seek('history', u32(segmentOf(0, level)))?.key
     if (key === undefined) break
-    if (getU32(key, 0) < stretchOf(block + 1, level)) return key.slice()
+    if (getU32(key, 0) < segmentOf(block + 1, level)) return key.slice()
   }
   return undefined
 }
 
-function stretchOf(block: number, level: number): number {
+function segmentOf(block: number, level: number): number {
   return level * LEVEL_AT + (block >>> (SHIFTS[level] as number))
 }
 
@@ -113,10 +113,10 @@ export function valueBefore(
     const level = levelOf(block, widening)
     if (!isMovingPassed && level === up - 1 && block < nextOf(up, widening) + blocksOf(up)) {
       isMovingPassed = true
-      const moved = firstOf(tx, table, probe, stretchOf(block, up))
+      const moved = firstOf(tx, table, probe, segmentOf(block, up))
       if (moved !== undefined) return moved
     }
-    const found = firstOf(tx, table, probe, stretchOf(block, level))
+    const found = firstOf(tx, table, probe, segmentOf(block, level))
     if (found !== undefined) return found
     block = ((block >>> (SHIFTS[level] as number)) + 1) * blocksOf(level)
   }
@@ -124,7 +124,7 @@ export function valueBefore(
 }
 
 /** Estimates how many segments {@link valueBefore} searches for a key that has not changed. */
-export function countStretches({ number, head, widening }: Parameters<typeof valueBefore>[3]): number {
+export function countSegments({ number, head, widening }: Parameters<typeof valueBefore>[3]): number {
   let count = 0
   let below = head + 1
   for (let level = 0; level < LEVELS; level++) {
@@ -136,26 +136,26 @@ export function countStretches({ number, head, widening }: Parameters<typeof val
 }
 
 /** Lists every segment that may hold rows of the blocks above `number`. */
-export function stretchesAbove({ number, head, widening }: Parameters<typeof valueBefore>[3]): number[] {
+export function segmentsAbove({ number, head, widening }: Parameters<typeof valueBefore>[3]): number[] {
   const up = widening.moving
-  const stretches = up === 0 ? [] : [stretchOf(nextOf(up, widening), up)]
+  const segments = up === 0 ? [] : [segmentOf(nextOf(up, widening), up)]
   for (let block = number + 1; block <= head; ) {
     const level = levelOf(block, widening)
-    stretches.push(stretchOf(block, level))
+    segments.push(segmentOf(block, level))
     block = ((block >>> (SHIFTS[level] as number)) + 1) * blocksOf(level)
   }
-  return stretches
+  return segments
 }
 
 function firstOf(
   tx: Pick<ReadTx, 'seek'>,
   table: HistoryTable,
   probe: Uint8Array,
-  stretch: number,
+  segment: number,
 ): Uint8Array | undefined {
-  putU32(probe, 0, stretch)
+  putU32(probe, 0, segment)
   if (table === 'history') {
-    const entry = findEntry(tx, probe, probe.length - STRETCH_BYTES - BLOCK_BYTES)
+    const entry = findEntry(tx, probe, probe.length - SEGMENT_BYTES - BLOCK_BYTES)
     return entry && valueOf(entry)
   }
   const row = tx.seek(table, probe)
@@ -175,7 +175,7 @@ export function removeHistory(
   // Almost always the row is at the level of its block, so the other levels are computed only if needed.
   if (tx.remove('trieHistory', key)) return true
   return otherLevels(level).some((other) => {
-    putU32(key, 0, stretchOf(block, other))
+    putU32(key, 0, segmentOf(block, other))
     return tx.remove('trieHistory', key)
   })
 }
@@ -209,7 +209,7 @@ export function nextWidening(
     const blocks = blocksOf(i + 1)
     const below = i === 0 ? merged + 1 : (passed[i - 1] as number)
     // Rows that will be pruned soon are not worth moving.
-    const isKeptLong = finalized - historyFrom >= KEPT_STRETCHES * blocks
+    const isKeptLong = finalized - historyFrom >= RETAINED_SEGMENTS_MIN * blocks
     return isKeptLong && next + blocks <= Math.min(below, finalized + 1 - blocks / 4)
   })
   return { from: passed, moving: ready + 1, keyed: Math.max(keyed, passed[0] as number) }
@@ -223,9 +223,9 @@ export function widen(tx: WriteTx, widening: Widening, rowsMax: number): Widenin
   const [first, narrow] = [nextOf(moving, widening), blocksOf(moving - 1)]
   const runs = {
     from: Array.from({ length: blocksOf(moving) / narrow }, (_, i) =>
-      u32(stretchOf(first + i * narrow, moving - 1)),
+      u32(segmentOf(first + i * narrow, moving - 1)),
     ),
-    to: u32(stretchOf(first, moving)),
+    to: u32(segmentOf(first, moving)),
   }
   if (moveToRun(tx, STATE_HISTORY, runs, rowsMax) > 0 || moveToRun(tx, TRIE_HISTORY, runs, rowsMax) > 0)
     return widening

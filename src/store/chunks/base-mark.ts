@@ -10,7 +10,7 @@ import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 
 export const BASE_KEY = utf8('base')
 
-export interface BaseMark {
+export interface BaseMarker {
   /** The id of the snapshot's manifest. */
   readonly id: string
   readonly block: BlockRef
@@ -19,7 +19,7 @@ export interface BaseMark {
   readonly next: Uint8Array
 }
 
-export function readBaseMark(tx: Pick<ReadTx, 'get'>): BaseMark | undefined {
+export function readBaseMarker(tx: Pick<ReadTx, 'get'>): BaseMarker | undefined {
   const row = tx.get('meta', BASE_KEY)
   if (row === undefined) return undefined
   const from = new ByteReader(row)
@@ -31,7 +31,7 @@ export function readBaseMark(tx: Pick<ReadTx, 'get'>): BaseMark | undefined {
   }
 }
 
-export function putBaseMark(tx: WriteTx, { id, block, sweptAt, next }: BaseMark): void {
+export function putBaseMarker(tx: WriteTx, { id, block, sweptAt, next }: BaseMarker): void {
   const out = new ByteWriter()
   out.raw(fromHex(`0x${id}`))
   out.u32(block.number)

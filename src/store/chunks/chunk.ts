@@ -18,7 +18,7 @@ import { decodePage, encodePage, sharedBytes } from './page.ts'
 const PAGE_BYTES = 2_048
 const POINTER_BYTES = 12
 /** These parameters give a false positive rate of 1 in 80. */
-const [FILTER_BITS_A_KEY, FILTER_PROBES] = [10, 4]
+const [FILTER_BITS_PER_KEY, FILTER_PROBES] = [10, 4]
 
 export type Checksum = (bytes: Uint8Array) => number
 
@@ -134,7 +134,7 @@ export function isPageOf(pointer: Uint8Array, page: Uint8Array, checksum: Checks
 }
 
 /** Returns false if the pointer's Bloom filter rules the key out. */
-export function mayHave(pointer: Uint8Array, key: Uint8Array): boolean {
+export function mayContain(pointer: Uint8Array, key: Uint8Array): boolean {
   if (pointer.length === POINTER_BYTES) return true
   for (let probe = 0; probe < FILTER_PROBES; probe++) {
     const bit = bitOf(pointer, key, probe)
@@ -144,7 +144,7 @@ export function mayHave(pointer: Uint8Array, key: Uint8Array): boolean {
 }
 
 function withFilter(bare: Uint8Array, rows: readonly Row[]): Uint8Array {
-  const pointer = concatBytes(bare, new Uint8Array(Math.ceil((rows.length * FILTER_BITS_A_KEY) / 8)))
+  const pointer = concatBytes(bare, new Uint8Array(Math.ceil((rows.length * FILTER_BITS_PER_KEY) / 8)))
   for (const { key } of rows)
     for (let probe = 0; probe < FILTER_PROBES; probe++) {
       const bit = bitOf(pointer, key, probe)

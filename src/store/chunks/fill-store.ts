@@ -4,16 +4,16 @@
  */
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { concatBytes } from '#lib/bytes.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { KeyValue, Row, WriteTx } from '#io/storage/key-value.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import type { JoinPoint } from '#store/base-state/join-point.ts'
 import {
-  beginInTheMiddle,
+  initialiseAtStartBlock,
   emptyStore,
   firstStatus,
-  putFeedPlace,
-  refuseOtherRoot,
+  putFeedCursor,
+  verifyStateRoot,
 } from '#store/initialise.ts'
 import { INITIALISING_KEY, putIdentity, putKeepsTrie, putStatus } from '#store/meta.ts'
 import { putParts } from '#store/parts.ts'
@@ -21,18 +21,18 @@ import { putBlock, sinkInto } from '#store/rows/chain-rows.ts'
 import { buildTrie } from '#store/trie/build.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
 import type { SortedRows } from './sorted-rows.ts'
-import { standOn } from './sweep.ts'
+import { setBaseSnapshot } from './sweep.ts'
 
 /** Clears the store and starts an empty local layer on top of the snapshot with this id. */
-export function beginOnSnapshot(kv: KeyValue, id: string, point: JoinPoint): void {
+export function initialiseOnSnapshot(kv: KeyValue, id: string, point: JoinPoint): void {
   emptyStore(kv)
   kv.write((tx) => {
-    beginInTheMiddle(tx, point.identity, point)
-    standOn(tx, { id, block: refOf(point.header) }, new Uint8Array(0))
+    initialiseAtStartBlock(tx, point.identity, point)
+    setBaseSnapshot(tx, { id, block: refOf(point.header) }, new Uint8Array(0))
   })
 }
 
-export interface WholeSnapshot {
+export interface FullSnapshot {
   readonly point: JoinPoint
   /** The state rows, with plain keys. */
   readonly state: SortedRows
@@ -47,8 +47,8 @@ export interface WholeSnapshot {
  */
 export async function fillFromSnapshot(
   kv: KeyValue,
-  { point, state, blocks }: WholeSnapshot,
-  { compress, trie }: { readonly compress: Compress; readonly trie: boolean },
+  { point, state, blocks }: FullSnapshot,
+  { compress, trie }: { readonly compress: Compressor; readonly trie: boolean },
 ): Promise<void> {
   emptyStore(kv)
   let owner: Uint8Array = new Uint8Array(0)
@@ -59,7 +59,7 @@ export async function fillFromSnapshot(
     else tx.put('accounts', (owner = plain), value)
   }
   for await (const rows of state) kv.write((tx) => rows.forEach((row) => put(tx, row)))
-  if (trie) refuseOtherRoot(buildTrie(kv), point)
+  if (trie) verifyStateRoot(buildTrie(kv), point)
   let chainFrom = point.header.number
   for await (const frames of blocks) {
     chainFrom = Math.min(chainFrom, frames[0]?.block.header.number ?? chainFrom)
@@ -67,7 +67,7 @@ export async function fillFromSnapshot(
   }
   kv.write((tx) => {
     putStatus(tx, { ...firstStatus(refOf(point.header)), chainFrom, indexed: Math.max(0, chainFrom - 1) })
-    putFeedPlace(tx, point.joined)
+    putFeedCursor(tx, point.joined)
     if (trie) putKeepsTrie(tx)
     putIdentity(tx, point.identity)
     tx.remove('meta', INITIALISING_KEY)

@@ -5,7 +5,7 @@
 import { compareBytes, fromHex, shortLived } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { ObjectFiles } from '#io/storage/objects.ts'
-import { type Checksum, type Chunk, isPageOf, lengthOf, mayHave, offsetOf } from './chunk.ts'
+import { type Checksum, type Chunk, isPageOf, lengthOf, mayContain, offsetOf } from './chunk.ts'
 import { chunkName, decodeManifest, manifestName, type Run } from './manifest.ts'
 import { findInPage } from './page.ts'
 
@@ -20,43 +20,43 @@ const MISSING = Symbol('missing')
  */
 export type ReadKey = (key: Uint8Array) => Uint8Array | undefined
 
-export interface LookupParts {
+export interface LookupDeps {
   /** The locations of the snapshot's files, tried in this order. */
-  readonly places: readonly ObjectFiles[]
+  readonly locations: readonly ObjectFiles[]
   readonly checksum: Checksum
   /** Called with the name of each object that the first location could not provide. */
-  readonly wanted: (name: string) => void
+  readonly onMissing: (name: string) => void
 }
 
 /**
  * Creates a function that returns the key reader for a snapshot id. The most recently used reader is cached.
  */
-export function openLookups(parts: LookupParts): (id: string) => ReadKey {
+export function openLookups(deps: LookupDeps): (id: string) => ReadKey {
   let last: { readonly id: string; readonly read: ReadKey } | undefined
   return (id) => {
     if (last?.id === id) return last.read
-    for (const place of parts.places) {
+    for (const location of deps.locations) {
       try {
-        const { layers } = decodeManifest(id, place.readAll(manifestName(id)) ?? ABSENT)
-        last = { id, read: createLookup(layers, parts) }
+        const { layers } = decodeManifest(id, location.readAll(manifestName(id)) ?? ABSENT)
+        last = { id, read: createLookup(layers, deps) }
         return last.read
-      } catch (thrown) {
-        if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
-        parts.wanted(manifestName(id))
+      } catch (error) {
+        if (faultCode(error) !== 'snapshot/damaged') throw error
+        deps.onMissing(manifestName(id))
       }
     }
     return () => undefined
   }
 }
 
-export function createLookup(layers: readonly Run[], parts: LookupParts): ReadKey {
+export function createLookup(layers: readonly Run[], deps: LookupDeps): ReadKey {
   const newestFirst = layers.map(chunkFinder).reverse()
   const cache = new Map<Chunk, OpenChunk>()
   let cached = 0
   const indexPage = ({ name, pages }: OpenChunk, pointer: Uint8Array): Uint8Array | undefined => {
     let page = pages.get(offsetOf(pointer))
     if (page !== undefined) return page
-    page = readPage(name, pointer, parts)?.slice()
+    page = readPage(name, pointer, deps)?.slice()
     if (++cached % CACHED_PAGES_MAX === 0) cache.clear()
     if (page !== undefined) pages.set(offsetOf(pointer), page)
     return page
@@ -71,8 +71,8 @@ export function createLookup(layers: readonly Run[], parts: LookupParts): ReadKe
       pointer = page && findInPage(page, key, 'orNext')
       if (pointer === undefined) return MISSING
     }
-    if (!mayHave(pointer, key)) return undefined
-    const page = readPage(open.name, pointer, parts)
+    if (!mayContain(pointer, key)) return undefined
+    const page = readPage(open.name, pointer, deps)
     return page === undefined ? MISSING : findInPage(page, key, 'exact')
   }
   return (key) => {
@@ -106,12 +106,12 @@ export function chunkFinder(run: Run): (key: Uint8Array) => Chunk | undefined {
   }
 }
 
-function readPage(name: string, pointer: Uint8Array, { places, checksum, wanted }: LookupParts) {
+function readPage(name: string, pointer: Uint8Array, { locations, checksum, onMissing }: LookupDeps) {
   const page = shortLived(lengthOf(pointer))
-  for (const place of places) {
-    if (place.read(name, offsetOf(pointer), page) === page.length && isPageOf(pointer, page, checksum))
+  for (const location of locations) {
+    if (location.read(name, offsetOf(pointer), page) === page.length && isPageOf(pointer, page, checksum))
       return page
-    wanted(name)
+    onMissing(name)
   }
   return undefined
 }

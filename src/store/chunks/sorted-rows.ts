@@ -10,7 +10,7 @@ export type SortedRows = AsyncIterable<readonly Row[]> | Iterable<readonly Row[]
 const REMOVED = new Uint8Array(0)
 
 /** Merges sorted streams into one. If several have the same key, the row of the last stream wins. */
-export function overlay(streams: readonly SortedRows[]): SortedRows {
+export function mergeLayers(streams: readonly SortedRows[]): SortedRows {
   return streams.length === 0
     ? []
     : streams.reduceRight((above, below) => zip(below, above, (older, newer) => newer ?? older))
@@ -42,7 +42,7 @@ async function* zip(
     await b.fill()
     if (a.row() === undefined && b.row() === undefined) return
     const chosen: Row[] = []
-    while (!a.isDry() && !b.isDry()) {
+    while (!a.needsFill() && !b.needsFill()) {
       const [x, y] = [a.row(), b.row()]
       const order = x === undefined ? 1 : y === undefined ? -1 : compareBytes(x.key, y.key)
       const row = choose(order <= 0 ? a.take() : undefined, order >= 0 ? b.take() : undefined)
@@ -56,7 +56,7 @@ class Cursor {
   readonly #batches: AsyncIterator<readonly Row[]> | Iterator<readonly Row[]>
   #rows: readonly Row[] = []
   #at = 0
-  #isOver = false
+  #isDone = false
 
   constructor(stream: SortedRows) {
     this.#batches =
@@ -64,14 +64,14 @@ class Cursor {
   }
 
   /** Reports whether the current batch is used up, so that `fill` must be called before the next row. */
-  isDry(): boolean {
-    return !this.#isOver && this.#at === this.#rows.length
+  needsFill(): boolean {
+    return !this.#isDone && this.#at === this.#rows.length
   }
 
   async fill(): Promise<void> {
-    while (this.isDry()) {
+    while (this.needsFill()) {
       const next = await this.#batches.next()
-      this.#isOver = next.done === true
+      this.#isDone = next.done === true
       this.#rows = next.done ? [] : next.value
       this.#at = 0
     }

@@ -8,7 +8,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import { leafOf } from '#store/base-state/check-copy.ts'
+import { encodeAccountLeaf } from '#store/base-state/check-copy.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
@@ -70,13 +70,14 @@ class Prover {
   }
 
   root(): Uint8Array {
-    for (const [hash, isThere] of this.#hasCode) if (!isThere) throw unproven(`code ${hash} is missing`)
+    for (const [hash, isPresent] of this.#hasCode) if (!isPresent) throw unproven(`code ${hash} is missing`)
     this.#finishOwner()
     return this.#accounts.root()
   }
 
   #finishOwner(): void {
-    if (this.#owner) this.#accounts.leaf(this.#owner.key, leafOf(this.#owner.value, this.#storage.root()))
+    if (this.#owner)
+      this.#accounts.leaf(this.#owner.key, encodeAccountLeaf(this.#owner.value, this.#storage.root()))
   }
 }
 
@@ -86,6 +87,6 @@ function provenValue(row: Row): Uint8Array {
   throw unproven(`plain key ${toHex(plain)} does not match its hashed key`)
 }
 
-function unproven(why: string): Fault {
-  return new Fault('snapshot/unproven', `snapshot state does not match its block: ${why}`)
+function unproven(reason: string): Fault {
+  return new Fault('snapshot/unproven', `snapshot state does not match its block: ${reason}`)
 }

@@ -8,58 +8,66 @@ import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { Row, WriteTx } from '#io/storage/key-value.ts'
 import { FIRST_ROW } from '#store/base-state/overlay.ts'
 import { historyKey, valueBefore } from '#store/bulk/stretches.ts'
-import { placeOf } from '#store/flat-state.ts'
+import { statePosition } from '#store/flat-state.ts'
 import type { Status } from '#store/meta.ts'
 import { tableOf, Tag } from '#store/rows/rows.ts'
-import { waitingBefore, type WaitingCache } from '#store/diff-layers/waiting.ts'
-import { type BaseMark, putBaseMark, readBaseMark } from './base-mark.ts'
+import { valueBeforeLayers, type DiffLayerCache } from '#store/diff-layers/waiting.ts'
+import { type BaseMarker, putBaseMarker, readBaseMarker } from './base-mark.ts'
 import { hashedKey } from './keys.ts'
 import type { ReadKey } from './lookup.ts'
 
-export interface Sweeping {
+export interface SweepOptions {
   readonly chunks: (id: string) => ReadKey
   /** Called after each row. Returning false ends the step. */
-  readonly goesOn: () => boolean
+  readonly shouldContinue: () => boolean
 }
 
 /**
  * Makes a snapshot the store's base layer and restarts the sweep at `next`. Its block must be finalized and
  * canonical.
  */
-export function standOn(tx: WriteTx, { id, block }: Pick<BaseMark, 'id' | 'block'>, next = FIRST_ROW): void {
+export function setBaseSnapshot(
+  tx: WriteTx,
+  { id, block }: Pick<BaseMarker, 'id' | 'block'>,
+  next = FIRST_ROW,
+): void {
   assert(
-    block.number >= (readBaseMark(tx)?.sweptAt ?? 0),
+    block.number >= (readBaseMarker(tx)?.sweptAt ?? 0),
     'a new base snapshot must not be older than the swept rows',
   )
-  putBaseMark(tx, { id, block, sweptAt: block.number, next })
+  putBaseMarker(tx, { id, block, sweptAt: block.number, next })
 }
 
 /** Runs one step of the sweep, and records in the base marker where the next step resumes. */
 export function sweep(
   tx: WriteTx,
-  { status, cache }: { readonly status: Readonly<Status>; readonly cache: WaitingCache },
-  { chunks, goesOn }: Sweeping,
+  { status, cache }: { readonly status: Readonly<Status>; readonly cache: DiffLayerCache },
+  { chunks, shouldContinue }: SweepOptions,
 ): void {
-  const mark = readBaseMark(tx)
-  if (mark === undefined || mark.next.length === 0) return
-  const [read, waiting] = [chunks(mark.id), cache.at(tx, status)]
-  const final = placeOf(Math.max(status.heads.finalized.number, status.historyFrom), status, waiting)
+  const marker = readBaseMarker(tx)
+  if (marker === undefined || marker.next.length === 0) return
+  const [read, diffLayers] = [chunks(marker.id), cache.at(tx, status)]
+  const finalized = statePosition(
+    Math.max(status.heads.finalized.number, status.historyFrom),
+    status,
+    diffLayers,
+  )
   // Undo needs the row of a key that changed above the finalized block, and a key in a diff layer would get
   // its row back at the next merge.
-  const isSettled = (key: Uint8Array): boolean =>
-    waitingBefore(waiting, key) === undefined &&
-    valueBefore(tx, 'history', historyKey(key, 0), final) === undefined
-  let { sweptAt } = mark
-  let row = rowFrom(tx, mark.next)
-  for (let isOn = true; row !== undefined && isOn; isOn = goesOn()) {
-    const below = isSettled(row.key) ? read(hashedKey(row.key)) : undefined
+  const isFinalized = (key: Uint8Array): boolean =>
+    valueBeforeLayers(diffLayers, key) === undefined &&
+    valueBefore(tx, 'history', historyKey(key, 0), finalized) === undefined
+  let { sweptAt } = marker
+  let row = rowFrom(tx, marker.next)
+  for (let isOn = true; row !== undefined && isOn; isOn = shouldContinue()) {
+    const below = isFinalized(row.key) ? read(hashedKey(row.key)) : undefined
     if (below !== undefined && equalBytes(below, row.value)) {
       tx.remove(tableOf(row.key), row.key.subarray(1))
-      sweptAt = Math.max(sweptAt, final.number)
+      sweptAt = Math.max(sweptAt, finalized.number)
     }
     row = rowFrom(tx, concatBytes(row.key, Uint8Array.of(0)))
   }
-  putBaseMark(tx, { ...mark, sweptAt, next: row?.key ?? new Uint8Array(0) })
+  putBaseMarker(tx, { ...marker, sweptAt, next: row?.key ?? new Uint8Array(0) })
 }
 
 /** Returns a copy of the first state row at or after a tagged key. */

@@ -17,11 +17,13 @@ export interface Body {
 }
 
 /** Initial capacity for everything except transactions, which in most blocks means withdrawals. */
-const FIRST_BYTES = 256
+const INITIAL_BYTES = 256
 const ADDRESS_BYTES = 20
 
 export function encodeBody(block: Block): Uint8Array {
-  const out = new ByteWriter(block.transactions.reduce((sum, { raw }) => sum + 24 + raw.length, FIRST_BYTES))
+  const out = new ByteWriter(
+    block.transactions.reduce((sum, { raw }) => sum + 24 + raw.length, INITIAL_BYTES),
+  )
   out.u32(block.transactions.length)
   for (const sender of block.senders) out.raw(sender)
   for (const transaction of block.transactions) out.sized(transaction.raw)
@@ -36,12 +38,12 @@ export function encodeBody(block: Block): Uint8Array {
 }
 
 /** Receives an array, the offset of a transaction's canonical bytes, and the offset of its 20-byte sender. */
-export type TransactionVisit = (bytes: Uint8Array, transactionAt: number, senderAt: number) => void
+export type TransactionVisitor = (bytes: Uint8Array, transactionAt: number, senderAt: number) => void
 
 /**
  * Visits each transaction of an encoded body in place. Creating views costs more than reading a few fields.
  */
-export function visitTransactions(bytes: Uint8Array, visit: TransactionVisit): void {
+export function visitTransactions(bytes: Uint8Array, visit: TransactionVisitor): void {
   const count = getU32(bytes, 0)
   let at = 4 + ADDRESS_BYTES * count
   for (let i = 0; i < count; i++) {

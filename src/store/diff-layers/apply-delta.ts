@@ -14,9 +14,9 @@ import { partKey, putParts } from '#store/parts.ts'
 import { accountRow, fillAddress, fillSlotKey, slotRow } from '#store/rows/delta-columns.ts'
 import { ValuePacker } from '#store/rows/packed-rows.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
-import { makeRoom, mergeAll, type Merging } from './merge.ts'
+import { enforceLimits, mergeAll, type MergeContext } from './merge.ts'
 import { putValues } from './waiting-block.ts'
-import { filledSlots } from './waiting.ts'
+import { nonZeroSlots } from './waiting.ts'
 
 const NONE = new Uint8Array()
 /** A buffer that is reused for every block. */
@@ -27,32 +27,34 @@ export function applyDelta(
   tx: WriteTx,
   status: Status,
   { head, delta, before }: Pick<Frame, 'delta' | 'before'> & { readonly head: BlockRef },
-  how: Merging,
+  context: MergeContext,
 ): void {
-  const { hasHoles } = how
+  const { hasPartialState } = context
   assert(
-    !hasHoles || before !== undefined,
+    !hasPartialState || before !== undefined,
     'a frame for a partial-state store must include the previous values',
   )
   assert(
-    !hasHoles || delta.cleared.length === 0,
+    !hasPartialState || delta.cleared.length === 0,
     'a partial-state store must not see cleared storage, which Cancun removed (EIP-6780)',
   )
   const wiped = clearedBy(delta)
-    .flatMap((address) => [...filledSlots(tx, how.cache.at(tx, status), { address, number: head.number })])
+    .flatMap((address) => [
+      ...nonZeroSlots(tx, context.cache.at(tx, status), { address, number: head.number }),
+    ])
     .sort(compareBytes)
   const listed = delta.accounts.count + delta.slots.count + wiped.length
-  makeRoom(tx, status, how, Math.min(listed, how.policy.changesMax))
-  const place = { number: head.number, undone: status.waiting.undone }
-  const count = writeChanges(tx, place, delta, { told: hasHoles ? before : undefined, wiped })
-  const { waiting } = status
+  enforceLimits(tx, status, context, Math.min(listed, context.policy.changesMax))
+  const layer = { number: head.number, undone: status.diffLayers.undone }
+  const count = writeChanges(tx, layer, delta, { previous: hasPartialState ? before : undefined, wiped })
+  const { diffLayers } = status
   status.heads = { ...status.heads, head }
-  status.waiting = { ...waiting, blocks: waiting.blocks + 1, changes: waiting.changes + count }
-  if (count > how.policy.changesMax) mergeAll(tx, status, how)
+  status.diffLayers = { ...diffLayers, blocks: diffLayers.blocks + 1, changes: diffLayers.changes + count }
+  if (count > context.policy.changesMax) mergeAll(tx, status, context)
 }
 
-interface BesideDelta {
-  readonly told: ValuesBefore | undefined
+interface DeltaExtras {
+  readonly previous: ValuesBefore | undefined
   /** Ascending tagged keys, which become zero unless the delta lists them. */
   readonly wiped: readonly Uint8Array[]
 }
@@ -67,7 +69,7 @@ function writeChanges(
   tx: WriteTx,
   { number, undone }: { readonly number: number; readonly undone: number },
   delta: Delta,
-  more: BesideDelta,
+  extras: DeltaExtras,
 ): number {
   const changes = new ChangesWriter(tx, number)
   const sizes = { count: 0, keyBytes: 0, undone }
@@ -79,8 +81,8 @@ function writeChanges(
     sizes.count += 1
     sizes.keyBytes += tagged.length
   }
-  addAccounts(delta, more.told, add)
-  addSlots(delta, more, add)
+  addAccounts(delta, extras.previous, add)
+  addSlots(delta, extras, add)
   for (const address of clearedBy(delta)) changes.list(concatBytes(Uint8Array.of(Entry.cleared), address))
   for (const { hash, code } of delta.codes) {
     changes.list(concatBytes(Uint8Array.of(Entry.code), hash))
@@ -91,16 +93,16 @@ function writeChanges(
   return sizes.count
 }
 
-function addAccounts({ accounts }: Delta, told: ValuesBefore | undefined, add: Add): void {
+function addAccounts({ accounts }: Delta, previous: ValuesBefore | undefined, add: Add): void {
   const tagged = new Uint8Array(ACCOUNT_KEY_BYTES).fill(Tag.account)
   const address = tagged.subarray(1)
   for (let i = 0; i < accounts.count; i++) {
     fillAddress(address, accounts, i)
-    add(tagged, accountRow(accounts, i), told && accountRow(told, i))
+    add(tagged, accountRow(accounts, i), previous && accountRow(previous, i))
   }
 }
 
-function addSlots({ slots }: Delta, { told, wiped }: BesideDelta, add: Add): void {
+function addSlots({ slots }: Delta, { previous, wiped }: DeltaExtras, add: Add): void {
   const tagged = new Uint8Array(SLOT_KEY_BYTES).fill(Tag.slot)
   const key = tagged.subarray(1)
   let next = 0
@@ -111,7 +113,7 @@ function addSlots({ slots }: Delta, { told, wiped }: BesideDelta, add: Add): voi
       if (order > 0) break
       if (order < 0) add(wiped[next] as Uint8Array, NONE)
     }
-    add(tagged, slotRow(slots, i), told && slotRow({ values: told.slotValues }, i))
+    add(tagged, slotRow(slots, i), previous && slotRow({ values: previous.slotValues }, i))
   }
   for (const rest of wiped.slice(next)) add(rest, NONE)
 }

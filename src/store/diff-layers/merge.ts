@@ -12,26 +12,26 @@ import { HistoryEntries, STATE_HISTORY } from '#store/history/history-runs.ts'
 import { addToRun } from '#store/history/runs.ts'
 import type { MergePolicy } from './limits.ts'
 import { removeValues } from './waiting-block.ts'
-import { SortedChanges, type WaitingCache } from './waiting.ts'
+import { SortedChanges, type DiffLayerCache } from './waiting.ts'
 
 /**
  * Changes per step when flushing with nothing else waiting for the store. Each step is committed separately,
  * because lmdb is slow after large transactions.
  */
-const SETTLED_CHANGES_MAX = 2_000
+const FLUSH_CHANGES_MAX = 2_000
 
-export interface Merging {
-  readonly hasHoles: boolean
+export interface MergeContext {
+  readonly hasPartialState: boolean
   readonly policy: MergePolicy
-  readonly cache: WaitingCache
+  readonly cache: DiffLayerCache
 }
 
 /**
  * Reports whether an idle writer should run a merge step. Large blocks are merged early, so that applying a
  * new block rarely has to merge.
  */
-export function isToMerge(status: Readonly<Status>, { runBlocks, changesMax }: MergePolicy): boolean {
-  const { merge, changes } = status.waiting
+export function shouldMerge(status: Readonly<Status>, { runBlocks, changesMax }: MergePolicy): boolean {
+  const { merge, changes } = status.diffLayers
   const isDeep = endOfRun(status, runBlocks) + runBlocks <= status.heads.head.number
   return merge !== undefined || isDeep || changes > 0.75 * changesMax
 }
@@ -40,16 +40,16 @@ export function isToMerge(status: Readonly<Status>, { runBlocks, changesMax }: M
  * Merges about `changesMax` changes of one run of blocks, and returns their number. There must be at least
  * one diff layer.
  */
-export function mergeStep(tx: WriteTx, status: Status, how: Merging, changesMax: number): number {
-  const { waiting, heads } = status
-  const { to, next } = waiting.merge ?? {
-    to: Math.min(endOfRun(status, how.policy.runBlocks), heads.head.number),
+export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, changesMax: number): number {
+  const { diffLayers, heads } = status
+  const { to, next } = diffLayers.merge ?? {
+    to: Math.min(endOfRun(status, context.policy.runBlocks), heads.head.number),
     next: new Uint8Array(0),
   }
-  const run = how.cache.at(tx, status).filter(({ number }) => number <= to)
+  const run = context.cache.at(tx, status).filter(({ number }) => number <= to)
   const changes = new SortedChanges(run, next)
   const history = new HistoryEntries()
-  let change = changes.least()
+  let change = changes.peek()
   while (change !== undefined && history.all.length < changesMax) {
     const tagged = change.key
     let value = tx.get(tableOf(tagged), tagged.subarray(1)) ?? change.block.before(change.index)
@@ -58,11 +58,11 @@ export function mergeStep(tx: WriteTx, status: Status, how: Merging, changesMax:
       value = change.block.after(change.index)
       change = changes.next()
     } while (change !== undefined && equalBytes(change.key, tagged))
-    putLatest(tx, tagged, value, how)
+    putLatest(tx, tagged, value, context)
   }
   addToRun(tx, STATE_HISTORY, newestRun(to), history.all)
-  status.waiting = { ...waiting, merge: change && { to, next: change.key } }
-  if (change === undefined) for (const block of run) endWaiting(tx, status, block)
+  status.diffLayers = { ...diffLayers, merge: change && { to, next: change.key } }
+  if (change === undefined) for (const block of run) removeDiffLayer(tx, status, block)
   return history.all.length
 }
 
@@ -70,49 +70,58 @@ export function mergeStep(tx: WriteTx, status: Status, how: Merging, changesMax:
  * Merges as much as the limits require before a block with this many changes is added. This bounds the diff
  * layers even if the writer is never idle.
  */
-export function makeRoom(tx: WriteTx, status: Status, how: Merging, changes: number): void {
-  const { runBlocks, blocksMax, changesMax } = how.policy
-  const isFull = ({ waiting }: Status): boolean =>
-    waiting.blocks >= blocksMax || waiting.changes + changes > changesMax
+export function enforceLimits(tx: WriteTx, status: Status, context: MergeContext, changes: number): void {
+  const { runBlocks, blocksMax, changesMax } = context.policy
+  const isFull = ({ diffLayers }: Status): boolean =>
+    diffLayers.blocks >= blocksMax || diffLayers.changes + changes > changesMax
   // Merge a fraction of a run, so that no single block pays for sixteen.
-  let left = Math.max(1, 2 * changes, status.waiting.changes / runBlocks)
-  while (left > 0 && isFull(status)) left -= mergeStep(tx, status, how, left)
+  let left = Math.max(1, 2 * changes, status.diffLayers.changes / runBlocks)
+  while (left > 0 && isFull(status)) left -= mergeStep(tx, status, context, left)
 }
 
-export function mergeAll(tx: WriteTx, status: Status, how: Merging): void {
-  while (status.waiting.blocks > 0) mergeStep(tx, status, how, SETTLED_CHANGES_MAX)
+export function mergeAll(tx: WriteTx, status: Status, context: MergeContext): void {
+  while (status.diffLayers.blocks > 0) mergeStep(tx, status, context, FLUSH_CHANGES_MAX)
 }
 
 /**
  * Implements `Store.flushDiffLayers`. No read result changes, so the transactions do not advance the commit
  * sequence.
  */
-export function settle(kv: KeyValue, how: Merging): void {
-  while (reading(kv, readStatus).waiting.blocks > 0)
+export function flushDiffLayers(kv: KeyValue, context: MergeContext): void {
+  while (reading(kv, readStatus).diffLayers.blocks > 0)
     kv.write((tx) => {
       const status = readStatus(tx)
-      mergeStep(tx, status, how, SETTLED_CHANGES_MAX)
+      mergeStep(tx, status, context, FLUSH_CHANGES_MAX)
       putStatus(tx, status)
     })
 }
 
 /** Removes the diff layer of a block that has been merged or undone. */
-export function endWaiting(
+export function removeDiffLayer(
   tx: WriteTx,
   status: Status,
   block: { readonly number: number; readonly count: number },
 ): void {
-  const { waiting } = status
+  const { diffLayers } = status
   removeValues(tx, block.number)
-  status.waiting = { ...waiting, blocks: waiting.blocks - 1, changes: waiting.changes - block.count }
+  status.diffLayers = {
+    ...diffLayers,
+    blocks: diffLayers.blocks - 1,
+    changes: diffLayers.changes - block.count,
+  }
 }
 
 /**
  * Writes a key's latest value. In a partial-state store an absent key keeps an empty row, because no row
  * means unknown.
  */
-export function putLatest(tx: WriteTx, tagged: Uint8Array, value: Uint8Array, { hasHoles }: Merging): void {
-  if (value.length === 0 && !hasHoles) tx.remove(tableOf(tagged), tagged.subarray(1))
+export function putLatest(
+  tx: WriteTx,
+  tagged: Uint8Array,
+  value: Uint8Array,
+  { hasPartialState }: MergeContext,
+): void {
+  if (value.length === 0 && !hasPartialState) tx.remove(tableOf(tagged), tagged.subarray(1))
   else tx.put(tableOf(tagged), tagged.subarray(1), value)
 }
 

@@ -15,9 +15,9 @@ import { getParts, removeParts } from '#store/parts.ts'
 import { decodeAccount, decodeSlot, tableOf, Tag, taggedBytes } from '#store/rows/rows.ts'
 import { blockOf, STATE_HISTORY, valueOf } from '#store/history/history-runs.ts'
 import { takeFromRun } from '#store/history/runs.ts'
-import { endWaiting, mergeAll, type Merging, putLatest } from './merge.ts'
-import { WaitingBlock } from './waiting-block.ts'
-import { waitingBefore } from './waiting.ts'
+import { removeDiffLayer, mergeAll, type MergeContext, putLatest } from './merge.ts'
+import { DiffLayer } from './waiting-block.ts'
+import { valueBeforeLayers } from './waiting.ts'
 
 const ABSENT = new Uint8Array()
 
@@ -25,12 +25,13 @@ const ABSENT = new Uint8Array()
 export function undoDelta(
   tx: WriteTx,
   status: Status,
-  how: Merging,
+  context: MergeContext,
 ): { readonly delta: Delta; readonly before?: ValuesBefore } {
   const { number } = status.heads.head
-  if (status.waiting.merge?.to === number) mergeAll(tx, status, how)
-  const restored = status.waiting.blocks > 0 ? dropWaiting(tx, status, how) : restore(tx, number, how)
-  status.waiting = { ...status.waiting, undone: (status.waiting.undone + 1) >>> 0 }
+  if (status.diffLayers.merge?.to === number) mergeAll(tx, status, context)
+  const restored =
+    status.diffLayers.blocks > 0 ? dropDiffLayer(tx, status, context) : restore(tx, number, context)
+  status.diffLayers = { ...status.diffLayers, undone: (status.diffLayers.undone + 1) >>> 0 }
   const entries = readChanges(tx, number)
   assert(
     entries.filter(isStateKey).length === restored.length,
@@ -55,7 +56,7 @@ export function undoDelta(
     cleared: concatBytes(...cleared),
     codes,
   }
-  return how.hasHoles ? { delta, before: valuesBefore(restored) } : { delta }
+  return context.hasPartialState ? { delta, before: valuesBefore(restored) } : { delta }
 }
 
 interface KeyAfter {
@@ -71,31 +72,32 @@ interface Restored {
   readonly after: Uint8Array
 }
 
-function dropWaiting(tx: WriteTx, status: Status, { hasHoles, cache }: Merging): Restored[] {
-  const block = new WaitingBlock(tx, status.heads.head.number)
+function dropDiffLayer(tx: WriteTx, status: Status, { hasPartialState, cache }: MergeContext): Restored[] {
+  const block = new DiffLayer(tx, status.heads.head.number)
   const restored = Array.from({ length: block.count }, (_, i) => ({
     tagged: block.key(i),
     before: block.before(i),
     after: block.after(i),
   }))
-  if (hasHoles) {
+  if (hasPartialState) {
     // Keep the previous values, so that a key that was known once never becomes missing again.
     const older = cache.at(tx, status).slice(0, -1)
     for (const { tagged, before } of restored)
-      if (waitingBefore(older, tagged) === undefined) tx.insert(tableOf(tagged), tagged.subarray(1), before)
+      if (valueBeforeLayers(older, tagged) === undefined)
+        tx.insert(tableOf(tagged), tagged.subarray(1), before)
   }
-  endWaiting(tx, status, block)
+  removeDiffLayer(tx, status, block)
   return restored
 }
 
-function restore(tx: WriteTx, number: number, how: Merging): Restored[] {
+function restore(tx: WriteTx, number: number, context: MergeContext): Restored[] {
   // The entries are in the newest run: only the history of finalized blocks is widened, and those are never
   // undone.
   const entries = takeFromRun(tx, STATE_HISTORY, newestRun(number), (entry) => blockOf(entry) === number)
   return entries.map((entry) => {
     const [tagged, before] = [entry.subarray(0, taggedBytes(entry, 0)), valueOf(entry)]
     const after = tx.get(tableOf(tagged), tagged.subarray(1))?.slice() ?? ABSENT
-    putLatest(tx, tagged, before, how)
+    putLatest(tx, tagged, before, context)
     return { tagged, before, after }
   })
 }

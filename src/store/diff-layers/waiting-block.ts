@@ -44,7 +44,7 @@ export function removeValues(tx: WriteTx, block: number): void {
 }
 
 /** An immutable copy of one diff layer in this thread's memory. */
-export class WaitingBlock {
+export class DiffLayer {
   readonly number: number
   readonly count: number
   readonly #undone: number
@@ -75,7 +75,7 @@ export class WaitingBlock {
       const word = hash & (filter.length - 1)
       filter[word] = (filter[word] as number) | bitsOf(hash)
       keyAt += taggedBytes(keys, keyAt)
-      valueAt = behind(values, behind(values, valueAt))
+      valueAt = skipValue(values, skipValue(values, valueAt))
     }
   }
 
@@ -120,11 +120,11 @@ export class WaitingBlock {
   }
 
   before(i: number): Uint8Array {
-    return this.#value(behind(this.#values, this.#valueAt[i] as number))
+    return this.#value(skipValue(this.#values, this.#valueAt[i] as number))
   }
 
   #value(at: number): Uint8Array {
-    return this.#values.subarray(at + 1, behind(this.#values, at))
+    return this.#values.subarray(at + 1, skipValue(this.#values, at))
   }
 
   /**
@@ -154,7 +154,7 @@ function bitsOf(hash: number): number {
   return (1 << (hash >>> 17)) | (1 << (hash >>> 22)) | (1 << (hash >>> 27))
 }
 
-function behind(values: Uint8Array, at: number): number {
+function skipValue(values: Uint8Array, at: number): number {
   return at + 1 + (values[at] as number)
 }
 

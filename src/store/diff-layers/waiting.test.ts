@@ -14,7 +14,7 @@ import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { reading } from '#io/storage/key-value.ts'
 import { FIRST_ROW } from '#store/base-state/overlay.ts'
-import { readStatus, type Waiting } from '#store/meta.ts'
+import { readStatus, type DiffLayerStatus } from '#store/meta.ts'
 import { openStore } from '#store/open-store.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -74,7 +74,7 @@ test('apply writes no state rows, and an idle merge step merges few changes', ()
   pair.apply()
   pair.merge()
   assert.equal(pair.waiting().merge?.to, 15)
-  while (inSnapshot(pair.store, ({ chore }) => chore()) === 'merge') pair.merge()
+  while (inSnapshot(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'merge') pair.merge()
   assert.equal(pair.waiting().blocks, 16)
 })
 
@@ -92,9 +92,9 @@ test('pruning and merging leave no stale rows', () => {
   const pair = new Pair('a whole state', MERGE_POLICY)
   const metaRows = dumpRows(pair.kv).meta.length
   for (let i = 0; i < 63; i++) pair.apply()
-  pair.store.settle()
+  pair.store.flushDiffLayers()
   do pair.store.commit((writer) => void writer.pruneHistory(63, 3))
-  while (inSnapshot(pair.store, ({ chore }) => chore()) === 'prune')
+  while (inSnapshot(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'prune')
   const { history, changes, meta } = dumpRows(pair.kv)
   assert.deepEqual([history, changes, meta.length], [[], [], metaRows])
 })
@@ -157,8 +157,8 @@ class Pair {
   expected(): Expected {
     return { states: [...this.#states], known: new Set(this.#kind === 'a base' ? this.#known : KEYS.keys()) }
   }
-  waiting(): Waiting {
-    return reading(this.kv, readStatus).waiting
+  waiting(): DiffLayerStatus {
+    return reading(this.kv, readStatus).diffLayers
   }
   apply({ clears = false } = {}): void {
     this.store.commit((writer) => writer.apply(this.#keep(this.#next(clears && this.#kind !== 'a base'))))
@@ -241,15 +241,15 @@ function compare(snapshot: Snapshot, { states, known }: Expected, prng: Prng): v
   const filled = KEYS.filter(({ slot }, i) => slot && known.has(i) && states[number]?.[i] !== 0n)
   for (const { address, slot } of filled)
     assert.deepEqual(snapshot.nextSlot(address, slot as Uint8Array, number), slot)
-  for (const address of snapshot.hasHoles ? [] : ADDRESSES)
+  for (const address of snapshot.hasPartialState ? [] : ADDRESSES)
     assert.equal(
       snapshot.stateAt(number).hasStorage?.(address),
       filled.some((key) => key.address === address),
     )
-  if (!snapshot.hasHoles) return
+  if (!snapshot.hasPartialState) return
   const listed: string[] = []
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
-    const { rows, next } = snapshot.topRows(number, { from, rowsMax: 3 })
+    const { rows, next } = snapshot.localRows(number, { from, rowsMax: 3 })
     listed.push(...rows.map(({ key }) => toHex(key, 1)))
     from = next
   }

@@ -7,38 +7,38 @@ import type { ReadTx } from '#io/storage/key-value.ts'
 import { mergedTo, type Status } from '#store/meta.ts'
 import { Tag } from '#store/rows/rows.ts'
 import { rowIn } from '#store/history/runs.ts'
-import { hashOfKey, WaitingBlock } from './waiting-block.ts'
+import { hashOfKey, DiffLayer } from './waiting-block.ts'
 
 const SLOT_TAG = Uint8Array.of(Tag.slot)
 
 /** The diff layers of a snapshot, from the oldest up to the head. */
-export type WaitingBlocks = readonly WaitingBlock[]
+export type DiffLayers = readonly DiffLayer[]
 
 /** Caches the diff layers that this thread has loaded. */
-export class WaitingCache {
-  #blocks: WaitingBlocks = []
+export class DiffLayerCache {
+  #blocks: DiffLayers = []
   #undone = 0
 
   /**
    * Returns the diff layers of a snapshot, to which both `tx` and `status` must belong. The result is
    * immutable.
    */
-  at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): WaitingBlocks {
-    const { blocks, undone } = status.waiting
+  at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): DiffLayers {
+    const { blocks, undone } = status.diffLayers
     const [known, first] = [this.#blocks, mergedTo(status) + 1]
     const offset = first - (known[0]?.number ?? first)
     const isSameChain = undone === this.#undone
     if (isSameChain && offset === 0 && known.length === blocks) return known
     this.#blocks = Array.from({ length: blocks }, (_, i) => {
       const block = known[offset + i]
-      return block && (isSameChain || block.isIn(tx)) ? block : new WaitingBlock(tx, first + i)
+      return block && (isSameChain || block.isIn(tx)) ? block : new DiffLayer(tx, first + i)
     })
     this.#undone = undone
     return this.#blocks
   }
 
   /** Empties the cache. Call this after a failed transaction, whose layers were never stored. */
-  forget(): void {
+  clear(): void {
     this.#blocks = []
   }
 }
@@ -46,14 +46,14 @@ export class WaitingCache {
 /**
  * Returns the value set by the key's newest change up to block `number`, or undefined if no layer changed it.
  */
-export function waitingAfter(
-  blocks: WaitingBlocks,
+export function valueAfterLayers(
+  blocks: DiffLayers,
   tagged: Uint8Array,
   number: number,
 ): Uint8Array | undefined {
   const hash = hashOfKey(tagged, 0)
   for (let b = blocks.length - 1; b >= 0; b--) {
-    const block = blocks[b] as WaitingBlock
+    const block = blocks[b] as DiffLayer
     const i = block.number <= number ? block.find(tagged, hash) : -1
     if (i >= 0) return block.after(i)
   }
@@ -61,7 +61,7 @@ export function waitingAfter(
 }
 
 /** Returns the value before the key's oldest change in the layers. Only a partial-state store records it. */
-export function waitingBefore(blocks: WaitingBlocks, tagged: Uint8Array): Uint8Array | undefined {
+export function valueBeforeLayers(blocks: DiffLayers, tagged: Uint8Array): Uint8Array | undefined {
   const hash = hashOfKey(tagged, 0)
   for (const block of blocks) {
     const i = block.find(tagged, hash)
@@ -71,10 +71,10 @@ export function waitingBefore(blocks: WaitingBlocks, tagged: Uint8Array): Uint8A
 }
 
 /** Returns the first `count` distinct tagged keys at or after `from`. */
-export function waitingKeys(blocks: WaitingBlocks, from: Uint8Array, count: number): Uint8Array[] {
+export function keysInLayers(blocks: DiffLayers, from: Uint8Array, count: number): Uint8Array[] {
   const keys: Uint8Array[] = []
   const changes = new SortedChanges(blocks, from)
-  for (let change = changes.least(); change && keys.length < count; change = changes.next())
+  for (let change = changes.peek(); change && keys.length < count; change = changes.next())
     if (keys.length === 0 || !equalBytes(change.key, keys.at(-1) as Uint8Array)) keys.push(change.key)
   return keys
 }
@@ -84,9 +84,9 @@ export function waitingKeys(blocks: WaitingBlocks, from: Uint8Array, count: numb
  * tables must contain no change of a later block. Between two results it skips only keys that a diff layer
  * changed.
  */
-export function* filledSlots(
+export function* nonZeroSlots(
   tx: Pick<ReadTx, 'seek' | 'next'>,
-  blocks: WaitingBlocks,
+  blocks: DiffLayers,
   { address, number }: { readonly address: Uint8Array; readonly number: number },
 ): Generator<Uint8Array> {
   const prefix = concatBytes(SLOT_TAG, address)
@@ -94,7 +94,7 @@ export function* filledSlots(
     blocks.filter((block) => block.number <= number),
     prefix,
   )
-  for (let change = changes.least(); change && equalBytes(change.key.subarray(0, prefix.length), prefix); ) {
+  for (let change = changes.peek(); change && equalBytes(change.key.subarray(0, prefix.length), prefix); ) {
     const { block, index, key } = change
     change = changes.next()
     const isNewest = change === undefined || !equalBytes(change.key, key)
@@ -102,12 +102,12 @@ export function* filledSlots(
   }
   for (let row = tx.seek('storage', address); row && rowIn(address, row); row = tx.next('storage')) {
     const tagged = concatBytes(SLOT_TAG, row.key)
-    if (row.value.length > 0 && waitingAfter(blocks, tagged, number) === undefined) yield tagged
+    if (row.value.length > 0 && valueAfterLayers(blocks, tagged, number) === undefined) yield tagged
   }
 }
 
 export interface Change {
-  readonly block: WaitingBlock
+  readonly block: DiffLayer
   readonly index: number
   readonly key: Uint8Array
 }
@@ -117,35 +117,35 @@ export interface Change {
  */
 export class SortedChanges {
   /** The next change of each layer, sorted so that the smallest is last. */
-  readonly #fronts: Change[] = []
+  readonly #cursors: Change[] = []
 
-  constructor(blocks: WaitingBlocks, from: Uint8Array) {
+  constructor(blocks: DiffLayers, from: Uint8Array) {
     for (const block of blocks) this.#add(block, block.firstFrom(from))
   }
 
-  least(): Change | undefined {
-    return this.#fronts.at(-1)
+  peek(): Change | undefined {
+    return this.#cursors.at(-1)
   }
 
   /** Drops the smallest change and returns the next one. */
   next(): Change | undefined {
-    const { block, index } = this.#fronts.pop() as Change
+    const { block, index } = this.#cursors.pop() as Change
     this.#add(block, index + 1)
-    return this.least()
+    return this.peek()
   }
 
-  #add(block: WaitingBlock, index: number): void {
+  #add(block: DiffLayer, index: number): void {
     if (index === block.count) return
-    const fronts = this.#fronts
+    const cursors = this.#cursors
     const key = block.key(index)
     let low = 0
-    for (let high = fronts.length; low < high; ) {
+    for (let high = cursors.length; low < high; ) {
       const middle = (low + high) >>> 1
-      const other = fronts[middle] as Change
+      const other = cursors[middle] as Change
       if ((compareBytes(other.key, key) || other.block.number - block.number) > 0) low = middle + 1
       else high = middle
     }
-    for (let i = fronts.length; i > low; i--) fronts[i] = fronts[i - 1] as Change
-    fronts[low] = { block, index, key }
+    for (let i = cursors.length; i > low; i--) cursors[i] = cursors[i - 1] as Change
+    cursors[low] = { block, index, key }
   }
 }

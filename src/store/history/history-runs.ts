@@ -9,7 +9,7 @@ import { PART_BYTES } from '#store/parts.ts'
 import { taggedBytes } from '#store/rows/rows.ts'
 import { fillingOrder, type RunLayout } from './runs.ts'
 
-const STRETCH_BYTES = 4
+const SEGMENT_BYTES = 4
 const BLOCK_BYTES = 4
 /** Reused for each row. */
 const packed = new Uint8Array(PART_BYTES)
@@ -42,14 +42,14 @@ export const STATE_HISTORY: RunLayout<Uint8Array> = {
 function inRows(entries: readonly Uint8Array[]): Uint8Array[][] {
   const rows: Uint8Array[][] = []
   let row: Uint8Array[] = []
-  let room = 0
+  let capacity = 0
   for (const entry of entries) {
-    if (entry.length > room) {
+    if (entry.length > capacity) {
       rows.push((row = []))
-      room = PART_BYTES
+      capacity = PART_BYTES
     }
     row.push(entry)
-    room -= entry.length
+    capacity -= entry.length
   }
   return rows
 }
@@ -59,7 +59,7 @@ export const TRIE_HISTORY: RunLayout<Row> = {
   table: 'trieHistory',
   compare: (a, b) => compareBytes(a.key, b.key),
   probe: (run, { key }) => concatBytes(run, key),
-  unpack: ({ key, value }) => [{ key: key.slice(STRETCH_BYTES), value: value.slice() }],
+  unpack: ({ key, value }) => [{ key: key.slice(SEGMENT_BYTES), value: value.slice() }],
   pack(tx, run, entries) {
     for (const { key, value } of entries) tx.put('trieHistory', concatBytes(run, key), value)
   },
@@ -111,11 +111,11 @@ export function findEntry(
   const row = tx.seek('history', probe)
   if (row === undefined || getU32(row.key, 0) !== getU32(probe, 0)) return undefined
   const bytes = row.value
-  const length = probe.length - STRETCH_BYTES
+  const length = probe.length - SEGMENT_BYTES
   for (let at = 0; at < bytes.length; at = endOf(bytes, at)) {
     let same = 0
-    while (same < length && bytes[at + same] === probe[STRETCH_BYTES + same]) same++
-    if (same < length && (bytes[at + same] as number) < (probe[STRETCH_BYTES + same] as number)) continue
+    while (same < length && bytes[at + same] === probe[SEGMENT_BYTES + same]) same++
+    if (same < length && (bytes[at + same] as number) < (probe[SEGMENT_BYTES + same] as number)) continue
     return same < sharedBytes ? undefined : bytes.subarray(at, endOf(bytes, at))
   }
   return undefined
@@ -127,6 +127,6 @@ function lengthAt(bytes: Uint8Array, at: number): number {
 }
 
 function endOf(bytes: Uint8Array, at: number): number {
-  const place = lengthAt(bytes, at)
-  return place + 1 + (bytes[place] as number)
+  const offset = lengthAt(bytes, at)
+  return offset + 1 + (bytes[offset] as number)
 }

@@ -21,7 +21,7 @@ const EMPTY = new Uint8Array(32).fill(0xc5)
 /** How often blocks change each slot. */
 const CHANGES = [0.6, 0.1, 0.01]
 /** The number of blocks that may be undone. */
-const NOT_FINAL = 20
+const UNFINALIZED_BLOCKS = 20
 const WIDENED_ROWS = 50
 
 /**
@@ -113,7 +113,7 @@ class Pair {
   }
 
   /** Applies many blocks at once, without history. All earlier history is dropped. */
-  takeAtOnce(count: number): void {
+  applyBulk(count: number): void {
     const bulk = this.store.bulk()
     for (let left = count; left > 0; left--) bulk.add(blockRows(this.#next(), stored))
     this.#finalized = this.#historyFrom = this.head()
@@ -123,14 +123,14 @@ class Pair {
   #mark(writer: Parameters<Parameters<Store['commit']>[0]>[0]): void {
     const { frame } = this.#chain[this.#finalized] as { frame: Frame | undefined }
     const ref = refOf(frame?.block.header ?? this.builder.genesis.header)
-    writer.setMarks({ safe: ref, finalized: ref, verified: ref })
+    writer.setFinality({ safe: ref, finalized: ref, verified: ref })
   }
 
   widen(steps: number): void {
-    this.#finalized = Math.max(this.#finalized, this.head() - NOT_FINAL)
+    this.#finalized = Math.max(this.#finalized, this.head() - UNFINALIZED_BLOCKS)
     this.store.commit((writer) => this.#mark(writer))
     for (let left = steps; left > 0; left--)
-      this.store.commit((writer) => void (writer.isToWiden() && writer.widenHistory(WIDENED_ROWS)))
+      this.store.commit((writer) => void (writer.shouldWiden() && writer.widenHistory(WIDENED_ROWS)))
   }
 
   prune(part: number, rowsMax: number): void {
@@ -191,7 +191,7 @@ const command = fc.oneof(
     weight: 2,
     arbitrary: fc.record({
       kind: fc.constant('reorganise' as const),
-      count: fc.integer({ min: 1, max: NOT_FINAL }),
+      count: fc.integer({ min: 1, max: UNFINALIZED_BLOCKS }),
     }),
   },
   {
@@ -232,7 +232,7 @@ test('historical state matches the model through reorgs, pruning, widening and b
             pair.widen(each.count)
             break
           case 'takeAtOnce':
-            pair.takeAtOnce(each.count)
+            pair.applyBulk(each.count)
             break
           case 'prune':
             pair.prune(each.part, each.rowsMax)
@@ -255,7 +255,7 @@ test('an archive reads the correct state of every block before, during and after
     pair.widen(1)
     if (i % 8 === 0) pair.compare()
   }
-  pair.reorganise(NOT_FINAL)
+  pair.reorganise(UNFINALIZED_BLOCKS)
   pair.apply(100)
   pair.widen(100)
   for (let i = 0; i < 10; i++) pair.compare()

@@ -5,18 +5,18 @@
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
-import { stretchesAbove } from '#store/bulk/stretches.ts'
+import { segmentsAbove } from '#store/bulk/stretches.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
 import { findEntry } from './history-runs.ts'
 import { rowIn } from './runs.ts'
-import { type WaitingBlocks, waitingKeys } from '#store/diff-layers/waiting.ts'
+import { type DiffLayers, keysInLayers } from '#store/diff-layers/waiting.ts'
 
 /** Implements `Snapshot.nextSlot`. */
 export function nextSlot(
   tx: Pick<ReadTx, 'seek'>,
   { address, from }: { readonly address: Address; readonly from: Hash32 },
-  place: Parameters<typeof stretchesAbove>[0] & { readonly waiting: WaitingBlocks },
+  position: Parameters<typeof segmentsAbove>[0] & { readonly diffLayers: DiffLayers },
 ): Hash32 | undefined {
   const tagged = concatBytes(Uint8Array.of(Tag.slot), address, from)
   const slotIn = (key: Uint8Array | undefined): Hash32 | undefined =>
@@ -25,9 +25,9 @@ export function nextSlot(
       : undefined
   return leastKey([
     rowIn(address, tx.seek('storage', tagged.slice(1)))?.key.slice(address.length),
-    slotIn(waitingKeys(place.waiting, tagged, 1)[0]),
-    ...stretchesAbove(place).map((stretch) =>
-      slotIn(findEntry(tx, concatBytes(u32(stretch), tagged, u32(0)), ACCOUNT_KEY_BYTES)),
+    slotIn(keysInLayers(position.diffLayers, tagged, 1)[0]),
+    ...segmentsAbove(position).map((segment) =>
+      slotIn(findEntry(tx, concatBytes(u32(segment), tagged, u32(0)), ACCOUNT_KEY_BYTES)),
     ),
   ])
 }

@@ -5,7 +5,7 @@
  */
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
-import { removeHistory, rowOfOldStretch } from '#store/bulk/stretches.ts'
+import { removeHistory, findPrunableRow } from '#store/bulk/stretches.ts'
 import { mergedTo, type Status } from '#store/meta.ts'
 import { keyedPositions } from '#store/trie/block-trie.ts'
 
@@ -23,7 +23,7 @@ export function prune(tx: WriteTx, status: Readonly<Status>, rowsMax: number): b
   return true
 }
 
-export function isToPrune(tx: Seeks, status: Readonly<Status>): boolean {
+export function shouldPrune(tx: Seeks, status: Readonly<Status>): boolean {
   return oldRows(tx, status).some(([, oldestKey]) => oldestKey() !== undefined)
 }
 
@@ -32,7 +32,7 @@ function oldRows(tx: Seeks, status: Readonly<Status>) {
   const stateTo = Math.min(status.historyFrom, mergedTo(status))
   return [
     ['changes', () => oldestList(tx, 'changes', stateTo)],
-    ['history', () => rowOfOldStretch(tx, stateTo)],
+    ['history', () => findPrunableRow(tx, stateTo)],
     ['trieChanges', () => oldestList(tx, 'trieChanges', status.historyFrom)],
   ] as const
 }

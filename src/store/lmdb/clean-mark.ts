@@ -14,7 +14,7 @@ import { dataFile } from './data-file.ts'
 
 const BOOT_ID = '/proc/sys/kernel/random/boot_id'
 
-function markFile(directory: string): string {
+function markerFile(directory: string): string {
   return join(directory, 'writing-since-boot')
 }
 
@@ -23,8 +23,8 @@ function markFile(directory: string): string {
  *
  * @throws Fault store/unclean if the machine crashed while the store was being written
  */
-export function checkMark(directory: string): void {
-  const before = readOrNone(markFile(directory))
+export function checkDirtyMarker(directory: string): void {
+  const before = readOrNone(markerFile(directory))
   // An empty marker means that the machine crashed while creating it, before the store was written.
   if (before === undefined || before === '' || before === bootId() || !existsSync(dataFile(directory))) return
   throw new Fault(
@@ -35,10 +35,10 @@ export function checkMark(directory: string): void {
 }
 
 /** Writes the marker. Call this before the first commit that returns before its data is on disk. */
-export function markWriting(directory: string): void {
+export function markDirty(directory: string): void {
   const boot = bootId()
-  if (boot === undefined || readOrNone(markFile(directory)) === boot) return
-  const file = openSync(markFile(directory), 'w')
+  if (boot === undefined || readOrNone(markerFile(directory)) === boot) return
+  const file = openSync(markerFile(directory), 'w')
   writeSync(file, utf8(boot))
   fsyncSync(file)
   closeSync(file)
@@ -47,13 +47,13 @@ export function markWriting(directory: string): void {
 
 /** Removes the marker. Call this once everything is on disk. */
 export function markClean(directory: string): void {
-  rmSync(markFile(directory), { force: true })
+  rmSync(markerFile(directory), { force: true })
   syncPath(directory)
 }
 
 /** Syncs to disk what a killed process left unsynced in this boot. Call `checkDirtyMarker` first. */
-export function syncMarked(directory: string): void {
-  if (!existsSync(markFile(directory))) return
+export function syncIfDirty(directory: string): void {
+  if (!existsSync(markerFile(directory))) return
   if (existsSync(dataFile(directory))) syncPath(dataFile(directory))
   markClean(directory)
 }
@@ -76,9 +76,9 @@ function bootId(): string | undefined {
 function readOrNone(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8')
-  } catch (thrown) {
-    if ((thrown as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-    throw thrown
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+    throw error
   }
 }
 

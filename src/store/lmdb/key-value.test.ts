@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import { discardStore, markWriting } from './clean-mark.ts'
+import { discardStore, markDirty } from './clean-mark.ts'
 import { openLmdb } from './key-value.ts'
 import { openReserve } from './reserve.ts'
 
@@ -17,8 +17,8 @@ const code = (open: () => unknown): string | undefined => {
   try {
     open()
     return 'opened'
-  } catch (thrown) {
-    return faultCode(thrown) ?? String(thrown)
+  } catch (error) {
+    return faultCode(error) ?? String(error)
   }
 }
 
@@ -162,14 +162,14 @@ test('openLmdb rejects a store after a machine crash until it is recreated', asy
 test('openLmdb reopens a store whose writer was killed in the same boot', async () => {
   const path = join(directory, 'killed')
   await openLmdb({ path, mode: 'writer', durable: false }).close()
-  markWriting(path)
+  markDirty(path)
   await openLmdb({ path, mode: 'writer', durable: false }).close()
 })
 
 test('a durable open syncs the data of a killed writer, so that it survives a reboot', async () => {
   const path = join(directory, 'checked')
   await openLmdb({ path, mode: 'writer', durable: false }).close()
-  markWriting(path)
+  markDirty(path)
   await openLmdb({ path, mode: 'writer', durable: true }).close()
   assert.ok(!existsSync(join(path, 'writing-since-boot')))
 })

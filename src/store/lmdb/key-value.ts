@@ -8,8 +8,8 @@ import { open, type RootDatabase } from 'lmdb'
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
-import { lockFolder } from '#io/node/disk/folder-lock.ts'
-import { checkMark, markClean, markWriting, syncMarked } from './clean-mark.ts'
+import { lockDirectory } from '#io/node/disk/folder-lock.ts'
+import { checkDirtyMarker, markClean, markDirty, syncIfDirty } from './clean-mark.ts'
 import { bytesOnDisk, checkDataFile, dataFile, PAGE_BYTES } from './data-file.ts'
 import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { diskLow, openReserve, type Reserve } from './reserve.ts'
@@ -80,7 +80,7 @@ export function openLmdb(options: LmdbOptions): LmdbKeyValue {
     return openTables(options, unlock)
   } catch (cause) {
     unlock()
-    throw describe(options.path, cause)
+    throw toFault(options.path, cause)
   }
 }
 
@@ -89,9 +89,9 @@ function prepareWriter(path: string): () => void {
     mkdirSync(path, { recursive: true })
     accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK)
     if (existsSync(dataFile(path))) accessSync(dataFile(path), constants.R_OK | constants.W_OK)
-    return lockFolder(path, { code: 'store/locked', what: 'store' })
+    return lockDirectory(path, { code: 'store/locked', what: 'store' })
   } catch (cause) {
-    throw describe(path, cause)
+    throw toFault(path, cause)
   }
 }
 
@@ -109,9 +109,9 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
   const mapSize = Math.ceil(usedBytes / mapStepBytes + 0.5) * mapStepBytes
   const isWriter = options.mode === 'writer'
   const bytes = bytesOnDisk(path)
-  if (isWriter) checkMark(path)
-  if (isWriter && !durable) markWriting(path)
-  if (isWriter && durable) syncMarked(path)
+  if (isWriter) checkDirtyMarker(path)
+  if (isWriter && !durable) markDirty(path)
+  if (isWriter && durable) syncIfDirty(path)
   // lmdb supports this option, but its types lack it.
   const paging = { noReadAhead: cacheBytes !== undefined && (bytes === 0 || bytes > cacheBytes) }
   const root = open({
@@ -188,7 +188,7 @@ function keyValue({
       try {
         return writeOnce(root, new Transaction(tables, buffers, 0, instructions), change)
       } catch (cause) {
-        throw describe(path, cause)
+        throw toFault(path, cause)
       }
     },
     clear(table) {
@@ -196,7 +196,7 @@ function keyValue({
       try {
         tables[table].clearSync()
       } catch (cause) {
-        throw describe(path, cause)
+        throw toFault(path, cause)
       }
     },
     bytes(table) {
@@ -228,7 +228,7 @@ function isSynced(root: RootDatabase, path: string): Promise<boolean> {
     const late = setTimeout(() => resolve(false), storeLimits.closeTimeoutMs.value)
     const settle = (cause?: unknown): void => {
       clearTimeout(late)
-      if (cause) reject(describe(path, cause))
+      if (cause) reject(toFault(path, cause))
       else resolve(true)
     }
     ;(root as unknown as { sync(done: (cause?: unknown) => void): void }).sync(settle)
@@ -267,7 +267,7 @@ function bindReader(root: RootDatabase, tables: Tables, buffers: Buffers): ReadT
 /**
  * Turns an error of the disk or the file into a fault for the operator. Returns any other error unchanged.
  */
-function describe(path: string, cause: unknown): unknown {
+function toFault(path: string, cause: unknown): unknown {
   if (cause instanceof Fault) return cause
   const { code } = cause as { code?: unknown }
   if (code === 'ENOTDIR' || code === 'EEXIST') return notADirectory(path, cause)

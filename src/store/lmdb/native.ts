@@ -61,7 +61,7 @@ export class Buffers {
   readonly #valueViews: Uint8Array[] = []
 
   constructor(table: NativeTable) {
-    this.#keys = catchKeyBuffer(table)
+    this.#keys = captureKeyBuffer(table)
     this.#lengths = new DataView(this.#keys.buffer, this.#keys.byteOffset, 4)
   }
 
@@ -181,7 +181,7 @@ function copy(from: Uint8Array, to: Uint8Array, at: number): void {
 }
 
 /** Captures lmdb's key buffer, which it does not export but passes to `writeKey`. */
-function catchKeyBuffer(table: NativeTable): Uint8Array {
+function captureKeyBuffer(table: NativeTable): Uint8Array {
   type Writes = { writeKey(key: Uint8Array, target: Uint8Array, at: number): number }
   const store = table as unknown as Writes
   const { writeKey } = store

@@ -14,8 +14,8 @@ import { type LmdbKeyValue, type LmdbOptions, openLmdb } from './key-value.ts'
 export function openRefillable(options: LmdbOptions, onDiscard: () => void = () => {}): LmdbKeyValue {
   try {
     return openLmdb(options)
-  } catch (thrown) {
-    if (faultCode(thrown) !== 'store/unclean') throw thrown
+  } catch (error) {
+    if (faultCode(error) !== 'store/unclean') throw error
     onDiscard()
     discardStore(options.path)
     return openLmdb(options)

@@ -20,11 +20,11 @@ const RESERVE_BYTES = storeLimits.diskReserveBytes.value
  */
 const STEP_BYTES = PAGE_BYTES
 /** A row dirties its own page and, when a page splits, a share of the parent and sibling pages. */
-const PAGES_A_ROW = 2
+const PAGES_PER_ROW = 2
 /** Rows between two checks of the free space. */
-const ROWS_A_LOOK = 256
+const ROWS_PER_CHECK = 256
 /** Rows that fit into the reserve. */
-const ROWS_RESERVED = RESERVE_BYTES / PAGE_BYTES / PAGES_A_ROW
+const ROWS_RESERVED = RESERVE_BYTES / PAGE_BYTES / PAGES_PER_ROW
 
 export interface Reserve {
   /**
@@ -52,11 +52,11 @@ export function openReserve(path: string, freeBytes = () => freeBytesOf(path)): 
   const zeros = new Uint8Array(STEP_BYTES)
   let reservedBytes = 0
   let rows = 0
-  let lookAt = 0
+  let nextCheckAt = 0
   return {
     ensure(usedBytes) {
       rows = 0
-      lookAt = ROWS_RESERVED - ROWS_A_LOOK
+      nextCheckAt = ROWS_RESERVED - ROWS_PER_CHECK
       // Never write zeros below the used size: a transaction may have grown past the reserve.
       if (reservedBytes < usedBytes) reservedBytes = usedBytes
       try {
@@ -67,10 +67,10 @@ export function openReserve(path: string, freeBytes = () => freeBytesOf(path)): 
       }
     },
     row() {
-      if (++rows < lookAt) return
-      lookAt = rows + ROWS_A_LOOK
+      if (++rows < nextCheckAt) return
+      nextCheckAt = rows + ROWS_PER_CHECK
       // The margin covers other processes that write to the disk until the next check.
-      if (freeBytes() < RESERVE_BYTES + ROWS_A_LOOK * PAGES_A_ROW * PAGE_BYTES) throw noRoom(path)
+      if (freeBytes() < RESERVE_BYTES + ROWS_PER_CHECK * PAGES_PER_ROW * PAGE_BYTES) throw noSpace(path)
     },
     close: () => closeSync(file),
   }
@@ -82,7 +82,12 @@ function freeBytesOf(path: string): number {
 }
 
 /** Node reports error codes as names, and LMDB as numbers. */
-const NO_ROOM: readonly unknown[] = ['ENOSPC', 'EDQUOT', constants.errno.ENOSPC, constants.errno.EDQUOT]
+const NO_SPACE_CODES: readonly unknown[] = [
+  'ENOSPC',
+  'EDQUOT',
+  constants.errno.ENOSPC,
+  constants.errno.EDQUOT,
+]
 
 /**
  * Converts a full disk or exceeded quota into a fault, and returns any other error unchanged. If part of a
@@ -92,10 +97,10 @@ const NO_ROOM: readonly unknown[] = ['ENOSPC', 'EDQUOT', constants.errno.ENOSPC,
 export function diskLow(path: string, cause: unknown): unknown {
   const { code } = cause as NodeJS.ErrnoException
   const isShort = (code as unknown) === constants.errno.EIO && freeBytesOf(path) < RESERVE_BYTES
-  return isShort || NO_ROOM.includes(code) ? noRoom(path, cause) : cause
+  return isShort || NO_SPACE_CODES.includes(code) ? noSpace(path, cause) : cause
 }
 
-function noRoom(path: string, cause?: unknown): Fault {
+function noSpace(path: string, cause?: unknown): Fault {
   return new Fault(
     'store/disk-low',
     `the disk of ${path} has less than ${RESERVE_BYTES >> 20} MiB free: writing resumes once space is freed`,

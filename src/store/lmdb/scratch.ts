@@ -5,7 +5,7 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { lockFolder } from '#io/node/disk/folder-lock.ts'
+import { lockDirectory } from '#io/node/disk/folder-lock.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { openLmdb } from './key-value.ts'
@@ -24,7 +24,7 @@ export function openScratch(path: string, scope: Pick<Scope, 'defer'>): KeyValue
   } catch (cause) {
     throw new Fault('store/not-writable', `cannot create ${path}: ${messageOf(cause)}`, { path }, { cause })
   }
-  scope.defer(lockFolder(lock, { code: 'store/locked', what: 'scratch store' }))
+  scope.defer(lockDirectory(lock, { code: 'store/locked', what: 'scratch store' }))
   remove()
   const scratch = openLmdb({ path: join(path, 'store'), mode: 'writer', durable: false })
   scope.defer(() => scratch.close().finally(remove))

@@ -29,7 +29,7 @@ export class Transaction implements WriteTx {
   readonly #cursors = new Map<Table, Cursor>()
   readonly #backwards = new Map<Table, Cursor>()
   /** Tables whose cursor is positioned on a row. */
-  readonly #standing = new Set<Table>()
+  readonly #positioned = new Set<Table>()
   #open = true
 
   /** @param address address of a reader's transaction; 0 for the writer's
@@ -52,7 +52,7 @@ export class Transaction implements WriteTx {
   seek(table: Table, key: Uint8Array): Row | undefined {
     const cursor = this.#cursor(this.#cursors, table)
     this.#setKey(key)
-    return this.#stand(table, native.position(cursor.address, WITH_VALUE, 0, key.length, 0))
+    return this.#trackCursor(table, native.position(cursor.address, WITH_VALUE, 0, key.length, 0))
   }
 
   seekBefore(table: Table, key: Uint8Array): Row | undefined {
@@ -63,8 +63,8 @@ export class Transaction implements WriteTx {
 
   next(table: Table): Row | undefined {
     assert(this.#open, 'a transaction must not be used after it has ended')
-    const cursor = this.#standing.has(table) ? this.#cursors.get(table) : undefined
-    return cursor && this.#stand(table, native.iterate(cursor.address))
+    const cursor = this.#positioned.has(table) ? this.#cursors.get(table) : undefined
+    return cursor && this.#trackCursor(table, native.iterate(cursor.address))
   }
 
   put(table: Table, key: Uint8Array, value: Uint8Array): void {
@@ -123,10 +123,10 @@ export class Transaction implements WriteTx {
     return cursor
   }
 
-  #stand(table: Table, keyLength: number): Row | undefined {
+  #trackCursor(table: Table, keyLength: number): Row | undefined {
     const row = this.#row(table, keyLength)
-    if (row === undefined) this.#standing.delete(table)
-    else this.#standing.add(table)
+    if (row === undefined) this.#positioned.delete(table)
+    else this.#positioned.add(table)
     return row
   }
 

@@ -96,17 +96,17 @@ export function visitSomeLogs(
   visit: (log: StoredLog) => boolean,
   row = new LogRow(),
 ): boolean {
-  let goesOn = true
-  if (indexes === 'any') visitLogs(tx, number, (log) => (goesOn = visit(log)), row)
+  let shouldContinue = true
+  if (indexes === 'any') visitLogs(tx, number, (log) => (shouldContinue = visit(log)), row)
   else
-    for (let at = 0, before = -NEAR_LOGS; at < indexes.length && goesOn; at++) {
+    for (let at = 0, before = -NEAR_LOGS; at < indexes.length && shouldContinue; at++) {
       const logIndex = indexes[at] as number
       const found = logIndex - before < NEAR_LOGS ? nextLog(tx, logIndex) : seekLog(tx, number, logIndex)
       row.read(tx, found, logIndex)
-      goesOn = visit(row)
+      shouldContinue = visit(row)
       before = logIndex
     }
-  return goesOn
+  return shouldContinue
 }
 
 /** Copies a stored log into a `Log` that stays valid after the visitor returns. */

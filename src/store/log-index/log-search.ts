@@ -62,7 +62,7 @@ export class LogSearch {
   }
 
   /** True if the query has no terms, so the index cannot narrow it. */
-  isOfAll(): boolean {
+  isUnfiltered(): boolean {
     return this.#positions.length === 0
   }
 

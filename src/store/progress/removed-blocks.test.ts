@@ -3,12 +3,12 @@ import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { toHex } from '#lib/bytes.ts'
 import {
-  dropRemoved,
-  keepRemoved,
+  pruneRemoved,
+  retainRemoved,
   REMOVED_BLOCKS_MAX,
   REMOVED_SECONDS_MAX,
   removedFrame,
-  voidRemoved,
+  invalidateRemoved,
 } from './removed-blocks.ts'
 
 const hashOf = (n: number): BlockHash => `0x${String(n).padStart(64, '0')}` as BlockHash
@@ -22,7 +22,7 @@ function rig() {
   }
   return {
     ...{ rows, table },
-    keep: (n: number) => keepRemoved(table, { hash: hashOf(n), timestamp: n, number: n }, Uint8Array.of(1)),
+    keep: (n: number) => retainRemoved(table, { hash: hashOf(n), timestamp: n, number: n }, Uint8Array.of(1)),
     has: (n: number) => removedFrame(table, hashOf(n)) !== undefined,
   }
 }
@@ -30,9 +30,9 @@ function rig() {
 test('a removed block is retained for a day and then deleted completely', () => {
   const { rows, table, keep, has } = rig()
   for (const n of [1, 2, 1]) keep(n)
-  dropRemoved(table, 2 + REMOVED_SECONDS_MAX)
+  pruneRemoved(table, 2 + REMOVED_SECONDS_MAX)
   assert.deepEqual([1, 2].map(has), [false, true])
-  dropRemoved(table, 3 + REMOVED_SECONDS_MAX)
+  pruneRemoved(table, 3 + REMOVED_SECONDS_MAX)
   assert.equal(rows.size, 0)
 })
 
@@ -45,8 +45,8 @@ test('the oldest removed blocks are dropped when there are too many', () => {
 test('invalidateRemoved makes removed blocks unreadable from the fenced number on', () => {
   const { rows, table, keep, has } = rig()
   for (const n of [3, 1, 2]) keep(n)
-  voidRemoved(table, 2)
+  invalidateRemoved(table, 2)
   assert.deepEqual([1, 2, 3].map(has), [true, false, false])
-  dropRemoved(table, 4 + REMOVED_SECONDS_MAX)
+  pruneRemoved(table, 4 + REMOVED_SECONDS_MAX)
   assert.equal(rows.size, 0)
 })

@@ -25,7 +25,7 @@ interface Writer extends Reader {
 type Entry = Pick<Header, 'hash' | 'timestamp' | 'number'>
 
 /** The bounds of the queue: `first` is inclusive and `next` is exclusive. */
-interface Ends {
+interface QueueBounds {
   readonly first: number
   readonly next: number
 }
@@ -44,21 +44,21 @@ export function removedFrame(reader: Reader, hash: BlockHash): Uint8Array | unde
  * Stores the encoded frame of a block that left the canonical chain, unless it is already retained, and
  * prunes a few expired frames.
  */
-export function keepRemoved(writer: Writer, { hash, timestamp, number }: Entry, frame: Uint8Array): void {
+export function retainRemoved(writer: Writer, { hash, timestamp, number }: Entry, frame: Uint8Array): void {
   if (removedFrame(writer, hash) !== undefined) return
-  const { first, next } = read<Ends>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
+  const { first, next } = read<QueueBounds>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
   writer.putSide(frameKey(hash), frame)
   write(writer, entryKey(next), { hash, timestamp, number })
   write(writer, ENDS_KEY, { first, next: next + 1 })
-  dropRemoved(writer, timestamp)
+  pruneRemoved(writer, timestamp)
 }
 
 /**
  * Deletes the retained frames from block number `from` on, because they may be wrong after a fence. Their
  * queue entries expire as usual.
  */
-export function voidRemoved(writer: Writer, from: number): void {
-  const { first, next } = read<Ends>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
+export function invalidateRemoved(writer: Writer, from: number): void {
+  const { first, next } = read<QueueBounds>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
   for (let index = first; index < next; index++) {
     const { hash, number } = read<Entry>(writer, entryKey(index)) as Entry
     if (number >= from) writer.removeSide(frameKey(hash))
@@ -70,9 +70,9 @@ export function voidRemoved(writer: Writer, from: number): void {
  *
  * @param nowSeconds the timestamp of the head block
  */
-export function dropRemoved(writer: Writer, nowSeconds: number): void {
+export function pruneRemoved(writer: Writer, nowSeconds: number): void {
   for (let dropped = 0; dropped < DROPPED_AT_ONCE; dropped++) {
-    const ends = read<Ends>(writer, ENDS_KEY)
+    const ends = read<QueueBounds>(writer, ENDS_KEY)
     if (ends === undefined) return
     const { first, next } = ends
     const oldest = read<Entry>(writer, entryKey(first))
@@ -91,7 +91,7 @@ export function dropRemoved(writer: Writer, nowSeconds: number): void {
  *
  * @param rowKey length ‖ key ‖ part
  */
-export function isRowOfRemoved(rowKey: Uint8Array): boolean {
+export function isRemovedBlockRow(rowKey: Uint8Array): boolean {
   const key = rowKey.subarray(1, -2)
   return equalBytes(key.subarray(32), FRAME_SUFFIX) || equalBytes(key.subarray(0, ENDS_KEY.length), ENDS_KEY)
 }
@@ -109,6 +109,6 @@ function read<T>(reader: Reader, key: Uint8Array): T | undefined {
   return row && (JSON.parse(fromUtf8(row)) as T)
 }
 
-function write(writer: Writer, key: Uint8Array, value: Entry | Ends): void {
+function write(writer: Writer, key: Uint8Array, value: Entry | QueueBounds): void {
   writer.putSide(key, utf8(JSON.stringify(value)))
 }

@@ -10,13 +10,13 @@ import {
   type ConditionCode,
   conditionBits,
   conditionsIn,
-  SHOWN_CONDITIONS,
-  whyAway,
+  PUBLIC_CONDITIONS,
+  notReadyReason,
 } from '#telemetry/condition-table.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 
 /** Bytes of the shared buffer. */
-export const BOARD_BYTES = 20 * 8
+export const SHARED_STATUS_BYTES = 20 * 8
 
 const FIELDS = {
   sequence: 0,
@@ -27,7 +27,7 @@ const FIELDS = {
   conditions: 5,
   silentSeconds: 6,
   feedFirst: 7,
-  cover: 8,
+  retention: 8,
   headAt: 9,
   copyConditions: 10,
   historyPermille: 11,
@@ -41,7 +41,7 @@ const FIELDS = {
   aheadUntil: 19,
 } as const
 
-export interface Board {
+export interface SharedStatus {
   /** The sequence number of the newest commit, or of the one that is about to be made. */
   sequence(): number
   setSequence(sequence: number): void
@@ -78,9 +78,9 @@ export interface Board {
   shownCondition(): ConditionCode | undefined
   /** A counter that is incremented after each commit that changes the store's forks. */
   forksRevision(): number
-  raiseForksRevision(): void
+  incrementForksRevision(): void
   setConditions(codes: readonly ConditionCode[]): void
-  setCopyConditions(codes: readonly ConditionCode[]): void
+  setStateSyncConditions(codes: readonly ConditionCode[]): void
   /**
    * True if the feed has been silent for too long. Local blocks may be outdated, so gateways use other
    * replicas.
@@ -90,23 +90,23 @@ export interface Board {
   silentSeconds(): number
   setSilentSeconds(seconds: number): void
   /** The feed's retention as last observed, or undefined before the first observation. */
-  feedCover(): FeedCover | undefined
-  setFeedCover(cover: FeedCover): void
+  feedRetention(): FeedRetention | undefined
+  setFeedRetention(retention: FeedRetention): void
   /** The progress of block backfill, or undefined if there is no backfill. */
-  history(): HistoryProgress | undefined
-  setHistory(progress: HistoryProgress): void
+  backfillProgress(): DownloadProgress | undefined
+  setBackfillProgress(progress: DownloadProgress): void
   /** How much of the base snapshot is available locally, or undefined if there is none. */
-  base(): HistoryProgress | undefined
-  setBase(progress: HistoryProgress | undefined): void
+  baseProgress(): DownloadProgress | undefined
+  setBaseProgress(progress: DownloadProgress | undefined): void
   /** The block whose state must stay readable while a snapshot is being created. Otherwise Infinity. */
-  heldFrom(): number
-  setHeldFrom(number: number | undefined): void
+  pinnedFrom(): number
+  setPinnedFrom(number: number | undefined): void
   /** Mean time to index the logs of one block, in microseconds. 0 if unknown. */
   indexUs(): number
   setIndexUs(us: number): void
 }
 
-interface HistoryProgress {
+interface DownloadProgress {
   readonly permille: number
   readonly secondsLeft: number
 }
@@ -117,15 +117,17 @@ interface HistoryProgress {
  * @returns the body of the 503 response of `/ready`, or undefined if the replica is ready
  */
 export function whyNotReady(
-  board: Board,
+  sharedStatus: SharedStatus,
   { draining, opened }: { readonly draining: boolean; readonly opened: boolean },
 ): string | undefined {
   if (draining) return 'this replica is draining: it will exit after serving its pending requests'
-  const isThere = opened && board.isReady()
-  return whyAway(isThere ? board.conditions() : [...board.conditions(), 'replica/catching-up'])
+  const isCaughtUp = opened && sharedStatus.isReady()
+  return notReadyReason(
+    isCaughtUp ? sharedStatus.conditions() : [...sharedStatus.conditions(), 'replica/catching-up'],
+  )
 }
 
-export interface FeedCover {
+export interface FeedRetention {
   /** The feed's first retained position. */
   readonly first: number
   /**
@@ -135,18 +137,18 @@ export interface FeedCover {
   readonly seconds: number | undefined
 }
 
-const SHOWN_BITS = conditionBits(SHOWN_CONDITIONS)
+const SHOWN_BITS = conditionBits(PUBLIC_CONDITIONS)
 
 /** 0 means not set. */
-const COVER_UNKNOWN = 1
-const COVER_WHOLE = 2
-const COVER_SECONDS = 3
+const RETENTION_UNKNOWN = 1
+const RETENTION_UNLIMITED = 2
+const RETENTION_SECONDS = 3
 
 /**
  * Creates a view of the shared status in `buffer`, which must have `SHARED_STATUS_BYTES` bytes. All fields
  * are read and written atomically.
  */
-export function createBoard(buffer: SharedArrayBuffer): Board {
+export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
   const numbers = new BigInt64Array(buffer)
   const get = (field: keyof typeof FIELDS): number => Number(Atomics.load(numbers, FIELDS[field]))
   const set = (field: keyof typeof FIELDS, value: number): void =>
@@ -176,56 +178,60 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
       return bits === 0 ? undefined : conditionsIn(bits)[0]
     },
     forksRevision: () => get('forks'),
-    raiseForksRevision: () => set('forks', get('forks') + 1),
+    incrementForksRevision: () => set('forks', get('forks') + 1),
     setConditions: (codes) => set('conditions', conditionBits(codes)),
-    setCopyConditions: (codes) => set('copyConditions', conditionBits(codes)),
+    setStateSyncConditions: (codes) => set('copyConditions', conditionBits(codes)),
     isStale: () => conditions().includes('feed/stale'),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
-    history() {
+    backfillProgress() {
       const permille = get('historyPermille') - 1
       return permille < 0 ? undefined : { permille, secondsLeft: get('historySeconds') }
     },
-    setHistory({ permille, secondsLeft }) {
+    setBackfillProgress({ permille, secondsLeft }) {
       set('historySeconds', Math.min(secondsLeft, 0xffff_ffff)) // the link encodes it in four bytes
       set('historyPermille', permille + 1)
     },
-    base() {
+    baseProgress() {
       const permille = get('basePermille') - 1
       return permille < 0 ? undefined : { permille, secondsLeft: get('baseSeconds') }
     },
-    setBase({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
+    setBaseProgress({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
       set('baseSeconds', Math.min(secondsLeft, 0xffff_ffff))
       set('basePermille', permille + 1)
     },
-    heldFrom: () => (get('heldFrom') || Number.POSITIVE_INFINITY) - 1,
-    setHeldFrom: (number = -1) => set('heldFrom', number + 1),
+    pinnedFrom: () => (get('heldFrom') || Number.POSITIVE_INFINITY) - 1,
+    setPinnedFrom: (number = -1) => set('heldFrom', number + 1),
     indexUs: () => get('indexUs'),
     setIndexUs: (us) => set('indexUs', Math.round(us)),
-    feedCover() {
-      const cover = get('cover')
-      if (cover === 0) return undefined
+    feedRetention() {
+      const retention = get('cover')
+      if (retention === 0) return undefined
       const seconds =
-        cover === COVER_UNKNOWN
+        retention === RETENTION_UNKNOWN
           ? undefined
-          : cover === COVER_WHOLE
+          : retention === RETENTION_UNLIMITED
             ? Number.POSITIVE_INFINITY
-            : cover - COVER_SECONDS
+            : retention - RETENTION_SECONDS
       return { first: get('feedFirst'), seconds }
     },
-    setFeedCover({ first, seconds }) {
+    setFeedRetention({ first, seconds }) {
       set('feedFirst', first)
-      const isWhole = seconds === Number.POSITIVE_INFINITY
+      const isUnlimited = seconds === Number.POSITIVE_INFINITY
       set(
         'cover',
-        seconds === undefined ? COVER_UNKNOWN : isWhole ? COVER_WHOLE : COVER_SECONDS + Math.floor(seconds),
+        seconds === undefined
+          ? RETENTION_UNKNOWN
+          : isUnlimited
+            ? RETENTION_UNLIMITED
+            : RETENTION_SECONDS + Math.floor(seconds),
       )
     },
   }
 }
 
 /** Messages from the applier to the RPC threads. */
-export type ApplierNews =
+export type ApplierNotification =
   /** The store is open, and may have just been created. Snapshots can be taken from now on. */
   | { readonly kind: 'opened' }
   /**
@@ -237,8 +243,8 @@ export type ApplierNews =
       readonly decided?: readonly HeadContext[]
       readonly moves?: readonly HeadMove[]
     }
-  /** The response to `askFeedEnd`. `next` is undefined if the feed could not be queried. */
+  /** The response to `requestFeedEnd`. `next` is undefined if the feed could not be queried. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number | undefined }
 
 /** Messages from the RPC threads to the applier. */
-export type AnswererAsks = { readonly kind: 'askFeedEnd'; readonly nonce: number }
+export type RpcThreadRequest = { readonly kind: 'askFeedEnd'; readonly nonce: number }

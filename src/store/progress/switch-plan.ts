@@ -11,7 +11,7 @@ import { assert } from '#lib/assert.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { Heads } from '#store/identity.ts'
 
-export interface SwitchPlan {
+export interface CommitPlan {
   /** Blocks to undo, newest first, starting with the old head. */
   readonly undo: readonly BlockRef[]
   /** Blocks to apply, oldest first. */
@@ -28,7 +28,7 @@ export interface SwitchPlan {
   readonly decidedAt: number
 }
 
-export type SwitchStep = { readonly kind: 'undo' | 'apply'; readonly block: BlockRef }
+export type CommitStep = { readonly kind: 'undo' | 'apply'; readonly block: BlockRef }
 
 /** The plan's key in the side-chain table. It is shorter than any other key there. */
 const PLAN_KEY = utf8('switch')
@@ -44,16 +44,16 @@ interface PlanWriter {
 }
 
 /** Reads the plan that is in progress in a snapshot, or returns undefined if there is none. */
-export function planIn(snapshot: PlanReader): SwitchPlan | undefined {
+export function readPlan(snapshot: PlanReader): CommitPlan | undefined {
   // Fast path: the first reader of every commit calls this, and usually there is no plan.
   if (snapshot.catchingUpTo === undefined) return undefined
   const bytes = snapshot.side(PLAN_KEY)
-  return bytes && (JSON.parse(fromUtf8(bytes)) as SwitchPlan)
+  return bytes && (JSON.parse(fromUtf8(bytes)) as CommitPlan)
 }
 /** Stores a plan and marks the store as catching up, so that it is not served until the plan is removed. */
-export function putPlan(writer: PlanWriter, plan: SwitchPlan): void {
+export function putPlan(writer: PlanWriter, plan: CommitPlan): void {
   writer.putSide(PLAN_KEY, utf8(JSON.stringify(plan)))
-  writer.setCatchingUpTo(plan.apply.at(-1)?.number ?? branchesAt(plan))
+  writer.setCatchingUpTo(plan.apply.at(-1)?.number ?? commonAncestorNumber(plan))
 }
 /** Removes the completed plan, so that the store can be served again. */
 export function removePlan(writer: PlanWriter): void {
@@ -62,14 +62,14 @@ export function removePlan(writer: PlanWriter): void {
 }
 
 /** Returns the number of the common ancestor: the last block that the plan keeps. */
-export function branchesAt({ undo, apply }: Pick<SwitchPlan, 'undo' | 'apply'>): number {
+export function commonAncestorNumber({ undo, apply }: Pick<CommitPlan, 'undo' | 'apply'>): number {
   const lowest = undo.at(-1) ?? apply[0]
   assert(lowest !== undefined, 'a commit plan must undo or apply at least one block')
   return lowest.number - 1
 }
 
 /** Returns the plan's next step for a store at `head`, or undefined if the plan is complete. */
-export function nextStep(plan: Pick<SwitchPlan, 'undo' | 'apply'>, head: BlockRef): SwitchStep | undefined {
+export function nextStep(plan: Pick<CommitPlan, 'undo' | 'apply'>, head: BlockRef): CommitStep | undefined {
   const undone = plan.undo.find((block) => sameBlock(block, head))
   if (undone !== undefined) return { kind: 'undo', block: undone }
   const applied = plan.apply.findIndex((block) => sameBlock(block, head))

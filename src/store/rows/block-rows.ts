@@ -5,7 +5,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import { putBlock } from './chain-rows.ts'
 import { accountRow, fillAddress, fillSlotKey, slotRow } from './delta-columns.ts'
 import { RowPacker, ValuePacker } from './packed-rows.ts'
@@ -36,7 +36,7 @@ const chain = new RowPacker()
 const values = new ValuePacker()
 
 /** Encodes a frame as packed chain rows and latest state values. */
-export function blockRows(frame: Frame, compress: Compress): BlockRows {
+export function blockRows(frame: Frame, compress: Compressor): BlockRows {
   const { header } = frame.block
   chain.clear() // an earlier frame may have thrown
   putBlock(chain, frame, compress)

@@ -1,7 +1,7 @@
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { putParts } from '#store/parts.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
@@ -19,7 +19,10 @@ for (const count of [0, 1, 32, 33, 64, 200])
       putParts(tx, 'bodies', u32(1), value)
       assert.deepEqual(readBody(tx, 1, stored)?.body, { senders, transactions, ommers: [], withdrawals })
       let expanded = 0
-      const counting: Compress = { ...stored, expand: (_, packed) => ((expanded += packed.length), packed) }
+      const counting: Compressor = {
+        ...stored,
+        decompress: (_, packed) => ((expanded += packed.length), packed),
+      }
       for (let group = 0; group < 9; group++) {
         const found = readGroup(tx, { number: 1, group }, counting)
         assert.deepEqual(found.transactions, transactions.slice(32 * group, 32 * group + 32))

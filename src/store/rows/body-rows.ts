@@ -7,7 +7,7 @@
 import { type Block, type Frame, LEVELS, SOURCES } from '#chain/block/frame.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes } from '#lib/bytes.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
 import { type Body, decodeBody, encodeBody } from '#store/codec/body.ts'
 import { ByteReader, getU32, u32 } from '#store/codec/bytes.ts'
@@ -19,14 +19,14 @@ const CODECS = ['stored', 'zstd'] as const
 const PROVENANCE_BYTES = 35
 /** Marks a body with several groups. It takes the position of the codec byte. */
 const GROUPED = 0xff
-const PLACES_AT = PROVENANCE_BYTES + 5
+const OFFSETS_AT = PROVENANCE_BYTES + 5
 
 type Gets = Pick<ReadTx, 'get'>
 
 /** Facts about a frame that are stored so that undo can return the original frame. */
 export type Provenance = Pick<Frame, 'senders' | 'source' | 'level' | 'deltaHash'>
 
-export function bodyValue(frame: Provenance & { readonly block: Block }, compress: Compress): Uint8Array {
+export function bodyValue(frame: Provenance & { readonly block: Block }, compress: Compressor): Uint8Array {
   const { block } = frame
   const count = Math.max(1, Math.ceil(block.transactions.length / GROUP_TRANSACTIONS))
   const groups = Array.from({ length: count }, (_, i) => {
@@ -34,13 +34,13 @@ export function bodyValue(frame: Provenance & { readonly block: Block }, compres
     return pack(encodeBody({ ...rest, ...groupOf(block, i) }), compress)
   })
   if (count === 1) return concatBytes(encodeProvenance(frame), ...groups)
-  let at = PLACES_AT + 4 * (count + 1)
-  const places = [at, ...groups.map(({ length }) => (at += length))]
+  let at = OFFSETS_AT + 4 * (count + 1)
+  const offsets = [at, ...groups.map(({ length }) => (at += length))]
   return concatBytes(
     encodeProvenance(frame),
     Uint8Array.of(GROUPED),
     u32(count),
-    ...places.map(u32),
+    ...offsets.map(u32),
     ...groups,
   )
 }
@@ -48,7 +48,7 @@ export function bodyValue(frame: Provenance & { readonly block: Block }, compres
 export function readBody(
   tx: Gets,
   number: number,
-  compress: Compress,
+  compress: Compressor,
 ): { readonly body: Body; readonly provenance: Provenance } | undefined {
   const value = getParts(tx, 'bodies', u32(number))
   if (value === undefined) return undefined
@@ -64,7 +64,7 @@ export function readBody(
 }
 
 /** Reads and decompresses all groups of a block. Each is an encoded body. */
-export function readGroups(tx: Gets, number: number, compress: Compress): Uint8Array[] {
+export function readGroups(tx: Gets, number: number, compress: Compressor): Uint8Array[] {
   const value = getParts(tx, 'bodies', u32(number))
   return value === undefined ? [] : groupsIn(value, compress)
 }
@@ -73,15 +73,15 @@ export function readGroups(tx: Gets, number: number, compress: Compress): Uint8A
 export function readGroup(
   tx: Gets,
   { number, group }: { readonly number: number; readonly group: number },
-  compress: Compress,
+  compress: Compressor,
 ): Pick<Body, 'senders' | 'transactions'> {
   const range = (from: number, to: number): Uint8Array => getRange(tx, 'bodies', u32(number), { from, to })
-  const head = range(PROVENANCE_BYTES, PLACES_AT)
+  const head = range(PROVENANCE_BYTES, OFFSETS_AT)
   const isGrouped = head[0] === GROUPED
   if (group >= (isGrouped ? getU32(head, 1) : 1)) return { senders: [], transactions: [] }
   if (!isGrouped) return decodeBody(readGroups(tx, number, compress)[0] as Uint8Array)
-  const places = range(PLACES_AT + 4 * group, PLACES_AT + 4 * group + 8)
-  return decodeBody(unpack(range(getU32(places, 0), getU32(places, 4)), compress))
+  const offsets = range(OFFSETS_AT + 4 * group, OFFSETS_AT + 4 * group + 8)
+  return decodeBody(unpack(range(getU32(offsets, 0), getU32(offsets, 4)), compress))
 }
 
 export function groupOf<T>(
@@ -92,11 +92,11 @@ export function groupOf<T>(
   return { senders: senders.slice(from, to), transactions: transactions.slice(from, to) }
 }
 
-function groupsIn(value: Uint8Array, compress: Compress): Uint8Array[] {
+function groupsIn(value: Uint8Array, compress: Compressor): Uint8Array[] {
   if (value[PROVENANCE_BYTES] !== GROUPED) return [unpack(value.subarray(PROVENANCE_BYTES), compress)]
-  const place = (i: number): number => getU32(value, PLACES_AT + 4 * i)
+  const offsetOf = (i: number): number => getU32(value, OFFSETS_AT + 4 * i)
   return Array.from({ length: getU32(value, PROVENANCE_BYTES + 1) }, (_, i) =>
-    unpack(value.subarray(place(i), place(i + 1)), compress),
+    unpack(value.subarray(offsetOf(i), offsetOf(i + 1)), compress),
   )
 }
 
@@ -119,13 +119,13 @@ function decodeProvenance(bytes: Uint8Array): Provenance {
 }
 
 /** Compresses bytes, if `compress` is given, into `codec 1 ‖ raw length 4 ‖ bytes`. */
-export function pack(raw: Uint8Array, compress?: Compress): Uint8Array {
+export function pack(raw: Uint8Array, compress?: Compressor): Uint8Array {
   const bytes = compress?.compress(raw) ?? raw
   return concatBytes(Uint8Array.of(CODECS.indexOf(compress?.codec ?? 'stored')), u32(raw.length), bytes)
 }
 
-export function unpack(packed: Uint8Array, compress: Compress): Uint8Array {
+export function unpack(packed: Uint8Array, compress: Compressor): Uint8Array {
   const codec = CODECS[packed[0] as number]
   assert(codec !== undefined, 'a packed row must have a known codec')
-  return compress.expand(codec, packed.subarray(5), getU32(packed, 1))
+  return compress.decompress(codec, packed.subarray(5), getU32(packed, 1))
 }

@@ -10,7 +10,7 @@ import type { Header } from '#chain/header/header.ts'
 import { headerFromRlp, timestampIn } from '#chain/header/header-rlp.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { concatBytes, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
 import { decodeReceipts, encodeLog, encodeReceipts, type ReceiptRow } from '#store/codec/receipt.ts'
@@ -20,7 +20,7 @@ import { effectiveNonce } from '#chain/transaction/system-types.ts'
 
 type Gets = Pick<ReadTx, 'get'>
 
-const PLACE_BYTES = 8
+const LOCATION_BYTES = 8
 const PREFIX_BYTES = 8
 const HASH_BYTES = 32
 
@@ -28,18 +28,18 @@ const HASH_BYTES = 32
 export interface BlockSink extends Pick<WriteTx, 'append'> {
   put(table: 'hashes', key: Uint8Array, value: Uint8Array): void
   /** Adds a transaction's location (block number and index) under the prefix of its hash. */
-  place(prefix: Uint8Array, place: Uint8Array): void
+  location(prefix: Uint8Array, location: Uint8Array): void
 }
 
 export function sinkInto(tx: WriteTx): BlockSink {
   return {
     append: (table, key, value) => tx.append(table, key, value),
     put: (table, key, value) => tx.put(table, key, value),
-    place: (prefix, place) => addPlace(tx, prefix, place),
+    location: (prefix, location) => addLocation(tx, prefix, location),
   }
 }
 
-export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress: Compress): void {
+export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress: Compressor): void {
   const { header, transactions, senders } = frame.block
   const block = u32(header.number)
   putHeader(
@@ -65,7 +65,7 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
     }
   })
   transactions.forEach(({ hash }, index) =>
-    into.place(hash.slice(0, PREFIX_BYTES), placeOf(header.number, index)),
+    into.location(hash.slice(0, PREFIX_BYTES), encodeLocation(header.number, index)),
   )
 }
 
@@ -89,7 +89,7 @@ export function putHeader(into: BlockSink, header: Header, transactionHashes: re
 export function removeBlock(tx: WriteTx, header: Header, receipts: readonly Pick<Receipt, 'logs'>[]): void {
   const block = u32(header.number)
   readTransactionHashes(tx, header.number)?.forEach((hash, index) => {
-    removePlace(tx, hash, header.number, index)
+    removeLocation(tx, hash, header.number, index)
   })
   const logCount = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
   for (let i = 0; i < logCount; i++) removeParts(tx, 'logs', logPrefix(header.number, i))
@@ -122,13 +122,13 @@ export function readNumber(tx: Gets, hash: BlockHash): number | undefined {
   return row && getU32(row, 0)
 }
 
-export function readReceiptRows(tx: Gets, number: number, compress: Compress): ReceiptRow[] | undefined {
+export function readReceiptRows(tx: Gets, number: number, compress: Compressor): ReceiptRow[] | undefined {
   const bytes = readReceiptList(tx, number, compress)
   return bytes && decodeReceipts(bytes)
 }
 
 /** Reads the encoded list of all receipts of a block. */
-export function readReceiptList(tx: Gets, number: number, compress: Compress): Uint8Array | undefined {
+export function readReceiptList(tx: Gets, number: number, compress: Compressor): Uint8Array | undefined {
   const bytes = getParts(tx, 'receipts', u32(number))
   return bytes && unpack(bytes, compress)
 }
@@ -177,12 +177,12 @@ export function readTimestamp(tx: Gets, number: number): number | undefined {
 }
 
 export function findTransaction(tx: Gets, hash: Hash32): { number: number; index: number } | undefined {
-  const places = tx.get('transactions', hash.slice(0, PREFIX_BYTES))?.slice()
-  if (places === undefined) return undefined
-  for (let at = 0; at < places.length; at += PLACE_BYTES) {
-    const place = { number: getU32(places, at), index: getU32(places, at + 4) }
-    const found = readTransactionHash(tx, place.number, place.index)
-    if (equalBytes(found, hash)) return place
+  const locations = tx.get('transactions', hash.slice(0, PREFIX_BYTES))?.slice()
+  if (locations === undefined) return undefined
+  for (let at = 0; at < locations.length; at += LOCATION_BYTES) {
+    const location = { number: getU32(locations, at), index: getU32(locations, at + 4) }
+    const found = readTransactionHash(tx, location.number, location.index)
+    if (equalBytes(found, hash)) return location
   }
   return undefined
 }
@@ -191,36 +191,36 @@ export function findTransaction(tx: Gets, hash: Hash32): { number: number; index
  * Adds a transaction's location to the lookup index. The row is a list, because several hashes can share a
  * prefix.
  */
-export function addPlace(tx: WriteTx, key: Uint8Array, place: Uint8Array): void {
-  if (tx.insert('transactions', key, place)) return
+export function addLocation(tx: WriteTx, key: Uint8Array, location: Uint8Array): void {
+  if (tx.insert('transactions', key, location)) return
   const others = tx.get('transactions', key)?.slice() ?? new Uint8Array()
-  for (let at = 0; at < others.length; at += PLACE_BYTES)
-    if (equalBytes(others.subarray(at, at + PLACE_BYTES), place)) return // a bulk run can repeat
-  tx.put('transactions', key, concatBytes(others, place))
+  for (let at = 0; at < others.length; at += LOCATION_BYTES)
+    if (equalBytes(others.subarray(at, at + LOCATION_BYTES), location)) return // a bulk run can repeat
+  tx.put('transactions', key, concatBytes(others, location))
 }
 
-function removePlace(tx: WriteTx, hash: Hash32, number: number, index: number): void {
+function removeLocation(tx: WriteTx, hash: Hash32, number: number, index: number): void {
   const key = hash.slice(0, PREFIX_BYTES)
-  const places = tx.get('transactions', key)?.slice() ?? new Uint8Array()
-  const place = placeOf(number, index)
+  const locations = tx.get('transactions', key)?.slice() ?? new Uint8Array()
+  const location = encodeLocation(number, index)
   const kept: Uint8Array[] = []
-  for (let at = 0; at < places.length; at += PLACE_BYTES) {
-    const other = places.subarray(at, at + PLACE_BYTES)
-    if (!equalBytes(other, place)) kept.push(other)
+  for (let at = 0; at < locations.length; at += LOCATION_BYTES) {
+    const other = locations.subarray(at, at + LOCATION_BYTES)
+    if (!equalBytes(other, location)) kept.push(other)
   }
   if (kept.length === 0) tx.remove('transactions', key)
   else tx.put('transactions', key, concatBytes(...kept))
 }
 
-function placeOf(number: number, index: number): Uint8Array {
-  const place = new Uint8Array(PLACE_BYTES)
-  putU32(place, 0, number)
-  putU32(place, 4, index)
-  return place
+function encodeLocation(number: number, index: number): Uint8Array {
+  const location = new Uint8Array(LOCATION_BYTES)
+  putU32(location, 0, number)
+  putU32(location, 4, index)
+  return location
 }
 
 function logPrefix(number: number, logIndex: number): Uint8Array {
-  return placeOf(number, logIndex)
+  return encodeLocation(number, logIndex)
 }
 
 /** Formats a block hash as hex, as used in JSON-RPC and block references. */

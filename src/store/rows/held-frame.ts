@@ -15,7 +15,7 @@ const NONE_BEFORE = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NO
  * Removes what a store with the part `holds` does not keep: the body and receipts for `state`, or the delta
  * for `index`.
  */
-export function heldOf(frame: Frame, holds: Part): Frame {
+export function trimFrame(frame: Frame, holds: Part): Frame {
   if (holds === 'all') return frame
   if (holds === 'state')
     return {

@@ -8,18 +8,18 @@
  */
 import { assert } from '#lib/assert.ts'
 import { TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
-import { addPlace, type BlockSink } from './chain-rows.ts'
+import { addLocation, type BlockSink } from './chain-rows.ts'
 
 const KINDS = ['put', 'append', 'insert', 'location'] as const
 type Kind = (typeof KINDS)[number]
 const HEAD_BYTES = 6
-const FIRST_BYTES = 32 * 1024
+const INITIAL_BYTES = 32 * 1024
 /** Up to this length, a loop is faster than `set`. */
 const LOOP_BYTES_MAX = 64
 
 /** A growing buffer of packed rows. It can be reused after `clear`. */
 export class RowPacker implements BlockSink {
-  #bytes = new Uint8Array(FIRST_BYTES)
+  #bytes = new Uint8Array(INITIAL_BYTES)
   #length = 0
   #count = 0
 
@@ -33,8 +33,8 @@ export class RowPacker implements BlockSink {
   insert(table: Table, key: Uint8Array, value: Uint8Array): void {
     this.#add('insert', table, key, value)
   }
-  place(prefix: Uint8Array, place: Uint8Array): void {
-    this.#add('location', 'transactions', prefix, place)
+  location(prefix: Uint8Array, location: Uint8Array): void {
+    this.#add('location', 'transactions', prefix, location)
   }
 
   count(): number {
@@ -91,7 +91,7 @@ export function writePacked(tx: WriteTx, packed: Uint8Array): void {
     const key = packed.subarray(keyFrom, keyTo)
     const value = packed.subarray(keyTo, at)
     if (kind === 'append') tx.append(table, key, value)
-    else if (kind === 'location') addPlace(tx, key, value)
+    else if (kind === 'location') addLocation(tx, key, value)
     else if (kind === 'insert') tx.insert(table, key, value)
     else tx.put(table, key, value)
   }
@@ -103,7 +103,7 @@ function u16(bytes: Uint8Array, at: number): number {
 
 /** A growing buffer of latest values of one table. It can be reused after `clear`. */
 export class ValuePacker {
-  #bytes = new Uint8Array(FIRST_BYTES)
+  #bytes = new Uint8Array(INITIAL_BYTES)
   #length = 0
 
   add(key: Uint8Array, value: Uint8Array): void {

@@ -4,12 +4,12 @@ import { type KeyValue, reading, type Row, TABLES, type Table } from '#io/storag
 import { getU32 } from '#store/codec/bytes.ts'
 import { prune } from '#store/history/pruning.ts'
 import { EPOCH_BLOCKS, POSTINGS } from '#store/log-index/posting-runs.ts'
-import { NONE_WAITING, putStatus, readHasHoles, readIdentity, readStatus } from '#store/meta.ts'
-import { isRowOfRemoved } from '#store/progress/removed-blocks.ts'
+import { NO_DIFF_LAYERS, putStatus, readHasPartialState, readIdentity, readStatus } from '#store/meta.ts'
+import { isRemovedBlockRow } from '#store/progress/removed-blocks.ts'
 import { blockOf, STATE_HISTORY } from '#store/history/history-runs.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import { mergeAll } from '#store/diff-layers/merge.ts'
-import { WaitingCache } from '#store/diff-layers/waiting.ts'
+import { DiffLayerCache } from '#store/diff-layers/waiting.ts'
 import { memoryKeyValue } from './memory-key-value.ts'
 
 /** The rows of each table in order, as `key value` in hex. */
@@ -19,7 +19,7 @@ export type Dump = Record<Table, string[]>
 export function dumpRows(kv: KeyValue): Dump {
   const linesOf = (table: Table): string[] =>
     rowsOf(kv, table)
-      .filter(({ key }) => table !== 'side' || !isRowOfRemoved(key))
+      .filter(({ key }) => table !== 'side' || !isRemovedBlockRow(key))
       .map(({ key, value }) => `${toHex(key)} ${toHex(value)}`)
   return Object.fromEntries(TABLES.map((table) => [table, linesOf(table)])) as Dump
 }
@@ -34,9 +34,13 @@ export function dumpTables(kv: KeyValue): Dump {
   const historyFrom = copy.write((tx) => {
     for (const table of TABLES) for (const { key, value } of rowsOf(kv, table)) tx.put(table, key, value)
     const status = readStatus(tx)
-    mergeAll(tx, status, { hasHoles: readHasHoles(tx), policy: MERGE_POLICY, cache: new WaitingCache() })
+    mergeAll(tx, status, {
+      hasPartialState: readHasPartialState(tx),
+      policy: MERGE_POLICY,
+      cache: new DiffLayerCache(),
+    })
     prune(tx, status, Number.POSITIVE_INFINITY)
-    putStatus(tx, { ...status, waiting: NONE_WAITING })
+    putStatus(tx, { ...status, diffLayers: NO_DIFF_LAYERS })
     return status.historyFrom
   })
   const history = rowsOf(copy, 'history').flatMap(STATE_HISTORY.unpack)

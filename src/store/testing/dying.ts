@@ -4,7 +4,7 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 export class Killed extends Error {}
 
 /** Allows `transactions` writes, then throws {@link Killed}. */
-export function dying(kv: KeyValue, transactions: number): KeyValue {
+export function killAfter(kv: KeyValue, transactions: number): KeyValue {
   let left = transactions
   return {
     ...kv,

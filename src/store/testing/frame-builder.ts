@@ -63,7 +63,7 @@ export function createChainBuilder(state: FirstBlock = {}): ChainBuilder {
       json: {},
       unknownForks: [],
       rulesAt: () => ({ chainId: CHAIN_ID, fork: 'shanghai', set: ETHEREUM }),
-      pretendedRules: () => ({ chainId: CHAIN_ID, fork: 'shanghai', set: ETHEREUM }),
+      simulatedRules: () => ({ chainId: CHAIN_ID, fork: 'shanghai', set: ETHEREUM }),
     },
     header: makeHeader(NO_PARENT, state.number ?? 0, 'genesis', [], state.stateRoot),
     accounts: state.accounts ?? [],

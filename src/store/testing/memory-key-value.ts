@@ -72,7 +72,7 @@ class MemoryRead implements ReadTx {
 
   seek(table: Table, key: Uint8Array): Row | undefined {
     this.called(key)
-    return this.#give(table, firstAtOrAfter(this.chunks(table), key))
+    return this.#moveTo(table, firstAtOrAfter(this.chunks(table), key))
   }
 
   seekBefore(table: Table, key: Uint8Array): Row | undefined {
@@ -84,7 +84,7 @@ class MemoryRead implements ReadTx {
   next(table: Table): Row | undefined {
     this.called()
     const at = this.#at.get(table)
-    return at && this.#give(table, firstAtOrAfter(this.chunks(table), after(at)))
+    return at && this.#moveTo(table, firstAtOrAfter(this.chunks(table), after(at)))
   }
 
   release(): void {
@@ -111,7 +111,7 @@ class MemoryRead implements ReadTx {
     this.#lent = []
   }
 
-  #give(table: Table, row: Row | undefined): Row | undefined {
+  #moveTo(table: Table, row: Row | undefined): Row | undefined {
     if (row === undefined) {
       this.#at.delete(table)
       return undefined
@@ -151,10 +151,10 @@ class MemoryWrite extends MemoryRead implements WriteTx {
 
   insert(table: Table, key: Uint8Array, value: Uint8Array): boolean {
     const row = firstAtOrAfter(this.chunks(table), key)
-    const isThere = row !== undefined && compareBytes(row.key, key) === 0
-    if (isThere) this.called(key)
+    const exists = row !== undefined && compareBytes(row.key, key) === 0
+    if (exists) this.called(key)
     else this.put(table, key, value)
-    return !isThere
+    return !exists
   }
 
   remove(table: Table, key: Uint8Array): boolean {
@@ -195,7 +195,7 @@ class MemoryWrite extends MemoryRead implements WriteTx {
       this.#own.add(chunk)
       chunks[index] = chunk
     }
-    return { chunk, index, at: placeIn(chunk, key) }
+    return { chunk, index, at: indexIn(chunk, key) }
   }
 }
 
@@ -207,19 +207,19 @@ function chunkOf(chunks: readonly Chunk[], key: Uint8Array): number {
   })
 }
 
-function placeIn(chunk: Chunk, key: Uint8Array): number {
+function indexIn(chunk: Chunk, key: Uint8Array): number {
   return lowest(chunk.length, (i) => compareBytes((chunk[i] as Row).key, key) >= 0)
 }
 
 function firstAtOrAfter(chunks: readonly Chunk[], key: Uint8Array): Row | undefined {
   const chunk = chunks[chunkOf(chunks, key)]
-  return chunk?.[placeIn(chunk, key)]
+  return chunk?.[indexIn(chunk, key)]
 }
 
 function lastBefore(chunks: readonly Chunk[], key: Uint8Array): Row | undefined {
   const index = chunkOf(chunks, key)
   const chunk = chunks[index]
-  const at = chunk === undefined ? 0 : placeIn(chunk, key)
+  const at = chunk === undefined ? 0 : indexIn(chunk, key)
   return at > 0 ? chunk?.[at - 1] : chunks[index - 1]?.at(-1)
 }
 

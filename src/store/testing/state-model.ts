@@ -226,7 +226,7 @@ class Model {
     if (this.#head().number <= this.#historyFrom) {
       assert.throws(
         () => store.commit((writer) => void writer.undo()),
-        (thrown) => faultCode(thrown) === 'replica/reorg-too-deep',
+        (error) => faultCode(error) === 'replica/reorg-too-deep',
       )
       return undefined
     }

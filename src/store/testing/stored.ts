@@ -1,11 +1,11 @@
 /** A no-op `Compress` implementation for tests and the simulation. */
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 
-export const stored: Compress = {
+export const stored: Compressor = {
   codec: 'stored',
   compress: (raw) => raw,
-  expand(codec, bytes, rawLength) {
+  decompress(codec, bytes, rawLength) {
     if (codec === 'stored' && bytes.length === rawLength) return bytes
     throw new Fault('compress/damaged', `bytes of codec ${codec} do not expand to ${rawLength} bytes`)
   },

@@ -52,7 +52,7 @@ function begin(kv: KeyValue) {
 }
 
 test('the trie root matches the full state at the head, at past blocks and on a side chain', () => {
-  let beside = 0
+  let sideBlocks = 0
   fc.assert(
     fc.property(fc.array(step, { maxLength: 24 }), (steps) => {
       const kv = memoryKeyValue()
@@ -102,12 +102,12 @@ test('the trie root matches the full state at the head, at past blocks and on a 
         assert.ok(proofs)
         assert.equal(toHex(proofs.stateRoot()), toHex(rootOf(world)), `side-chain block ${number}`)
         for (const [who, address] of ADDRESSES.entries()) proves(world, who, address, proofs)
-        beside++
+        sideBlocks++
       }
     }),
     { numRuns: 30 },
   )
-  assert.ok(beside > 5, `only ${beside} side-chain blocks were checked`)
+  assert.ok(sideBlocks > 5, `only ${sideBlocks} side-chain blocks were checked`)
 })
 
 test('proofs stay valid while references move to trieHistory, and pruning removes those rows', () => {
@@ -152,7 +152,7 @@ test('proofs stay valid while references move to trieHistory, and pruning remove
   snapshot.release()
   assert.ok(hash)
   const mark = { number: FIRST + BLOCKS - FINAL, hash }
-  store.commit((writer) => writer.setMarks({ safe: mark, finalized: mark, verified: mark }))
+  store.commit((writer) => writer.setFinality({ safe: mark, finalized: mark, verified: mark }))
   let steps = 0
   for (let done = false; !done; steps++) {
     if (steps % 5 === 0) look((17 * steps) % 140)
@@ -233,10 +233,10 @@ test('apply rolls back a block whose delta does not match its state root, and re
   const frame = builder.next({ ...difference(genesisWorld, wrong), stateRoot: rootOf(world) })
   assert.throws(
     () => store.commit((writer) => writer.apply(frame)),
-    (thrown) =>
-      faultCode(thrown) === 'store/state-root' &&
-      String(thrown).includes(toHex(rootOf(world))) &&
-      String(thrown).includes(toHex(rootOf(wrong))),
+    (error) =>
+      faultCode(error) === 'store/state-root' &&
+      String(error).includes(toHex(rootOf(world))) &&
+      String(error).includes(toHex(rootOf(wrong))),
   )
   assert.equal(JSON.stringify(dumpTables(kv)), before)
 })
@@ -253,6 +253,6 @@ test('a trie cannot be added to a store that was created without one', () => {
   const wanted = openStore(kv, { compress: stored, trie: true })
   assert.throws(
     () => wanted.initialise(builder.identity, builder.genesis),
-    (thrown) => faultCode(thrown) === 'store/no-trie',
+    (error) => faultCode(error) === 'store/no-trie',
   )
 })

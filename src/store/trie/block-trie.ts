@@ -15,15 +15,15 @@ import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { historyKey, keyedTo, type Widening } from '#store/bulk/stretches.ts'
 import {
   type Entry,
-  firstLayerRow,
+  firstChangeSetRow,
   KEYED,
-  layerRowAfter,
-  type LayerRow,
-  LayerWriter,
+  changeSetRowAfter,
+  type ChangeSetRow,
+  ChangeSetWriter,
   putKeyedRow,
-  readLayerRow,
+  readChangeSetRow,
   referencesOf,
-  WHOLE,
+  INLINE,
 } from './layers.ts'
 
 export function trieReader(tx: Pick<ReadTx, 'get'>): TrieReader {
@@ -32,13 +32,13 @@ export function trieReader(tx: Pick<ReadTx, 'get'>): TrieReader {
 
 /** Updates the trie to the state after block `number` and returns the new state root. */
 export function applyToTrie(tx: WriteTx, number: number, delta: Delta, after: StateView): Uint8Array {
-  const layer = new LayerWriter()
+  const changeSet = new ChangeSetWriter()
   const rows: TrieRows = {
     ...rowsWithoutHistory(tx),
-    changed: (key, nibbles, before) => layer.changed(key, nibbles, before),
+    changed: (key, nibbles, before) => changeSet.changed(key, nibbles, before),
   }
   const root = updateStateTrie(rows, delta, after)
-  layer.write(tx, number)
+  changeSet.write(tx, number)
   return root
 }
 
@@ -57,14 +57,14 @@ export function stateRootOf(tx: Pick<ReadTx, 'get'>): Uint8Array {
 
 /** Restores the trie from before block `number`, the head, and removes the block's changes. */
 export function undoInTrie(tx: WriteTx, number: number): void {
-  for (let row = firstLayerRow(tx, number); row?.block === number; row = layerRowAfter(tx, row.key)) {
-    assert(row.kind === WHOLE, 'the trie changes of an unfinalized block must not have moved to trieHistory')
-    for (const entry of row.entries) putBack(tx, entry)
+  for (let row = firstChangeSetRow(tx, number); row?.block === number; row = changeSetRowAfter(tx, row.key)) {
+    assert(row.kind === INLINE, 'the trie changes of an unfinalized block must not have moved to trieHistory')
+    for (const entry of row.entries) restoreEntry(tx, entry)
     tx.remove('trieChanges', row.key)
   }
 }
 
-function putBack(tx: WriteTx, entry: Entry): void {
+function restoreEntry(tx: WriteTx, entry: Entry): void {
   const { key } = entry
   if (isRootKey(key)) {
     const [before] = entry.before
@@ -83,18 +83,18 @@ function putBack(tx: WriteTx, entry: Entry): void {
  * Moves the previous references of old blocks to rows of `trieHistory`, up to the end of the segment that is
  * being filled. Each call writes about `rowsMax` rows. Returns the block below which the move is complete.
  */
-export function keyLayers(tx: WriteTx, widening: Widening, rowsMax: number): number {
+export function keyChangeSets(tx: WriteTx, widening: Widening, rowsMax: number): number {
   const end = keyedTo(widening)
   let rows = 0
-  for (let row = firstLayerRow(tx, widening.keyed); row !== undefined && row.block < end; ) {
+  for (let row = firstChangeSetRow(tx, widening.keyed); row !== undefined && row.block < end; ) {
     if (rows >= rowsMax) return row.block
-    if (row.kind === WHOLE) rows += keyRow(tx, row)
-    row = layerRowAfter(tx, row.key)
+    if (row.kind === INLINE) rows += keyRow(tx, row)
+    row = changeSetRowAfter(tx, row.key)
   }
   return end
 }
 
-function keyRow(tx: WriteTx, row: LayerRow): number {
+function keyRow(tx: WriteTx, row: ChangeSetRow): number {
   let rows = 1
   for (const entry of row.entries)
     for (const [nibble, before] of referencesOf(entry)) {
@@ -112,7 +112,7 @@ export const KEYED_LEVEL = 1
 /** Lists the positions that a row of `trieChanges` has moved to `trieHistory`. */
 export function keyedPositions(value: Uint8Array): Uint8Array[] {
   if (value[0] !== KEYED) return []
-  return readLayerRow(value.slice()).entries.flatMap((entry) =>
+  return readChangeSetRow(value.slice()).entries.flatMap((entry) =>
     referencesOf(entry).map(([nibble]) => positionOf(entry.key, nibble)),
   )
 }

@@ -31,7 +31,7 @@ export function buildTrie(kv: KeyValue): Uint8Array {
  * Builds the trie in the empty store `scratch` and returns its root. `onLeaves` receives the number of newly
  * added leaves.
  */
-export function buildTrieApart(
+export function buildScratchTrie(
   state: ReadTx,
   scratch: KeyValue,
   onLeaves: (leaves: number) => void,
@@ -62,7 +62,7 @@ function putSlots(from: Reads, tries: Tries, address: Address, slots: readonly U
   const valueOf = (slot: Uint8Array): Uint8Array => {
     const word = new Uint8Array(32)
     state.slot(address, slot, word)
-    return there(slotLeaf(word))
+    return required(slotLeaf(word))
   }
   updateTrie(storageOwner(address), { changes: leavesOf(slots, valueOf), valueOf }, tries)
 }
@@ -70,7 +70,7 @@ function putSlots(from: Reads, tries: Tries, address: Address, slots: readonly U
 function putAccounts(from: Reads, tries: Tries, addresses: readonly Uint8Array[]): void {
   const state = latestState(from, 0)
   const storageRoot = (address: Address): Uint8Array => trieRootOf(tries.rows, storageOwner(address))
-  const valueOf = (address: Address): Uint8Array => there(accountLeaf(state, address, storageRoot))
+  const valueOf = (address: Address): Uint8Array => required(accountLeaf(state, address, storageRoot))
   updateTrie(ACCOUNTS, { changes: leavesOf(addresses, valueOf), valueOf }, tries)
 }
 
@@ -117,7 +117,7 @@ function isOf(key: Uint8Array, address: Address): boolean {
   return compareBytes(key.subarray(0, ADDRESS_BYTES), address) === 0
 }
 
-function there(value: Uint8Array | undefined): Uint8Array {
+function required(value: Uint8Array | undefined): Uint8Array {
   assert(value !== undefined, 'every trie leaf must have a value in the flat state')
   return value
 }

@@ -11,7 +11,7 @@ import { openStore } from '#store/open-store.ts'
 import { comparable, dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { dying, Killed } from '#store/testing/dying.ts'
+import { killAfter, Killed } from '#store/testing/dying.ts'
 import {
   after,
   difference,
@@ -61,7 +61,7 @@ const rowsOf = (kv: KeyValue) => comparable(dumpTables(kv))
 function atOnce(kv: KeyValue, builder: ReturnType<typeof worldBuilder>, frames: readonly Frame[]): void {
   const bulk = storeOf(kv, builder).bulk()
   for (const frame of frames) bulk.add(blockRows(frame, stored))
-  assert.ok(bulk.provesRoot())
+  assert.ok(bulk.verifyRoot())
   bulk.finish(() => {})
 }
 
@@ -93,9 +93,9 @@ test('bulk apply recovers from a kill at any transaction when the same and later
         storeOf(kv, chain.builder)
         let isDead = false
         try {
-          atOnce(dying(kv, transactions), chain.builder, chain.frames.slice(0, first))
-        } catch (thrown) {
-          if (!(thrown instanceof Killed)) throw thrown
+          atOnce(killAfter(kv, transactions), chain.builder, chain.frames.slice(0, first))
+        } catch (error) {
+          if (!(error instanceof Killed)) throw error
           isDead = true
         }
         const { head } = storeOf(kv, chain.builder).snapshot().heads
@@ -117,17 +117,17 @@ test('bulk apply writes no state if the last root is wrong, and reports both roo
   const { bodies: _bodies, ...before } = dumpTables(kv)
   const bulk = store.bulk()
   for (const frame of frames) bulk.add(blockRows(frame, stored))
-  assert.equal(bulk.provesRoot(), false)
+  assert.equal(bulk.verifyRoot(), false)
   const { bodies: _rest, ...now } = dumpTables(kv)
   assert.deepEqual(now, before)
   store.commit((writer) => writer.setCatchingUpTo(frames.at(-1)?.block.header.number))
   const again = store.bulk()
   for (const frame of frames) again.add(blockRows(frame, stored))
-  assert.ok(again.provesRoot(), 'verifyRoot must pass while the root is still unknown')
+  assert.ok(again.verifyRoot(), 'verifyRoot must pass while the root is still unknown')
   assert.throws(
     () => again.finish(() => {}),
-    (thrown) =>
-      faultCode(thrown) === 'store/state-root' &&
-      String(thrown).includes(toHex(frames.at(-1)?.block.header.stateRoot ?? new Uint8Array(32))),
+    (error) =>
+      faultCode(error) === 'store/state-root' &&
+      String(error).includes(toHex(frames.at(-1)?.block.header.stateRoot ?? new Uint8Array(32))),
   )
 })

@@ -21,7 +21,7 @@ import { buildTrie } from './build.ts'
 const ROWS_MAX = 20_000
 
 /** The last value of each key in its stored form, without slots that were wiped later. */
-export interface Latest {
+export interface LatestState {
   readonly accounts: readonly LatestValue[]
   readonly slots: readonly LatestValue[]
   /** Addresses whose storage was wiped, before all changes in `slots`. */
@@ -40,7 +40,7 @@ export interface StagedTrie {
 }
 
 /** Computes the trie after `latest`. The store still has the state before, and is not changed. */
-export function stageTrie(kv: KeyValue, latest: Latest): StagedTrie {
+export function stageTrie(kv: KeyValue, latest: LatestState): StagedTrie {
   const tx = kv.read()
   try {
     const staged = new Map<string, StagedRow>()
@@ -71,7 +71,7 @@ function textOf(bytes: Uint8Array): string {
  * Returns a view of the state after `latest`. It is valid only for leaves that exist in that state, and no
  * others are read.
  */
-function viewAfter({ accounts, slots }: Latest, before: StateView): Pick<StateView, 'account' | 'slot'> {
+function viewAfter({ accounts, slots }: LatestState, before: StateView): Pick<StateView, 'account' | 'slot'> {
   const valuesOf = (latest: readonly LatestValue[]): Map<string, Uint8Array> =>
     new Map(latest.map(({ key, value }) => [textOf(key), value]))
   const [ofAccounts, ofSlots] = [valuesOf(accounts), valuesOf(slots)]
@@ -116,7 +116,7 @@ function removeSome(tx: WriteTx): number {
   return keys.length
 }
 
-function deltaOf({ accounts, slots, cleared }: Latest): Delta {
+function deltaOf({ accounts, slots, cleared }: LatestState): Delta {
   return {
     accounts: accountColumns(accounts.toSorted((a, b) => compareBytes(a.key, b.key))),
     slots: slotColumns(slots.toSorted((a, b) => compareBytes(a.key, b.key))),

@@ -10,7 +10,7 @@ import { openStore } from '#store/open-store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { checkState, type Verdict } from './check.ts'
+import { checkState, type CheckResult } from './check.ts'
 
 const word = (n: number): Uint8Array => bigintTo(BigInt(n), 32)
 const accounts: AccountChange[] = Array.from({ length: 300 }, (_, i) => ({
@@ -30,27 +30,27 @@ function makeStore(trie: boolean, root = stateRoot(accounts, slots)): KeyValue {
   return kv
 }
 
-function check(kv: KeyValue): { verdict: Verdict; told: number } {
+function check(kv: KeyValue): { verdict: CheckResult; reported: number } {
   const tx = kv.read()
-  let told = 0
+  let reported = 0
   const verdict = checkState(tx, {
     scratch: memoryKeyValue,
     onProgress(leaves, of) {
       assert.ok(Math.abs(of - accounts.length - slots.length) <= 1)
-      told = leaves
+      reported = leaves
     },
   })
   tx.release()
-  return { verdict, told }
+  return { verdict, reported }
 }
 
 test('checkState accepts a correct store, with and without a trie', () => {
   for (const trie of [true, false]) {
-    const { verdict, told } = check(makeStore(trie))
+    const { verdict, reported } = check(makeStore(trie))
     assert.ok(verdict.kind === 'equal')
     assert.equal(toHex(verdict.root), toHex(stateRoot(accounts, slots)))
     assert.deepEqual([verdict.accounts, verdict.slots], [300, 900])
-    assert.ok(told >= 1_000, 'progress must be reported during the check')
+    assert.ok(reported >= 1_000, 'progress must be reported during the check')
   }
 })
 

@@ -29,9 +29,9 @@ import { assert } from '#lib/assert.ts'
 import { latestState } from '#store/flat-state.ts'
 import { readKeepsTrie, readStatus } from '#store/meta.ts'
 import { trieReader } from './block-trie.ts'
-import { buildTrieApart } from './build.ts'
+import { buildScratchTrie } from './build.ts'
 
-export type Verdict =
+export type CheckResult =
   | {
       readonly kind: 'equal'
       readonly block: number
@@ -42,14 +42,14 @@ export type Verdict =
   /** The first difference. `expected` is the value in the store or the header. */
   | { readonly kind: 'differs'; readonly what: string; readonly expected: string; readonly computed: string }
 
-export interface CheckParts {
+export interface CheckDeps {
   /** Creates an empty store for the temporary trie, if the checked store has none. */
   readonly scratch: () => KeyValue
   readonly onProgress: (leaves: number, of: number) => void
 }
 
 /** Number of leaves between two progress reports. */
-const TOLD_EVERY = 1_000
+const PROGRESS_INTERVAL = 1_000
 
 /**
  * Verifies the flat state, and the trie if there is one, against the head's state root. The store must have
@@ -57,30 +57,31 @@ const TOLD_EVERY = 1_000
  *
  * @returns `equal` with the account and slot counts, or `differs` with the first difference
  */
-export function checkState(tx: ReadTx, { scratch, onProgress }: CheckParts): Verdict {
+export function checkState(tx: ReadTx, { scratch, onProgress }: CheckDeps): CheckResult {
   const {
     heads: { head },
-    waiting,
+    diffLayers,
   } = readStatus(tx)
-  assert(waiting.blocks === 0, 'diff layers must be flushed before a store is checked')
+  assert(diffLayers.blocks === 0, 'diff layers must be flushed before a store is checked')
   const header = readHeader(tx, head.number)
   const [accounts, slots] = [countRows(tx, 'accounts'), countRows(tx, 'storage')]
   const of = accounts + slots
   let leaves = 0
-  const tell = (more: number): void => {
+  const reportProgress = (more: number): void => {
     const before = leaves
     leaves += more
-    if (Math.floor(before / TOLD_EVERY) !== Math.floor(leaves / TOLD_EVERY)) onProgress(leaves, of)
+    if (Math.floor(before / PROGRESS_INTERVAL) !== Math.floor(leaves / PROGRESS_INTERVAL))
+      onProgress(leaves, of)
   }
   let root: Uint8Array
   if (readKeepsTrie(tx)) {
-    const walk = new Walk(tx, latestState(tx, head.number), tell)
+    const walk = new Walk(tx, latestState(tx, head.number), reportProgress)
     const found = walk.accounts()
     if (walk.difference !== undefined) return { kind: 'differs', ...walk.difference }
     if (walk.accountLeaves !== accounts || walk.slotLeaves !== slots)
       return { kind: 'differs', ...missing(tx) }
     root = rootHash(found)
-  } else root = buildTrieApart(tx, scratch(), tell)
+  } else root = buildScratchTrie(tx, scratch(), reportProgress)
   const expected = header?.stateRoot ?? new Uint8Array(32)
   if (equalBytes(root, expected)) return { kind: 'equal', block: head.number, root, accounts, slots }
   return {
@@ -106,15 +107,15 @@ interface Difference {
 class Walk {
   readonly #tx: ReadTx
   readonly #state: StateView
-  readonly #tell: (leaves: number) => void
+  readonly #reportProgress: (leaves: number) => void
   difference: Difference | undefined
   accountLeaves = 0
   slotLeaves = 0
 
-  constructor(tx: ReadTx, state: StateView, tell: (leaves: number) => void) {
+  constructor(tx: ReadTx, state: StateView, reportProgress: (leaves: number) => void) {
     this.#tx = tx
     this.#state = state
-    this.#tell = tell
+    this.#reportProgress = reportProgress
   }
 
   accounts(): Reference | undefined {
@@ -164,7 +165,7 @@ class Walk {
   #leaf({ valueOf }: TrieWalk, depth: number, stored: Reference): Reference | undefined {
     const plain = leafKeyOf(stored)
     const value = valueOf(plain)
-    this.#tell(1)
+    this.#reportProgress(1)
     return value && leafReference(plain, leafRlp(keccak256(plain), depth, value))
   }
 

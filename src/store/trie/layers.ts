@@ -22,7 +22,7 @@ import { PART_BYTES } from '#store/parts.ts'
  * Row kinds. An inline row contains the previous references, whereas those of a keyed row are in
  * `trieHistory`.
  */
-export const WHOLE = 0
+export const INLINE = 0
 export const KEYED = 1
 
 const MASKS_BYTES = 4
@@ -38,7 +38,7 @@ export interface Entry {
 }
 
 /** Collects the entries of one block. */
-export class LayerWriter {
+export class ChangeSetWriter {
   #bytes = new Uint8Array(FIRST_CAPACITY)
   #length = 0
   /** The start of each entry. */
@@ -75,7 +75,7 @@ export class LayerWriter {
   }
 
   #entries(): Entry[] {
-    return this.#starts.map((start) => readEntry(this.#bytes, start, WHOLE).entry)
+    return this.#starts.map((start) => readEntry(this.#bytes, start, INLINE).entry)
   }
 
   #grow(): void {
@@ -121,20 +121,20 @@ function writeEntry(out: Uint8Array, start: number, { key, nibbles, before }: En
   at += key.length
   const masksAt = at
   at += MASKS_BYTES
-  let there = 0
+  let existed = 0
   let next = 0
   for (let nibble = 0; nibble < 16; nibble++) {
     if ((nibbles & (1 << nibble)) === 0) continue
     const reference = before[next++]
     if (reference === undefined) continue
-    there |= 1 << nibble
+    existed |= 1 << nibble
     out.set(reference, at)
     at += reference.length
   }
   out[masksAt] = nibbles >> 8
   out[masksAt + 1] = nibbles
-  out[masksAt + 2] = there >> 8
-  out[masksAt + 3] = there
+  out[masksAt + 2] = existed >> 8
+  out[masksAt + 3] = existed
 }
 
 /**
@@ -144,7 +144,7 @@ function writeEntry(out: Uint8Array, start: number, { key, nibbles, before }: En
  */
 function writeRows(tx: WriteTx, block: number, entries: readonly Uint8Array[]): void {
   const row = new Uint8Array(PART_BYTES)
-  row[0] = WHOLE
+  row[0] = INLINE
   let length = 1
   let last: Uint8Array | undefined
   const end = (): void => {
@@ -181,20 +181,20 @@ function readEntry(bytes: Uint8Array, start: number, kind: number): { entry: Ent
   const keyEnd = start + 1 + (bytes[start] as number)
   const mask = (at: number): number => ((bytes[at] as number) << 8) | (bytes[at + 1] as number)
   const nibbles = mask(keyEnd)
-  const there = mask(keyEnd + 2)
+  const existed = mask(keyEnd + 2)
   let at = keyEnd + MASKS_BYTES
   const before: (Reference | undefined)[] = []
-  for (let nibble = 0; kind === WHOLE && nibble < 16; nibble++) {
+  for (let nibble = 0; kind === INLINE && nibble < 16; nibble++) {
     if ((nibbles & (1 << nibble)) === 0) continue
     const from = at
-    if (there & (1 << nibble)) at += referenceBytes(bytes, at)
+    if (existed & (1 << nibble)) at += referenceBytes(bytes, at)
     before.push(at === from ? undefined : bytes.slice(from, at))
   }
   assert(at <= bytes.length, 'a trieChanges row must contain only complete entries')
   return { entry: { key: bytes.slice(start + 1, keyEnd), nibbles, before }, end: at }
 }
 
-export interface LayerRow {
+export interface ChangeSetRow {
   readonly key: Uint8Array
   readonly block: number
   readonly kind: number
@@ -203,21 +203,21 @@ export interface LayerRow {
 }
 
 /** Returns a copy of the first row at or after block `from`. */
-export function firstLayerRow(tx: Pick<ReadTx, 'seek'>, from: number): LayerRow | undefined {
+export function firstChangeSetRow(tx: Pick<ReadTx, 'seek'>, from: number): ChangeSetRow | undefined {
   return copied(tx.seek('trieChanges', u32(from)))
 }
 
-export function layerRowAfter(tx: Pick<ReadTx, 'seek'>, key: Uint8Array): LayerRow | undefined {
+export function changeSetRowAfter(tx: Pick<ReadTx, 'seek'>, key: Uint8Array): ChangeSetRow | undefined {
   return copied(tx.seek('trieChanges', concatBytes(key, Uint8Array.of(0))))
 }
 
-function copied(row: Row | undefined): LayerRow | undefined {
-  return row && { key: row.key.slice(), block: getU32(row.key, 0), ...readLayerRow(row.value) }
+function copied(row: Row | undefined): ChangeSetRow | undefined {
+  return row && { key: row.key.slice(), block: getU32(row.key, 0), ...readChangeSetRow(row.value) }
 }
 
-export function readLayerRow(value: Uint8Array): Pick<LayerRow, 'kind' | 'entries'> {
+export function readChangeSetRow(value: Uint8Array): Pick<ChangeSetRow, 'kind' | 'entries'> {
   const kind = value[0] as number
-  assert(kind === WHOLE || kind === KEYED, 'a trieChanges row must be inline or keyed')
+  assert(kind === INLINE || kind === KEYED, 'a trieChanges row must be inline or keyed')
   const entries: Entry[] = []
   for (let at = 1; at < value.length; ) {
     const { entry, end } = readEntry(value, at, kind)
@@ -228,7 +228,7 @@ export function readLayerRow(value: Uint8Array): Pick<LayerRow, 'kind' | 'entrie
 }
 
 /** Rewrites a row so that it lists the changed references without their previous values. */
-export function putKeyedRow(tx: WriteTx, { key, entries }: LayerRow): void {
+export function putKeyedRow(tx: WriteTx, { key, entries }: ChangeSetRow): void {
   const names = entries.map((entry) => encodeEntry({ ...entry, before: [] }))
   tx.put('trieChanges', key, concatBytes(Uint8Array.of(KEYED), ...names))
 }

@@ -27,7 +27,7 @@ import { type Pace, unpaced } from '#lib/pace.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
 import { historyKey, valueBefore, type Widening } from '#store/bulk/stretches.ts'
 import { KEYED_LEVEL, trieReader } from './block-trie.ts'
-import { findEntry, referencesOf, WHOLE } from './layers.ts'
+import { findEntry, referencesOf, INLINE } from './layers.ts'
 
 export interface StateProofs {
   stateRoot(): Uint8Array
@@ -40,7 +40,7 @@ export interface StateProofs {
 
 type Reads = Pick<ReadTx, 'get' | 'seek'>
 
-interface Place {
+interface TriePosition {
   readonly number: number
   /** The last block whose changes are in the tables. */
   readonly head: number
@@ -100,17 +100,17 @@ export function proofsOf(rows: TrieReader, view: StateView): StateProofs {
  *
  * @param pace called for each later block that is searched
  */
-export function trieAt(tx: Reads, place: Place, pace: Pace = unpaced): TrieReader {
-  if (place.number === place.head) return trieReader(tx)
+export function trieAt(tx: Reads, position: TriePosition, pace: Pace = unpaced): TrieReader {
+  if (position.number === position.head) return trieReader(tx)
   return {
     get(key) {
       const row = tx.get('trie', key)
       if (isRootKey(key)) {
-        const [root] = referencesAt(tx, key, { latest: [row?.slice()], place, pace })
+        const [root] = referencesAt(tx, key, { latest: [row?.slice()], position, pace })
         return root
       }
       const latest = row === undefined ? emptyBranch() : decodeBranch(row)
-      const branch = referencesAt(tx, key, { latest, place, pace })
+      const branch = referencesAt(tx, key, { latest, position, pace })
       return branch.every((child) => child === undefined) ? undefined : encodeBranch(branch)
     },
   }
@@ -125,9 +125,9 @@ function referencesAt(
   key: Uint8Array,
   {
     latest,
-    place,
+    position,
     pace,
-  }: { readonly latest: (Reference | undefined)[]; readonly place: Place; readonly pace: Pace },
+  }: { readonly latest: (Reference | undefined)[]; readonly position: TriePosition; readonly pace: Pace },
 ): (Reference | undefined)[] {
   const found = latest.slice()
   let open = 2 ** latest.length - 1
@@ -135,20 +135,23 @@ function referencesAt(
     found[nibble] = before === undefined || before.length === 0 ? undefined : before
     open &= ~(1 << nibble)
   }
-  const { keyed } = place.widening
-  for (let nibble = 0; place.number + 1 < keyed && nibble < latest.length; nibble++) {
+  const { keyed } = position.widening
+  for (let nibble = 0; position.number + 1 < keyed && nibble < latest.length; nibble++) {
     pace()
-    const probe = historyKey(positionOf(key, nibble), place.number + 1)
-    const before = valueBefore(tx, 'trieHistory', probe, { ...place, head: Math.min(place.head, keyed - 1) })
+    const probe = historyKey(positionOf(key, nibble), position.number + 1)
+    const before = valueBefore(tx, 'trieHistory', probe, {
+      ...position,
+      head: Math.min(position.head, keyed - 1),
+    })
     if (before !== undefined) settle(nibble, before.slice())
   }
-  for (let block = Math.max(place.number + 1, keyed); open !== 0 && block <= place.head; block++) {
+  for (let block = Math.max(position.number + 1, keyed); open !== 0 && block <= position.head; block++) {
     pace()
     const change = findEntry(tx, block, key)
     if (change === undefined) continue
     for (const [nibble, before] of referencesOf(change.entry)) {
       if ((open & (1 << nibble)) === 0) continue
-      settle(nibble, change.kind === WHOLE ? before : keyedBefore(tx, positionOf(key, nibble), block))
+      settle(nibble, change.kind === INLINE ? before : keyedBefore(tx, positionOf(key, nibble), block))
     }
   }
   return found

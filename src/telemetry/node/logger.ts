@@ -38,7 +38,7 @@ export function createLogger(options: {
     (message: string, fields: Fields = {}) => {
       if (LEVELS.indexOf(level) < lowest) return
       const all = { ...own, ...fields }
-      write(options.format === 'json' ? jsonLine(level, message, all) : peopleLine(level, message, all))
+      write(options.format === 'json' ? jsonLine(level, message, all) : textLine(level, message, all))
     }
   return {
     debug: log('debug'),
@@ -56,7 +56,7 @@ function jsonLine(level: LogLevel, message: string, fields: Fields): string {
   return `${JSON.stringify({ time: new Date().toISOString(), level, message, ...plain })}\n`
 }
 
-function peopleLine(level: LogLevel, message: string, fields: Fields): string {
+function textLine(level: LogLevel, message: string, fields: Fields): string {
   const time = new Date().toISOString().slice(11, 23)
   const pairs = Object.entries(fields)
     .filter(([, value]) => value !== undefined)
@@ -72,8 +72,8 @@ function quoted(value: string): string {
 function writeToStandardError(line: string): void {
   try {
     writeSync(2, line)
-  } catch (thrown) {
+  } catch (error) {
     // The pipe is closed, or it is full and non-blocking. A lost log line must not end the process.
-    if (!['EPIPE', 'EAGAIN'].includes((thrown as NodeJS.ErrnoException).code ?? '')) throw thrown
+    if (!['EPIPE', 'EAGAIN'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
   }
 }

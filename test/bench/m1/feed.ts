@@ -68,14 +68,14 @@ interface Started {
 
 async function embedded(options: M1FeedOptions): Promise<Started> {
   const data = join(options.folder, 'feed')
-  const parts = {
+  const deps = {
     disk: createDisk(data),
     random: createRandom(),
     checksum,
     clock: createClock(),
     log: silent,
   }
-  const segments = await openSegmentedLog({ segmentBytesMax: SEGMENT_BYTES }, parts)
+  const segments = await openSegmentedLog({ segmentBytesMax: SEGMENT_BYTES }, deps)
   await fill((records) => segments.append(records), options)
   await segments.close()
   const address = `unix:${join(options.folder, 'feed.sock')}`

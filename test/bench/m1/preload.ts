@@ -49,7 +49,7 @@ export const genesis: Genesis = {
     json: {},
     unknownForks: [],
     rulesAt: () => RULES,
-    pretendedRules: () => RULES,
+    simulatedRules: () => RULES,
   },
   header: firstHeader(),
   accounts: [],

@@ -2,7 +2,7 @@
 import { refOf, type Frame } from '#chain/block/frame.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createClock } from '#io/node/clock/clock.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { type Logger, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -12,10 +12,10 @@ import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import type { RecordBody } from '#feed/records/records.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { catchUp } from '#replica/sync/follow/catch-up.ts'
 import type { StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { encodeFrame, splitFrame } from '#feed/codec/frame.ts'
@@ -45,7 +45,7 @@ export function generation(): Uint8Array {
 }
 
 /** The records that a master appends for a block: the frame's parts, then the head event. */
-export function recordsOf(frame: Frame, finalized: Frame | undefined, compress: Compress): Uint8Array[] {
+export function recordsOf(frame: Frame, finalized: Frame | undefined, compress: Compressor): Uint8Array[] {
   const { header } = frame.block
   const parts = splitFrame({
     block: refOf(header),
@@ -81,7 +81,7 @@ const warnings: Logger = { ...silent, error: console.error, warn: console.error 
 
 export async function startReplica(
   kv: KeyValue,
-  { horizon, compress }: { readonly horizon: Horizon; readonly compress: Compress },
+  { horizon, compress }: { readonly horizon: Horizon; readonly compress: Compressor },
   given?: RecordLog,
   startReader?: StartReader,
 ): Promise<BenchReplica> {
@@ -90,12 +90,12 @@ export async function startReplica(
   const store = openStore(kv, { compress })
   const { signal } = new AbortController()
   const options = { horizon, verify: 'digest', prove: 'receipts' } as const
-  const parts = {
+  const deps = {
     ...{ store, compress, clock: createClock(), log: warnings, moved: () => {} },
-    board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
   }
-  let applier = new Applier(options, parts, await startingPointOf(store, genesis, feed, signal))
+  let applier = new Applier(options, deps, await prepareStore(store, genesis, feed, signal))
   const head = (): number => {
     const snapshot = store.snapshot()
     snapshot.release()
@@ -104,22 +104,22 @@ export async function startReplica(
   return {
     take(records) {
       const from = applier.position()
-      applier.take(records.map((bytes, i): LogRecord => ({ position: from + i, bytes })))
+      applier.apply(records.map((bytes, i): LogRecord => ({ position: from + i, bytes })))
     },
     async catchUp() {
-      applier = new Applier(options, parts, await catchUp(options, { ...parts, feed, startReader }, signal))
+      applier = new Applier(options, deps, await catchUp(options, { ...deps, feed, startReader }, signal))
     },
     async gather(until = Number.POSITIVE_INFINITY) {
       const { next } = await feed.bounds()
       while (applier.position() < next && head() < until)
-        applier.gather(await feed.read(applier.position(), { maxBytes: READ_BYTES }))
+        applier.buffer(await feed.read(applier.position(), { maxBytes: READ_BYTES }))
       applier.flush()
     },
     head,
     tidy() {
-      while (applier.tidy());
+      while (applier.compact());
     },
-    tidyOnce: () => applier.tidy(),
+    tidyOnce: () => applier.compact(),
     snapshot: () => store.snapshot(),
   }
 }

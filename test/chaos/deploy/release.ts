@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { ownRelease } from '#cli/shared/release.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 
-interface Bill {
+interface Sbom {
   readonly components: readonly { readonly name: string; readonly purl: string }[]
 }
 interface Provenance {
@@ -31,7 +31,7 @@ export function makeRelease(dir: string): void {
   for (const { file, moduleSha256 } of binaries)
     assert.equal(createHash('sha256').update(read('package', file)).digest('hex'), moduleSha256, file)
 
-  const { components } = JSON.parse(String(read(`${name}.cdx.json`))) as Bill
+  const { components } = JSON.parse(String(read(`${name}.cdx.json`))) as Sbom
   const names = components.map((component) => component.name)
   for (const shipped of ['lmdb', 'revm-interpreter']) assert.ok(names.includes(shipped), `no ${shipped}`)
   assert.ok(!names.includes('esbuild'), 'the SBOM lists a development dependency')

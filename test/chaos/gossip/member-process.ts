@@ -22,7 +22,7 @@ export interface View {
   readonly failing: readonly string[]
   readonly trends: number
 }
-export type Orders = typeof orders
+export type Commands = typeof commands
 
 const n = Number(process.argv[2])
 const meter = createMeterRegistry()
@@ -36,7 +36,7 @@ const machineMs = (): number => Number(process.hrtime.bigint()) / 1e6
 const count = (name: string): number =>
   Number(new RegExp(`^drover_gossip_${name} (.*)`, 'm').exec(meter.render())?.[1])
 
-const orders = {
+const commands = {
   loaded: () => true,
   async listen(host: string, contacts: string[]) {
     const clock = { ...real, nowMs: () => real.nowMs() + aheadMs, wallMs: () => real.wallMs() + aheadMs }
@@ -44,7 +44,7 @@ const orders = {
       ...silent,
       info: (_: string, fields?: Fields) => void (settingsAtMs[String(fields?.['value'])] = machineMs()),
     }
-    const card = {
+    const record = {
       name: `${n}`,
       role: 'replica',
       cluster: 'chaos',
@@ -55,24 +55,24 @@ const orders = {
         listen: `${host}:0`,
         contacts,
         secret: 'the secret of this run',
-        card,
-        pulse: () => ({ head: n, generation: 3, load: n }),
+        record,
+        healthReport: () => ({ head: n, generation: 3, load: n }),
       },
       { transport: createTransport(), clock, random: createRandom(), log, meter },
       openScope('member'),
     )
-    tellViews()
-    return member.knowledge.self
+    reportViews()
+    return member.membership.self
   },
   set(value: string) {
     const atMs = machineMs()
     member.set('avoid', value)
     return atMs
   },
-  vote: (against: string) => member.witness.vote(against),
+  vote: (against: string) => member.failureDetector.vote(against),
   async query(above: number) {
     const answers = await member.query(2_000)
-    const known = member.knowledge.members()
+    const known = member.membership.members()
     return {
       holders: holders(known, answers, { above, generation: 3 }).map(({ owner }) => owner),
       sum: aggregate(known, answers, 'load')?.sum,
@@ -82,7 +82,7 @@ const orders = {
     const prng = createPrng(n)
     const counted = (names: string[]) => new Map(names.map((name) => [name, prng.between(1, 999)]))
     const contracts = Array.from({ length: 40 }, (_, i) => toHex(createPrng(i + n).bytes(20)))
-    member.knowledge.tell(
+    member.membership.setFact(
       'trend',
       trendOf({ methods: counted(Object.keys(METHODS)), contracts: counted(contracts) }),
     )
@@ -94,19 +94,19 @@ const orders = {
   },
   report: () => ({
     settingsAtMs,
-    neighbours: member.work.overlay.node.peers.active,
+    neighbours: member.taskDeps.gossip.node.peers.active,
     sentBytes: count('sent_bytes_total'),
     copies: count('full_syncs_total'),
-    tableBytes: member.knowledge.table.bytes,
+    tableBytes: member.membership.table.bytes,
     cpuMs: (process.cpuUsage().user + process.cpuUsage().system) / 1_000,
   }),
-  trending: () => JSON.stringify(trending(member.knowledge.members())),
+  trending: () => JSON.stringify(trending(member.membership.members())),
 }
 
-function tellViews(): void {
-  let told = ''
+function reportViews(): void {
+  let lastSent = ''
   member.watch(() => {
-    const known = member.knowledge.members()
+    const known = member.membership.members()
     const those = (wanted: string): string[] =>
       known.flatMap(({ owner, health }) => (health === wanted ? owner : []))
     const view: View = {
@@ -114,15 +114,15 @@ function tellViews(): void {
       failing: those('failing'),
       trends: known.filter(({ facts }) => facts.trend).length,
     }
-    if (JSON.stringify(view) !== told) process.send?.({ view })
-    told = JSON.stringify(view)
+    if (JSON.stringify(view) !== lastSent) process.send?.({ view })
+    lastSent = JSON.stringify(view)
   })
 }
 
 installCommittedCore()
 process.on('disconnect', () => process.exit())
-process.on('message', ({ id, name, args }: { id: number; name: keyof Orders; args: never[] }) => {
-  void Promise.resolve((orders[name] as (...args: never[]) => unknown)(...args)).then((result) =>
+process.on('message', ({ id, name, args }: { id: number; name: keyof Commands; args: never[] }) => {
+  void Promise.resolve((commands[name] as (...args: never[]) => unknown)(...args)).then((result) =>
     process.send?.({ id, result }),
   )
 })

@@ -4,41 +4,43 @@
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
-import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
-import type { Orders, View } from './member-process.ts'
+import { compileCacheDir } from '#io/node/disk/own-temp-folder.ts'
+import type { Commands, View } from './member-process.ts'
 
-export class Remote {
+export class RemoteMember {
   readonly n: number
   readonly child: ChildProcess
   address = ''
   view: View = { alive: [], failing: [], trends: 0 }
   /** Every member that this one has ever reported as failing. */
-  readonly accused = new Set<string>()
-  readonly #asked: PromiseWithResolvers<unknown>[] = []
+  readonly suspected = new Set<string>()
+  readonly #pending: PromiseWithResolvers<unknown>[] = []
 
   constructor(n: number) {
-    const env = { ...process.env, NODE_COMPILE_CACHE: codeCacheFolder() }
+    const env = { ...process.env, NODE_COMPILE_CACHE: compileCacheDir() }
     this.n = n
     this.child = fork(join(import.meta.dirname, 'member-process.ts'), [`${n}`], { env })
-    this.child.on('exit', () => this.#asked.forEach(({ reject }) => reject(new Error(`member ${n} exited`))))
-    this.child.on('message', (told: { view: View } | { id: number; result: unknown }) => {
-      if ('id' in told) return this.#asked[told.id]?.resolve(told.result)
-      this.view = told.view
-      for (const address of told.view.failing) this.accused.add(address)
+    this.child.on('exit', () =>
+      this.#pending.forEach(({ reject }) => reject(new Error(`member ${n} exited`))),
+    )
+    this.child.on('message', (message: { view: View } | { id: number; result: unknown }) => {
+      if ('id' in message) return this.#pending[message.id]?.resolve(message.result)
+      this.view = message.view
+      for (const address of message.view.failing) this.suspected.add(address)
     })
   }
 
-  order<N extends keyof Orders>(
+  call<N extends keyof Commands>(
     name: N,
-    ...args: Parameters<Orders[N]>
-  ): Promise<Awaited<ReturnType<Orders[N]>>> {
-    const asked = Promise.withResolvers<unknown>()
-    this.child.send({ id: this.#asked.push(asked) - 1, name, args })
-    return asked.promise as never
+    ...args: Parameters<Commands[N]>
+  ): Promise<Awaited<ReturnType<Commands[N]>>> {
+    const response = Promise.withResolvers<unknown>()
+    this.child.send({ id: this.#pending.push(response) - 1, name, args })
+    return response.promise as never
   }
 
   /** Returns true if its view lists exactly these members as alive. */
-  sees(members: readonly Remote[]): boolean {
+  sees(members: readonly RemoteMember[]): boolean {
     return (
       this.view.alive.length === members.length &&
       members.every(({ address }) => this.view.alive.includes(address))

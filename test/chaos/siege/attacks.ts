@@ -13,7 +13,7 @@ export const FREE_KEY = 'the-key-of-the-free-plan'
 export const CONNECTIONS_PER_SECOND = 2_000
 export const CALL = `{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["0x${'11'.repeat(20)}","latest"]}`
 const ADDRESSES = 16
-const PIECE_BYTES = 32_768
+const CHUNK_BYTES = 32_768
 
 export function postHead(key: string, bodyBytes: number, more = ''): string {
   return `POST /${key} HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n${more}Content-Length: ${bodyBytes}\r\n\r\n`
@@ -68,7 +68,10 @@ export class Attacker {
 /**
  * The attacks by name. `expectedStatus` is the HTTP status that proves that an attack reached the gateway.
  */
-export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: Attacker): Promise<void> }> = {
+export const ATTACKS: Record<
+  string,
+  { readonly expectedStatus?: string; run(attacker: Attacker): Promise<void> }
+> = {
   'slow loris': {
     run: (attacker) =>
       attacker.open({ perSecond: 1_000, openMax: 2_000 }, (socket) => {
@@ -78,14 +81,14 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
       }),
   },
   'giant heads': {
-    meets: '431',
+    expectedStatus: '431',
     run(attacker) {
       const head = Buffer.from(`POST / HTTP/1.1\r\nHost: x\r\nX-Giant: ${'x'.repeat(1024 * 1024)}`)
       return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => send(socket, head))
     },
   },
   'compressed bombs': {
-    meets: '429',
+    expectedStatus: '429',
     run(attacker) {
       const body = Buffer.concat(Array(256).fill(gzipSync(Buffer.alloc(1024 * 1024, ' '))))
       const bomb = Buffer.concat([
@@ -96,7 +99,7 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
     },
   },
   'WebSocket floods': {
-    meets: '101',
+    expectedStatus: '101',
     run(attacker) {
       const frames = [clientFrame(OPCODE.text, Buffer.from(CALL)), clientFrame(OPCODE.ping, Buffer.alloc(0))]
       const floods = frames.map((frame) => Buffer.concat(Array(4_000).fill(frame)))
@@ -111,7 +114,7 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
     },
   },
   'key guessing': {
-    meets: '401',
+    expectedStatus: '401',
     run: (attacker) =>
       attacker.open({ perSecond: 500, openMax: 256 }, (socket) => {
         const guess = () => socket.write(postHead(randomBytes(24).toString('hex'), CALL.length) + CALL)
@@ -132,6 +135,6 @@ function flood(socket: Socket, bytes: Buffer): void {
  */
 function send(socket: Socket, bytes: Buffer, done = (): void => {}): void {
   if (bytes.length === 0) return done()
-  const rest = bytes.subarray(PIECE_BYTES)
-  socket.write(bytes.subarray(0, PIECE_BYTES), (error) => error || setImmediate(send, socket, rest, done))
+  const rest = bytes.subarray(CHUNK_BYTES)
+  socket.write(bytes.subarray(0, CHUNK_BYTES), (error) => error || setImmediate(send, socket, rest, done))
 }

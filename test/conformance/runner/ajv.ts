@@ -18,14 +18,14 @@ export function createDocument(document: Readonly<Record<string, unknown>>): Doc
     check(pointer, value) {
       const validate = ajv.getSchema(`${ID}#${pointer}`)
       if (validate === undefined) throw new Error(`the document has no schema at ${pointer}`)
-      return validate(value) === true ? undefined : wordsOf(validate.errors ?? [])
+      return validate(value) === true ? undefined : describeErrors(validate.errors ?? [])
     },
   }
 }
 const ID = 'openrpc'
 
 /** After a failed anyOf, the error of the branch that matched furthest is the most useful. */
-function wordsOf(errors: readonly ErrorObject[]): string {
+function describeErrors(errors: readonly ErrorObject[]): string {
   const [first, ...others] = errors
   if (first === undefined) return 'it does not match the schema'
   const { instancePath, message, params } = others.reduce(

@@ -1,7 +1,7 @@
 /** Executes recorded blocks and compares the results with their headers. */
 import { dirname, join } from 'node:path'
 import '#test/support/core.ts'
-import { commitToReceipts } from '#chain/block/roots.ts'
+import { receiptsRootAndBloom } from '#chain/block/roots.ts'
 import { blockDifference, type Difference, executionDifference } from '#chain/block/verify-block.ts'
 import { isActive } from '#chain/fork/rules.ts'
 import { headerDifference } from '#chain/header/header-rules.ts'
@@ -47,8 +47,8 @@ function judge(path: string, codes: Map<string, Codes>): Verdict {
       resultDifference(recorded)
     if (found === undefined) return { kind: 'passed' }
     return { kind: 'failed', why: `${found.field}: expected ${found.expected}, computed ${found.computed}` }
-  } catch (thrown) {
-    return { kind: 'failed', why: messageOf(thrown) }
+  } catch (error) {
+    return { kind: 'failed', why: messageOf(error) }
   }
 }
 
@@ -63,7 +63,11 @@ function resultDifference({ block, rules, witness, state }: RecordedBlock): Diff
   const found = isActive(rules, 'byzantium')
     ? executionDifference(block, executed)
     : (differs('gasUsed', `${block.header.gasUsed}`, `${executed.gasUsed}`) ??
-      differs('logsBloom', toHex(block.header.logsBloom), toHex(commitToReceipts(executed.receipts).bloom)))
+      differs(
+        'logsBloom',
+        toHex(block.header.logsBloom),
+        toHex(receiptsRootAndBloom(executed.receipts).bloom),
+      ))
   return found ?? (state instanceof ProvenState ? rootDifference(block, state, executed.delta) : undefined)
 }
 

@@ -41,9 +41,9 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
       await waitForBlock(url, tag, await hashAt(node.http, tag))
     await untilLinked(url)
     return { url, stop }
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
 }
 
@@ -69,17 +69,17 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   }
   try {
     await feed.start()
-    const place = ['--feed', address, '--datadir', join(dir, 'import')]
-    const imported = await DroverProcess.run('import', join(suite, 'chain.rlp'), ...genesis, ...place)
+    const importArgs = ['--feed', address, '--datadir', join(dir, 'import')]
+    const imported = await DroverProcess.run('import', join(suite, 'chain.rlp'), ...genesis, ...importArgs)
     const head = /"message":"imported".*"hash":"(0x[0-9a-f]{64})"/.exec(imported.output)?.[1]
     if (imported.code !== 0 || head === undefined) throw new Error(`the import failed: ${imported.output}`)
     await replica.start()
     const url = `http://127.0.0.1:${port}`
     await waitForBlock(url, 'latest', head)
     return { url, processes: [feed, replica], stop }
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
 }
 

@@ -29,8 +29,8 @@ function judge(path: string, expected: string): Verdict {
     return kind === expected
       ? { kind: 'passed' }
       : { kind: 'failed', why: `${kind}, but ${expected} is expected` }
-  } catch (thrown) {
-    return { kind: 'failed', why: messageOf(thrown) }
+  } catch (error) {
+    return { kind: 'failed', why: messageOf(error) }
   }
 }
 

@@ -2,7 +2,7 @@
  * A conformance endpoint that sends JSON-RPC over HTTP. It returns the response body regardless of the HTTP
  * status.
  */
-import { NoConnection, postText } from '#test/support/post-text.ts'
+import { ConnectionError, postText } from '#test/support/post-text.ts'
 import { scaled } from '#test/support/wait.ts'
 import type { Endpoint } from './run.ts'
 
@@ -12,22 +12,22 @@ const REQUEST_MS = scaled(60_000)
 const TRIES = 3
 const CLOSED: readonly unknown[] = ['ECONNRESET', 'EPIPE']
 /** Most libraries accept compressed responses, so those are what is tested. */
-const AS_USERS = { 'accept-encoding': 'gzip' }
+const HEADERS = { 'accept-encoding': 'gzip' }
 const SHOWN = 2_000
 
 export function httpEndpoint(url: string): Endpoint {
   return {
-    async ask(request) {
+    async send(request) {
       for (let tries = 1; ; tries++) {
         try {
-          return await postText(url, request, { headers: AS_USERS, signal: AbortSignal.timeout(REQUEST_MS) })
-        } catch (thrown) {
-          const isClosed = thrown instanceof NoConnection && CLOSED.includes(thrown.code)
+          return await postText(url, request, { headers: HEADERS, signal: AbortSignal.timeout(REQUEST_MS) })
+        } catch (error) {
+          const isClosed = error instanceof ConnectionError && CLOSED.includes(error.code)
           // Never send a transaction twice.
           const isSafe = isClosed && !request.includes('eth_sendRawTransaction')
           if (!isSafe || tries === TRIES)
             throw new Error(
-              `${url} does not answer: ${String((thrown as Error).cause ?? thrown)}: ${request.slice(0, SHOWN)}`,
+              `${url} does not answer: ${String((error as Error).cause ?? error)}: ${request.slice(0, SHOWN)}`,
             )
         }
       }

@@ -61,11 +61,11 @@ function objectDifference(
   rules: Rules,
 ): string | undefined {
   const isError = rules.words === 'aside' && (path === 'error' || path.endsWith('.error'))
-  const wordsAside = isError && Object.hasOwn(expected, 'message') && Object.hasOwn(got, 'message')
+  const ignoresMessage = isError && Object.hasOwn(expected, 'message') && Object.hasOwn(got, 'message')
   for (const [key, value] of Object.entries(expected)) {
     const at = path === '' ? key : `${path}.${key}`
     if (!Object.hasOwn(got, key)) return `${at}: expected ${shown(value)}, got nothing`
-    if (wordsAside && key === 'message') continue
+    if (ignoresMessage && key === 'message') continue
     const found = difference(value, got[key], at, rules)
     if (found !== undefined) return found
   }

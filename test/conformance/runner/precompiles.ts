@@ -61,7 +61,7 @@ const EDGES = [
   0x30644e72e131a029b85045b68181585d2833e84879b9709143e1f593f0000001n,
 ]
 
-export const WAYS: Readonly<Record<string, NativeCode | undefined>> = {
+export const IMPLEMENTATIONS: Readonly<Record<string, NativeCode | undefined>> = {
   addon: loadAddon(),
   secp256k1: loadSecp256k1(),
 }
@@ -107,16 +107,15 @@ export function comparePrecompiles(
     counts[verdict.kind]++
     report(name, verdict)
   }
-  for (const [name, way] of Object.entries(WAYS))
-    if (!way) note(name, { kind: 'skipped', why: 'it cannot be loaded on this platform' })
+  for (const [name, implementation] of Object.entries(IMPLEMENTATIONS))
+    if (!implementation) note(name, { kind: 'skipped', why: 'it cannot be loaded on this platform' })
   const lists = files.map((file) => readCases(dir, file))
   const cheap = lists.map((list) => list.filter(({ vector }) => (vector?.Gas ?? 0) <= DRAWN_GAS_MAX))
   for (const one of (vectors === 'all' ? lists : cheap).flat()) note(one.name, judge(one))
   // Every implementation supports ecrecover, so it gets a fifth of the inputs.
   const drawn = cheap.flatMap((list) => new Array<Case[]>(list[0]?.address === 1 ? 7 : 1).fill(list))
   const prng = createPrng('precompiles')
-  for (let i = 0; i < inputs; i++)
-    note(`random input ${i}`, judge(changed(prng.pick(prng.pick(drawn)), prng)))
+  for (let i = 0; i < inputs; i++) note(`random input ${i}`, judge(mutate(prng.pick(prng.pick(drawn)), prng)))
   return counts
 }
 
@@ -139,9 +138,9 @@ export function withNativeCode<T>(code: NativeCode | undefined, work: () => T): 
 function judge(one: Case): Verdict {
   const run = () => [callPrecompile(one), one.address === 1 && signerOf(one.input)]
   const expected = withNativeCode(undefined, run)
-  for (const [name, way] of Object.entries(WAYS)) {
-    if (way === undefined || (name === 'secp256k1' && one.address !== 1)) continue
-    if (isDeepStrictEqual(withNativeCode(way, run), expected)) continue
+  for (const [name, implementation] of Object.entries(IMPLEMENTATIONS)) {
+    if (implementation === undefined || (name === 'secp256k1' && one.address !== 1)) continue
+    if (isDeepStrictEqual(withNativeCode(implementation, run), expected)) continue
     return {
       kind: 'failed',
       why: `${name} differs at ${one.address} with ${one.gas} gas for ${toHex(one.input)}`,
@@ -156,7 +155,7 @@ function signerOf(input: Uint8Array): Uint8Array | undefined {
   return recoverAddress(bigintTo(word(0), 32), Number(word(1)) - 27, word(2), word(3))
 }
 
-function changed(one: Case, prng: Prng): Case {
+function mutate(one: Case, prng: Prng): Case {
   const input = one.input.slice()
   const at = prng.between(0, input.length)
   const withWord = (word: Uint8Array): Uint8Array =>

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { needs, testData } from '#test/support/needs.ts'
 import { createResultSchemas, readResultSchemas } from './result-schemas.ts'
-import { type Judges, runRecording, runSuite } from './run.ts'
+import { type RunOptions, runRecording, runSuite } from './run.ts'
 import { parseRecording, readRecording, suiteFiles } from './suite.ts'
 
 const SUITE = testData('execution-apis')
@@ -21,17 +21,18 @@ const schemas = createResultSchemas(
   ],
   { uint: { type: 'string', pattern: '^0x(0|[1-9a-f][0-9a-f]*)$' } },
 )
-const ofShape = (method: string, answer: string) =>
-  parseRecording(`// speconly: shape\n>> {"id":1,"method":"${method}"}\n<< ${answer}`)
-const says = (answer: string, more: Partial<Judges> = {}): Judges => ({
-  endpoint: { ask: async () => answer },
+const ofShape = (method: string, response: string) =>
+  parseRecording(`// speconly: shape\n>> {"id":1,"method":"${method}"}\n<< ${response}`)
+const respondingWith = (response: string, more: Partial<RunOptions> = {}): RunOptions => ({
+  endpoint: { send: async () => response },
   schemas,
   ...more,
 })
 
 test('a shape-only file checks results against their schema and errors against the recording', async () => {
   const recording = ofShape('eth_x', '{"id":1,"result":["0x1"]}')
-  const kind = async (answer: string): Promise<string> => (await runRecording(recording, says(answer))).kind
+  const kind = async (response: string): Promise<string> =>
+    (await runRecording(recording, respondingWith(response))).kind
   assert.equal(await kind('{"id":1,"result":["0x2",null]}'), 'passed')
   assert.equal(await kind('{"id":1,"result":["0x02"]}'), 'failed')
   assert.equal(await kind('{"id":1,"result":{}}'), 'failed')
@@ -40,21 +41,21 @@ test('a shape-only file checks results against their schema and errors against t
   assert.equal(await kind('no JSON'), 'failed')
   const refused = ofShape('eth_x', '{"id":1,"error":{"code":3,"message":"a"}}')
   assert.equal(
-    (await runRecording(refused, says('{"id":1,"error":{"code":3,"message":"b"}}'))).kind,
+    (await runRecording(refused, respondingWith('{"id":1,"error":{"code":3,"message":"b"}}'))).kind,
     'passed',
   )
   assert.equal(
-    (await runRecording(refused, says('{"id":1,"error":{"code":4,"message":"a"}}'))).kind,
+    (await runRecording(refused, respondingWith('{"id":1,"error":{"code":4,"message":"a"}}'))).kind,
     'failed',
   )
 })
 
 test('a method without a schema fails, a foreign reference matches, and without a description the file is skipped', async () => {
-  const answer = '{"id":1,"result":[]}'
-  assert.equal((await runRecording(ofShape('eth_z', answer), says(answer))).kind, 'failed')
-  assert.equal((await runRecording(ofShape('eth_y', answer), says(answer))).kind, 'passed')
+  const response = '{"id":1,"result":[]}'
+  assert.equal((await runRecording(ofShape('eth_z', response), respondingWith(response))).kind, 'failed')
+  assert.equal((await runRecording(ofShape('eth_y', response), respondingWith(response))).kind, 'passed')
   assert.equal(
-    (await runRecording(ofShape('eth_x', answer), says(answer, { schemas: undefined }))).kind,
+    (await runRecording(ofShape('eth_x', response), respondingWith(response, { schemas: undefined }))).kind,
     'skipped',
   )
 })
@@ -67,10 +68,10 @@ test('recorded responses pass, and responses with one changed character fail', {
   const described = readResultSchemas(testData('execution-apis-schema'))
   const recorded = new Map(
     files.flatMap((file) =>
-      readRecording(SUITE, file).exchanges.map((one) => [one.request, one.answer ?? '']),
+      readRecording(SUITE, file).exchanges.map((one) => [one.request, one.response ?? '']),
     ),
   )
-  const answered = { ask: async (request: string) => recorded.get(request) ?? '' }
+  const answered = { send: async (request: string) => recorded.get(request) ?? '' }
   const counts = await runSuite(
     { dir: SUITE, files },
     { endpoint: answered, schemas: described },
@@ -79,7 +80,7 @@ test('recorded responses pass, and responses with one changed character fail', {
   assert.equal(counts.passed, files.length)
 
   const changed = {
-    ask: async (request: string) => (recorded.get(request) ?? '').replace(/"id":(\d)/, '"id":1$1'),
+    send: async (request: string) => (recorded.get(request) ?? '').replace(/"id":(\d)/, '"id":1$1'),
   }
   for (const file of files) {
     const recording = readRecording(SUITE, file)

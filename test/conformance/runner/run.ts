@@ -20,10 +20,10 @@ export interface Counts {
 
 export interface Endpoint {
   /** Sends a request and returns the text of the response. */
-  ask(request: string): Promise<string>
+  send(request: string): Promise<string>
 }
 
-export interface Judges {
+export interface RunOptions {
   readonly endpoint: Endpoint
   /** Undefined without an OpenRPC description. Shape-only files are then skipped. */
   readonly schemas: ResultSchemas | undefined
@@ -36,29 +36,29 @@ export interface Judges {
 
 export async function runSuite(
   { dir, files }: { readonly dir: string; readonly files: readonly string[] },
-  judges: Judges,
+  options: RunOptions,
   report: (file: string, verdict: Verdict) => void,
 ): Promise<Counts> {
   const counts = { passed: 0, failed: 0, skipped: 0 }
   for (const file of files) {
-    const verdict = await runFile(dir, file, judges)
+    const verdict = await runFile(dir, file, options)
     counts[verdict.kind]++
     report(file, verdict)
   }
   return counts
 }
 
-async function runFile(dir: string, file: string, judges: Judges): Promise<Verdict> {
+async function runFile(dir: string, file: string, options: RunOptions): Promise<Verdict> {
   try {
-    return await runRecording(readRecording(dir, file), judges)
-  } catch (thrown) {
-    return { kind: 'failed', why: (thrown as Error).message }
+    return await runRecording(readRecording(dir, file), options)
+  } catch (error) {
+    return { kind: 'failed', why: (error as Error).message }
   }
 }
 
 export async function runRecording(
   { specOnly, exchanges }: Recording,
-  { endpoint, schemas, whySkipped }: Judges,
+  { endpoint, schemas, whySkipped }: RunOptions,
 ): Promise<Verdict> {
   if (exchanges.length === 0) return { kind: 'skipped', why: 'it contains no requests' }
   for (const { request } of exchanges) {
@@ -67,25 +67,25 @@ export async function runRecording(
   }
   if (specOnly && schemas === undefined)
     return { kind: 'skipped', why: 'it only checks the shape, and there is no OpenRPC description' }
-  for (const [i, { request, answer }] of exchanges.entries()) {
-    const text = await endpoint.ask(request)
-    if (answer === undefined) continue
+  for (const [i, { request, response }] of exchanges.entries()) {
+    const text = await endpoint.send(request)
+    if (response === undefined) continue
     const why =
-      specOnly && schemas !== undefined ? shape(request, answer, text, schemas) : exact(answer, text)
+      specOnly && schemas !== undefined ? shape(request, response, text, schemas) : exact(response, text)
     if (why !== undefined)
       return { kind: 'failed', why: exchanges.length > 1 ? `request ${i + 1}: ${why}` : why }
   }
   return { kind: 'passed' }
 }
 
-function exact(answer: string, text: string): string | undefined {
+function exact(response: string, text: string): string | undefined {
   let got: unknown
   try {
     got = parseExactly(text)
   } catch {
     return `the response is not JSON: ${text.slice(0, TEXT_SHOWN)}`
   }
-  const expected = parseExactly(answer)
+  const expected = parseExactly(response)
   const refusal = has('result', expected) && has('error', got) ? got.error : undefined
   return refusal === undefined
     ? firstDifference(expected, got)
@@ -97,7 +97,7 @@ function has<Key extends string>(key: Key, value: unknown): value is Record<Key,
 }
 
 /** Compares an error with the recorded one, but a result only with its schema. */
-function shape(request: string, answer: string, text: string, schemas: ResultSchemas): string | undefined {
+function shape(request: string, response: string, text: string, schemas: ResultSchemas): string | undefined {
   let got: unknown
   try {
     got = JSON.parse(text)
@@ -105,7 +105,7 @@ function shape(request: string, answer: string, text: string, schemas: ResultSch
     return `the response is not JSON: ${text.slice(0, TEXT_SHOWN)}`
   }
   if (typeof got !== 'object' || got === null || Array.isArray(got) || has('error', got))
-    return exact(answer, text)
+    return exact(response, text)
   const { method } = JSON.parse(request) as { method: string }
   if (!has('result', got)) return 'result: missing from the response'
   const wrong = schemas.check(method, got.result)

@@ -8,8 +8,8 @@ test('parseRecording pairs requests with their responses', () => {
   )
   assert.equal(specOnly, false)
   assert.deepEqual(exchanges, [
-    { request: '{"id":1}', answer: '{"a":1}' },
-    { request: '{"id":2}', answer: undefined },
+    { request: '{"id":1}', response: '{"a":1}' },
+    { request: '{"id":2}', response: undefined },
   ])
 })
 

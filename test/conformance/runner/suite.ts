@@ -10,7 +10,7 @@ export interface Exchange {
   /** JSON text, sent unchanged. */
   readonly request: string
   /** JSON text; undefined if the file records no response. */
-  readonly answer: string | undefined
+  readonly response: string | undefined
 }
 
 export interface Recording {
@@ -34,7 +34,7 @@ export function readRecording(dir: string, path: string): Recording {
 }
 
 export function parseRecording(text: string): Recording {
-  const exchanges: { request: string; answer: string | undefined }[] = []
+  const exchanges: { request: string; response: string | undefined }[] = []
   let specOnly = false
   for (const [i, raw] of text.split('\n').entries()) {
     const line = raw.trim()
@@ -42,8 +42,8 @@ export function parseRecording(text: string): Recording {
     const rest = line.slice(2).trim()
     const last = exchanges.at(-1)
     if (line.startsWith('//')) specOnly ||= last === undefined && rest.startsWith('speconly:')
-    else if (line.startsWith('>>')) exchanges.push({ request: rest, answer: undefined })
-    else if (line.startsWith('<<') && last !== undefined && last.answer === undefined) last.answer = rest
+    else if (line.startsWith('>>')) exchanges.push({ request: rest, response: undefined })
+    else if (line.startsWith('<<') && last !== undefined && last.response === undefined) last.response = rest
     else if (line.startsWith('<<')) throw new Error(`line ${i + 1}: response without a request`)
     else throw new Error(`line ${i + 1} is neither //, >> nor <<`)
   }

@@ -16,7 +16,7 @@ import { fromHex, fromUtf8 } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { createTracer } from '#replica/rpc/tracers/create-tracer.ts'
 import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
-import { createBudget } from '#replica/rpc/view/trace-output.ts'
+import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { ownJsonBytes } from '#rpc/encode/json-bytes.ts'
 import '#test/support/core.ts'
 import { firstDifference } from './judge.ts'
@@ -67,11 +67,11 @@ function judge(path: string): Verdict {
   if (tracer === undefined) return { kind: 'skipped', why: `no tracer is known for the directory ${folder}` }
   try {
     const vector = JSON.parse(readFileSync(path, 'utf8')) as Vector
-    const compared = tracer === 'flatCallTracer' ? withoutPlace : withoutRemoved
+    const compared = tracer === 'flatCallTracer' ? withoutPosition : withoutRemoved
     const why = firstDifference(compared(vector.result), compared(traceOf(vector, tracer)))
     return why === undefined ? { kind: 'passed' } : { kind: 'failed', why }
-  } catch (thrown) {
-    return { kind: 'failed', why: (thrown as Error).message }
+  } catch (error) {
+    return { kind: 'failed', why: (error as Error).message }
   }
 }
 
@@ -91,13 +91,13 @@ function traceOf(vector: Vector, tracer: string): unknown {
   }
   const bytes = ownJsonBytes((out) =>
     traceTransactions(
-      { nowMs: () => 0, pace: unpaced, snapshot: { hasHoles: false } },
+      { nowMs: () => 0, pace: unpaced, snapshot: { hasPartialState: false } },
       { block, rules, view: MapState.fromGenesis(state) },
       {
-        tracer: (parts) => createTracer({ tracer, tracerConfig }, parts),
+        tracer: (deps) => createTracer({ tracer, tracerConfig }, deps),
         ...{ first: 0, last: 0, around: (_, trace) => trace() },
       },
-      { out, budget: createBudget() },
+      { out, budget: createTraceBudget() },
     ),
   )
   return JSON.parse(fromUtf8(bytes))
@@ -106,7 +106,7 @@ function traceOf(vector: Vector, tracer: string): unknown {
 function rulesOf({ genesis, context }: Vector): Rules {
   // How blocks are sealed does not matter to a transaction.
   const { clique: _, ...config } = genesis.config
-  return parseConfigText(JSON.stringify(config)).pretendedRules({
+  return parseConfigText(JSON.stringify(config)).simulatedRules({
     number: Number(context['number']),
     timestamp: Number(context['timestamp']),
     merged: config['terminalTotalDifficulty'] === 0,
@@ -136,7 +136,7 @@ type Flat = Readonly<Record<string, unknown>>
  * Normalizes flat traces as geth's own test does: it omits the transaction's position, and treats a zero
  * value as absent.
  */
-function withoutPlace(traces: unknown): unknown {
+function withoutPosition(traces: unknown): unknown {
   const solid = (value: unknown): Flat =>
     Object.fromEntries(
       Object.entries((value ?? {}) as Flat).filter(([, one]) => !/^(0x0*|)$/.test(String(one ?? ''))),

@@ -3,12 +3,12 @@
  * twin of it, and a cluster that is attached to the former. Random requests are compared while new blocks
  * arrive and some are reorged out.
  */
-import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { createLivingJudge, type LivingReport } from './run.ts'
+import { createAttachedRunner, type AttachedReport } from './run.ts'
 import { startStandIn } from './stand-in.ts'
-import { startTrouble, type TroubleOptions } from './trouble.ts'
+import { startDisruptions, type DisruptionOptions } from './trouble.ts'
 
 /**
  * The system under test: a cluster attached to the IPC socket, one that also runs state sync, one that starts
@@ -17,7 +17,7 @@ import { startTrouble, type TroubleOptions } from './trouble.ts'
 export const SUBJECTS = ['attached', 'copying', 'genesis', 'client'] as const
 export type Subject = (typeof SUBJECTS)[number]
 
-export interface LivingCommand extends TroubleOptions {
+export interface AttachedCommand extends DisruptionOptions {
   readonly requests: number
   readonly accounts: number
   readonly history: number
@@ -28,24 +28,24 @@ export interface LivingCommand extends TroubleOptions {
 }
 
 const SLOTS_PER_ACCOUNT = 3
-const FIRST_ANSWER_MS_MAX = 120_000
+const FIRST_RESPONSE_MS_MAX = 120_000
 
 /** Runs the test and returns the exit code. */
-export async function runLiving(options: LivingCommand): Promise<number> {
+export async function runAttached(options: AttachedCommand): Promise<number> {
   const { accounts, seed, history, finality: finalityLag } = options
-  const say = (line: string): void => console.error(line)
+  const log = (line: string): void => console.error(line)
   const slots = SLOTS_PER_ACCOUNT * accounts
-  const rig = await startLivingRig({ accounts, slots, seed, history, finalityLag, say })
+  const rig = await startAttachedRig({ accounts, slots, seed, history, finalityLag, log })
   const stops: (() => unknown)[] = [() => rig.stop()]
   try {
     rig.network.begin()
-    const subject = await startSubject(options.subject, rig, say)
+    const subject = await startSubject(options.subject, rig, log)
     stops.unshift(subject.stop)
-    const judge = await createLivingJudge({ rig, url: subject.url, older: options.older }, (line) =>
+    const judge = await createAttachedRunner({ rig, url: subject.url, older: options.older }, (line) =>
       console.log(`${line}\n`),
     )
-    const calm = startTrouble(rig, options, subject.kill, say)
-    stops.unshift(calm)
+    const stopDisruptions = startDisruptions(rig, options, subject.kill, log)
+    stops.unshift(stopDisruptions)
     const startedMs = performance.now()
     const report = await judge.run({ requests: options.requests, seed })
     console.log(summary(report, options.requests, performance.now() - startedMs))
@@ -57,8 +57,8 @@ export async function runLiving(options: LivingCommand): Promise<number> {
 
 async function startSubject(
   subject: Subject,
-  rig: LivingRig,
-  say: (line: string) => void,
+  rig: AttachedRig,
+  log: (line: string) => void,
 ): Promise<{ readonly url: string; stop(): unknown; kill?(id: string): Promise<void> }> {
   if (subject === 'client') return startStandIn(rig.socket)
   const isGenesis = subject === 'genesis'
@@ -67,22 +67,22 @@ async function startSubject(
     more: isGenesis
       ? ['--genesis', rig.genesisFile]
       : ['--state', subject === 'copying' ? 'sync' : 'on-demand'],
-    firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
+    firstResponseMsMax: FIRST_RESPONSE_MS_MAX,
     isRight: (url) => isRight(rig, url),
   })
-  say(`the first correct response arrived ${(cluster.firstAnswerMs / 1_000).toFixed(1)} s after the start`)
+  log(`the first correct response arrived ${(cluster.firstResponseMs / 1_000).toFixed(1)} s after the start`)
   return cluster
 }
 
 /**
  * Checks the balance of an account that no block has touched, which only the execution client has at first.
  */
-export async function isRight({ world, twin }: LivingRig, url: string): Promise<boolean> {
+export async function isRight({ world, twin }: AttachedRig, url: string): Promise<boolean> {
   const request = ['eth_getBalance', [world.holder(0), 'latest']] as const
   return (await result(url, ...request)) === (await result(twin, ...request))
 }
 
-export function summary(report: LivingReport, requests: number, ms: number): string {
+export function summary(report: AttachedReport, requests: number, ms: number): string {
   const sum = (counts: ReadonlyMap<string, number>): number =>
     [...counts.values()].reduce((total, count) => total + count, 0)
   const forwarded = sum(report.forwarded)

@@ -4,8 +4,8 @@ import type { AddressInfo } from 'node:net'
 import { after, test } from 'node:test'
 import type { Hex } from '#lib/bytes.ts'
 import { fields } from '#test/differential/json-text.ts'
-import { judge, type Sides, type Verdict } from './judge.ts'
-import { Place, type Question } from './question.ts'
+import { judge, type JudgeContext, type Verdict } from './judge.ts'
+import { BlockSelector, type Query } from './question.ts'
 
 /** The hashes of a chain of 20 blocks. Each hash encodes its block number. */
 const hashOf = (number: number): Hex => `0x${number.toString(16).padStart(64, '0')}`
@@ -37,9 +37,9 @@ async function node(
       const asked = JSON.parse(body) as Call | Call[]
       const one = (call: Call): object => {
         const result = resultOf(call)
-        const said =
+        const reply =
           result instanceof Error ? { error: { code: -32000, message: result.message } } : { result }
-        return { jsonrpc: '2.0', id: 1, ...said }
+        return { jsonrpc: '2.0', id: 1, ...reply }
       }
       response.writeHead(200, headers)
       response.end(JSON.stringify(Array.isArray(asked) ? asked.map(one) : one(asked)))
@@ -53,19 +53,19 @@ async function node(
 const headers = { 'x-block-number': '20', 'x-block-hash': HEAD.hash }
 const block = (number: number): object => ({ number: `0x${number.toString(16)}`, hash: hashOf(number) })
 
-async function sides(cluster: (call: Call) => unknown, twin: (call: Call) => unknown): Promise<Sides> {
+async function sides(cluster: (call: Call) => unknown, twin: (call: Call) => unknown): Promise<JudgeContext> {
   return {
     cluster: await node(cluster, headers),
     twin: await node(twin),
     ancestor: (head, number) => (head === HEAD.hash && number <= HEAD.number ? hashOf(number) : undefined),
-    markAt: () => ({ number: FINAL, hash: hashOf(FINAL) }),
+    finalityAt: () => ({ number: FINAL, hash: hashOf(FINAL) }),
     tip: () => HEAD,
   }
 }
 
-const balance = (place: Place): Question => ({
+const balance = (selector: BlockSelector): Query => ({
   method: 'eth_getBalance',
-  params: ['0x01', place],
+  params: ['0x01', selector],
   about: 'block',
 })
 const whatOf = (verdict: Verdict): string => (verdict.kind === 'different' ? verdict.what : verdict.kind)
@@ -79,12 +79,12 @@ test('the archive is queried at the block that the cluster resolved from latest,
       return '0x5'
     },
   )
-  for (const place of [
-    new Place('latest', undefined),
-    new Place(7, fields({ blockNumber: '0x7' })),
-    new Place('finalized', 'finalized'),
+  for (const selector of [
+    new BlockSelector('latest', undefined),
+    new BlockSelector(7, fields({ blockNumber: '0x7' })),
+    new BlockSelector('finalized', 'finalized'),
   ])
-    assert.equal((await judge(balance(place), both)).verdict.kind, 'equal')
+    assert.equal((await judge(balance(selector), both)).verdict.kind, 'equal')
   assert.deepEqual(
     asked,
     [20, 7, FINAL].map((number) => ({ blockHash: hashOf(number) })),
@@ -96,7 +96,7 @@ test('a different value is reported as a difference', async () => {
     () => '0x5',
     () => '0x6',
   )
-  const { verdict } = await judge(balance(new Place('latest', 'latest')), both)
+  const { verdict } = await judge(balance(new BlockSelector('latest', 'latest')), both)
   assert.equal(whatOf(verdict), 'result: expected "0x6", got "0x5"')
 })
 
@@ -106,21 +106,26 @@ test('a finalized block far from the announced one is a difference', async () =>
       ({ method }) => (method === 'eth_getBalance' ? '0x5' : block(wrong)),
       () => '0x5',
     )
-    const { verdict } = await judge(balance(new Place('finalized', 'finalized')), both)
+    const { verdict } = await judge(balance(new BlockSelector('finalized', 'finalized')), both)
     assert.equal(whatOf(verdict), `finalized is ${wrong} at 20`)
   }
 })
 
 test('a cluster that is catching up may report a later finalized block if the client has announced it', async () => {
   const [finalized, lag] = [HEAD.number, 15]
-  const markAt: Sides['markAt'] = ({ number }) => ({ number: number - lag, hash: hashOf(number - lag) })
+  const markAt: JudgeContext['finalityAt'] = ({ number }) => ({
+    number: number - lag,
+    hash: hashOf(number - lag),
+  })
   const both = await sides(
     ({ method }) => (method === 'eth_getBalance' ? '0x5' : block(finalized)),
     () => '0x5',
   )
   const kindAt = async (number: number): Promise<string> => {
     const tip = () => ({ number, hash: hashOf(number) })
-    return (await judge(balance(new Place('finalized', 'finalized')), { ...both, markAt, tip })).verdict.kind
+    return (
+      await judge(balance(new BlockSelector('finalized', 'finalized')), { ...both, finalityAt: markAt, tip })
+    ).verdict.kind
   }
   assert.deepEqual([await kindAt(finalized + lag - 1), await kindAt(finalized + lag)], ['different', 'equal'])
 })
@@ -131,9 +136,9 @@ test('logs are compared only while the archive is on the chain of the cluster’
     () => [],
     ({ method }) => (method === 'eth_getLogs' ? [] : block(looks++ < 2 ? 19 : 20)),
   )
-  const logs: Question = {
+  const logs: Query = {
     method: 'eth_getLogs',
-    params: [fields({ toBlock: new Place(20, '0x14') })],
+    params: [fields({ toBlock: new BlockSelector(20, '0x14') })],
     about: 'chain',
   }
   assert.equal((await judge(logs, both)).verdict.kind, 'equal')
@@ -147,7 +152,7 @@ test('a transaction in a block above the cluster’s head is requested again', a
     ({ method }) =>
       method === 'eth_getTransactionByHash' ? { blockNumber: looks++ === 0 ? '0x15' : '0x14' } : block(20),
   )
-  const transaction: Question = { method: 'eth_getTransactionByHash', params: ['0x01'], about: 'chain' }
+  const transaction: Query = { method: 'eth_getTransactionByHash', params: ['0x01'], about: 'chain' }
   const { verdict } = await judge(transaction, both)
   assert.equal(verdict.kind, 'different', 'null is wrong for a transaction of the head')
   assert.equal(looks, 2)

@@ -4,13 +4,13 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Hex } from '#lib/bytes.ts'
-import type { BlockName } from '#test/e2e/geth/attached/rig.ts'
+import type { BlockId } from '#test/e2e/geth/attached/rig.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { firstDifference, parseExactly, shown } from '#test/conformance/runner/judge.ts'
-import { type Answer, type Deviation, deviationOf } from '#test/differential/deviations.ts'
+import { type RpcReply, type Deviation, deviationOf } from '#test/differential/deviations.ts'
 import { batchText, type Request, requestText } from '#test/differential/requests.ts'
-import { askCluster, type ClusterAnswer, marksOf } from './ask-cluster.ts'
-import { asAsked, asPinned, type Place, type Question } from './question.ts'
+import { queryCluster, type ClusterResponse, finalityTagsOf } from './ask-cluster.ts'
+import { asSent, asPinned, type BlockSelector, type Query } from './question.ts'
 
 export type Verdict =
   | { readonly kind: 'equal' }
@@ -21,20 +21,20 @@ export type Verdict =
 
 export interface Judged {
   readonly verdict: Verdict
-  readonly own: ClusterAnswer
+  readonly own: ClusterResponse
   /** The request to the archive. */
   readonly pinned: Request
 }
 
-export interface Sides {
+export interface JudgeContext {
   readonly cluster: string
   readonly twin: string
   /** Returns the hash of block `number` on the branch that ends at `head`. */
   ancestor(head: Hex, number: number): Hex | undefined
   /** Returns the block that the chain announced as safe or finalized together with this head. */
-  markAt(head: BlockName, tag: 'safe' | 'finalized'): BlockName | undefined
+  finalityAt(head: BlockId, tag: 'safe' | 'finalized'): BlockId | undefined
   /** Returns the latest block of the chain. */
-  tip(): BlockName
+  tip(): BlockId
 }
 
 const TRIES = 20
@@ -43,13 +43,13 @@ const TRY_AGAIN_MS = 100
  * Safe and finalized heads propagate separately from blocks, so they may arrive this many blocks early or
  * late.
  */
-const MARK_APART_BLOCKS = 8
+const FINALITY_SKEW_BLOCKS = 8
 
-export async function judge(question: Question, sides: Sides): Promise<Judged> {
+export async function judge(query: Query, sides: JudgeContext): Promise<Judged> {
   for (let tries = 1; ; tries++) {
-    const own = await askCluster(sides.cluster, question)
+    const own = await queryCluster(sides.cluster, query)
     const { head } = own
-    const request = asAsked(question)
+    const request = asSent(query)
     const wrong = (what: string): Judged => ({
       ...{ own, pinned: request },
       verdict: { kind: 'different', what, ours: shown(own.answer), twins: 'not asked' },
@@ -57,11 +57,13 @@ export async function judge(question: Question, sides: Sides): Promise<Judged> {
     if (head === undefined) return wrong('the response does not report its head')
     if (sides.ancestor(head.hash, head.number) !== head.hash)
       return wrong(`no chain has the head ${head.hash}`)
-    const late = marksOf(question).find((tag) => !isMark(own.marks.get(tag), tag, head, sides))
-    if (late !== undefined) return wrong(`${late} is ${own.marks.get(late)?.number} at ${head.number}`)
+    const late = finalityTagsOf(query).find(
+      (tag) => !isValidFinality(own.finality.get(tag), tag, head, sides),
+    )
+    if (late !== undefined) return wrong(`${late} is ${own.finality.get(late)?.number} at ${head.number}`)
 
-    const pinned = asPinned(question, (place) => meaningOf(place, head, own, sides))
-    const theirs = await askTwin(sides.twin, pinned, question.about, head)
+    const pinned = asPinned(query, (selector) => resolveSelector(selector, head, own, sides))
+    const theirs = await queryArchive(sides.twin, pinned, query.about, head)
     if (theirs !== undefined && !isAbove(theirs, head))
       return { own, pinned, verdict: compared(request, theirs, own.answer) }
     if (tries === TRIES) return { own, pinned, verdict: { kind: 'moved' } }
@@ -73,27 +75,27 @@ export async function judge(question: Question, sides: Sides): Promise<Judged> {
  * Checks a safe or finalized block. A cluster that is far behind its client may know a later one than was
  * announced with its head.
  */
-function isMark(
-  got: BlockName | undefined,
+function isValidFinality(
+  got: BlockId | undefined,
   tag: 'safe' | 'finalized',
-  head: BlockName,
-  { ancestor, markAt, tip }: Sides,
+  head: BlockId,
+  { ancestor, finalityAt, tip }: JudgeContext,
 ): boolean {
-  const announced = markAt(head, tag)
+  const announced = finalityAt(head, tag)
   if (got === undefined || announced === undefined) return got === announced
   const isOnChain = ancestor(head.hash, got.number) === got.hash
-  const highest = Math.max(announced.number + MARK_APART_BLOCKS, markAt(tip(), tag)?.number ?? 0)
-  return isOnChain && got.number >= announced.number - MARK_APART_BLOCKS && got.number <= highest
+  const highest = Math.max(announced.number + FINALITY_SKEW_BLOCKS, finalityAt(tip(), tag)?.number ?? 0)
+  return isOnChain && got.number >= announced.number - FINALITY_SKEW_BLOCKS && got.number <= highest
 }
 
-function meaningOf(
-  { names }: Place,
-  head: BlockName,
-  { marks }: ClusterAnswer,
-  { ancestor }: Sides,
-): BlockName | undefined {
+function resolveSelector(
+  { names }: BlockSelector,
+  head: BlockId,
+  { finality }: ClusterResponse,
+  { ancestor }: JudgeContext,
+): BlockId | undefined {
   if (names === 'latest') return head
-  if (names === 'safe' || names === 'finalized') return marks.get(names)
+  if (names === 'safe' || names === 'finalized') return finality.get(names)
   if (typeof names === 'string') return { hash: names, number: Number.NaN }
   const hash = ancestor(head.hash, names)
   return hash && { hash, number: names }
@@ -106,19 +108,19 @@ const INDEX_MOVED = 'failed to retrieve log value pointer'
  * Queries the archive. Returns undefined if it is not on the chain that the cluster served, or has just
  * moved.
  */
-async function askTwin(
+async function queryArchive(
   url: string,
   request: Request,
-  about: Question['about'],
-  head: BlockName,
-): Promise<Answer | undefined> {
+  about: Query['about'],
+  head: BlockId,
+): Promise<RpcReply | undefined> {
   // geth looks up the parent of a traced block by number, which fails during a reorg.
   if (about === 'block' && request.method !== 'debug_traceBlockByHash')
-    return parseExactly(await (await post(url, requestText(request))).text()) as Answer
+    return parseExactly(await (await post(url, requestText(request))).text()) as RpcReply
   const at = about === 'head' ? 'latest' : `0x${head.number.toString(16)}`
   const look: Request = { method: 'eth_getBlockByNumber', params: [at, false] }
   const text = await (await post(url, batchText([look, request, look]))).text()
-  const [before, answer, after] = parseExactly(text) as Answer[]
+  const [before, answer, after] = parseExactly(text) as RpcReply[]
   const isSame = [before, after].every((one) => (one?.result as { hash?: Hex } | null)?.hash === head.hash)
   return isSame && !answer?.error?.message?.startsWith(INDEX_MOVED) ? answer : undefined
 }
@@ -127,12 +129,12 @@ async function askTwin(
  * Detects a transaction in a block above `head`, which the archive may have because it is ahead of the
  * cluster.
  */
-function isAbove({ result }: Answer, head: BlockName): boolean {
+function isAbove({ result }: RpcReply, head: BlockId): boolean {
   const number = (result as { blockNumber?: unknown } | null | undefined)?.blockNumber
   return typeof number === 'string' && Number(number) > head.number
 }
 
-function compared(request: Request, theirs: Answer, own: Answer): Verdict {
+function compared(request: Request, theirs: RpcReply, own: RpcReply): Verdict {
   const what = firstDifference(theirs, own, { words: 'count' })
   if (what === undefined) return { kind: 'equal' }
   const deviation = deviationOf({ request, geth: theirs, ours: own, by: 'gateway', sides: [] })

@@ -9,15 +9,15 @@ import type { World } from '#test/e2e/geth/attached/world.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
 import { resultsOf } from '#test/support/json-rpc.ts'
 import type { Facts } from '#test/differential/facts.ts'
-import type { BlockName } from '#test/e2e/geth/attached/rig.ts'
+import type { BlockId } from '#test/e2e/geth/attached/rig.ts'
 
-export interface Knowledge {
+export interface Corpus {
   /** The latest head that the cluster has reported. */
-  readonly head: BlockName
+  readonly head: BlockId
   /** The oldest block to request. */
   readonly lowest: number
   /** Reads the blocks up to this head of the cluster. */
-  learn(head: BlockName): Promise<void>
+  learn(head: BlockId): Promise<void>
   /** Returns a sample of hot and cold objects, in the form that the request generators take. */
   facts(prng: Prng): Facts
   /** Picks a contract and one of its storage slots. */
@@ -45,14 +45,14 @@ const SIDE_BLOCKS = 8
 const SAMPLES = 5
 const INPUT_CHARACTERS_MAX = 1_000
 
-export function createKnowledge(options: {
+export function createCorpus(options: {
   readonly world: World
   readonly branches: Branches
   readonly twin: string
-  readonly first: BlockName
+  readonly first: BlockId
   /** How many blocks below the first head are requested too. */
   readonly older: number
-}): Knowledge {
+}): Corpus {
   const { world, branches, twin } = options
   const lowest = Math.max(1, options.first.number - options.older)
   const hot = { addresses: [] as Hex[], contracts: [] as Hex[], topics: [] as Hex[], inputs: [] as Hex[] }
@@ -82,7 +82,7 @@ export function createKnowledge(options: {
       }
     }
   }
-  const readUpTo = async (newest: BlockName): Promise<void> => {
+  const readUpTo = async (newest: BlockId): Promise<void> => {
     for (let number = newest.number; number >= lowest; number--) {
       const hash = branches.ancestor(newest.hash, number)
       if (hash === undefined || read.has(hash)) return
@@ -112,12 +112,12 @@ export function createKnowledge(options: {
         ...several(() => recent(prng, hot.addresses, cold(prng))),
         ...several(() => cold(prng)),
       ]
-      const keeper = world.keeper(prng.between(0, world.keepers - 1))
+      const storageContract = world.storageContract(prng.between(0, world.storageContracts - 1))
       const reads = BigInt(prng.between(1, 40))
       return {
         ...{ blocks: [...read.keys()], sides: [], transactions, topics: hot.topics },
-        addresses: [...addresses, keeper, world.token],
-        contracts: [keeper, world.token, world.token, recent(prng, hot.contracts, keeper)],
+        addresses: [...addresses, storageContract, world.token],
+        contracts: [storageContract, world.token, world.token, recent(prng, hot.contracts, storageContract)],
         callData: [
           ...addresses.map((each) => callData('Token', 'balanceOf', [each])),
           callData('Token', 'transfer', [prng.pick(addresses), 1n]),
@@ -133,8 +133,8 @@ export function createKnowledge(options: {
           world.token,
           world.balanceSlot(prng.chance(0.5) ? cold(prng) : recent(prng, hot.addresses, cold(prng))),
         ]
-      const slot = world.keeperSlot(prng.between(0, Math.floor(world.slotsEach * 1.2)))
-      return [world.keeper(prng.between(0, world.keepers - 1)), slot]
+      const slot = world.storageSlot(prng.between(0, Math.floor(world.slotsEach * 1.2)))
+      return [world.storageContract(prng.between(0, world.storageContracts - 1)), slot]
     },
     hash(prng, from) {
       const sides = [...read].filter(

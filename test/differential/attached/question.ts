@@ -5,24 +5,24 @@
  * response. The archive then receives the same request, pinned to exactly that block.
  */
 import type { Hex } from '#lib/bytes.ts'
-import type { BlockName } from '#test/e2e/geth/attached/rig.ts'
+import type { BlockId } from '#test/e2e/geth/attached/rig.ts'
 import { Fields, fields } from '#test/differential/json-text.ts'
 import type { Request } from '#test/differential/requests.ts'
 
 export type Tag = 'latest' | 'safe' | 'finalized'
 
 /** A block parameter: the block that it selects, and the form in which it is sent to the cluster. */
-export class Place {
+export class BlockSelector {
   readonly names: Tag | number | Hex
-  readonly said: unknown
+  readonly param: unknown
 
-  constructor(names: Tag | number | Hex, said: unknown) {
+  constructor(names: Tag | number | Hex, param: unknown) {
     this.names = names
-    this.said = said
+    this.param = param
   }
 }
 
-export interface Question {
+export interface Query {
   readonly method: string
   /** May contain block selectors. */
   readonly params: readonly unknown[]
@@ -44,42 +44,45 @@ const BY_HASH: Readonly<Record<string, string>> = {
 }
 
 /** Returns the request as a user would write it. */
-export function asAsked({ method, params }: Question): Request {
-  return { method, params: withPlaces(params, ({ said }) => said) }
+export function asSent({ method, params }: Query): Request {
+  return { method, params: mapSelectors(params, ({ param }) => param) }
 }
 
 /**
  * Returns the request for the archive, with each selector replaced by the block that the cluster resolved it
  * to. The request is unchanged if any selector resolves to no block.
  */
-export function asPinned(question: Question, meaning: (place: Place) => BlockName | undefined): Request {
-  const { method, params, about } = question
-  const meant = new Map(placesOf(params).map((place) => [place, meaning(place)]))
-  if ([...meant.values()].includes(undefined)) return asAsked(question)
-  const blockOf = (place: Place): BlockName => meant.get(place) as BlockName
+export function asPinned(query: Query, resolve: (selector: BlockSelector) => BlockId | undefined): Request {
+  const { method, params, about } = query
+  const resolved = new Map(selectorsOf(params).map((selector) => [selector, resolve(selector)]))
+  if ([...resolved.values()].includes(undefined)) return asSent(query)
+  const blockOf = (selector: BlockSelector): BlockId => resolved.get(selector) as BlockId
   if (about !== 'block')
-    return { method, params: withPlaces(params, (place) => `0x${blockOf(place).number.toString(16)}`) }
+    return {
+      method,
+      params: mapSelectors(params, (selector) => `0x${blockOf(selector).number.toString(16)}`),
+    }
   const byHash = BY_HASH[method]
   const takesHash = byHash !== undefined || method.includes('ByHash') || method.includes('ByBlockHash')
-  const named = (place: Place): unknown =>
-    takesHash ? blockOf(place).hash : fields({ blockHash: blockOf(place).hash })
-  return { method: byHash ?? method, params: withPlaces(params, named) }
+  const named = (selector: BlockSelector): unknown =>
+    takesHash ? blockOf(selector).hash : fields({ blockHash: blockOf(selector).hash })
+  return { method: byHash ?? method, params: mapSelectors(params, named) }
 }
 
-export function placesOf(value: unknown): Place[] {
-  const found: Place[] = []
-  withPlaces(value, (place) => found.push(place))
+export function selectorsOf(value: unknown): BlockSelector[] {
+  const found: BlockSelector[] = []
+  mapSelectors(value, (selector) => found.push(selector))
   return found
 }
 
 /** Replaces each selector in `value`. A block parameter can be omitted only at the end. */
-function withPlaces(value: unknown, change: (place: Place) => unknown): unknown {
-  if (value instanceof Place) return change(value)
+function mapSelectors(value: unknown, change: (selector: BlockSelector) => unknown): unknown {
+  if (value instanceof BlockSelector) return change(value)
   if (Array.isArray(value)) {
-    const changed = value.map((each) => withPlaces(each, change))
+    const changed = value.map((each) => mapSelectors(each, change))
     return changed.at(-1) === undefined ? changed.slice(0, -1) : changed
   }
   if (!(value instanceof Fields)) return value
-  const entries = value.entries.map(([key, each]) => [key, withPlaces(each, change)] as const)
+  const entries = value.entries.map(([key, each]) => [key, mapSelectors(each, change)] as const)
   return new Fields(entries.filter(([, each]) => each !== undefined))
 }

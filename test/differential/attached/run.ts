@@ -4,15 +4,15 @@
  */
 import assert from 'node:assert/strict'
 import { createPrng } from '#lib/prng.ts'
-import type { LivingRig } from '#test/e2e/geth/attached/rig.ts'
+import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { requestText } from '#test/differential/requests.ts'
-import { askCluster } from './ask-cluster.ts'
+import { queryCluster } from './ask-cluster.ts'
 import { type Judged, judge } from './judge.ts'
-import { createKnowledge, type Knowledge } from './knowledge.ts'
-import { asAsked, type Question } from './question.ts'
-import { randomQuestion } from './questions.ts'
+import { createCorpus, type Corpus } from './knowledge.ts'
+import { asSent, type Query } from './question.ts'
+import { randomQuery } from './questions.ts'
 
-export interface LivingReport {
+export interface AttachedReport {
   readonly equal: number
   readonly different: number
   /** Intended differences, by name. */
@@ -26,49 +26,49 @@ export interface LivingReport {
   readonly waits: number
 }
 
-export interface LivingRun {
+export interface AttachedRunOptions {
   readonly requests: number
   readonly seed: number | string
   readonly atOnce?: number
   /** A query for which this returns true is replaced by a new one. */
-  readonly isLeftOut?: (question: Question) => Promise<boolean>
+  readonly isLeftOut?: (query: Query) => Promise<boolean>
 }
 
-export interface LivingJudge {
-  run(options: LivingRun): Promise<LivingReport>
+export interface AttachedRunner {
+  run(options: AttachedRunOptions): Promise<AttachedReport>
 }
 
-const AT_ONCE = 4
+const CONCURRENCY = 4
 const SHOWN_MAX = 40
-const FIRST: Question = { method: 'eth_getBlockByNumber', params: ['latest', false], about: 'block' }
+const FIRST: Query = { method: 'eth_getBlockByNumber', params: ['latest', false], about: 'block' }
 
 /**
  * Creates a runner for one cluster. @param options.older how many blocks below the cluster's first head are
  * requested too
  */
-export async function createLivingJudge(
-  { rig, url, older = 0 }: { readonly rig: LivingRig; readonly url: string; readonly older?: number },
-  say: (line: string) => void,
-): Promise<LivingJudge> {
-  const { head: first } = await askCluster(url, FIRST)
+export async function createAttachedRunner(
+  { rig, url, older = 0 }: { readonly rig: AttachedRig; readonly url: string; readonly older?: number },
+  log: (line: string) => void,
+): Promise<AttachedRunner> {
+  const { head: first } = await queryCluster(url, FIRST)
   if (first === undefined) throw new Error('the cluster does not report its head')
   const { twin, world } = rig
-  const known = createKnowledge({ ...{ world, twin, first, older }, branches: rig })
+  const known = createCorpus({ ...{ world, twin, first, older }, branches: rig })
   await known.learn(first)
   const tip = () => rig.network.chain.at(-1) ?? assert.fail('the chain has no blocks')
-  const sides = { cluster: url, twin, ancestor: rig.ancestor, markAt: rig.markAt, tip }
+  const sides = { cluster: url, twin, ancestor: rig.ancestor, finalityAt: rig.finalityAt, tip }
   return {
-    async run({ requests, seed, atOnce = AT_ONCE, isLeftOut }) {
-      const tally = createTally(say, sides)
+    async run({ requests, seed, atOnce = CONCURRENCY, isLeftOut }) {
+      const tally = createTally(log, sides)
       let next = 0
       const worker = async (): Promise<void> => {
         while (next < requests) {
           const number = next++
           const prng = createPrng(`${seed}/${number}`)
-          let question = randomQuestion(prng, known)
-          while (await isLeftOut?.(question)) question = randomQuestion(prng, known)
-          const judged = await judge(question, sides)
-          tally.add(number, question, judged)
+          let query = randomQuery(prng, known)
+          while (await isLeftOut?.(query)) query = randomQuery(prng, known)
+          const judged = await judge(query, sides)
+          tally.add(number, query, judged)
           await learn(known, judged)
         }
       }
@@ -78,11 +78,11 @@ export async function createLivingJudge(
   }
 }
 
-async function learn(known: Knowledge, { own: { head } }: Judged): Promise<void> {
+async function learn(known: Corpus, { own: { head } }: Judged): Promise<void> {
   if (head !== undefined && head.number > known.head.number) await known.learn(head)
 }
 
-function createTally(say: (line: string) => void, urls: { readonly cluster: string; readonly twin: string }) {
+function createTally(log: (line: string) => void, urls: { readonly cluster: string; readonly twin: string }) {
   const report = {
     ...{ equal: 0, different: 0, moved: 0, waits: 0, allowed: new Map<string, number>() },
     ...{ forwarded: new Map<string, number>(), asked: new Map<string, number>() },
@@ -90,8 +90,8 @@ function createTally(say: (line: string) => void, urls: { readonly cluster: stri
   const shown = new Map<string, number>()
   return {
     report,
-    add(number: number, question: Question, { verdict, own, pinned }: Judged): void {
-      const { method } = question
+    add(number: number, query: Query, { verdict, own, pinned }: Judged): void {
+      const { method } = query
       count(report.asked, method)
       if (own.isForwarded) count(report.forwarded, method)
       report.waits += own.waits
@@ -100,16 +100,16 @@ function createTally(say: (line: string) => void, urls: { readonly cluster: stri
       if (verdict.kind !== 'different') return
       const kind = `${method} ${verdict.what.replace(/\d+|0x[0-9a-f]+/gi, '#').slice(0, 60)}`
       const alike = shown.get(kind)
-      if (alike !== undefined) say(`request ${number} differs as ${alike} does`)
+      if (alike !== undefined) log(`request ${number} differs as ${alike} does`)
       if (alike !== undefined || shown.size >= SHOWN_MAX) return
       shown.set(kind, number)
       const by = own.isForwarded ? 'an execution client' : 'the cluster itself'
-      say(
+      log(
         [
           `request ${number}, answered by ${by} at block ${own.head?.number} ${own.head?.hash}: ${verdict.what}`,
           `  ours  ${verdict.ours}`,
           `  twin  ${verdict.twins}`,
-          `  ${curl(urls.cluster, requestText(asAsked(question)))}`,
+          `  ${curl(urls.cluster, requestText(asSent(query)))}`,
           `  ${curl(urls.twin, requestText(pinned))}`,
         ].join('\n'),
       )

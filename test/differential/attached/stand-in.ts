@@ -4,7 +4,7 @@
  */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { askSocket, socketResult } from '#test/support/socket-rpc.ts'
+import { socketRequest, socketResult } from '#test/support/socket-rpc.ts'
 
 const TRIES = 20
 
@@ -33,7 +33,7 @@ export async function startStandIn(
   const answered = async (request: string): Promise<readonly [string, Head]> => {
     for (let tries = 1; ; tries++) {
       const before = await head()
-      const answer = await askSocket(socket, request)
+      const answer = await socketRequest(socket, request)
       if ((await head()).hash === before.hash || tries === TRIES) return [answer, before]
     }
   }
@@ -48,7 +48,7 @@ export async function startStandIn(
           response.setHeader('x-block-number', String(Number(number)))
           response.end(change(answer, body))
         },
-        (thrown: unknown) => response.destroy(thrown as Error),
+        (error: unknown) => response.destroy(error as Error),
       )
     })
   })

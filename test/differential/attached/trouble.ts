@@ -3,9 +3,9 @@
  * counted in blocks.
  */
 import { createPrng } from '#lib/prng.ts'
-import type { LivingRig } from '#test/e2e/geth/attached/rig.ts'
+import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
 
-export interface TroubleOptions {
+export interface DisruptionOptions {
   readonly seed: string
   /** The number of blocks between reorgs; 0 disables them. */
   readonly reorgEvery: number
@@ -14,7 +14,7 @@ export interface TroubleOptions {
 }
 
 const REORG_DEPTH_MAX = 8
-const LOOK_EVERY_MS = 100
+const POLL_INTERVAL_MS = 100
 const ROLES = ['m1', 'r1', 'r2'] as const
 
 /**
@@ -24,24 +24,24 @@ const ROLES = ['m1', 'r1', 'r2'] as const
  *   cluster.
  * @returns a function that stops the disruptions, and rethrows any error that one of them threw
  */
-export function startTrouble(
-  { network, client }: LivingRig,
-  { seed, reorgEvery, killEvery }: TroubleOptions,
+export function startDisruptions(
+  { network, client }: AttachedRig,
+  { seed, reorgEvery, killEvery }: DisruptionOptions,
   kill: ((id: string) => Promise<void>) | undefined,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): () => Promise<void> {
   const prng = createPrng(`${seed}/trouble`)
   const due = { reorg: network.chain.length + reorgEvery, kill: network.chain.length + killEvery }
   const events: Record<keyof typeof due, () => Promise<void>> = {
     async reorg() {
       const depth = prng.between(1, REORG_DEPTH_MAX)
-      say(`block ${network.chain.length}: reorg of depth ${depth}`)
+      log(`block ${network.chain.length}: reorg of depth ${depth}`)
       await network.reorg(depth)
       due.reorg = network.chain.length + reorgEvery
     },
     async kill() {
       const victim = prng.pick(kill === undefined ? ['the client'] : ['the client', ...ROLES])
-      say(`block ${network.chain.length}: ${victim} is ${victim === 'the client' ? 'restarted' : 'killed'}`)
+      log(`block ${network.chain.length}: ${victim} is ${victim === 'the client' ? 'restarted' : 'killed'}`)
       await (victim === 'the client' ? client.restart() : kill?.(victim))
       due.kill = network.chain.length + killEvery
     },
@@ -53,9 +53,9 @@ export function startTrouble(
     const isReorg = reorgEvery > 0 && length >= due.reorg
     if (going !== undefined || (!isReorg && (killEvery === 0 || length < due.kill))) return
     going = events[isReorg ? 'reorg' : 'kill']()
-      .catch((thrown: unknown) => (failure = thrown))
+      .catch((error: unknown) => (failure = error))
       .then(() => (going = undefined))
-  }, LOOK_EVERY_MS)
+  }, POLL_INTERVAL_MS)
   return async () => {
     clearInterval(timer)
     await going

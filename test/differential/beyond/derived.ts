@@ -3,7 +3,7 @@
  * checked with geth's flatCallTracer, its prestateTracer in diffMode and its struct logs, and
  * `drover_getStorageRange` with its state dump.
  */
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { firstDifference } from '#test/conformance/runner/judge.ts'
 import { expectedVmTrace, type StructLog, type VmTrace } from './vm-trace.ts'
 
@@ -94,7 +94,7 @@ async function judging({ ours }: Pair, run: (judge: Judge) => Promise<void>): Pr
   let asked = 0
   await run(async (method, params, expected) => {
     asked++
-    const { result: value, error } = await answer(ours, method, params)
+    const { result: value, error } = await rpcCall(ours, method, params)
     const got = JSON.parse(JSON.stringify(value ?? null), (key, each) =>
       key === 'stateDiff' ? changesOfParity(each) : each,
     )

@@ -13,7 +13,7 @@ import * as draw from '#test/differential/draw.ts'
 import { readFacts } from '#test/differential/facts.ts'
 import { fields } from '#test/differential/json-text.ts'
 import { type Request, requestText } from '#test/differential/requests.ts'
-import { spoilt } from '#test/differential/spoil.ts'
+import { corruptParams } from '#test/differential/spoil.ts'
 import type { Judged } from './derived.ts'
 import { startMovingChain } from './moving-chain.ts'
 import { openSocket, type Socket } from './socket.ts'
@@ -38,7 +38,7 @@ export async function compareEvents(
   const both = new Both(geth, ours)
   const prng = createPrng(`${seed}/events`)
   const first = await readFacts(chain.geth.http, chain.blocks.length, { addresses: [], sides: [] })
-  const allLogs = (await geth.ask({ method: 'eth_subscribe', params: ['logs', {}] })).result
+  const allLogs = (await geth.request({ method: 'eth_subscribe', params: ['logs', {}] })).result
   const pager = createPager(chain.gateway)
   await pager(1)
   const open = new Set<Opened>()
@@ -49,7 +49,7 @@ export async function compareEvents(
       if (opened !== undefined) open.add(opened)
     }
     await chain.move(prng)
-    await both.sameEvents('drover_getLogs', geth.told(allLogs), await pager(prng.between(1, 4)))
+    await both.sameEvents('drover_getLogs', geth.notifications(allLogs), await pager(prng.between(1, 4)))
     await both.traceChain(
       chain.blocks.length - prng.between(1, 3),
       chain.blocks.length,
@@ -69,7 +69,7 @@ export async function compareEvents(
   return both
 }
 
-function opening(hand: draw.Hand): Request {
+function opening(hand: draw.DrawContext): Request {
   const { prng, facts } = hand
   // Most random filters match nothing new.
   const criteria = prng.pick([
@@ -83,7 +83,7 @@ function opening(hand: draw.Hand): Request {
     ['eth_newFilter', criteria],
     ['eth_newBlockFilter'],
   ])
-  return { method, params: prng.chance(0.25) ? spoilt(params, prng) : params }
+  return { method, params: prng.chance(0.25) ? corruptParams(params, prng) : params }
 }
 
 /** @returns a function that reads all pages since its last call */
@@ -113,7 +113,7 @@ class Both {
 
   async open(request: Request): Promise<Opened | undefined> {
     this.asked++
-    const [geth, ours] = await Promise.all([this.#geth.ask(request), this.#ours.ask(request)])
+    const [geth, ours] = await Promise.all([this.#geth.request(request), this.#ours.request(request)])
     if (deviationOf({ request, geth, ours, by: 'gateway', sides: [] }) !== undefined) return undefined
     if (geth.error === undefined && ours.error === undefined)
       return { request, ids: [geth.result, ours.result] }
@@ -123,12 +123,12 @@ class Both {
 
   async about(method: string, { request, ids }: Opened): Promise<void> {
     this.asked++
-    const geth = await this.#geth.ask({ method, params: [ids[0]] })
+    const geth = await this.#geth.request({ method, params: [ids[0]] })
     if (method === 'eth_getFilterChanges' && Array.isArray(geth.result)) this.events += geth.result.length
     this.#judge(
       `${method} of ${requestText(request)}`,
       geth,
-      await this.#ours.ask({ method, params: [ids[1]] }),
+      await this.#ours.request({ method, params: [ids[1]] }),
     )
   }
 
@@ -136,14 +136,18 @@ class Both {
     const params = ['traceChain', draw.quantity(start), draw.quantity(end), config]
     const opened = await this.open({ method: 'debug_subscribe', params })
     if (opened === undefined) return
-    const told = this.#geth.told(opened.ids[0]) as { readonly block: string }[]
-    await until(() => Number(told.at(-1)?.block) === end)
+    const notifications = this.#geth.notifications(opened.ids[0]) as { readonly block: string }[]
+    await until(() => Number(notifications.at(-1)?.block) === end)
     await this.sameNotifications(opened)
     await this.about('debug_unsubscribe', opened)
   }
 
   sameNotifications({ request, ids }: Opened): Promise<void> {
-    return this.sameEvents(requestText(request), this.#geth.told(ids[0]), this.#ours.told(ids[1]))
+    return this.sameEvents(
+      requestText(request),
+      this.#geth.notifications(ids[0]),
+      this.#ours.notifications(ids[1]),
+    )
   }
 
   /** Compares two lists of events that may still be growing, and then empties them. */

@@ -8,7 +8,7 @@ import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { startCluster } from '#test/support/cluster.ts'
-import { inStep } from '#test/differential/chain.ts'
+import { waitUntilInSync } from '#test/differential/chain.ts'
 
 const FIRST_BLOCKS = 12
 const DEPTH_MAX = 5
@@ -49,7 +49,8 @@ export async function startMovingChain(
   stops.defer(() => cluster.stop())
   const gateway = cluster.gateway.url
   const served = async (): Promise<void> => {
-    for (const { url } of cluster.replicas) await inStep({ geth: geth.http, replica: url, gateway }, {})
+    for (const { url } of cluster.replicas)
+      await waitUntilInSync({ geth: geth.http, replica: url, gateway }, {})
   }
   await served()
   return {

@@ -3,57 +3,58 @@
  * 1.17.2, while Drover responds like 1.17.8 on every chain. docs/chains.md describes each difference.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Answer, Answers } from '#test/differential/deviations.ts'
+import type { RpcReply, ResponsePair } from '#test/differential/deviations.ts'
 import { jsonText } from '#test/differential/json-text.ts'
 
-const says = ({ error }: Answer, pattern: RegExp): boolean => pattern.test(error?.message ?? '')
-const names = ({ request }: Answers, pattern: RegExp): boolean => pattern.test(jsonText(request.params))
+const errorMatches = ({ error }: RpcReply, pattern: RegExp): boolean => pattern.test(error?.message ?? '')
+const paramsMatch = ({ request }: ResponsePair, pattern: RegExp): boolean =>
+  pattern.test(jsonText(request.params))
 
 export const OP_GETH_DEVIATIONS = {
   'optional-block': ({ request, geth }) =>
     /^(eth_get(Balance|Code|TransactionCount|Storage|Proof)|debug_traceCall)/.test(request.method) &&
-    says(geth, /^missing value for required argument [12]$/),
+    errorMatches(geth, /^missing value for required argument [12]$/),
   'null-argument': ({ request: { params }, geth, ours }) =>
     Array.isArray(params) &&
     params.some((one) => jsonText(one) === 'null') &&
-    (says(ours, /^missing value for required argument/) ||
-      says(geth, /^header not found$|neither block nor hash/)),
-  'empty-block-object': ({ ours }) => says(ours, /must specify either BlockHash or BlockNumber$/),
+    (errorMatches(ours, /^missing value for required argument/) ||
+      errorMatches(geth, /^header not found$|neither block nor hash/)),
+  'empty-block-object': ({ ours }) => errorMatches(ours, /must specify either BlockHash or BlockNumber$/),
   'header-words': ({ geth, ours }) =>
-    says(geth, /^header not found$/) &&
-    says(ours, /^(header for hash not found|hash is not currently canonical)$/),
+    errorMatches(geth, /^header not found$/) &&
+    errorMatches(ours, /^(header for hash not found|hash is not currently canonical)$/),
   'access-list-fees': (answers) =>
     answers.request.method === 'eth_createAccessList' &&
-    says(answers.geth, /^failed to apply transaction/) &&
-    !names(answers, /"(gasPrice|max\w*FeePer\w+)":"/),
+    errorMatches(answers.geth, /^failed to apply transaction/) &&
+    !paramsMatch(answers, /"(gasPrice|max\w*FeePer\w+)":"/),
   'estimate-gas-limit': ({ request, ours }) => {
     const limit = /"gasLimit":"(0x[\da-f]+)"/i.exec(jsonText(request.params))?.[1]
     return (
       request.method === 'eth_estimateGas' &&
       limit !== undefined &&
-      says(ours, new RegExp(`^(gas required exceeds allowance \\(|failed with )${BigInt(limit)}\\b`))
+      errorMatches(ours, new RegExp(`^(gas required exceeds allowance \\(|failed with )${BigInt(limit)}\\b`))
     )
   },
   'type-before-fork': ({ request, ours }) =>
-    says(ours, /transaction type not supported: (blob|setcode) tx/) && !isAtHead(request.params),
+    errorMatches(ours, /transaction type not supported: (blob|setcode) tx/) && !isAtHead(request.params),
   'order-of-checks': ({ geth, ours }) =>
-    says(ours, /^both gasPrice and authorizationList specified$/) ||
-    says(geth, /^insufficient gas to process all authorizations$/) ||
+    errorMatches(ours, /^both gasPrice and authorizationList specified$/) ||
+    errorMatches(geth, /^insufficient gas to process all authorizations$/) ||
     (geth.error !== undefined &&
-      says(ours, /^blob transaction of type create$|^EIP-7702 transaction cannot be used/)),
+      errorMatches(ours, /^blob transaction of type create$|^EIP-7702 transaction cannot be used/)),
   'memory-address': ({ geth, ours }) =>
-    [geth, ours].every((one) => says(one, /empty withdrawals operation list/)),
+    [geth, ours].every((one) => errorMatches(one, /empty withdrawals operation list/)),
   'trace-form': (answers) => isSameTrace(answers, [inOlderForm]),
   'failed-deposit': (answers) => isSameTrace(answers, [inOlderForm, withoutFailedDeposit]),
-} satisfies Record<string, (answers: Answers) => boolean>
+} satisfies Record<string, (answers: ResponsePair) => boolean>
 
 /**
  * Returns true for a call at the head without a time override. All transaction types are active there, so
  * none may be rejected.
  */
 function isAtHead(params: unknown): boolean {
-  const [, place = 'latest'] = params as readonly unknown[]
-  return ['latest', 'safe', 'finalized'].includes(place as string) && !/"time":/i.test(jsonText(params))
+  const [, selector = 'latest'] = params as readonly unknown[]
+  return ['latest', 'safe', 'finalized'].includes(selector as string) && !/"time":/i.test(jsonText(params))
 }
 
 type Node = Record<string, unknown>
@@ -61,7 +62,7 @@ type Node = Record<string, unknown>
 type Edit = (node: Node) => Node
 
 /** Returns true if both traces are equal after the edits. */
-function isSameTrace({ request, geth, ours }: Answers, edits: readonly Edit[]): boolean {
+function isSameTrace({ request, geth, ours }: ResponsePair, edits: readonly Edit[]): boolean {
   const edited = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(edited)
     if (typeof value !== 'object' || value === null) return value
@@ -69,7 +70,7 @@ function isSameTrace({ request, geth, ours }: Answers, edits: readonly Edit[]): 
     return edits.reduce((each, edit) => edit(each), node)
   }
   if (!request.method.startsWith('debug_trace')) return false
-  const [theirs, own] = [edited(geth), edited(ours)] as [Answer, Answer]
+  const [theirs, own] = [edited(geth), edited(ours)] as [RpcReply, RpcReply]
   if (/"limit":[1-9]/.test(jsonText(request.params))) {
     // Shorter hex words let one more step fit under the limit.
     const lengths = stepsIn(own).map(({ length }) => length)
@@ -78,7 +79,7 @@ function isSameTrace({ request, geth, ours }: Answers, edits: readonly Edit[]): 
   return isDeepStrictEqual(theirs, own)
 }
 
-function stepsIn({ result }: Answer): unknown[][] {
+function stepsIn({ result }: RpcReply): unknown[][] {
   const traces = Array.isArray(result) ? result.map((one: Node) => one['result']) : [result]
   return traces.map((trace) => ((trace as Node | undefined)?.['structLogs'] ?? []) as unknown[])
 }

@@ -10,7 +10,7 @@ import type { GethNode } from '#test/e2e/geth/node.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 
@@ -62,7 +62,7 @@ test(
     for (let i = 0; i < 4; i++) await produce(FORK_TIME + 12 * i)
     master.signal('SIGCONT')
     await serves(3, 'fork/stopped')
-    await master.logged(new RegExp(`stopped before a fork.*unnamedTime ${FORK_TIME}`))
+    await master.waitForLog(new RegExp(`stopped before a fork.*unnamedTime ${FORK_TIME}`))
     await waitForText(`${replica.url}/ready`, 'ready, but a master has stopped before a fork')
     assert.equal(await result(gateway.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x3')
     assert.equal(Number(await result(gateway.url, 'eth_estimateGas', TO_SELF)), 21_000)
@@ -71,7 +71,7 @@ test(
     await upgrade(master)
     await serves(7, 'fork/passed')
     assert.match(
-      JSON.stringify(await answer(replica.url, 'eth_estimateGas', TO_SELF)),
+      JSON.stringify(await rpcCall(replica.url, 'eth_estimateGas', TO_SELF)),
       /rules from amsterdamTime/,
     )
     assert.equal(await result(replica.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x7')

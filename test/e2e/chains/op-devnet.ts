@@ -7,12 +7,12 @@ import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { isFrom, OP_FORKS, type OpFork } from '#chain/op-stack/forks.ts'
+import { isAtLeast, OP_FORKS, type OpFork } from '#chain/op-stack/forks.ts'
 import { opConfig } from '#chain/testing/other-configs.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
 import {
   type Alloc,
-  type BlockMaker,
+  type BlockProducer,
   type BuildOptions,
   type BuiltBlock,
   DEVNET_CHAIN_ID,
@@ -26,15 +26,15 @@ import { deposits, opAlloc, opUser, userTransactions } from './op-traffic.ts'
 
 const GENESIS_TIME = 1_750_000_000
 const BLOCK_SECONDS = 2
-const BLOCKS_A_FORK = 5
+const BLOCKS_PER_FORK = 5
 const GAS_LIMIT = 200_000_000
 const ZERO32: Hex = `0x${'00'.repeat(32)}`
 const SEQUENCER_VAULT = '0x4200000000000000000000000000000000000011'
 
 /** The first block of Jovian. */
-export const LAST_FORK_BLOCK = BLOCKS_A_FORK * (OP_FORKS.length - 1)
+export const LAST_FORK_BLOCK = BLOCKS_PER_FORK * (OP_FORKS.length - 1)
 
-export class OpDevnet implements BlockMaker {
+export class OpDevnet implements BlockProducer {
   readonly #dir = mkdtempSync(join(tmpdir(), 'drover-op-'))
   readonly genesisFile = join(this.#dir, 'genesis.json')
   readonly nodes: readonly [GethNode]
@@ -47,7 +47,7 @@ export class OpDevnet implements BlockMaker {
     const geth = join(OP_STACK, 'op-geth')
     const config = opConfig(
       DEVNET_CHAIN_ID,
-      OP_FORKS.map((_, i) => timeOf(BLOCKS_A_FORK * (i + 1))),
+      OP_FORKS.map((_, i) => timeOf(BLOCKS_PER_FORK * (i + 1))),
     )
     const header = { timestamp: toHex(GENESIS_TIME), gasLimit: toHex(GAS_LIMIT), difficulty: '0x0' }
     writeFileSync(
@@ -65,9 +65,9 @@ export class OpDevnet implements BlockMaker {
       await net.nodes[0].init()
       await net.nodes[0].start()
       for (let i = 0; i < LAST_FORK_BLOCK; i++) await net.produce({})
-    } catch (thrown) {
+    } catch (error) {
       await net.stop()
-      throw thrown
+      throw error
     }
     return net
   }
@@ -80,7 +80,7 @@ export class OpDevnet implements BlockMaker {
       : node.rpc('eth_getHeaderByNumber', 'latest')
     const { hash: parentHash, number: below } = (await asked) as { hash: Hex; number: Hex }
     const number = Number(below) + 1
-    const version = isFrom(forkAt(number), 'isthmus') ? 4 : isFrom(forkAt(number), 'ecotone') ? 3 : 2
+    const version = isAtLeast(forkAt(number), 'isthmus') ? 4 : isAtLeast(forkAt(number), 'ecotone') ? 3 : 2
     const choose = (
       headBlockHash: Hex,
       { safe = ZERO32, finalized = ZERO32 }: Finality,
@@ -130,12 +130,12 @@ export class OpDevnet implements BlockMaker {
       },
       transactions: [...deposits({ fork, parentFork: forkAt(number - 1) }, prng), ...signed],
       ...{ noTxPool: true, gasLimit: toHex(GAS_LIMIT + prng.between(0, 9) * 1_000_000) },
-      ...(isFrom(fork, 'canyon') && { withdrawals: [] }),
-      ...(isFrom(fork, 'ecotone') && { parentBeaconBlockRoot: parent }),
-      ...(isFrom(fork, 'holocene') && {
+      ...(isAtLeast(fork, 'canyon') && { withdrawals: [] }),
+      ...(isAtLeast(fork, 'ecotone') && { parentBeaconBlockRoot: parent }),
+      ...(isAtLeast(fork, 'holocene') && {
         eip1559Params: prng.pick(['0x000000fa00000006', '0x0000003200000028']),
       }),
-      ...(isFrom(fork, 'jovian') && { minBaseFee: prng.chance(0.05) ? 800_000_000 : 7 }),
+      ...(isAtLeast(fork, 'jovian') && { minBaseFee: prng.chance(0.05) ? 800_000_000 : 7 }),
     }
   }
 
@@ -150,5 +150,5 @@ function timeOf(number: number): number {
 }
 
 function forkAt(number: number): OpFork {
-  return OP_FORKS[Math.floor(number / BLOCKS_A_FORK)] ?? 'jovian'
+  return OP_FORKS[Math.floor(number / BLOCKS_PER_FORK)] ?? 'jovian'
 }

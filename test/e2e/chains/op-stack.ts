@@ -7,7 +7,7 @@ import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { LAST_FORK_BLOCK, OpDevnet } from './op-devnet.ts'
 import { readByEthers, readByViem } from './op-libraries.ts'
@@ -24,9 +24,9 @@ const LATE_BLOCKS = 100
  * @param blocks at least 70
  * @throws AssertionError at the first difference
  */
-export async function playOpStack(
+export async function runOpStack(
   { blocks, seed }: { blocks: number; seed: string },
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<void> {
   await using started = new AsyncDisposableStack()
   const mixed = createMixedChain(seed, { hasBlobs: false })
@@ -41,7 +41,7 @@ export async function playOpStack(
       ...more,
     })
     clusters.push(started.adopt(cluster, cluster.stop))
-    await inStep(node, clusters)
+    await waitForSync(node, clusters)
     return { gateway: cluster.gateway.url, replica: cluster.replicas[0]?.url ?? '' }
   }
   const head = (): number => LAST_FORK_BLOCK + mixed.chain.length
@@ -49,32 +49,32 @@ export async function playOpStack(
     while (head() < number) {
       await mixed.block(net)
       if (mixed.chain.length % REORG_EVERY !== 0) continue
-      await inStep(node, clusters)
+      await waitForSync(node, clusters)
       await mixed.reorg(net, 3)
     }
-    await inStep(node, clusters)
+    await waitForSync(node, clusters)
   }
   const whole = await start({ replicaOptions: ['--trie', '--verify', 'strict'], horizon: blocks + 128 })
   await compareForks(node, whole.replica)
-  say('all forks from Bedrock to Jovian: states, next base fees and traces are equal')
+  log('all forks from Bedrock to Jovian: states, next base fees and traces are equal')
   await growTo(head() + 15)
   await compareUsers(node, whole.gateway, head())
-  say('viem and ethers read the same fees and deposits, and blobs are rejected')
+  log('viem and ethers read the same fees and deposits, and blobs are rejected')
   await growTo(blocks - LATE_BLOCKS)
   const attachedAt = head()
   const late = await start({ isAttached: true, replicaOptions: ['--block-history', 'all'] })
   await growTo(blocks)
   await compareChains(node, whole.replica, 0, head())
-  say(`${head()} blocks with their receipts and logs are equal, and each state root is proven`)
+  log(`${head()} blocks with their receipts and logs are equal, and each state root is proven`)
   for (const url of [whole.replica, late.gateway])
-    say(`${await compareStates(node, url, head(), head())} state values are equal`)
+    log(`${await compareStates(node, url, head(), head())} state values are equal`)
   await waitFor('the older blocks', WAIT_MS, () => result(late.replica, 'eth_getBlockReceipts', ['0x0']))
   await compareChains(node, late.replica, 0, LAST_FORK_BLOCK)
   await compareChains(node, late.replica, attachedAt, head())
-  say(`the cluster that attached at block ${attachedAt} matches too`)
+  log(`the cluster that attached at block ${attachedAt} matches too`)
 }
 
-async function inStep(node: GethNode, clusters: readonly Cluster[]): Promise<void> {
+async function waitForSync(node: GethNode, clusters: readonly Cluster[]): Promise<void> {
   const hashAt = async (url: string) =>
     ((await result(url, 'eth_getHeaderByNumber', ['latest'])) as { hash: string }).hash
   const wanted = await hashAt(node.http)
@@ -108,5 +108,5 @@ async function compareUsers(node: GethNode, gateway: string, head: number): Prom
   for (const read of [readByViem, readByEthers])
     assert.deepEqual(await read(gateway, head), await read(node.http, head))
   const blob = await opUser.blobTransaction({ to: opUser.address })
-  assert.match(JSON.stringify(await answer(gateway, 'eth_sendRawTransaction', [blob])), /type not supported/)
+  assert.match(JSON.stringify(await rpcCall(gateway, 'eth_sendRawTransaction', [blob])), /type not supported/)
 }

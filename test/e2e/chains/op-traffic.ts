@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { concat, toHex, toRlp } from 'viem'
-import { isFrom, type OpFork } from '#chain/op-stack/forks.ts'
+import { isAtLeast, type OpFork } from '#chain/op-stack/forks.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Alloc, Hex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
@@ -108,7 +108,7 @@ export function deposits({ fork, parentFork }: Record<'fork' | 'parentFork', OpF
 
 function attributes(fork: OpFork, prng: Prng): Hex {
   const upTo = (max: number, size: number): Hex => number(prng.between(1, max), size)
-  if (!isFrom(fork, 'ecotone'))
+  if (!isAtLeast(fork, 'ecotone'))
     return concat([
       '0x015d8eb9',
       ...[9, 9, 2e9, 9, 9, 9, 2_100, prng.pick([90, 2e6])].map((max) => upTo(max, 32)),
@@ -119,7 +119,7 @@ function attributes(fork: OpFork, prng: Prng): Hex {
     ...[8, 8, 8].map((size) => upTo(9, size)),
     ...[2e9, 1e6, 9, 9].map((max) => upTo(max, 32)),
   ]
-  if (!isFrom(fork, 'isthmus')) return concat(['0x440a5e20', ...common])
+  if (!isAtLeast(fork, 'isthmus')) return concat(['0x440a5e20', ...common])
   const operator = prng.chance(0.3) ? [number(0, 12)] : [upTo(9e6, 4), upTo(1e9, 8)]
   return concat(
     fork === 'isthmus'

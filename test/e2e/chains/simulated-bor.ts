@@ -68,22 +68,22 @@ export async function startSimulatedBor(genesisText: string, producer: Wallet) {
 type Methods = Record<string, (...params: unknown[]) => unknown>
 
 function blockMethods(blocks: readonly Built[]): Methods {
-  const find = (place: unknown): Built | undefined => {
-    const hash = (place as { blockHash?: unknown }).blockHash ?? place
-    return place === 'latest'
+  const find = (selector: unknown): Built | undefined => {
+    const hash = (selector as { blockHash?: unknown }).blockHash ?? selector
+    return selector === 'latest'
       ? blocks.at(-1)
-      : (blocks.find(({ header }) => header.hash === hash) ?? blocks[Number(place)])
+      : (blocks.find(({ header }) => header.hash === hash) ?? blocks[Number(selector)])
   }
-  const at = (show: (block: Built, isFull: unknown) => unknown) => (place: unknown, isFull: unknown) => {
-    const block = find(place)
+  const at = (show: (block: Built, isFull: unknown) => unknown) => (selector: unknown, isFull: unknown) => {
+    const block = find(selector)
     return block === undefined ? null : show(block, isFull)
   }
   const whole = at((block, isFull) =>
     blockJson({ ...block, size: blockSize(block) }, isFull ? 'full' : 'hashes'),
   )
-  const stateAt = (place: unknown): MapState => find(place)?.state ?? new MapState()
-  const codeHashOf = (address: unknown, place: unknown): Hex =>
-    toHex(stateAt(place).accounts.get(String(address))?.codeHash ?? new Uint8Array(32))
+  const stateAt = (selector: unknown): MapState => find(selector)?.state ?? new MapState()
+  const codeHashOf = (address: unknown, selector: unknown): Hex =>
+    toHex(stateAt(selector).accounts.get(String(address))?.codeHash ?? new Uint8Array(32))
   return {
     eth_blockNumber: () => quantityText(blocks.length - 1),
     eth_getBlockByNumber: whole,
@@ -91,15 +91,15 @@ function blockMethods(blocks: readonly Built[]): Methods {
     debug_getRawBlock: at((block) => toHex(encodeBlock(block))),
     // bor takes a number here, not a hash.
     debug_executionWitness: () => INVALID,
-    eth_getBalance: (address, place) =>
-      quantityText(stateAt(place).accounts.get(String(address))?.balance ?? 0),
-    eth_getCode: (address, place) =>
-      toHex(stateAt(place).codes.get(codeHashOf(address, place)) ?? new Uint8Array(0)),
-    eth_getProof(address, slots, place) {
+    eth_getBalance: (address, selector) =>
+      quantityText(stateAt(selector).accounts.get(String(address))?.balance ?? 0),
+    eth_getCode: (address, selector) =>
+      toHex(stateAt(selector).codes.get(codeHashOf(address, selector)) ?? new Uint8Array(0)),
+    eth_getProof(address, slots, selector) {
       const keys = new KeySet()
-      keys.want(address as Hex, slots as Hex[])
-      const accountProof = proofNodes(stateAt(place), keys).map((node) => toHex(node))
-      return { accountProof, storageProof: [], codeHash: codeHashOf(address, place) }
+      keys.add(address as Hex, slots as Hex[])
+      const accountProof = proofNodes(stateAt(selector), keys).map((node) => toHex(node))
+      return { accountProof, storageProof: [], codeHash: codeHashOf(address, selector) }
     },
   }
 }

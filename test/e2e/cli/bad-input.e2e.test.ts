@@ -13,7 +13,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer, post, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { rpcCall, post, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
@@ -39,8 +39,8 @@ const replicaArgs = (more: Record<string, string>): string[] =>
     ...more,
   }).flatMap(([flag, value]) => [`--${flag}`, value])
 
-const besideClient = join(dir, 'beside')
-mkdirSync(join(besideClient, 'feed'), { recursive: true })
+const attachedDir = join(dir, 'beside')
+mkdirSync(join(attachedDir, 'feed'), { recursive: true })
 
 const cases: readonly (readonly [what: string, args: readonly string[], code: number, message: RegExp])[] = [
   ['an unknown command', ['gatewya'], 2, /unknown command 'gatewya'; did you mean gateway/],
@@ -64,7 +64,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ],
   [
     'an attached data directory without --client',
-    ['dev', '--datadir', besideClient],
+    ['dev', '--datadir', attachedDir],
     2,
     /give --client again/,
   ],
@@ -205,8 +205,8 @@ test('every command reports mistakes in its options, files and directories', {
       assert.match(run.output, message)
       assert.equal(run.code, code)
       assert.doesNotMatch(run.output, /^\s+at /m, 'no stack trace for a user’s mistake')
-      const said = run.output.split('\n').filter((line) => message.test(line))
-      assert.equal(said.length, 1, `expected the message exactly once:\n${run.output}`)
+      const matches = run.output.split('\n').filter((line) => message.test(line))
+      assert.equal(matches.length, 1, `expected the message exactly once:\n${run.output}`)
     })
   }
 })
@@ -226,8 +226,8 @@ test('a feed host with a secret accepts only processes that have it, including f
   timeout: scaled(60_000),
 }, async () => {
   const secretFile = file('cluster.secret', `${SECRET}\n`)
-  const place = ['--datadir', join(dir, 'locked'), '--listen', '0.0.0.0:0']
-  const host = new DroverProcess('feed', 'serve', ...place, '--secret-file', secretFile)
+  const hostArgs = ['--datadir', join(dir, 'locked'), '--listen', '0.0.0.0:0']
+  const host = new DroverProcess('feed', 'serve', ...hostArgs, '--secret-file', secretFile)
   try {
     const { address } = await host.start()
     const feed = ['--feed', String(address).replace('0.0.0.0', '127.0.0.1')]
@@ -373,7 +373,8 @@ test('a cluster rejects bad requests and mismatched chains', needs('anvil'), asy
 })
 
 async function badRequests(url: string): Promise<void> {
-  const raw = async (body: string): Promise<RpcAnswer> => (await (await post(url, body)).json()) as RpcAnswer
+  const raw = async (body: string): Promise<JsonRpcResponse> =>
+    (await (await post(url, body)).json()) as JsonRpcResponse
   const call = (method: string, params: unknown): string =>
     JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
   const address = `0x${'00'.repeat(20)}`
@@ -412,14 +413,14 @@ async function badRequests(url: string): Promise<void> {
   const many = JSON.stringify(
     Array.from({ length: 1_001 }, (_, id) => ({ jsonrpc: '2.0', id, method: 'eth_chainId' })),
   )
-  const [tooMany] = (await (await post(url, many)).json()) as RpcAnswer[]
+  const [tooMany] = (await (await post(url, many)).json()) as JsonRpcResponse[]
   assert.match(tooMany?.error?.message ?? '', /batch too large/)
 
   const exact = '{"jsonrpc":"2.0","id":9007199254740993,"method":"eth_chainId"}'
   assert.match(await (await post(url, exact)).text(), /"id":9007199254740993,"result":"0x7a69"/)
   assert.equal(await (await post(url, '{"jsonrpc":"2.0","method":"eth_chainId"}')).text(), '')
   assert.equal(await (await post(url, '')).text(), '', 'an empty body must get an empty response, as in geth')
-  assert.equal((await answer(url, 'eth_getBlockByNumber', ['0xfffffff', false])).result, null)
+  assert.equal((await rpcCall(url, 'eth_getBlockByNumber', ['0xfffffff', false])).result, null)
 
   assert.equal((await post(url, 'x'.repeat(6_000_000))).status, 413)
   assert.equal((await post(url, exact, { 'content-type': 'text/plain' })).status, 415)
@@ -428,10 +429,10 @@ async function badRequests(url: string): Promise<void> {
   const waiting = await post(url, call('eth_getBalance', [address, 'latest']), { 'x-min-block': '99999999' })
   assert.equal(waiting.status, 503)
   assert.ok(waiting.headers.get('retry-after'))
-  assert.equal(((await waiting.json()) as RpcAnswer).error?.code, -32005)
+  assert.equal(((await waiting.json()) as JsonRpcResponse).error?.code, -32005)
   const ignored = await post(url, call('eth_getBalance', [address, 'latest']), {
     'x-head': `0:0x${'00'.repeat(32)}`,
   })
-  assert.equal(((await ignored.json()) as RpcAnswer).result, '0x0')
+  assert.equal(((await ignored.json()) as JsonRpcResponse).result, '0x0')
   assert.ok(Number(ignored.headers.get('x-block-number')) >= 0)
 }

@@ -60,12 +60,12 @@ test('the child process exits when the launcher is killed, and shuts down cleanl
     assert.ok(!existsSync(join(dir, 'socket')))
     assert.match(killed.log(), /supervisor gone/)
 
-    const told = await startHost(oldNode as string, dir)
-    started.push(told.child)
-    told.child.kill('SIGTERM')
-    const [code, signal] = (await once(told.child, 'close')) as [number | null, string | null]
+    const signalled = await startHost(oldNode as string, dir)
+    started.push(signalled.child)
+    signalled.child.kill('SIGTERM')
+    const [code, signal] = (await once(signalled.child, 'close')) as [number | null, string | null]
     assert.deepEqual([code, signal], [0, null])
-    assert.match(told.log(), /"stopping".*SIGTERM/)
+    assert.match(signalled.log(), /"stopping".*SIGTERM/)
   } finally {
     for (const child of started) child.stderr?.destroy() // a leftover process would keep the test running
     rmSync(dir, { recursive: true, force: true })

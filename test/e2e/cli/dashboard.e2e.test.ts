@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import type { ClusterStatus } from '#dashboard/contract.ts'
-import { listenerAt } from '#io/node/process/listener.ts'
+import { findListenerPid } from '#io/node/process/listener.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { type Page, startBrowser } from '#test/support/browser.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
@@ -18,7 +18,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
-const SEEN_MS = 60_000
+const WAIT_MS = 60_000
 const TOKEN = 'a token of 20 letters'
 /** Records every title, because a replica may restart so quickly that polling never sees it down. */
 const KEEP_TITLES = `
@@ -27,15 +27,15 @@ const KEEP_TITLES = `
     .observe(document.querySelector('title'), { childList: true })`
 
 /** Waits until the text of an element matches. */
-const sees = (page: Page, selector: string, text: RegExp): Promise<string> =>
-  waitFor(`${selector} with ${text}`, SEEN_MS, async () => {
+const waitForText = (page: Page, selector: string, text: RegExp): Promise<string> =>
+  waitFor(`${selector} with ${text}`, WAIT_MS, async () => {
     const seen = String(await page.evaluate(`document.querySelector('${selector}')?.textContent`))
     return text.test(seen) ? seen : undefined
   })
 
 /** Waits until an expression is true in the page. */
-const holds = (page: Page, expression: string): Promise<true> =>
-  waitFor(expression, SEEN_MS, async () => (await page.evaluate(expression)) === true || undefined)
+const waitForExpression = (page: Page, expression: string): Promise<true> =>
+  waitFor(expression, WAIT_MS, async () => (await page.evaluate(expression)) === true || undefined)
 
 test('the dashboard shows the timeline of each block, and the effects of a kill and a reorg', {
   ...needs('anvil', 'chromium'),
@@ -48,25 +48,25 @@ test('the dashboard shows the timeline of each block, and the effects of a kill 
   const browser = await startBrowser()
   try {
     const page = await browser.open(url, { width: 1280, scheme: 'light' })
-    await sees(page, '#verdict h1', /^Healthy$/)
-    await sees(page, '#chosen', /^Block [\d,]+ · \d+ transactions? · .* · users had it after \d+ ms$/)
-    await sees(page, '#load', /eth_call/)
+    await waitForText(page, '#verdict h1', /^Healthy$/)
+    await waitForText(page, '#chosen', /^Block [\d,]+ · \d+ transactions? · .* · users had it after \d+ ms$/)
+    await waitForText(page, '#load', /eth_call/)
     // The master, two replicas and the gateway each have a block.
-    await holds(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
+    await waitForExpression(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
 
     await page.evaluate(KEEP_TITLES)
     await page.evaluate(`document.querySelector('[data-kill=r2]').click()`)
-    const worst = await waitFor('a title that names r2', SEEN_MS, async () => {
+    const worst = await waitFor('a title that names r2', WAIT_MS, async () => {
       const titles = (await page.evaluate('JSON.stringify(titles)')) as string
       return (JSON.parse(titles) as string[]).find((title) =>
         /^▲ Drover: Replica r2 is (down|catching up)/.test(title),
       )
     })
     assert.ok(worst)
-    await sees(page, '#verdict h1', /^Healthy$/)
+    await waitForText(page, '#verdict h1', /^Healthy$/)
 
     await page.evaluate(`document.querySelector('[data-replace]').click()`)
-    await sees(
+    await waitForText(
       page,
       '#events',
       /Reorg replaced 3 blocks\. The served head (stayed at|advanced to) block [\d,]+\./,
@@ -74,16 +74,16 @@ test('the dashboard shows the timeline of each block, and the effects of a kill 
     const struck = await page.evaluate(`document.querySelectorAll('#columns .column.replaced').length`)
     assert.equal(struck, 3)
 
-    const gateway = listenerAt(address) as number
+    const gateway = findListenerPid(address) as number
     process.kill(gateway, 'SIGSTOP')
     const dimmed = `getComputedStyle(document.querySelector('#figures')).opacity`
     const title = `document.querySelector('#verdict h1').textContent`
-    await holds(page, `${title} === 'Gateway is down' && ${dimmed} < 1`)
+    await waitForExpression(page, `${title} === 'Gateway is down' && ${dimmed} < 1`)
     process.kill(gateway, 'SIGCONT')
-    await holds(page, `${title} === 'Healthy' && ${dimmed} === '1'`)
+    await waitForExpression(page, `${title} === 'Healthy' && ${dimmed} === '1'`)
 
     await dev.stop()
-    await sees(page, '#verdict h1', /^This page has lost its server$/)
+    await waitForText(page, '#verdict h1', /^This page has lost its server$/)
     const broken = page.errors.filter((error) => !error.includes('/stream'))
     assert.deepEqual(broken, [])
 
@@ -94,7 +94,7 @@ test('the dashboard shows the timeline of each block, and the effects of a kill 
     })
     t.after(() => proxy.close().closeAllConnections())
     proxy.listen(Number(new URL(url).port), '127.0.0.1')
-    await waitFor('the dashboard to retry after a 502', SEEN_MS, () => refused > 1 || undefined)
+    await waitFor('the dashboard to retry after a 502', WAIT_MS, () => refused > 1 || undefined)
   } finally {
     await browser.close()
   }

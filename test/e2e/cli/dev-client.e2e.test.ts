@@ -25,18 +25,18 @@ const [ALICE, BOB, STRANGER, BROKE] = [
   `0x${'34'.repeat(20)}`,
 ]
 /** Deploys a contract that stores the value of each call, plus one. */
-const KEEPER = '0x67346001015f5500005f5260086018f3'
+const STORAGE_CONTRACT = '0x67346001015f5500005f5260086018f3'
 
-for (const begun of ['by itself', 'with a genesis file'])
-  test(`a cluster follows an anvil started ${begun} through snapshots, reorgs and impersonated accounts`, {
+for (const startMode of ['by itself', 'with a genesis file'])
+  test(`a cluster follows an anvil started ${startMode} through snapshots, reorgs and impersonated accounts`, {
     ...needs('anvil'),
-    ...(begun !== 'by itself' && FULL_SIZE_ONLY),
+    ...(startMode !== 'by itself' && FULL_SIZE_ONLY),
     timeout: scaled(400_000),
   }, async (t) => {
     const genesisFile = join(mkdtempSync(join(tmpdir(), 'drover-anvil-')), 'genesis.json')
     t.after(() => rmSync(dirname(genesisFile), { recursive: true }))
     writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
-    const hasGenesis = begun === 'with a genesis file'
+    const hasGenesis = startMode === 'with a genesis file'
     const ofGenesis = [
       '--init',
       genesisFile,
@@ -94,7 +94,7 @@ for (const begun of ['by itself', 'with a genesis file'])
           )
       }
       await followed('blocks from before the cluster')
-      const deployed = await send({ to: undefined, value: '0x0', data: KEEPER })
+      const deployed = await send({ to: undefined, value: '0x0', data: STORAGE_CONTRACT })
       const { contractAddress } = await anvil.rpc<{ contractAddress: string }>(
         'eth_getTransactionReceipt',
         deployed,
@@ -123,8 +123,8 @@ for (const begun of ['by itself', 'with a genesis file'])
       await anvil.rpc('anvil_setBalance', STRANGER, '0xde0b6b3a7640000')
       await send({ from: STRANGER })
       await followed('a transaction from an impersonated account')
-    } catch (thrown) {
-      throw new Error(dev.log.slice(-5_000), { cause: thrown })
+    } catch (error) {
+      throw new Error(dev.log.slice(-5_000), { cause: error })
     } finally {
       await dev.stop()
       await anvil.stop()
@@ -190,12 +190,12 @@ for (const whose of ['its own anvil', 'a running anvil'])
       assert.doesNotMatch(dev.log, /"level":"error"/)
       if (running !== undefined && process.platform === 'linux') {
         // A node's URL may contain an API key, and other users can read command lines.
-        const words = childrenOf(dev.pid).flatMap((child) => child.words)
+        const words = childrenOf(dev.pid).flatMap((child) => child.argv)
         assert.ok(words.includes('master'))
         assert.ok(!words.join(' ').includes(new URL(client).host), words.join(' '))
       }
-    } catch (thrown) {
-      throw new Error(dev.log.slice(-5_000), { cause: thrown })
+    } catch (error) {
+      throw new Error(dev.log.slice(-5_000), { cause: error })
     } finally {
       await dev.stop()
       await running?.stop()

@@ -19,8 +19,8 @@ writeFileSync(genesis, JSON.stringify(devGenesis(1_700_000_000)))
 
 const withStore = (role: string, ...more: readonly string[]): string[] => {
   const own = mkdtempSync(join(dir, 'p'))
-  const places = ['--datadir', join(own, 'data'), '--link', `unix:${join(own, 'link')}`]
-  return [role, '--feed', CLOSED_PORT, '--port', '0', ...places, ...more]
+  const pathArgs = ['--datadir', join(own, 'data'), '--link', `unix:${join(own, 'link')}`]
+  return [role, '--feed', CLOSED_PORT, '--port', '0', ...pathArgs, ...more]
 }
 
 const ROLES = {
@@ -41,7 +41,7 @@ for (const [name, args] of Object.entries(ROLES))
     const role = new DroverProcess(...args)
     const start = role.start().catch(() => {}) // it need not become ready
     role.disconnect()
-    assert.equal(await role.ended(), 0, role.log)
+    assert.equal(await role.waitForExit(), 0, role.log)
     await start
-    await role.logged(/supervisor gone/)
+    await role.waitForLog(/supervisor gone/)
   })

@@ -12,10 +12,10 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { scaled } from '#test/support/wait.ts'
 
 const RECORD_BYTES = 400_000
-const WARMING_RECORDS = 10
+const WARM_UP_RECORDS = 10
 const RECORDS = 200
 /** Memory grows by less than 1 MB, or by 30 MB if the host leaves its buffers to V8. */
-const RISE_BYTES_MAX = 15_000_000
+const GROWTH_BYTES_MAX = 15_000_000
 
 test('the memory of a feed host stays flat while it appends 80 MB of records', {
   skip: process.platform !== 'linux',
@@ -37,10 +37,10 @@ test('the memory of a feed host stays flat while it appends 80 MB of records', {
         }
         return highest
       }
-      const before = await highestDuring(WARMING_RECORDS)
+      const before = await highestDuring(WARM_UP_RECORDS)
       const rise = (await highestDuring(RECORDS)) - before
       t.diagnostic(`${before} bytes, and a rise of ${rise}`)
-      assert.ok(rise < RISE_BYTES_MAX, `the memory rose by ${rise} bytes`)
+      assert.ok(rise < GROWTH_BYTES_MAX, `the memory rose by ${rise} bytes`)
     } finally {
       await log.close()
     }

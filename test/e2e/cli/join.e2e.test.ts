@@ -13,7 +13,7 @@ import { installCommittedCore } from '#cli/shared/core.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createTransport } from '#io/node/net/transport.ts'
 import { createRandom } from '#io/node/random/random.ts'
-import { visit } from '#gossip/visit.ts'
+import { inspectGossip } from '#gossip/visit.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -45,37 +45,46 @@ test(
     const { gateway } = (await dev.start()) as { gateway: string }
     await untilServing(gateway, 1)
     const contact = await waitFor('the address', WAIT_MS, () => /^ {2}overlay +(\S+)/m.exec(dev.log)?.[1])
-    const place = ['--id', 'new', '--datadir', dir, '--port', '0', '--link', `unix:${join(dir, 'link')}`]
-    const replica = new DroverProcess('replica', '--join', contact, ...place)
+    const replicaArgs = [
+      '--id',
+      'new',
+      '--datadir',
+      dir,
+      '--port',
+      '0',
+      '--link',
+      `unix:${join(dir, 'link')}`,
+    ]
+    const replica = new DroverProcess('replica', '--join', contact, ...replicaArgs)
     stack.defer(() => replica.stop())
 
     const until = (what: string, holds: () => Promise<boolean>) =>
       waitFor(what, WAIT_MS, async () => (await holds()) || undefined)
     const atGateway = async () => (await fetchStatus(gateway)).replicas.find(({ id }) => id === 'new')
-    const parts = { transport: createTransport(), clock: createClock(), random: createRandom() }
+    const deps = { transport: createTransport(), clock: createClock(), random: createRandom() }
     const look = () =>
-      sleep(200).then(() => visit({ join: [contact], secret: undefined, timeoutMs: 300 }, parts))
-    const inOverlay = async () => (await look()).members.find(({ name }) => name === 'new')
+      sleep(200).then(() => inspectGossip({ join: [contact], secret: undefined, timeoutMs: 300 }, deps))
+    const inGossip = async () => (await look()).members.find(({ name }) => name === 'new')
     const failures: unknown[] = []
     let [asked, isAsking] = [0, true]
     const users = Array.from({ length: 4 }, async () => {
       for (; isAsking; await sleep(20), asked++)
-        await result(gateway, 'eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest']).catch((thrown) =>
-          failures.push(thrown),
+        await result(gateway, 'eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest']).catch((error) =>
+          failures.push(error),
         )
     })
     stack.defer(() => void (isAsking = false))
 
     await replica.start()
-    await until('requests at the new replica', async () => ((await inOverlay())?.load ?? 0) > 0)
+    await until('requests at the new replica', async () => ((await inGossip())?.load ?? 0) > 0)
     replica.signal('SIGSTOP')
-    await until('votes against it', async () => (await inOverlay())?.health === 'failing')
+    await until('votes against it', async () => (await inGossip())?.health === 'failing')
     replica.signal('SIGCONT')
     await until('its return', async () => (await atGateway())?.routable === true)
     assert.equal(await replica.kill('SIGTERM'), 0)
     await until('its leave', async () => (await atGateway()) === undefined)
     assert.deepEqual((await fetchStatus(gateway)).unlisted, ['new'])
-    await until('its leave at the contact', async () => (await inOverlay())?.health === 'left')
+    await until('its leave at the contact', async () => (await inGossip())?.health === 'left')
     await until('the trend', async () => (await look()).trending.methods[0]?.name === 'eth_getBalance')
     isAsking = false
     await Promise.all(users)

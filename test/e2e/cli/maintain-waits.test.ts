@@ -26,8 +26,8 @@ async function withMaster(
     let body = ''
     request.on('data', (bytes) => (body += String(bytes)))
     request.on('end', () => {
-      const wish = request.method === 'POST' ? (JSON.parse(body) as { do: string }).do : 'status'
-      asked.push(wish)
+      const action = request.method === 'POST' ? (JSON.parse(body) as { do: string }).do : 'status'
+      asked.push(action)
       if (asked.length <= hangUps) {
         if (instead === undefined) request.socket.destroy()
         else response.writeHead(instead.status).end(instead.body)
@@ -35,7 +35,7 @@ async function withMaster(
       }
       response.setHeader('content-type', 'application/json')
       const status = { master: 'm1', ready: true, open: [], masters: [] }
-      response.end(JSON.stringify(wish === 'begin' ? { lease: LEASE } : status))
+      response.end(JSON.stringify(action === 'begin' ? { lease: LEASE } : status))
     })
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))

@@ -15,7 +15,7 @@ import { ownRelease } from '#cli/shared/release.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { anvilPath, GETH, needs } from '#test/support/needs.ts'
-import { askSocket } from '#test/support/socket-rpc.ts'
+import { socketRequest } from '#test/support/socket-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import { bundledPrebuilds } from '#tools/release/prebuilds.ts'
@@ -94,7 +94,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
       await waitFor('geth', WAIT_MS, () => existsSync(socket) || undefined)
       await using dev = await startDev(dir, '--client=ipc:geth/geth.ipc', '--state=ask')
       const request = { jsonrpc: '2.0', id: 1, method: 'eth_getBlockByNumber', params: ['0x2', false] }
-      const own = JSON.parse(await askSocket(socket, JSON.stringify(request))) as { result: object }
+      const own = JSON.parse(await socketRequest(socket, JSON.stringify(request))) as { result: object }
       assert.deepEqual(await result(dev.gateway, request.method, request.params), own.result)
     } finally {
       geth.kill('SIGKILL')
@@ -124,9 +124,9 @@ async function startDev(dir: string, ...more: readonly string[]) {
       WAIT_MS,
       async () => Number(await result(gateway, 'eth_blockNumber', [])) > 2 || undefined,
     )
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
   return { gateway, page: `http://127.0.0.1:${pagePort}`, [Symbol.asyncDispose]: stop }
 }

@@ -20,83 +20,83 @@ async function rig(t: TestContext, options?: ConnectionOptions) {
     connection.close()
     server.close()
   })
-  const heard: unknown[] = []
+  const received: unknown[] = []
   const listener = {
-    onEvent: (event: unknown) => heard.push(event),
-    onError: ({ name }: Error) => heard.push(name),
+    onEvent: (event: unknown) => received.push(event),
+    onError: ({ name }: Error) => received.push(name),
   }
   const next = async () => {
     const [socket, data] = (await calls.next()).value as [WebSocket, Buffer]
     const { id, method, params } = JSON.parse(data.toString())
-    const say = (message: object): void => socket.send(JSON.stringify(message))
+    const send = (message: object): void => socket.send(JSON.stringify(message))
     return {
       ...{ socket, method, params },
-      answer: () => say({ id, result: '0xa' }),
-      refuse: (code: number) => say({ id, error: { code, message: 'no' } }),
-      tell: (result: string) =>
-        say({
+      respond: () => send({ id, result: '0xa' }),
+      reject: (code: number) => send({ id, error: { code, message: 'no' } }),
+      notify: (result: string) =>
+        send({
           method: 'eth_subscription',
           params: { subscription: '0xa', result, cursor: `behind ${result}` },
         }),
     }
   }
   /** Returns what the listener has received, once all earlier messages have arrived. */
-  const allHeard = async (): Promise<unknown[]> => {
-    await Promise.all([connection.request('eth_chainId'), next().then((call) => call.answer())])
-    return heard
+  const allReceived = async (): Promise<unknown[]> => {
+    await Promise.all([connection.request('eth_chainId'), next().then((call) => call.respond())])
+    return received
   }
   return {
     connection,
     next,
-    allHeard,
+    allReceived,
     subscribe: () => connection.subscribe(['logs', { topics: [] }], listener),
   }
 }
 
 test('a cursor is retried at a busy gateway; a rejected cursor is reported as a gap, and events continue', async (t) => {
-  const { subscribe, next, allHeard } = await rig(t)
+  const { subscribe, next, allReceived } = await rig(t)
   subscribe()
   const first = await next()
-  first.answer()
-  first.tell('one')
+  first.respond()
+  first.notify('one')
   first.socket.close()
   for (const code of [-32005, -32000]) {
     const again = await next()
     assert.deepEqual(again.params, ['logs', { topics: [], cursor: 'behind one' }])
-    again.refuse(code)
+    again.reject(code)
   }
   const anew = await next()
   assert.equal(anew.params[1].cursor, true)
-  anew.answer()
-  anew.tell('two')
-  assert.deepEqual(await allHeard(), ['one', 'GapError', 'two'])
+  anew.respond()
+  anew.notify('two')
+  assert.deepEqual(await allReceived(), ['one', 'GapError', 'two'])
 })
 
 test('a disconnect before the first cursor is reported as a gap', async (t) => {
-  const { subscribe, next, allHeard } = await rig(t)
+  const { subscribe, next, allReceived } = await rig(t)
   subscribe()
   const first = await next()
-  first.answer()
+  first.respond()
   first.socket.close()
-  ;(await next()).answer()
-  assert.deepEqual(await allHeard(), ['GapError'])
+  ;(await next()).respond()
+  assert.deepEqual(await allReceived(), ['GapError'])
 })
 
 test('a rejected subscription ends with an error', async (t) => {
-  const { subscribe, next, allHeard } = await rig(t)
+  const { subscribe, next, allReceived } = await rig(t)
   subscribe()
-  ;(await next()).refuse(-32602)
-  assert.deepEqual(await allHeard(), ['Error'])
+  ;(await next()).reject(-32602)
+  assert.deepEqual(await allReceived(), ['Error'])
 })
 
 test('a subscription cancelled before its confirmation delivers nothing and is unsubscribed at the gateway', async (t) => {
-  const { connection, subscribe, next, allHeard } = await rig(t)
+  const { connection, subscribe, next, allReceived } = await rig(t)
   connection.unsubscribe(subscribe())
   const first = await next()
-  first.answer()
-  first.tell('one')
+  first.respond()
+  first.notify('one')
   assert.equal((await next()).method, 'eth_unsubscribe')
-  assert.deepEqual(await allHeard(), [])
+  assert.deepEqual(await allReceived(), [])
 })
 
 test('an oversized request fails alone, and the other requests are retried', async (t) => {
@@ -104,7 +104,7 @@ test('an oversized request fails alone, and the other requests are retried', asy
   const [short, long] = [connection.request('short'), connection.request('long', ['0'.repeat(99)])]
   await next()
   ;(await next()).socket.close(1009)
-  ;(await next()).answer()
+  ;(await next()).respond()
   assert.deepEqual([(await short).result, (await long).error?.code], ['0xa', -32600])
 })
 
@@ -121,11 +121,11 @@ test('the connection fails over from a gateway that is cut off from its cluster'
   const { next } = await rig(t, { silenceMs: 200, onDisconnect: left.resolve })
   const probe = await next()
   assert.equal(probe.method, 'eth_blockNumber')
-  const heard = t.mock.fn()
-  probe.socket.on('message', heard)
-  probe.refuse(-32005)
+  const onMessage = t.mock.fn()
+  probe.socket.on('message', onMessage)
+  probe.reject(-32005)
   assert.match(await left.promise, /a$/)
-  assert.equal(heard.mock.callCount(), 0, 'it must fail over immediately, without another probe')
+  assert.equal(onMessage.mock.callCount(), 0, 'it must fail over immediately, without another probe')
 })
 
 test('a filter poll is not retried, because its lost response may have contained changes', async (t) => {

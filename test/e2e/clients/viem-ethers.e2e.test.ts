@@ -42,7 +42,7 @@ const KEYS: readonly Hex[] = [
 const [, , holder] = DEV_ACCOUNTS
 const abi = token.abi as Abi
 const bytecode = token.bytecode as Hex
-const HEARD_MS_MAX = 60_000
+const EVENT_TIMEOUT_MS = 60_000
 
 interface Transfer {
   readonly args: { readonly value: bigint }
@@ -98,18 +98,18 @@ test('viem and ethers work through the gateway', {
 async function mintAndTransfer(
   write: (name: string, args: readonly unknown[]) => Promise<void>,
   owner: string,
-  heard: readonly unknown[],
+  received: readonly unknown[],
 ): Promise<number> {
   let empty = 0
-  for (const end = performance.now() + scaled(HEARD_MS_MAX); heard.length === 0; empty++) {
+  for (const end = performance.now() + scaled(EVENT_TIMEOUT_MS); received.length === 0; empty++) {
     assert.ok(performance.now() < end, 'the watcher did not start')
     await write('mint', [owner, 0n])
   }
   await write('mint', [owner, 1_000n])
   await write('transfer', [holder, 7n])
-  await waitFor('the event of the transfer', HEARD_MS_MAX, () => heard.find((value) => value === 7n))
+  await waitFor('the event of the transfer', EVENT_TIMEOUT_MS, () => received.find((value) => value === 7n))
   assert.deepEqual(
-    heard.filter((value) => value !== 0n),
+    received.filter((value) => value !== 0n),
     [1_000n, 7n],
   )
   return empty + 2
@@ -133,12 +133,12 @@ async function useViem(url: string, transport: Transport): Promise<void> {
   assert.ok(address)
   assert.ok(((await reader.getCode({ address })) ?? '0x').length > 100)
 
-  const heard: unknown[] = []
+  const received: unknown[] = []
   const stop = reader.watchContractEvent({
     ...{ address, abi, eventName: 'Transfer', pollingInterval: 50 },
     // One poll may return the logs of several blocks.
-    onLogs: (logs) => heard.push(...logs.map((log) => (log as unknown as Transfer).args.value)),
-    onError: (error) => heard.push(error),
+    onLogs: (logs) => received.push(...logs.map((log) => (log as unknown as Transfer).args.value)),
+    onError: (error) => received.push(error),
   })
   const write = async (functionName: string, args: readonly unknown[]): Promise<void> => {
     const receipt = await reader.waitForTransactionReceipt({
@@ -146,7 +146,7 @@ async function useViem(url: string, transport: Transport): Promise<void> {
     })
     assert.equal(receipt.status, 'success')
   }
-  const count = await mintAndTransfer(write, account.address, heard).finally(stop)
+  const count = await mintAndTransfer(write, account.address, received).finally(stop)
   assert.equal(await reader.readContract({ address, abi, functionName: 'balanceOf', args: [holder] }), 7n)
   assert.equal(
     await reader.readContract({ address, abi, functionName: 'balanceOf', args: [account.address] }),
@@ -191,13 +191,13 @@ async function useEthers(provider: JsonRpcApiProvider, { mayRepeat = false } = {
     const contract = new Contract(await deployed.getAddress(), token.abi, wallet)
     const method = (name: string) => contract.getFunction(name)
 
-    const heard: unknown[] = []
+    const received: unknown[] = []
     await contract.on('Transfer', (_from: string, _to: string, value: bigint) => {
-      if (!mayRepeat || !heard.includes(value)) heard.push(value)
+      if (!mayRepeat || !received.includes(value)) received.push(value)
     })
     const write = async (name: string, args: readonly unknown[]): Promise<void> =>
       assert.equal((await (await method(name)(...args)).wait()).status, 1)
-    const count = await mintAndTransfer(write, from, heard)
+    const count = await mintAndTransfer(write, from, received)
     await contract.removeAllListeners()
     assert.equal(await method('balanceOf')(holder), 7n)
     assert.equal((await contract.queryFilter('Transfer', 0)).length, count)

@@ -41,14 +41,14 @@ test('a replica with several RPC threads', rigNeeds(), async (t) => {
       })
     })
     await t.test('the head never moves backwards across threads', () =>
-      neverBack(replica.url, 'each on its own connection'),
+      assertMonotonicHead(replica.url, 'each on its own connection'),
     )
     await t.test('the head never moves backwards through a gateway', () =>
-      neverBack(gateway.url, 'over their links'),
+      assertMonotonicHead(gateway.url, 'over their links'),
     )
     await t.test('every thread reports the metrics of all threads', async () => {
       const before = await counted(replica.url)
-      for (let i = 0; i < 60; i++) await asker(replica.url).ask({ fresh: true })
+      for (let i = 0; i < 60; i++) await createCaller(replica.url).ask({ fresh: true })
       // A scrape does not wait long for a busy thread.
       await waitFor('all calls to be counted', WAIT_MS, async () =>
         (await counted(replica.url)) >= before + 60 ? true : undefined,
@@ -112,29 +112,29 @@ async function atHead(url: string): Promise<void> {
  * Sends requests over many connections, one at a time, and checks that no response is at an older head than
  * the previous one.
  */
-async function neverBack(url: string, where: string): Promise<void> {
+async function assertMonotonicHead(url: string, where: string): Promise<void> {
   await atHead(url)
-  const askers = Array.from({ length: CONNECTIONS }, () => asker(url))
+  const callers = Array.from({ length: CONNECTIONS }, () => createCaller(url))
   const first = Number(await result(url, 'eth_blockNumber'))
   let highest = first
   let answers = 0
   // Each request starts after the previous response, so a lower head is a regression.
   for (let turn = 0; highest < first + BLOCKS || answers <= BLOCKS; turn++) {
-    const number = await (askers[turn % CONNECTIONS] as Asker).ask()
+    const number = await (callers[turn % CONNECTIONS] as Caller).ask()
     assert.ok(number >= highest, `head ${number} after ${highest}, ${where}`)
     highest = number
     answers++
   }
-  for (const { close } of askers) close()
+  for (const { close } of callers) close()
 }
 
-interface Asker {
+interface Caller {
   ask(options?: { readonly fresh: boolean }): Promise<number>
   close(): void
 }
 
 /** Creates a caller with its own keep-alive connection. */
-function asker(url: string): Asker {
+function createCaller(url: string): Caller {
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   return {
     close: () => agent.destroy(),

@@ -16,31 +16,31 @@ import type { Mailbox } from '#io/mailbox.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openScope } from '#lib/scope.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
-import { converse } from '#io/testing/raw-http.ts'
+import { connectRaw } from '#io/testing/raw-http.ts'
 import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
-import type { ComputeAsk, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
-import { type Serving, startServing } from '#replica/rpc/server/serving.ts'
+import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import { type RpcService, startRpcService } from '#replica/rpc/server/serving.ts'
 import { startGateway } from '#gateway/gateway.ts'
 import { echoHead, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 
 const BODY_BYTES_MAX = 1_000
 const BODY = '{"jsonrpc":"2.0","id":1,"method":"eth_getLogs","params":[{}]}'
-const BEGINNING = '{"jsonrpc":"2.0","id":1,"result":["the first page"'
+const FIRST_PAGE = '{"jsonrpc":"2.0","id":1,"result":["the first page"'
 const REQUEST = `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${BODY.length}\r\n\r\n${BODY}`
 
 /** Returns everything that a caller receives until its connection closes. */
 async function receive(
-  { handle, gate, onBroken }: Pick<Serving, 'handle' | 'gate' | 'onBroken'>,
+  { handle, gate, onBroken }: Pick<RpcService, 'handle' | 'gate' | 'onBroken'>,
   clock: VirtualClock,
 ): Promise<string> {
-  const place = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX }
-  const listener = await createOwnHttpServer().listen({ ...place, gate, onBroken }, handle)
-  const client = converse(listener.port)
+  const serverOptions = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX }
+  const listener = await createOwnHttpServer().listen({ ...serverOptions, gate, onBroken }, handle)
+  const client = connectRaw(listener.port)
   client.send(REQUEST)
   const received = client.text()
   let isOver = false
@@ -53,9 +53,9 @@ async function receive(
   return over
 }
 
-function assertBroken(received: string): void {
+function assertAborted(received: string): void {
   assert.match(received, /^HTTP\/1.1 200 /)
-  assert.ok(received.endsWith(`\r\n${BEGINNING}\r\n`), `the last chunk is missing: ${received}`)
+  assert.ok(received.endsWith(`\r\n${FIRST_PAGE}\r\n`), `the last chunk is missing: ${received}`)
 }
 
 test('a gateway closes the connection and counts it when a replica aborts a streamed response', async () => {
@@ -63,7 +63,7 @@ test('a gateway closes the connection and counts it when a replica aborts a stre
   const transport = createMemoryTransport(clock)
   const scope = openScope('test')
   const replica = await startStubReplica({ address: 'r:1', at: headAt(5) }, { transport, clock })
-  const pages = [utf8(BEGINNING)]
+  const pages = [utf8(FIRST_PAGE)]
   const stream: ByteStream = {
     next() {
       const page = pages.shift()
@@ -72,7 +72,7 @@ test('a gateway closes the connection and counts it when a replica aborts a stre
     },
     cancel: () => assert.fail('the response was already aborted'),
   }
-  replica.answer = (body, { head }) => ({ ...echoHead(body, head), items: [{ kind: 'streamed', stream }] })
+  replica.respond = (body, { head }) => ({ ...echoHead(body, head), items: [{ kind: 'streamed', stream }] })
   const meter = createMeterRegistry()
   const gateway = startGateway(
     {
@@ -86,7 +86,7 @@ test('a gateway closes the connection and counts it when a replica aborts a stre
     scope,
   )
   await clock.advance(50)
-  assertBroken(await receive(gateway, clock))
+  assertAborted(await receive(gateway, clock))
   assert.match(meter.render(), /^drover_gateway_responses_aborted_total 1$/m)
   await scope.close()
 })
@@ -97,18 +97,18 @@ test('a replica closes the connection and counts it when the next page of a resp
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setReady()
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
   const meter = createMeterRegistry()
   let looks = 0
-  const serving = await startServing(
+  const serving = await startRpcService(
     {
       ...{ id: 'r', link: 'r:1', secret: SECRET, clientVersion: 'test', serve: 'eager', prove: 'receipts' },
       ...{ callGasMax: 1_000_000, callTimeMaxMs: 5_000, cacheBytes: 0 },
       ...{ bodyBytesMax: BODY_BYTES_MAX, callerRequestsMax: 10 },
     },
     {
-      ...{ board, meter, config: chain.genesis.config, random: createPrng(1), log: silent },
+      ...{ sharedStatus, meter, config: chain.genesis.config, random: createPrng(1), log: silent },
       openStore: () => store,
       applier: { post: () => {}, onMessage: (take) => take({ kind: 'opened' }) },
       transport: createMemoryTransport(clock),
@@ -120,21 +120,21 @@ test('a replica closes the connection and counts it when the next page of a resp
     scope,
   )
   await serving.storeOpened
-  assertBroken(await receive(serving, clock))
+  assertAborted(await receive(serving, clock))
   assert.match(meter.render(), /^drover_replica_responses_aborted_total 1$/m)
   await scope.close()
 })
 
-function failingAfterOnePage(): Mailbox<ComputeAsk, ComputeReply> {
-  let tell: (reply: ComputeReply) => void = () => {}
+function failingAfterOnePage(): Mailbox<ComputeRequest, ComputeReply> {
+  let onReply: (reply: ComputeReply) => void = () => {}
   return {
-    onMessage: (take) => void (tell = take),
+    onMessage: (take) => void (onReply = take),
     post(ask) {
       if (ask.kind === 'cancel') return
       const isFirst = ask.call.paging?.from === undefined
-      const item = { kind: 'encoded', parts: [utf8(BEGINNING)] } as const
+      const item = { kind: 'encoded', parts: [utf8(FIRST_PAGE)] } as const
       const page = { kind: 'answered', item, next: { number: 1 } } as const
-      queueMicrotask(() => tell({ id: ask.id, outcome: isFirst ? page : { kind: 'failed' } }))
+      queueMicrotask(() => onReply({ id: ask.id, outcome: isFirst ? page : { kind: 'failed' } }))
     },
   }
 }

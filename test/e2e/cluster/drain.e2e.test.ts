@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { post, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { post, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
@@ -53,11 +53,11 @@ class Client {
       try {
         const response = await post(this.#url, { jsonrpc: '2.0', id: i, method, params })
         const text = await response.text()
-        const { result } = JSON.parse(text) as RpcAnswer
+        const { result } = JSON.parse(text) as JsonRpcResponse
         if (response.status === 200 && result !== undefined && result !== null) this.answers++
         else this.failures.push(`${method}: ${response.status} ${text}`)
-      } catch (thrown) {
-        this.failures.push(`${method}: ${String(thrown)} ${String((thrown as Error).cause ?? '')}`)
+      } catch (error) {
+        this.failures.push(`${method}: ${String(error)} ${String((error as Error).cause ?? '')}`)
       }
     }
   }
@@ -91,7 +91,7 @@ test('no request fails while replicas leave and return', rigNeeds(), async (t) =
 
     await t.test('replicas are drained and restarted in turn', async () => {
       for (const [i, { process }] of replicas.slice(0, sized(1, replicas.length)).entries()) {
-        const ended = process.ended()
+        const ended = process.waitForExit()
         const { code, output } = await DroverProcess.run('drain', '--datadir', folder(i))
         assert.equal(code, 0, output)
         assert.equal(await ended, 0, process.log)
@@ -106,7 +106,7 @@ test('no request fails while replicas leave and return', rigNeeds(), async (t) =
       const { code, output } = await DroverProcess.run('drain', '--threads-only', '--datadir', folder(0))
       assert.equal(code, 0, output)
       assert.equal(replicas[0]?.process.pid, pid)
-      await replicas[0]?.process.logged(/an answer thread was replaced/)
+      await replicas[0]?.process.waitForLog(/an answer thread was replaced/)
       await allReady(gateway.url)
       await noneFailed()
     })

@@ -11,8 +11,8 @@ import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Clients } from '#test/consistency/clients.ts'
 import { overWebSocket } from '#test/consistency/ways.ts'
-import { startFront, statusAt } from './front.ts'
-import { grows } from './judge.ts'
+import { startGatewayGroup, statusAt } from './front.ts'
+import { waitForNewBlocks } from './judge.ts'
 import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 
 const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
@@ -32,10 +32,12 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
   ends.defer(() => spare.stop())
   for (const { gateway } of [rig.cluster, spare]) await gateway.process.stop()
   const soon = ['--failover-after', '2s']
-  const front = ends.use(
-    await startFront([rig.cluster, spare], { gateways: [soon, soon, [...soon, '--consistency', 'session']] }),
+  const group = ends.use(
+    await startGatewayGroup([rig.cluster, spare], {
+      gateways: [soon, soon, [...soon, '--consistency', 'session']],
+    }),
   )
-  const [first, second, lenient] = front.urls as [string, string, string]
+  const [first, second, lenient] = group.urls as [string, string, string]
   const clients = new Clients({
     urls: [first, second],
     reference: rig.reference.http,
@@ -45,15 +47,15 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
   })
   ends.defer(async () => void (await clients.stop()))
   const switchTo = (...words: string[]) =>
-    DroverProcess.run('switch', ...words, ...front.control, '--control-timeout=60s')
+    DroverProcess.run('switch', ...words, ...group.control, '--control-timeout=60s')
 
   await t.test('keeps serving while its coordinator is paused', async () => {
-    const coordinator = await front.coordinator()
+    const coordinator = await group.coordinator()
     coordinator.signal('SIGSTOP')
-    await grows(coordinator === front.gateways[0] ? second : first, 2).finally(() =>
+    await waitForNewBlocks(coordinator === group.gateways[0] ? second : first, 2).finally(() =>
       coordinator.signal('SIGCONT'),
     )
-    await front.serving()
+    await group.serving()
   })
   await t.test('switches to another cluster, and reports a switch that times out', async () => {
     const cluster = (await statusAt(first)).cluster === 'spare' ? 'herd' : 'spare'
@@ -72,7 +74,7 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
       60_000,
       async () => (await statusAt(first)).cluster !== cluster || undefined,
     )
-    await grows(second, 2)
+    await waitForNewBlocks(second, 2)
   })
   await t.test('has served one consistent head throughout', async () => {
     const { counts, violations } = await clients.stop()
@@ -83,7 +85,7 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
   await t.test(
     'rejects requests without the control store, or marks responses as session-consistent',
     async () => {
-      await front.members[0]?.kill('SIGKILL')
+      await group.members[0]?.kill('SIGKILL')
       await waitFor(
         'a rejection',
         60_000,
@@ -101,7 +103,7 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
         60_000,
         async () => (await post(lenient, NUMBER)).headers.get('x-consistency') === 'session' || undefined,
       )
-      await grows(lenient, 1)
+      await waitForNewBlocks(lenient, 1)
     },
   )
 })

@@ -12,7 +12,7 @@ import { waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000
 
-export interface TestFront extends AsyncDisposable {
+export interface TestGatewayGroup extends AsyncDisposable {
   readonly urls: readonly string[]
   readonly gateways: readonly DroverProcess[]
   readonly members: readonly DroverProcess[]
@@ -23,7 +23,7 @@ export interface TestFront extends AsyncDisposable {
   serving(): Promise<void>
 }
 
-export interface FrontPlan {
+export interface GatewayGroupOptions {
   /** Extra options, one list per gateway. Default: three gateways. */
   readonly gateways?: readonly (readonly string[])[]
   readonly members?: number
@@ -31,10 +31,10 @@ export interface FrontPlan {
   readonly store?: string | undefined
 }
 
-export async function startFront(
+export async function startGatewayGroup(
   clusters: readonly [Cluster, ...Cluster[]],
-  plan: FrontPlan = {},
-): Promise<TestFront> {
+  plan: GatewayGroupOptions = {},
+): Promise<TestGatewayGroup> {
   const [{ dir }] = clusters
   const addresses = Array.from(
     { length: plan.store ? 0 : (plan.members ?? 1) },
@@ -98,7 +98,7 @@ export async function startFront(
       'a coordinator',
       WAIT_MS,
       async () =>
-        gateways[(await Promise.all(urls.map(statusAt))).findIndex(({ front }) => front?.isCoordinator)],
+        gateways[(await Promise.all(urls.map(statusAt))).findIndex(({ group }) => group?.isCoordinator)],
     )
   try {
     await Promise.all([...members, ...gateways].map((process) => process.start()))

@@ -3,7 +3,7 @@
  * moves backwards, served blocks stay available, and a batch is read at one block.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { answer, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { rpcCall, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { postText } from '#test/support/post-text.ts'
 import { scaled } from '#test/support/wait.ts'
 
@@ -13,14 +13,14 @@ interface Block {
 }
 
 /** Longer than any request may take. No response within this time is a violation. */
-const ANSWER_MS_MAX = scaled(45_000)
+const RESPONSE_TIMEOUT_MS = scaled(45_000)
 /** Without a pause, refused connections would take CPU from the gateway while it starts. */
 const RECONNECT_MS = 10
 
-export class Hammer {
+export class ConsistencyProbe {
   highest = -1
-  answers = 0
-  readonly wrongs: string[] = []
+  responses = 0
+  readonly violations: string[] = []
   readonly #url: string
   readonly #everyMs: number
   #running = true
@@ -40,25 +40,25 @@ export class Hammer {
     while (this.#running) {
       if (this.#everyMs > 0) await sleep(this.#everyMs)
       try {
-        const number = await this.#ask('eth_blockNumber', [])
-        if (typeof number.result === 'string') this.#saw(Number(number.result))
-        const latest = await this.#ask('eth_getBlockByNumber', ['latest', false])
+        const number = await this.#request('eth_blockNumber', [])
+        if (typeof number.result === 'string') this.#observe(Number(number.result))
+        const latest = await this.#request('eth_getBlockByNumber', ['latest', false])
         const block = latest.result as Block | undefined
         if (block === undefined) continue
-        this.#saw(Number(block.number))
+        this.#observe(Number(block.number))
         await this.#batch()
-        const again = await this.#ask('eth_getBlockByNumber', [block.number, false])
-        if (again.result === null) this.wrongs.push(`block ${block.number} was served and later unknown`)
-      } catch (thrown) {
+        const again = await this.#request('eth_getBlockByNumber', [block.number, false])
+        if (again.result === null) this.violations.push(`block ${block.number} was served and later unknown`)
+      } catch (error) {
         // The test also kills the gateway, so a refused connection is not a violation. A missing response is.
-        if ((thrown as Error).name === 'TimeoutError')
-          this.wrongs.push(`no response within ${ANSWER_MS_MAX} ms`)
+        if ((error as Error).name === 'TimeoutError')
+          this.violations.push(`no response within ${RESPONSE_TIMEOUT_MS} ms`)
         else await sleep(RECONNECT_MS)
       }
     }
   }
-  #ask(method: string, params: readonly unknown[]): Promise<RpcAnswer> {
-    return answer(this.#url, method, params, AbortSignal.timeout(ANSWER_MS_MAX))
+  #request(method: string, params: readonly unknown[]): Promise<JsonRpcResponse> {
+    return rpcCall(this.#url, method, params, AbortSignal.timeout(RESPONSE_TIMEOUT_MS))
   }
   /** Checks that all requests of a batch are read at one block. */
   async #batch(): Promise<void> {
@@ -73,21 +73,21 @@ export class Hammer {
       call(1, 'eth_getBlockByNumber', ['latest', false]),
       call(2, 'eth_getBlockByNumber', ['latest', true]),
     ]
-    const signal = AbortSignal.timeout(ANSWER_MS_MAX)
+    const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS)
     const items: unknown = JSON.parse(await postText(this.#url, JSON.stringify(calls), { signal }))
     if (!Array.isArray(items)) return // the whole batch was rejected
-    const [number, one, other] = (items as readonly RpcAnswer[]).map((item) => item.result)
+    const [number, one, other] = (items as readonly JsonRpcResponse[]).map((item) => item.result)
     if (number === undefined || one === undefined || other === undefined) return
     const blocks = [one as Block, other as Block]
-    this.#saw(Number(number))
+    this.#observe(Number(number))
     if (blocks.some((block) => block.number !== number || block.hash !== (one as Block).hash))
-      this.wrongs.push(
+      this.violations.push(
         `a batch was torn: ${String(number)} and ${blocks.map((block) => block.hash).join(', ')}`,
       )
   }
-  #saw(number: number): void {
-    this.answers++
-    if (number < this.highest) this.wrongs.push(`head ${number} after ${this.highest}`)
+  #observe(number: number): void {
+    this.responses++
+    if (number < this.highest) this.violations.push(`head ${number} after ${this.highest}`)
     this.highest = Math.max(this.highest, number)
   }
 }

@@ -7,12 +7,12 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
-import { answer, post, result, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { rpcCall, post, result, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
-const ANSWER = `0x${'2a'.padStart(64, '0')}`
+const RESULT = `0x${'2a'.padStart(64, '0')}`
 const WAIT_MS = 30_000
 const [ACCOUNT] = DEV_ACCOUNTS
 
@@ -24,8 +24,8 @@ function countdown(n: number): string {
 const HEAVY = { data: countdown(1_850_000) }
 /** An infinite loop, which needs more gas than any call may use. */
 const ENDLESS = { data: '0x5b5f56' }
-const ANSWERED = { status: 200, said: ANSWER }
-const REFUSED = { status: 503, said: -32005 }
+const SERVED = { status: 200, value: RESULT }
+const REJECTED = { status: 503, value: -32005 }
 
 test('heavy calls run in compute workers', rigNeeds(), async (t) => {
   const rig = await openRig({
@@ -38,17 +38,17 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
     const { cluster } = rig
     const replica = cluster.replicas.at(-1)
     assert.ok(replica)
-    const places = { replica: replica.url, gateway: cluster.gateway.url }
+    const endpoints = { replica: replica.url, gateway: cluster.gateway.url }
     // The gateway serves the block as soon as any of its replicas does, so wait for each endpoint.
-    for (const [name, url] of Object.entries(places))
+    for (const [name, url] of Object.entries(endpoints))
       await waitFor(`the first block at the ${name}`, WAIT_MS, async () =>
         Number(await result(url, 'eth_blockNumber')) > 0 ? true : undefined,
       )
 
-    for (const [name, url] of Object.entries(places)) {
+    for (const [name, url] of Object.entries(endpoints)) {
       await t.test(`the ${name} serves a long call like any other`, async () => {
-        assert.equal(await result(url, 'eth_call', [HEAVY, 'latest']), ANSWER)
-        const { error } = await answer(url, 'eth_call', [ENDLESS, 'latest'])
+        assert.equal(await result(url, 'eth_call', [HEAVY, 'latest']), RESULT)
+        const { error } = await rpcCall(url, 'eth_call', [ENDLESS, 'latest'])
         assert.deepEqual(
           { code: error?.code, message: error?.message },
           { code: -32000, message: 'out of gas' },
@@ -61,7 +61,7 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
         const heavy = { jsonrpc: '2.0', method: 'eth_call', params: [where, 'latest'] }
         const batch = [number, heavy, number, heavy, number].map((call, id) => ({ ...call, id }))
         const response = await post(url, batch)
-        const answers = (await response.json()) as RpcAnswer[]
+        const answers = (await response.json()) as JsonRpcResponse[]
         assert.deepEqual(
           answers.map(({ id }) => id),
           [0, 1, 2, 3, 4],
@@ -89,17 +89,17 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
       )
     })
     await t.test('light calls do not wait for heavy ones', async () => {
-      const crowd = sendHeavy(replica.url, 12)
+      const burst = sendHeavy(replica.url, 12)
       for (let i = 0; i < 5; i++) await result(replica.url, 'eth_getBalance', [ACCOUNT, 'latest'])
-      assert.ok(crowd.outcomes.length < 12, 'five light calls must finish before twelve heavy ones')
-      const outcomes = await crowd.until(() => crowd.outcomes.length >= 2)
-      for (const outcome of outcomes) assert.deepEqual(outcome, ANSWERED)
+      assert.ok(burst.outcomes.length < 12, 'five light calls must finish before twelve heavy ones')
+      const outcomes = await burst.until(() => burst.outcomes.length >= 2)
+      for (const outcome of outcomes) assert.deepEqual(outcome, SERVED)
     })
     await t.test('a call is rejected with a clear error when too many are queued', async () => {
-      const crowd = sendHeavy(replica.url, 100)
-      const has = (status: number): boolean => crowd.outcomes.some((one) => one.status === status)
-      const outcomes = await crowd.until(() => has(200) && has(503))
-      for (const outcome of outcomes) assert.deepEqual(outcome, outcome.status === 200 ? ANSWERED : REFUSED)
+      const burst = sendHeavy(replica.url, 100)
+      const has = (status: number): boolean => burst.outcomes.some((one) => one.status === status)
+      const outcomes = await burst.until(() => has(200) && has(503))
+      for (const outcome of outcomes) assert.deepEqual(outcome, outcome.status === 200 ? SERVED : REJECTED)
     })
     await t.test('the metrics count heavy calls', async () => {
       const metrics = await (await fetch(`${replica.url}/metrics`)).text()
@@ -120,15 +120,15 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
 /** Sends many heavy calls at once. A busy machine cannot run them all within the queue timeout. */
 function sendHeavy(url: string, count: number) {
   const body = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] }
-  const outcomes: { readonly status: number; readonly said: unknown }[] = []
+  const outcomes: { readonly status: number; readonly value: unknown }[] = []
   const users = Array.from({ length: count }, () => new AbortController())
   const calls = users.map(async ({ signal }) => {
     try {
       const response = await post(url, body, {}, signal)
-      const { result: value, error } = (await response.json()) as RpcAnswer
-      outcomes.push({ status: response.status, said: error?.code ?? value })
-    } catch (thrown) {
-      if (!signal.aborted) outcomes.push({ status: 0, said: thrown })
+      const { result: value, error } = (await response.json()) as JsonRpcResponse
+      outcomes.push({ status: response.status, value: error?.code ?? value })
+    } catch (error) {
+      if (!signal.aborted) outcomes.push({ status: 0, value: error })
     }
   })
   return {

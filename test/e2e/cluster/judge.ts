@@ -15,31 +15,31 @@ import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 
-const RETURN_MS = 60_000
+const RECOVERY_MS = 60_000
 /** Comparisons to try before giving up, because stores may still be compacting. */
-const LOOKS_MAX = 60
-const LOOK_EVERY_MS = 500
+const ATTEMPTS_MAX = 60
+const RETRY_MS = 500
 
 type Dumped = ReturnType<typeof comparable>
 
 /** Waits until the head at `url` has advanced by `blocks`. */
-export async function grows(url: string, blocks: number): Promise<void> {
+export async function waitForNewBlocks(url: string, blocks: number): Promise<void> {
   const number = async (): Promise<number> => Number(await result(url, 'eth_blockNumber'))
-  const from = await waitFor(`a response from ${url}`, RETURN_MS, number)
-  await waitFor(`${blocks} more blocks at ${url}`, RETURN_MS, async () =>
+  const from = await waitFor(`a response from ${url}`, RECOVERY_MS, number)
+  await waitFor(`${blocks} more blocks at ${url}`, RECOVERY_MS, async () =>
     (await number()) >= from + blocks ? true : undefined,
   )
 }
 
-export async function eachBlockOnce(cluster: Cluster): Promise<void> {
+export async function assertEachBlockOnce(cluster: Cluster): Promise<void> {
   assert.deepEqual(
-    [...(await framesOf(cluster))].filter(([, times]) => times !== 1),
+    [...(await countFrames(cluster))].filter(([, times]) => times !== 1),
     [],
   )
 }
 
 /** Counts the complete frames of each block on the feed, by hash. Checks that no block number is missing. */
-export async function framesOf(cluster: Cluster): Promise<ReadonlyMap<string, number>> {
+export async function countFrames(cluster: Cluster): Promise<ReadonlyMap<string, number>> {
   const log = await cluster.openFeed()
   const { next } = await log.bounds()
   const whole = new Map<string, number>()
@@ -65,7 +65,7 @@ export async function framesOf(cluster: Cluster): Promise<ReadonlyMap<string, nu
  * Builds a new replica from the feed, and asserts that every replica's store equals its store, table by
  * table.
  */
-export async function likeFromScratch(cluster: Cluster, genesisFile: string): Promise<void> {
+export async function assertStoresMatchFreshReplica(cluster: Cluster, genesisFile: string): Promise<void> {
   const data = join(cluster.dir, 'scratch')
   const scratch = new DroverProcess(
     'replica',
@@ -74,7 +74,7 @@ export async function likeFromScratch(cluster: Cluster, genesisFile: string): Pr
   )
   await using _ = { [Symbol.asyncDispose]: () => scratch.stop() }
   await scratch.start()
-  await waitFor('the new replica to catch up with the feed', RETURN_MS, () =>
+  await waitFor('the new replica to catch up with the feed', RECOVERY_MS, () =>
     scratch.log.includes('caught up with the feed; serving') ? true : undefined,
   )
   const dump = async (dir: string) => {
@@ -90,8 +90,12 @@ export async function likeFromScratch(cluster: Cluster, genesisFile: string): Pr
     Promise.all([data, ...names.map((name) => join(cluster.dir, name))].map(dump))
   // Idle replicas still prune history and index logs, so compare again until the stores are equal.
   let [expected, ...found] = await dumps()
-  for (let looks = 0; looks < LOOKS_MAX && !found.every((one) => isDeepStrictEqual(one, expected)); looks++) {
-    await sleep(LOOK_EVERY_MS)
+  for (
+    let looks = 0;
+    looks < ATTEMPTS_MAX && !found.every((one) => isDeepStrictEqual(one, expected));
+    looks++
+  ) {
+    await sleep(RETRY_MS)
     ;[expected, ...found] = await dumps()
   }
   assert.ok(expected !== undefined && expected.accounts.length > 0 && expected.headers.length > 10)
@@ -101,7 +105,7 @@ export async function likeFromScratch(cluster: Cluster, genesisFile: string): Pr
 }
 
 /** Compares each replica's head and accounts with the execution client's. The chain must not be growing. */
-export async function exactReplicas(
+export async function assertReplicasMatchClient(
   cluster: Cluster,
   client: { readonly http: string },
   accounts: readonly string[] = DEV_ACCOUNTS,
@@ -111,7 +115,7 @@ export async function exactReplicas(
     readonly hash: string
   }
   for (const { url } of cluster.replicas) {
-    await waitFor(`${url} at ${block.number}`, RETURN_MS, async () => {
+    await waitFor(`${url} at ${block.number}`, RECOVERY_MS, async () => {
       const latest = (await result(url, 'eth_getBlockByNumber', ['latest', false])) as { hash: string }
       return latest.hash === block.hash ? true : undefined
     })

@@ -6,74 +6,79 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { sized } from '#test/support/size.ts'
-import { Hammer } from './hammer.ts'
-import { exactReplicas, framesOf, grows, likeFromScratch } from './judge.ts'
+import { ConsistencyProbe } from './hammer.ts'
+import {
+  assertReplicasMatchClient,
+  countFrames,
+  waitForNewBlocks,
+  assertStoresMatchFreshReplica,
+} from './judge.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const KILLS = sized(1, 3)
-const ASK_EVERY_MS = sized(20, 0)
+const REQUEST_EVERY_MS = sized(20, 0)
 
 test('a cluster survives SIGKILL of any process at any time', rigNeeds(), async (t) => {
   const rig = await openRig({ blockTimeMs: 200, replicas: 2 })
-  let hammers: Hammer[] = []
+  let probes: ConsistencyProbe[] = []
   try {
-    const { cluster, keeper } = rig
+    const { cluster, feedServer } = rig
     const { gateway, replicas, masters } = cluster
-    await grows(gateway.url, 3)
-    hammers = Array.from({ length: 4 }, () => new Hammer(gateway.url, ASK_EVERY_MS))
+    await waitForNewBlocks(gateway.url, 3)
+    probes = Array.from({ length: 4 }, () => new ConsistencyProbe(gateway.url, REQUEST_EVERY_MS))
 
-    const killed = async (process: DroverProcess): Promise<void> => {
+    const killAndRestart = async (process: DroverProcess): Promise<void> => {
       for (let i = 0; i < KILLS; i++) {
         await process.kill('SIGKILL')
         await process.start()
-        await grows(gateway.url, 2)
+        await waitForNewBlocks(gateway.url, 2)
       }
     }
     await t.test('it recovers from the kill of a replica', () =>
-      killed(replicas[0]?.process as DroverProcess),
+      killAndRestart(replicas[0]?.process as DroverProcess),
     )
     await t.test('it recovers from the kill of a master', async () => {
-      for (const master of masters) await killed(master)
+      for (const master of masters) await killAndRestart(master)
     })
     await t.test('it recovers from the kill of the feed host or broker', async () => {
       for (let i = 0; i < KILLS; i++) {
-        await keeper.kill()
-        await keeper.start()
-        await grows(gateway.url, 2)
+        await feedServer.kill()
+        await feedServer.start()
+        await waitForNewBlocks(gateway.url, 2)
       }
     })
-    await t.test('it recovers from the kill of the gateway', () => killed(gateway.process))
+    await t.test('it recovers from the kill of the gateway', () => killAndRestart(gateway.process))
     await t.test('it recovers from the kill of all processes at once', async () => {
       const all = [...masters, ...replicas.map(({ process }) => process), gateway.process]
-      await Promise.all([keeper.kill(), ...all.map((process) => process.kill('SIGKILL'))])
-      await keeper.start()
+      await Promise.all([feedServer.kill(), ...all.map((process) => process.kill('SIGKILL'))])
+      await feedServer.start()
       await Promise.all(all.map((process) => process.start()))
-      await grows(gateway.url, 2)
+      await waitForNewBlocks(gateway.url, 2)
     })
-    await Promise.all(hammers.map((hammer) => hammer.stop()))
+    await Promise.all(probes.map((hammer) => hammer.stop()))
     await rig.quiet()
 
     await t.test('the head never moved backwards, and no served block became unknown', () => {
-      for (const { wrongs, answers } of hammers) {
-        assert.deepEqual(wrongs, [])
-        assert.ok(answers > 100, `only ${answers} responses`)
+      for (const { violations, responses } of probes) {
+        assert.deepEqual(violations, [])
+        assert.ok(responses > 100, `only ${responses} responses`)
       }
     })
     await t.test('every replica matches the execution client', () =>
-      exactReplicas(cluster, rig.reference, rig.accounts),
+      assertReplicasMatchClient(cluster, rig.reference, rig.accounts),
     )
     await t.test('every block is on the feed, and no master published it twice', async () => {
-      const repeated = [...(await framesOf(cluster))].filter(([, times]) => times > 1)
+      const repeated = [...(await countFrames(cluster))].filter(([, times]) => times > 1)
       // If a master is slower than the grace period, another one publishes the same block. How often that
       // happens depends on the machine.
       if (masters.length > 1) t.diagnostic(`${repeated.length} were published twice`)
       else assert.deepEqual(repeated, [])
     })
     await t.test('a store that was killed equals one built from scratch, table by table', () =>
-      likeFromScratch(cluster, rig.genesisFile),
+      assertStoresMatchFreshReplica(cluster, rig.genesisFile),
     )
   } finally {
-    await Promise.all(hammers.map((hammer) => hammer.stop()))
+    await Promise.all(probes.map((hammer) => hammer.stop()))
     await rig.close()
   }
 })

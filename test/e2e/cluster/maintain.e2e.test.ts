@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import { grows } from './judge.ts'
+import { waitForNewBlocks } from './judge.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
@@ -50,7 +50,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         const { ready, open } = await status(url)
         return (ready && open.length === count) || undefined
       })
-    const standsAs = (url: string, id: string, state: string): Promise<true> =>
+    const waitForMasterState = (url: string, id: string, state: string): Promise<true> =>
       waitFor(
         `${id} ${state}`,
         WAIT_MS,
@@ -96,7 +96,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       'a command runs while the other execution client serves, and its exit code is passed through',
       async () => {
         await bothServe()
-        await during(3, () => grows(gateway.url, 2))
+        await during(3, () => waitForNewBlocks(gateway.url, 2))
       },
     )
     await t.test('two simultaneous commands run one after the other', async () => {
@@ -117,10 +117,10 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         await bothServe()
         await during(4, async () => {
           await masters[0]?.kill('SIGKILL')
-          await standsAs(second, 'm1', 'is silent')
+          await waitForMasterState(second, 'm1', 'is silent')
           await masters[0]?.start()
-          await standsAs(second, 'm1', 'is maintaining')
-          await grows(gateway.url, 2)
+          await waitForMasterState(second, 'm1', 'is maintaining')
+          await waitForNewBlocks(gateway.url, 2)
           for (const url of [first, second]) await leasesAt(url, 1)
         })
       },
@@ -138,7 +138,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       async () => {
         await bothServe()
         await masters[1]?.kill('SIGKILL')
-        await standsAs(first, 'm2', 'is silent')
+        await waitForMasterState(first, 'm2', 'is silent')
         const refused = await maintain(first, '--', 'true')
         assert.equal(refused.code, 75, refused.output)
         assert.match(refused.output, /m2 is silent.*maintain\/rejected/)
@@ -155,10 +155,10 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         await fetch(`${first}/maintenance?lease=${lease}`) // the holder of a lease must keep polling its status
         await masters[1]?.kill('SIGKILL')
         for (const alarm of ['too few execution clients are serving', 'longer than announced'])
-          await masters[0]?.logged(new RegExp(`${alarm}.*${lease}`))
+          await masters[0]?.waitForLog(new RegExp(`${alarm}.*${lease}`))
         assert.equal((await maintain(first, '--release', lease)).code, 0)
         await leasesAt(first, 0)
-        await grows(gateway.url, 2)
+        await waitForNewBlocks(gateway.url, 2)
         await masters[1]?.start()
       },
     )

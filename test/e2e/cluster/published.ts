@@ -4,7 +4,7 @@
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 
-export interface Published {
+export interface PublishedStats {
   /** Total bytes of all frame parts. */
   readonly frameBytes: number
   /** Bytes that no reader needs: duplicate frames, and parts of frames that were never completed. */
@@ -20,7 +20,7 @@ export interface Published {
 const READ_BYTES = 4e6
 
 /** Opens a separate connection to a cluster's feed for the duration of the callback. */
-export async function onFeed<T>(
+export async function withFeed<T>(
   cluster: { openFeed(): Promise<RecordLog> },
   look: (log: RecordLog) => Promise<T>,
 ): Promise<T> {
@@ -33,7 +33,7 @@ export async function onFeed<T>(
 }
 
 /** Counts the records from position `from` on. */
-export async function publishedSince(log: RecordLog, from: number): Promise<Published> {
+export async function publishedSince(log: RecordLog, from: number): Promise<PublishedStats> {
   const { next } = await log.bounds()
   const blocks = new Set<string>()
   let frameBytes = 0
@@ -59,13 +59,13 @@ export async function publishedSince(log: RecordLog, from: number): Promise<Publ
   return { frameBytes, wastedBytes: frameBytes - usefulBytes, frames, blocks, next }
 }
 
-const LEADER_LOOKS_BACK = 300
+const LEADER_LOOKBACK_RECORDS = 300
 
 /** Returns the producer of the newest frame part. */
 export async function newestProducer(log: RecordLog): Promise<string | undefined> {
   const { first, next } = await log.bounds()
   let producer: string | undefined
-  for (let at = Math.max(first, next - LEADER_LOOKS_BACK); at < next; ) {
+  for (let at = Math.max(first, next - LEADER_LOOKBACK_RECORDS); at < next; ) {
     const records = await log.read(at, { maxBytes: READ_BYTES })
     at += records.length
     for (const record of records.map(({ bytes }) => decodeRecord(bytes)))

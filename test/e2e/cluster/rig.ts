@@ -10,16 +10,16 @@ import { join } from 'node:path'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import { parseKafkaAddress, topicOf } from '#feed/kafka/address.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
-import type { FedClient } from '#test/e2e/geth/fed-client.ts'
+import type { DrivenClient } from '#test/e2e/geth/fed-client.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { createScenario } from '#test/e2e/geth/scenario.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
-import { answer } from '#test/support/json-rpc.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 import { type KafkaBroker, leadingBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
-import { newestProducer, onFeed } from './published.ts'
+import { newestProducer, withFeed } from './published.ts'
 
 export type RigName = 'embedded' | 'kafka'
 
@@ -40,7 +40,7 @@ export interface KafkaRigOptions extends RigOptions {
 }
 
 /** The process that stores the feed: the feed host or the broker. */
-interface Keeper {
+interface FeedServer {
   kill(): Promise<unknown>
   start(): Promise<unknown>
 }
@@ -54,7 +54,7 @@ export interface Rig {
   readonly reference: { readonly http: string }
   /** Accounts that the generated transactions change. */
   readonly accounts: readonly string[]
-  readonly keeper: Keeper
+  readonly feedServer: FeedServer
   /** Stops producing blocks and transactions. */
   quiet(): Promise<void>
   close(): Promise<void>
@@ -96,26 +96,26 @@ async function openEmbeddedRig(options: RigOptions): Promise<Rig> {
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
   const ends: (() => unknown)[] = [() => rmSync(dir, { recursive: true, force: true })]
-  return closing(ends, async () => {
+  return closeOnError(ends, async () => {
     const anvil = await Anvil.start(genesisFile, '--block-time', String(options.blockTimeMs / 1_000))
     ends.push(() => anvil.stop())
     const traffic = setInterval(() => {
       const [from, to] = DEV_ACCOUNTS
-      void answer(anvil.http, 'eth_sendTransaction', [{ from, to, value: '0x7' }]).catch(() => {})
+      void rpcCall(anvil.http, 'eth_sendTransaction', [{ from, to, value: '0x7' }]).catch(() => {})
     }, TRAFFIC_EVERY_MS)
     ends.push(() => clearInterval(traffic))
     const cluster = await startCluster({ ...options, client: anvil.webSocket, genesisFile })
     ends.push(() => cluster.stop())
     return {
       ...{ dir, genesisFile, cluster, reference: anvil, accounts: DEV_ACCOUNTS },
-      keeper: { kill: () => cluster.feed.kill('SIGKILL'), start: () => cluster.feed.start() },
+      feedServer: { kill: () => cluster.feed.kill('SIGKILL'), start: () => cluster.feed.start() },
       async quiet() {
         clearInterval(traffic)
-        await answer(anvil.http, 'evm_setIntervalMining', [0])
+        await rpcCall(anvil.http, 'evm_setIntervalMining', [0])
         // A block may be in progress. anvil mines one at a time, so this one comes after it.
         await anvil.mine()
       },
-      close: () => closed(ends),
+      close: () => closeAll(ends),
     }
   })
 }
@@ -123,7 +123,7 @@ async function openEmbeddedRig(options: RigOptions): Promise<Rig> {
 export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-rig-'))
   const ends: (() => unknown)[] = [() => rmSync(dir, { recursive: true, force: true })]
-  return closing(ends, async () => {
+  return closeOnError(ends, async () => {
     const made = await makeBrokers(options.brokers ?? 1)
     ends.push(made.end)
     const brokers = made.brokers as KafkaRig['brokers']
@@ -157,9 +157,9 @@ export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> 
         reference: network.builder,
         accounts: network.accounts,
       },
-      keeper: { kill: () => brokers[0].stop('SIGKILL'), start: () => brokers[0].start() },
+      feedServer: { kill: () => brokers[0].stop('SIGKILL'), start: () => brokers[0].start() },
       quiet: () => network.quiet(),
-      close: () => closed(ends),
+      close: () => closeAll(ends),
     }
   })
 }
@@ -168,11 +168,11 @@ export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> 
 export async function leaderOf({ cluster, network }: KafkaRig): Promise<{
   readonly name: string
   readonly master: DroverProcess
-  readonly client: FedClient
+  readonly client: DrivenClient
 }> {
-  const name = await onFeed(cluster, newestProducer)
-  const place = cluster.masters.findIndex(({ args }) => args.includes(name ?? ''))
-  const [master, client] = [cluster.masters[place], network.clients[place]]
+  const name = await withFeed(cluster, newestProducer)
+  const index = cluster.masters.findIndex(({ args }) => args.includes(name ?? ''))
+  const [master, client] = [cluster.masters[index], network.clients[index]]
   if (name === undefined || !master || !client) throw new Error('no master has published yet')
   return { name, master, client }
 }
@@ -182,17 +182,17 @@ export function leadingBrokerOf({ brokers, cluster }: KafkaRig): Promise<KafkaBr
   return leadingBroker(brokers, topicOf(parseKafkaAddress(cluster.feedAddress), DEVNET_CHAIN_ID))
 }
 
-async function closing<R>(ends: (() => unknown)[], open: () => Promise<R>): Promise<R> {
+async function closeOnError<R>(ends: (() => unknown)[], open: () => Promise<R>): Promise<R> {
   try {
     return await open()
-  } catch (thrown) {
-    await closed(ends)
-    throw thrown
+  } catch (error) {
+    await closeAll(ends)
+    throw error
   }
 }
 
 /** Stops everything in reverse order. */
-async function closed(ends: (() => unknown)[]): Promise<void> {
+async function closeAll(ends: (() => unknown)[]): Promise<void> {
   for (const end of ends.splice(0).toReversed()) await end()
 }
 

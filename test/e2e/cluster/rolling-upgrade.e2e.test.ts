@@ -9,16 +9,16 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import type { Cluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer } from '#test/support/json-rpc.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/linked.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { type Record as RecordMessage, RecordSchema } from '#feed/codec/gen/drover/feed/v1/feed_pb.js'
 import { fromBinary } from '#feed/codec/protobuf.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
-import { grows } from './judge.ts'
+import { waitForNewBlocks } from './judge.ts'
 import { makeLaterRelease } from './later-release.ts'
-import { onFeed } from './published.ts'
+import { withFeed } from './published.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const WAIT_MS = 30_000
@@ -30,8 +30,8 @@ const SCHEMA = RECORD_VERSIONS_WRITTEN.to
 class Client {
   answers = 0
   /** True while the gateway itself starts, when a request may find no listener or no replica. */
-  isGatewayAway = true
-  readonly wrongs: string[] = []
+  isGatewayDown = true
+  readonly violations: string[] = []
   readonly #url: string
   #running = true
   readonly #done: Promise<unknown>
@@ -51,18 +51,18 @@ class Client {
     let highest = 0
     while (this.#running) {
       await sleep(POLL_EVERY_MS)
-      const wasAway = this.isGatewayAway
-      const { result, error } = await answer(
+      const wasDown = this.isGatewayDown
+      const { result, error } = await rpcCall(
         this.#url,
         method,
         params,
         AbortSignal.timeout(scaled(WAIT_MS)),
-      ).catch((thrown: Error) => ({ result: undefined, error: { message: String(thrown.cause ?? thrown) } }))
+      ).catch((error: Error) => ({ result: undefined, error: { message: String(error.cause ?? error) } }))
       if (typeof result === 'string') {
         this.answers++
-        if (Number(result) < highest) this.wrongs.push(`${method}: ${Number(result)} after ${highest}`)
+        if (Number(result) < highest) this.violations.push(`${method}: ${Number(result)} after ${highest}`)
         highest = Math.max(highest, Number(result))
-      } else if (!wasAway && !this.isGatewayAway) this.wrongs.push(`${method}: ${error?.message}`)
+      } else if (!wasDown && !this.isGatewayDown) this.violations.push(`${method}: ${error?.message}`)
     }
   }
 }
@@ -84,17 +84,17 @@ test('a cluster keeps serving through rolling upgrades', {
 
   const replace = async (replaced: readonly DroverProcess[], release: string): Promise<void> => {
     for (const one of replaced) {
-      client.isGatewayAway = one === gateway.process
+      client.isGatewayDown = one === gateway.process
       await one.stop()
       await one.from(release).start()
       await untilLinked(gateway.url, WAIT_MS)
-      client.isGatewayAway = false
-      await grows(gateway.url, 1)
+      client.isGatewayDown = false
+      await waitForNewBlocks(gateway.url, 1)
     }
   }
   try {
     await untilLinked(gateway.url, WAIT_MS)
-    client.isGatewayAway = false
+    client.isGatewayDown = false
     const next = await makeLaterRelease(join(rig.dir, 'next'), 1)
     const afterNext = await makeLaterRelease(join(rig.dir, 'after-next'), 2)
     const onFeedAddress = ['--feed', cluster.feedAddress]
@@ -122,8 +122,8 @@ test('a cluster keeps serving through rolling upgrades', {
         .from(afterNext)
         .start()
         .catch(() => {}) // it may exit before it is ready
-      assert.notEqual(await master.ended(), 0)
-      await master.logged(/run "drover feed upgrade" with the previous release/)
+      assert.notEqual(await master.waitForExit(), 0)
+      await master.waitForLog(/run "drover feed upgrade" with the previous release/)
       await master.from(next).start()
       await untilLinked(gateway.url, WAIT_MS)
     })
@@ -143,7 +143,7 @@ test('a cluster keeps serving through rolling upgrades', {
     )
     await t.test('callers noticed nothing but the restarts of the gateway', async () => {
       await client.stop()
-      assert.deepEqual(client.wrongs, [])
+      assert.deepEqual(client.violations, [])
       assert.ok(client.answers > 200, `${client.answers} responses`)
     })
   } finally {
@@ -154,7 +154,7 @@ test('a cluster keeps serving through rolling upgrades', {
 
 /** Decodes the feed's records without checking the schema, because this release rejects later ones. */
 function recordsOf(cluster: Cluster, from: number): Promise<RecordMessage[]> {
-  return onFeed(cluster, async (log) => {
+  return withFeed(cluster, async (log) => {
     const { next } = await log.bounds()
     const records: RecordMessage[] = []
     while (from + records.length < next)

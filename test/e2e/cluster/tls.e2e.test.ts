@@ -66,6 +66,6 @@ test(
     const plain = await DroverProcess.run('feed', 'inspect', '--feed', feed)
     assert.equal(plain.code, 1)
     assert.match(plain.output, /uses TLS, but this process does not/)
-    await host.process.logged(/connected without TLS: set --tls-cert/)
+    await host.process.waitForLog(/connected without TLS: set --tls-cert/)
   },
 )

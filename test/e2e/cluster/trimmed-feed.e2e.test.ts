@@ -19,7 +19,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { onFeed, publishedSince } from './published.ts'
+import { withFeed, publishedSince } from './published.ts'
 
 const WAIT_MS = 60_000
 const KIB = 1_024
@@ -40,7 +40,7 @@ async function feedBytes(cluster: Cluster): Promise<number> {
     await log.close()
   }
 }
-const bounds = (cluster: Cluster) => onFeed(cluster, (log) => log.bounds())
+const bounds = (cluster: Cluster) => withFeed(cluster, (log) => log.bounds())
 
 test('a cluster survives feed retention and killed masters', {
   ...needs('anvil'),
@@ -76,10 +76,10 @@ test('a cluster survives feed retention and killed masters', {
     await anvil.mine()
     await isServed()
   }
-  const metric = (place: number, name: string): Promise<number> => metricAt(operators[place] as string, name)
+  const metric = (index: number, name: string): Promise<number> => metricAt(operators[index] as string, name)
   const bothRanked = (): Promise<true> =>
     waitFor('both masters to have a rank', WAIT_MS, async () => {
-      const ranks = await Promise.all([0, 1].map((place) => metric(place, 'drover_master_rank')))
+      const ranks = await Promise.all([0, 1].map((index) => metric(index, 'drover_master_rank')))
       return ranks.toSorted((a, b) => a - b).join() === '0,1' ? true : undefined
     })
   const status = (): Promise<GatewayStatus> => fetchStatus(gateway.url)
@@ -96,13 +96,16 @@ test('a cluster survives feed retention and killed masters', {
     const all = operators.join(',')
     const trim = async (before: number, named: string): Promise<string> => {
       const feed = ['--feed', cluster.feedAddress, '--before', `${before}`, '--master', named]
-      const said = ['--ignore-replicas', '--accept-history-loss', '--trim-secret', TRIM_SECRET]
-      return (await DroverProcess.run('feed', 'trim', ...feed, ...said)).output
+      const trimFlags = ['--ignore-replicas', '--accept-history-loss', '--trim-secret', TRIM_SECRET]
+      return (await DroverProcess.run('feed', 'trim', ...feed, ...trimFlags)).output
     }
     await t.test('a manual trim stops at the checkpoints of all masters', async () => {
       await waitFor('each master to know the other', WAIT_MS, async () => {
-        const places = await fetchMasterPlaces(operators, undefined)
-        return places.every((place) => place.kind === 'kept' && place.seen.length === 2) || undefined
+        const checkpoints = await fetchMasterPlaces(operators, undefined)
+        return (
+          checkpoints.every((checkpoint) => checkpoint.kind === 'kept' && checkpoint.seen.length === 2) ||
+          undefined
+        )
       })
       const { first, next } = await bounds(cluster)
       const faraway = 1_000 * next // whatever the masters keep meanwhile
@@ -113,19 +116,19 @@ test('a cluster survives feed retention and killed masters', {
 
     await t.test('a master writes a checkpoint to its data directory at each start', async () => {
       const { next } = await bounds(cluster)
-      for (const [place, master] of masters.entries()) {
+      for (const [index, master] of masters.entries()) {
         await master.kill('SIGKILL')
         await master.start()
         await waitFor('a checkpoint', WAIT_MS, async () =>
-          (await metric(place, 'drover_master_checkpoint_position')) >= next - 1 ? true : undefined,
+          (await metric(index, 'drover_master_checkpoint_position')) >= next - 1 ? true : undefined,
         )
       }
       await bothRanked()
       assert.match(await trim(1, all), /^\d+ records are dropped/m)
       const asked = ['--gateway', gateway.url, '--master', `${all},http://127.0.0.1:1`]
       const { output } = await DroverProcess.run('status', ...asked)
-      for (const [place, id] of ['m1', 'm2'].entries()) {
-        const [, from] = new RegExp(`^${id} +.+? +(\\d+) +${operators[place]}$`, 'm').exec(output) ?? []
+      for (const [index, id] of ['m1', 'm2'].entries()) {
+        const [, from] = new RegExp(`^${id} +.+? +(\\d+) +${operators[index]}$`, 'm').exec(output) ?? []
         assert.ok(Number(from) >= next, output)
       }
       assert.match(output, /^– +– +– +– +http:\/\/127\.0\.0\.1:1 does not answer/m)
@@ -180,7 +183,7 @@ test('a cluster survives feed retention and killed masters', {
         await isServed()
         await bothRanked()
         await mine()
-        const { blocks } = await onFeed(cluster, async (log) =>
+        const { blocks } = await withFeed(cluster, async (log) =>
           publishedSince(log, (await log.bounds()).first),
         )
         for (let at = before; at <= (await number()); at++) {
@@ -200,9 +203,9 @@ test('a cluster survives feed retention and killed masters', {
         await m2.kill('SIGKILL')
         rmSync(join(dir, 'm2', 'feed-checkpoint'))
         await m2.start().catch(() => {})
-        const ended = m2.isRunning ? await m2.ended() : 1
+        const ended = m2.isRunning ? await m2.waitForExit() : 1
         assert.notEqual(ended, 0)
-        await m2.logged(/feed\/too-old/)
+        await m2.waitForLog(/feed\/too-old/)
         await m1.stop()
         rmSync(join(dir, 'm2'), { recursive: true })
         cpSync(join(dir, 'm1'), join(dir, 'm2'), { recursive: true })

@@ -6,14 +6,14 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { FeedRecord } from '#feed/records/records.ts'
 import { recordsOf } from '#test/e2e/master/feed.ts'
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const RETURN_MS = 30_000
 /** Blocks before the first kill. */
-const CALM_BLOCKS = 20
+const BASELINE_BLOCKS = 20
 const KILLS = sized(2, 4)
 
 interface Published {
@@ -44,7 +44,7 @@ test('two masters publish each block once, and one continues alone', {
   let traffic: NodeJS.Timeout | undefined
   try {
     const { gateway, masters, openFeed } = rig.cluster
-    traffic = setInterval(() => void answer(gateway.url, 'eth_gasPrice', []).catch(() => {}), 50)
+    traffic = setInterval(() => void rpcCall(gateway.url, 'eth_gasPrice', []).catch(() => {}), 50)
     const feed = async (): Promise<FeedRecord[]> => {
       const log = await openFeed()
       try {
@@ -66,7 +66,7 @@ test('two masters publish each block once, and one continues alone', {
         (await feed()).some((one) => one.producer === id && isServing(one)) ? true : undefined
       for (const id of ['m1', 'm2']) await waitFor(`${id} to serve`, RETURN_MS, () => serving(id))
       const before = (await feed()).length
-      await grows(CALM_BLOCKS)
+      await grows(BASELINE_BLOCKS)
       const calm = publishedIn((await feed()).slice(before))
       // On a busy machine the leader may be slower than the grace period. Both then publish the block, which
       // is not an error.
@@ -98,8 +98,8 @@ test('two masters publish each block once, and one continues alone', {
       'every block is on the feed after its parent, and no master published a block twice',
       async () => {
         await rig.quiet()
-        const block = async (place: string): Promise<{ number: string; hash: string }> =>
-          (await result(rig.reference.http, 'eth_getBlockByNumber', [place, false])) as never
+        const block = async (tag: string): Promise<{ number: string; hash: string }> =>
+          (await result(rig.reference.http, 'eth_getBlockByNumber', [tag, false])) as never
         const { number: last, hash } = await block('latest')
         const number = Number(last)
         await waitFor(`block ${number} at the gateway`, RETURN_MS, async () => {
@@ -109,13 +109,13 @@ test('two masters publish each block once, and one continues alone', {
           return latest.hash === hash ? true : undefined
         })
         const published = publishedIn(await feed())
-        const places = new Map(published.toReversed().map((one) => [one.hash, published.indexOf(one)]))
+        const positions = new Map(published.toReversed().map((one) => [one.hash, published.indexOf(one)]))
         for (let at = number; at >= 1; at--) {
-          const place = places.get((await block(`0x${at.toString(16)}`)).hash)
-          assert.ok(place !== undefined, `block ${at} is missing from the feed`)
-          const { parent } = published[place] as Published
+          const position = positions.get((await block(`0x${at.toString(16)}`)).hash)
+          assert.ok(position !== undefined, `block ${at} is missing from the feed`)
+          const { parent } = published[position] as Published
           assert.ok(
-            at === 1 || (places.get(parent) ?? place) < place,
+            at === 1 || (positions.get(parent) ?? position) < position,
             `the parent of block ${at} must precede it on the feed`,
           )
         }

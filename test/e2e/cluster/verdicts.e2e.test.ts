@@ -11,33 +11,33 @@ import { readDocument } from '#cli/dashboard/remote-document.ts'
 import { fetchStatus, renderStatus } from '#cli/dashboard/status.ts'
 import type { ClusterStatus, Verdict } from '#dashboard/contract.ts'
 import { smallDisksMissing } from '#test/support/small-disk.ts'
-import { listenerAt } from '#io/node/process/listener.ts'
+import { findListenerPid } from '#io/node/process/listener.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer } from '#test/support/json-rpc.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { play, scenesOf } from './verdicts/scenes.ts'
-import { openPage, openStage, PATIENCE_MS } from './verdicts/stage.ts'
+import { runVerdictCase, verdictCases } from './verdicts/scenes.ts'
+import { openDashboard, openVerdictFixture, TIMEOUT_MS } from './verdicts/stage.ts'
 
 test('the dashboard and drover status report each failure state', {
   ...needs('anvil'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(1_200_000),
 }, async (t) => {
-  const stage = await openStage()
-  t.after(stage.close)
-  if (stage.disk === undefined) t.diagnostic(`no disk is filled: ${smallDisksMissing()}`)
-  const { url } = stage.cluster.gateway
-  for (const [name, scene] of Object.entries(scenesOf(stage)))
+  const fixture = await openVerdictFixture()
+  t.after(fixture.close)
+  if (fixture.disk === undefined) t.diagnostic(`no disk is filled: ${smallDisksMissing()}`)
+  const { url } = fixture.cluster.gateway
+  for (const [name, verdictCase] of Object.entries(verdictCases(fixture)))
     await t.test(name, () =>
-      play(scene, stage, async ({ title }) => {
-        if (scene.isOnlyOnPage) return
+      runVerdictCase(verdictCase, fixture, async ({ title }) => {
+        if (verdictCase.isDashboardOnly) return
         await waitFor(
           `drover status with ${title}`,
-          PATIENCE_MS,
+          TIMEOUT_MS,
           async () => renderStatus(await fetchStatus(url)).startsWith(`${title}. `) || undefined,
         )
       }),
@@ -65,26 +65,26 @@ test('in an attached cluster, reads that need the execution client fail while th
   const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]
   const dev = new DroverProcess('dev', '--client', anvil.http, '--replicas', '1', ...ports)
   try {
-    const { page, gateway } = (await dev.start(PATIENCE_MS)) as {
+    const { page, gateway } = (await dev.start(TIMEOUT_MS)) as {
       readonly page: string
       readonly gateway: string
     }
     const verdict = async (title: string): Promise<Verdict> =>
-      waitFor(title, PATIENCE_MS, async () => {
+      waitFor(title, TIMEOUT_MS, async () => {
         const document = await readDocument(page)
         return document.verdict.title === title ? document.verdict : undefined
       })
     await verdict('Healthy')
-    const read = () => answer(gateway, 'eth_getBalance', [`0x${'77'.repeat(20)}`, 'latest'])
+    const read = () => rpcCall(gateway, 'eth_getBalance', [`0x${'77'.repeat(20)}`, 'latest'])
     assert.equal((await read()).result, '0x0')
     const master = /^ *m1 +(\S+)/m.exec(dev.log)?.[1] ?? ''
-    const pid = listenerAt(master) as number
+    const pid = findListenerPid(master) as number
     process.kill(pid, 'SIGSTOP')
     // A paused master would outlive its supervisor, and keep this process alive through the pipe of its log.
     using _ = { [Symbol.dispose]: () => void process.kill(pid, 'SIGCONT') }
     const { effect } = await verdict('Master is down')
     assert.match(effect, /rejected, and so are reads that need the execution client\.$/)
-    const { error } = await answer(gateway, 'eth_getBalance', [`0x${'78'.repeat(20)}`, 'latest'])
+    const { error } = await rpcCall(gateway, 'eth_getBalance', [`0x${'78'.repeat(20)}`, 'latest'])
     assert.equal(error?.code, -32005)
     assert.notEqual((await fetchStatus(gateway)).failedInLastMinute, 0)
   } finally {
@@ -104,10 +104,10 @@ test('a cluster whose replicas have not connected yet reports that it waits for 
     `unix:${dir}/r1.sock`,
   )
   await gateway.start()
-  const page = await openPage(['--gateway', url])
+  const page = await openDashboard(['--gateway', url])
   try {
-    await page.says(/^Waiting for the first block$/)
-    await page.says(/^No replica is available$/)
+    await page.waitForVerdict(/^Waiting for the first block$/)
+    await page.waitForVerdict(/^No replica is available$/)
   } finally {
     await page.close()
     await gateway.stop()

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import { leaseText } from '#feed/records/records.ts'
+import { formatLeaseId } from '#feed/records/records.ts'
 import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
 import { createReadBack } from '#master/feed/read-back.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -17,7 +17,7 @@ import type { KafkaRig } from './rig.ts'
 
 const READ_BYTES = 4e6
 
-export interface Window {
+export interface WindowResult {
   readonly code: number | null
   readonly output: string
 }
@@ -28,11 +28,11 @@ export interface Window {
  */
 export function stallUnderLease(
   rig: KafkaRig,
-  place: number,
+  index: number,
   options: { readonly stallMs: number; readonly waitMs: number },
-): Promise<Window> {
-  const pid = rig.network.clients[place]?.node.pid
-  const name = `c${place + 1}`
+): Promise<WindowResult> {
+  const pid = rig.network.clients[index]?.node.pid
+  const name = `c${index + 1}`
   const log = stallFile(rig)
   const work = [
     `echo "+${name}" >> "${log}"`,
@@ -42,22 +42,22 @@ export function stallUnderLease(
     `echo "-${name}" >> "${log}"`,
   ]
   return DroverProcess.run(
-    ...['maintain', '--master', rig.cluster.operators[place] as string, '--reason', `stall of ${name}`],
+    ...['maintain', '--master', rig.cluster.operators[index] as string, '--reason', `stall of ${name}`],
     ...['--wait', `${scaled(options.waitMs)}ms`, '--', '/bin/sh', '-c', work.join('; ')],
   )
 }
 
 /** Waits until every master reports that its execution client serves the head. */
-export async function allServe({ cluster }: KafkaRig, withinMs: number): Promise<void> {
+export async function waitUntilAllServe({ cluster }: KafkaRig, withinMs: number): Promise<void> {
   const url = `${cluster.operators[0]}/maintenance`
-  let said = 'nothing'
+  let lastStatus = 'nothing'
   await waitFor('all masters to serve', withinMs, async () => {
     const { masters } = (await (await fetch(url)).json()) as { masters: readonly { why: string | null }[] }
-    said = JSON.stringify(masters)
+    lastStatus = JSON.stringify(masters)
     const all = masters.length === cluster.masters.length
     return all && masters.every(({ why }) => why === null) ? true : undefined
   }).catch((cause: unknown) => {
-    throw new Error(`${messageOf(cause)}; the first master reported ${said}`, { cause })
+    throw new Error(`${messageOf(cause)}; the first master reported ${lastStatus}`, { cause })
   })
 }
 
@@ -80,18 +80,18 @@ export interface LeaseHistory {
   readonly granted: number
   readonly ended: number
   /** The reason for each rejection. */
-  readonly refusals: readonly string[]
+  readonly rejections: readonly string[]
   /** Maximum number of leases open at the same time. */
   readonly openMax: number
   readonly openNow: number
   /** Requests and their outcomes, with their feed positions. */
-  readonly story: readonly string[]
+  readonly timeline: readonly string[]
 }
 
 /** Replays the leases from the feed, as every master does. */
 export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
   const effects: LeaseEffect[] = []
-  const story: string[] = []
+  const timeline: string[] = []
   const reader = createReadBack('judge', createRandom(), {
     onAlarm: () => {},
     onLease: (effect) => effects.push(effect),
@@ -103,15 +103,15 @@ export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
     at += records.length
     for (const record of records) {
       const before = effects.length
-      reader.take(record)
+      reader.apply(record)
       const { producer, epoch, body } = decodeRecord(record.bytes)
-      const said = `${record.position} ${producer}/${epoch} ${body.kind}`
+      const prefix = `${record.position} ${producer}/${epoch} ${body.kind}`
       if (body.kind === 'maintenanceLease' || body.kind === 'maintenanceRelease')
-        story.push(`${said} ${leaseText(body.lease)}`)
+        timeline.push(`${prefix} ${formatLeaseId(body.lease)}`)
       for (const effect of effects.slice(before)) {
         const { id } = 'lease' in effect ? effect.lease : effect
-        story.push(
-          `${said}: ${effect.kind} ${leaseText(id)}${effect.kind === 'ended' ? ` by ${effect.by}` : ''}`,
+        timeline.push(
+          `${prefix}: ${effect.kind} ${formatLeaseId(id)}${effect.kind === 'ended' ? ` by ${effect.by}` : ''}`,
         )
       }
       openMax = Math.max(openMax, reader.leases.open().length)
@@ -121,10 +121,10 @@ export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
   return {
     granted: count('granted'),
     ended: count('ended'),
-    refusals: effects.flatMap((one) => (one.kind === 'refused' ? [one.why] : [])),
+    rejections: effects.flatMap((one) => (one.kind === 'refused' ? [one.why] : [])),
     openMax,
     openNow: reader.leases.open().length,
-    story,
+    timeline,
   }
 }
 

@@ -9,7 +9,7 @@ test('drover control commands work with the address of one member', async (t) =>
   const [seed] = rig.members as [RigMember]
   const flags = ['--control', seed.address, '--control-cache-dir', rig.dir, '--control-timeout=60s']
   const run = (...words: string[]) => DroverProcess.run('control', ...words, ...flags)
-  const said = async (...words: string[]): Promise<string> => {
+  const runOk = async (...words: string[]): Promise<string> => {
     const { code, output } = await run(...words)
     assert.equal(code, 0, output)
     return output
@@ -17,7 +17,7 @@ test('drover control commands work with the address of one member', async (t) =>
 
   await t.test('set and delete respect --if-revision, and watch prints each change', async (t) => {
     const revisionIn = (output: string): number => Number(/^revision (\d+)\n$/.exec(output)?.[1])
-    const written = revisionIn(await said('set', 'colour', 'blue', '--if-revision=0'))
+    const written = revisionIn(await runOk('set', 'colour', 'blue', '--if-revision=0'))
     const watch = new DroverProcess('control', 'watch', 'col', ...flags)
     t.after(() => watch.kill('SIGKILL'))
     void Promise.allSettled([watch.start()]) // it never logs a ready message
@@ -30,7 +30,7 @@ test('drover control commands work with the address of one member', async (t) =>
     assert.match(refused.output, /exists already/)
     assert.equal(refused.code, 1)
     await printed(1)
-    const deleted = revisionIn(await said('delete', 'colour', `--if-revision=${written}`))
+    const deleted = revisionIn(await runOk('delete', 'colour', `--if-revision=${written}`))
     assert.deepEqual(await printed(2), [
       { key: 'colour', value: 'blue', revision: written },
       { key: 'colour', value: null, revision: deleted },
@@ -38,14 +38,14 @@ test('drover control commands work with the address of one member', async (t) =>
     assert.equal(await watch.kill('SIGTERM'), 0)
   })
   await t.test('transfer and remove say what they have done', async () => {
-    assert.equal(await said('move-leader', '2'), 'the member 2 leads\n')
-    assert.deepEqual((await said('remove', '1')).match(/^\s*\d(?= .*(voter|leader))/gm)?.map(Number), [2, 3])
+    assert.equal(await runOk('move-leader', '2'), 'the member 2 leads\n')
+    assert.deepEqual((await runOk('remove', '1')).match(/^\s*\d(?= .*(voter|leader))/gm)?.map(Number), [2, 3])
   })
   await t.test(
     'members finds the store through the cached member list when the given member is dead',
     async () => {
       await seed.process.kill('SIGKILL')
-      const { members } = JSON.parse(await said('members', '--json')) as { members: { address: string }[] }
+      const { members } = JSON.parse(await runOk('members', '--json')) as { members: { address: string }[] }
       assert.deepEqual(
         members.map(({ address }) => address),
         rig.members.slice(1).map(({ address }) => address),

@@ -5,9 +5,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { startFront, statusAt } from '#test/e2e/cluster/front.ts'
+import { startGatewayGroup, statusAt } from '#test/e2e/cluster/front.ts'
 import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
-import { grows } from '#test/e2e/cluster/judge.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -37,10 +37,12 @@ test('a gateway group on a real etcd', {
     return output.trim()
   }
   await key('add', 'anonymous')
-  const front = ends.use(await startFront([cluster], { store, gateways: [tls, [...tls, '--keys=control']] }))
-  const [open, keyed] = front.urls as [string, string]
+  const group = ends.use(
+    await startGatewayGroup([cluster], { store, gateways: [tls, [...tls, '--keys=control']] }),
+  )
+  const [open, keyed] = group.urls as [string, string]
   const clients = new Clients({
-    ...{ urls: front.urls, reference: reference.http, account: CHANGING_ACCOUNT },
+    ...{ urls: group.urls, reference: reference.http, account: CHANGING_ACCOUNT },
     ...{ clients: 2, pauseMs: 20 },
   })
   ends.defer(async () => void (await clients.stop()))
@@ -54,12 +56,12 @@ test('a gateway group on a real etcd', {
     await answers(401)
   })
   await t.test('serves one consistent head, even while its coordinator is paused', async () => {
-    await grows(open, 2)
-    const leads = (await statusAt(open)).front?.isCoordinator
-    const coordinator = front.gateways[leads ? 0 : 1] as DroverProcess
+    await waitForNewBlocks(open, 2)
+    const leads = (await statusAt(open)).group?.isCoordinator
+    const coordinator = group.gateways[leads ? 0 : 1] as DroverProcess
     coordinator.signal('SIGSTOP')
-    await grows(leads ? keyed : open, 2).finally(() => coordinator.signal('SIGCONT'))
-    await front.serving()
+    await waitForNewBlocks(leads ? keyed : open, 2).finally(() => coordinator.signal('SIGCONT'))
+    await group.serving()
     const { counts, violations } = await clients.stop()
     assert.deepEqual(violations, [])
     assert.ok(counts.requests > 0)

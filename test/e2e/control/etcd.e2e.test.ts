@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addApiKey, listApiKeys, removeApiKey } from '#control/client/api-keys.ts'
-import { addGeneration, CONFIG, generationsIn, useGeneration } from '#control/client/tables.ts'
+import { addGeneration, CONFIG, parseGenerations, useGeneration } from '#control/client/tables.ts'
 import { controlContract } from '#control/control.contract.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
@@ -31,7 +31,7 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
     await addGeneration(control, { feed: 'old:1' })
     await useGeneration(control, await addGeneration(control, { feed: 'new:1', agree: 2 }))
     await assert.rejects(useGeneration(control, 3), { code: 'control/invalid' })
-    assert.equal(generationsIn((await control.list(CONFIG)).items).current, 2)
+    assert.equal(parseGenerations((await control.list(CONFIG)).items).current, 2)
     const { output } = await DroverProcess.run(
       'config',
       'show',

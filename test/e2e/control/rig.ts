@@ -16,7 +16,7 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 
 export const ENGINES = ['drover', 'etcd'] as const
 export type Engine = (typeof ENGINES)[number]
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 export interface RigMember {
   readonly process: DroverProcess | EtcdProcess
@@ -40,18 +40,18 @@ export async function startControlRig(
   { count = 3, flags = [], groups = [] }: RigOptions = {},
 ) {
   const dir = mkdtempSync(join(tmpdir(), 'drover-control-'))
-  const places: Omit<RigMember, 'process'>[] = []
+  const endpoints: Omit<RigMember, 'process'>[] = []
   for (let id = 1; id <= count; id++)
-    places.push({
+    endpoints.push({
       address: `127.0.0.1:${await freePort()}`,
       port: await freePort(),
       dir: join(dir, `${id}`),
     })
-  const members = places.map((place, i): RigMember => {
-    const words = [...wordsOf(engine, places, i), ...flags]
-    if (engine === 'etcd') return { ...place, process: new EtcdProcess(words) }
+  const members = endpoints.map((endpoint, i): RigMember => {
+    const words = [...argsOf(engine, endpoints, i), ...flags]
+    if (engine === 'etcd') return { ...endpoint, process: new EtcdProcess(words) }
     const process = new DroverProcess('control', 'serve', ...words)
-    return { ...place, process: groups[i] === undefined ? process : process.inGroup(groups[i]) }
+    return { ...endpoint, process: groups[i] === undefined ? process : process.inCgroup(groups[i]) }
   })
   const control =
     engine === 'etcd'
@@ -61,11 +61,11 @@ export async function startControlRig(
     ...{ engine, dir, members },
     /** Flags that point a command at this store. */
     flags: ['--control', control, '--control-cache-dir', dir],
-    client: (controlTimeoutMs = scaled(PATIENCE_MS)) =>
+    client: (controlTimeoutMs = scaled(TIMEOUT_MS)) =>
       openControl({ control, controlTimeoutMs, controlCachePath: dir }, silent),
     /** Waits until all members agree on a leader, and returns it. */
     leader: () =>
-      waitFor('a leader', PATIENCE_MS, async () => {
+      waitFor('a leader', TIMEOUT_MS, async () => {
         const views = await Promise.all(members.map(({ port }, i) => viewOf(engine, port, i + 1)))
         return members[views.findIndex(({ id }) => views.every(({ leader }) => leader === id))]
       }),
@@ -78,9 +78,9 @@ export async function startControlRig(
     await Promise.all(members.map(({ process }) => process.start()))
     await rig.leader()
     return rig
-  } catch (thrown) {
+  } catch (error) {
     await rig[Symbol.asyncDispose]()
-    throw thrown
+    throw error
   }
 }
 
@@ -92,7 +92,7 @@ export async function postJson(
   const response = await fetch(`http://127.0.0.1:${port}${path}`, {
     method: 'POST',
     body: JSON.stringify(body),
-    signal: AbortSignal.timeout(scaled(PATIENCE_MS)),
+    signal: AbortSignal.timeout(scaled(TIMEOUT_MS)),
   })
   return [response.status, (await response.json()) as Record<string, unknown>]
 }
@@ -106,10 +106,10 @@ async function viewOf(engine: Engine, port: number, id: number): Promise<{ id: u
   return { id: engine === 'etcd' ? (header as { member_id: string }).member_id : id, leader }
 }
 
-function wordsOf(engine: Engine, places: readonly Omit<RigMember, 'process'>[], i: number): string[] {
-  const { address, port, dir } = places[i] as RigMember
+function argsOf(engine: Engine, endpoints: readonly Omit<RigMember, 'process'>[], i: number): string[] {
+  const { address, port, dir } = endpoints[i] as RigMember
   const all = (scheme: string): string =>
-    places.map((place, n) => `${n + 1}=${scheme}${place.address}`).join()
+    endpoints.map((endpoint, n) => `${n + 1}=${scheme}${endpoint.address}`).join()
   const [peer, client] = [`http://${address}`, `http://127.0.0.1:${port}`]
   const flags = {
     drover: {
@@ -129,11 +129,11 @@ function wordsOf(engine: Engine, places: readonly Omit<RigMember, 'process'>[], 
 }
 
 export class EtcdProcess {
-  readonly #words: readonly string[]
+  readonly #args: readonly string[]
   #child: ChildProcess | undefined
 
   constructor(words: readonly string[]) {
-    this.#words = words
+    this.#args = words
     process.once('exit', () => this.#child?.kill('SIGKILL'))
   }
 
@@ -144,7 +144,7 @@ export class EtcdProcess {
     return this.#child?.exitCode === null && this.#child.signalCode === null
   }
   async start(): Promise<void> {
-    this.#child = spawn(ETCD, this.#words, { stdio: 'ignore' })
+    this.#child = spawn(ETCD, this.#args, { stdio: 'ignore' })
     await once(this.#child, 'spawn')
   }
   signal(signal: NodeJS.Signals): void {

@@ -20,7 +20,7 @@ import { stateOverrides } from '#rpc/decode/overrides.ts'
 import { revertReason } from '#rpc/encode/revert.ts'
 import { readSizeTable, writeSizeTable } from '#evm/testing/size-table.ts'
 import '#test/support/core.ts'
-import { answer } from '#test/support/json-rpc.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { Devnet } from './devnet.ts'
 
@@ -85,14 +85,14 @@ const caller = createCallRunner()
 type Json = Record<string, unknown>
 
 /** Returns geth's response as one line of text. */
-async function gethSays(method: string, params: readonly unknown[]): Promise<string> {
+async function gethOutcome(method: string, params: readonly unknown[]): Promise<string> {
   const url = net.nodes[0]?.http ?? assert.fail('the devnet has no node')
-  const { result, error } = await answer(url, method, params)
+  const { result, error } = await rpcCall(url, method, params)
   return error === undefined
     ? String(result)
     : `${error.code} ${error.message} ${String(error.data ?? '')}`.trim()
 }
-function callSays(outcome: CallOutcome): string {
+function formatCall(outcome: CallOutcome): string {
   switch (outcome.kind) {
     case 'returned':
       return toHex(outcome.output)
@@ -110,7 +110,7 @@ function callSays(outcome: CallOutcome): string {
       return outcome.kind
   }
 }
-function estimateSays(estimate: Estimate): string {
+function formatEstimate(estimate: Estimate): string {
   switch (estimate.kind) {
     case 'estimated':
       return `0x${estimate.gas.toString(16)}`
@@ -121,16 +121,16 @@ function estimateSays(estimate: Estimate): string {
     case 'failed':
       return estimate.outcome.kind === 'refused' && estimate.outcome.suppliedGas !== undefined
         ? `-32000 failed with ${estimate.gas} gas: ${estimate.outcome.reason}`
-        : callSays(estimate.outcome)
+        : formatCall(estimate.outcome)
   }
 }
 async function compare(call: Json): Promise<void> {
   const input = callObject(call, 0)
   const what = JSON.stringify(call).slice(0, 300)
-  assert.equal(callSays(caller.call(input, context)), await gethSays('eth_call', [call, 'latest']), what)
+  assert.equal(formatCall(caller.call(input, context)), await gethOutcome('eth_call', [call, 'latest']), what)
   assert.equal(
-    estimateSays(estimateGas(caller, input, context)),
-    await gethSays('eth_estimateGas', [call, 'latest']),
+    formatEstimate(estimateGas(caller, input, context)),
+    await gethOutcome('eth_estimateGas', [call, 'latest']),
     what,
   )
 }
@@ -178,7 +178,7 @@ test('calls and gas estimates match geth’s for every pre-execution check', nee
 })
 
 test('random programs produce the same outcome as in geth', needs('geth'), async () => {
-  const below = createDice(20_261_124)
+  const below = createRandomInt(20_261_124)
   const opcodes = [...Array(0x20).keys(), 0x30, 0x31, 0x33, 0x34, 0x35, 0x36, 0x37, 0x3b, 0x3d, 0x3e, 0x3f, 0x50, 0x51, 0x52, 0x53, 0x54, 0x55, 0x57, 0x58, 0x59, 0x5b, 0x5f, 0x60, 0x60, 0x60, 0x61, 0x80, 0x81, 0x82, 0x90, 0x91, 0xa0, 0xf0, 0xf1, 0xf3, 0xfa, 0xfd] // biome-ignore format: one table
   for (let i = 0; i < RANDOM_PROGRAMS; i++) {
     const bytes = concatBytes(
@@ -194,8 +194,8 @@ test('random programs produce the same outcome as in geth', needs('geth'), async
       environmentOf(context.header, context.rules, 'call'),
     )
     if ('kind' in overridden) assert.fail(overridden.kind)
-    const ours = callSays(caller.call(callObject(call, 0), { ...context, view: overridden.view }))
-    const theirs = await gethSays('eth_call', [call, 'latest', overrides])
+    const ours = formatCall(caller.call(callObject(call, 0), { ...context, view: overridden.view }))
+    const theirs = await gethOutcome('eth_call', [call, 'latest', overrides])
     assert.equal(ours, theirs, `program ${i} ${toHex(bytes)}`)
   }
 })
@@ -223,8 +223,8 @@ test('state and block overrides behave like geth’s', needs('geth'), async () =
     const overridden = overrideState(context.view, stateOverrides(state, 2), environment)
     const ours =
       'kind' in overridden
-        ? callSays(overridden)
-        : callSays(
+        ? formatCall(overridden)
+        : formatCall(
             caller.call(callObject(call, 0), {
               ...context,
               view: overridden.view,
@@ -236,7 +236,7 @@ test('state and block overrides behave like geth’s', needs('geth'), async () =
           )
     assert.equal(
       ours,
-      await gethSays('eth_call', [call, 'latest', state, block]),
+      await gethOutcome('eth_call', [call, 'latest', state, block]),
       JSON.stringify([state, block]),
     )
   }
@@ -244,17 +244,17 @@ test('state and block overrides behave like geth’s', needs('geth'), async () =
 
 test('the table of errors for oversized operands matches geth’s messages', needs('geth'), async () => {
   const table = readSizeTable()
-  const said: typeof table = []
+  const fromGeth: typeof table = []
   for (const { program } of table) {
-    const words = await gethSays('eth_call', [
+    const words = await gethOutcome('eth_call', [
       { to: FROM },
       'latest',
       { [FROM]: { code: toHex(code(program)) } },
     ])
-    said.push({ program, words: words.replace('-32000 ', '') })
+    fromGeth.push({ program, words: words.replace('-32000 ', '') })
   }
-  if (process.env['UPDATE'] === '1') writeSizeTable(said)
-  else assert.deepEqual(said, table)
+  if (process.env['UPDATE'] === '1') writeSizeTable(fromGeth)
+  else assert.deepEqual(fromGeth, table)
 })
 
 function blockIn(block: Json) {
@@ -280,7 +280,7 @@ function word(n: number): Hex {
   return toHex(bigintTo(BigInt(n), 32))
 }
 /** A seeded random generator (mulberry32). */
-function createDice(seed: number): (below: number) => number {
+function createRandomInt(seed: number): (below: number) => number {
   let state = seed
   return (below) => {
     state = (state + 0x6d2b79f5) | 0

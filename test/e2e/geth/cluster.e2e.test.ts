@@ -15,8 +15,8 @@ import { createScenario } from './scenario.ts'
 
 const BLOCKS = sized(60, 300)
 /** The minimum state history. Only the full-size run exceeds it and therefore prunes. */
-const HORIZON = 128
-const STATES = sized(20, HORIZON)
+const STATE_HISTORY = 128
+const STATES = sized(20, STATE_HISTORY)
 const VALUES_MIN = sized(3_000, 50_000)
 const CATCH_UP_MS = 30_000
 
@@ -49,7 +49,7 @@ test(`a cluster matches geth in every value over ${BLOCKS} edge-case blocks and 
       client: node.webSocket,
       genesisFile: net.genesisFile,
       replicas: 2,
-      horizon: HORIZON,
+      horizon: STATE_HISTORY,
       lastReplica: ['--verify', 'strict'],
     })
     const { replicas, gateway } = cluster
@@ -89,14 +89,14 @@ test(`a cluster matches geth in every value over ${BLOCKS} edge-case blocks and 
         })
       }
     })
-  } catch (thrown) {
+  } catch (error) {
     const logs =
       cluster === undefined
         ? ''
         : [cluster.master, ...cluster.replicas.map((r) => r.process), cluster.gateway.process]
             .map(({ args, log }) => `--- ${args.slice(0, 3).join(' ')}\n${log.slice(-2_000)}`)
             .join('\n')
-    throw new Error(`the cluster's logs:\n${logs}`, { cause: thrown })
+    throw new Error(`the cluster's logs:\n${logs}`, { cause: error })
   } finally {
     await cluster?.stop()
     await net.stop()

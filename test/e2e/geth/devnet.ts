@@ -60,7 +60,7 @@ export const toHex = (n: number | bigint): Hex => `0x${n.toString(16)}`
 const sha256 = (text: string | Buffer): Hex => `0x${createHash('sha256').update(text).digest('hex')}`
 
 /** A block producer: a devnet, or a network that announces the blocks to its execution clients later. */
-export interface BlockMaker {
+export interface BlockProducer {
   readonly nodes: readonly GethNode[]
   produce(options: BuildOptions & Finality): Promise<BuiltBlock>
 }
@@ -68,7 +68,7 @@ export interface BlockMaker {
 /** The status of engine_newPayload. SYNCING: the node does not know the parent. */
 export type PayloadStatus = 'VALID' | 'INVALID' | 'SYNCING' | 'ACCEPTED'
 
-export class Devnet implements BlockMaker {
+export class Devnet implements BlockProducer {
   readonly dir: string
   readonly genesisFile: string
   readonly nodes: GethNode[] = []

@@ -10,7 +10,7 @@ import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
 import {
   type JudgedCluster,
-  obituaries,
+  exitLogs,
   startJudgedCluster,
   startJudgedSuite,
 } from '#test/differential/chain.ts'
@@ -23,7 +23,7 @@ const REQUESTS = sized(600, 2_000)
 const BLOCKS = 45
 const SUITE_REQUESTS = sized(400, 1_000)
 
-async function judge(
+async function assertMatchesGeth(
   { urls, facts, processes, stop }: JudgedCluster,
   requests: number,
   instructions: readonly string[] = [],
@@ -31,14 +31,14 @@ async function judge(
   try {
     assert.deepEqual((await compareStackEdges(urls, instructions)).differences, [])
     assert.deepEqual((await compareTraceEdges(urls)).differences, [])
-    const said: string[] = []
-    assert.equal(await compareEnvelopes(urls, (line) => said.push(line)), 0, said.join('\n'))
-    const report = await runDifferential({ requests, seed: 'test', urls, facts }, (line) => said.push(line))
-    assert.equal(report.different, 0, said.join('\n'))
+    const lines: string[] = []
+    assert.equal(await compareEnvelopes(urls, (line) => lines.push(line)), 0, lines.join('\n'))
+    const report = await runDifferential({ requests, seed: 'test', urls, facts }, (line) => lines.push(line))
+    assert.equal(report.different, 0, lines.join('\n'))
     const allowed = [...report.allowed.values()].reduce((sum, count) => sum + count, 0)
     assert.ok(allowed < requests / 10, `${allowed} of ${requests} are known deviations`)
-  } catch (thrown) {
-    throw new Error(`${String(thrown)}\n${obituaries(processes)}`, { cause: thrown })
+  } catch (error) {
+    throw new Error(`${String(error)}\n${exitLogs(processes)}`, { cause: error })
   } finally {
     await stop()
   }
@@ -52,7 +52,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
       timeout: scaled(400_000),
     },
     async () =>
-      judge(
+      assertMatchesGeth(
         await startJudgedCluster({ seed: 'test', blocks: BLOCKS, fork }),
         REQUESTS,
         fork === 'amsterdam' ? WITH_IMMEDIATES : [],
@@ -66,5 +66,5 @@ test(
     ...FULL_SIZE_ONLY,
     timeout: scaled(400_000),
   },
-  async () => judge(await startJudgedSuite(SUITE), SUITE_REQUESTS),
+  async () => assertMatchesGeth(await startJudgedSuite(SUITE), SUITE_REQUESTS),
 )

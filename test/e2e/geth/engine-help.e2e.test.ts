@@ -31,7 +31,7 @@ const head = async (node: GethNode, tag = 'latest'): Promise<{ number: number; h
   return { number: Number(number), hash: String(hash) }
 }
 const state = (master: RunningMaster): string | undefined =>
-  master.follower.maintenance.status().aids.find(({ what }) => what === 'engine catch-up')?.state
+  master.follower.maintenance.status().clientCare.find(({ task }) => task === 'engine catch-up')?.state
 
 for (const { fork, gasScale } of [
   { fork: 'osaka', gasScale: 1n },
@@ -44,8 +44,8 @@ for (const { fork, gasScale } of [
   }, async (t) => {
     Wallet.gasScale = gasScale
     const scenario = createScenario()
-    const asker = new Wallet('asker')
-    const net = await Devnet.start({ alloc: { ...scenario.alloc, ...fund(asker) }, fork })
+    const requester = new Wallet('asker')
+    const net = await Devnet.start({ alloc: { ...scenario.alloc, ...fund(requester) }, fork })
     const masters: RunningMaster[] = []
     try {
       const [leading] = net.nodes as [GethNode]
@@ -63,7 +63,7 @@ for (const { fork, gasScale } of [
       }
       const produce = async (to: readonly GethNode[] = [leading]): Promise<BuiltBlock> => {
         const data: Hex = `0x${'11'.repeat(48)}${'00'.repeat(7)}01`
-        const ask = asker.sign({ to: WITHDRAWAL_REQUESTS, data, value: 1_000_000n, gas: 300_000n })
+        const ask = requester.sign({ to: WITHDRAWAL_REQUESTS, data, value: 1_000_000n, gas: 300_000n })
         return net.produce({ txs: [await ask], to })
       }
       const level = async (node: GethNode): Promise<void> => {

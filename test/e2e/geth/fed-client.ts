@@ -20,9 +20,9 @@ export interface Tip {
 
 /** While a client catches up, its head is moved after this many blocks. */
 const HEAD_EVERY_BLOCKS = 16
-const AGAIN_MS = 100
+const RETRY_MS = 100
 
-export class FedClient {
+export class DrivenClient {
   readonly node: GethNode
   /** Delay from the network's announcement to this client. */
   delayMs = 0
@@ -31,18 +31,18 @@ export class FedClient {
   /** Number of times that it was wiped. */
   wipes = 0
   /** Blocks that it rejected as invalid. That is a bug in the test or in the client. */
-  readonly refused: string[] = []
+  readonly rejected: string[] = []
   readonly #net: Devnet
   readonly #blocks: ReadonlyMap<Hex, BuiltBlock>
   /** Blocks that it has executed and is not known to have lost. */
   readonly #known = new Set<Hex>()
   readonly #timers = new Set<NodeJS.Timeout>()
   #due: Tip | undefined
-  #told = -1
+  #deliveredIndex = -1
   #isHeld = false
   #isOver = false
   #restarting: Promise<void> | undefined
-  #bell = Promise.withResolvers<void>()
+  #wakeUp = Promise.withResolvers<void>()
   readonly #following: Promise<void>
 
   constructor(node: GethNode, net: Devnet, blocks: ReadonlyMap<Hex, BuiltBlock>) {
@@ -53,14 +53,14 @@ export class FedClient {
   }
 
   announce(tip: Tip): void {
-    const hear = (): void => {
+    const receive = (): void => {
       if (tip.index > (this.#due?.index ?? -1)) this.#due = tip
-      this.#bell.resolve()
+      this.#wakeUp.resolve()
     }
-    if (this.delayMs === 0) return hear()
+    if (this.delayMs === 0) return receive()
     const timer = setTimeout(() => {
       this.#timers.delete(timer)
-      hear()
+      receive()
     }, this.delayMs)
     this.#timers.add(timer)
   }
@@ -72,12 +72,12 @@ export class FedClient {
 
   release(): void {
     this.#isHeld = false
-    this.#bell.resolve()
+    this.#wakeUp.resolve()
   }
 
   /** Restarts the client cleanly, without losing blocks. */
   async restart(): Promise<void> {
-    await this.#restarted(() => this.node.stop('SIGINT'))
+    await this.#restartAfter(() => this.node.stop('SIGINT'))
   }
 
   /**
@@ -86,7 +86,7 @@ export class FedClient {
    * @param options.wipe restart with an empty data directory
    */
   async kill(options: { readonly wipe: boolean; readonly downMs?: number }): Promise<void> {
-    await this.#restarted(async () => {
+    await this.#restartAfter(async () => {
       await this.node.stop('SIGKILL')
       await sleep(options.downMs ?? 0)
       if (options.wipe) await this.#wipe()
@@ -96,21 +96,26 @@ export class FedClient {
   /** Describes its state for a timeout message. */
   describe(): string {
     const state = {
-      ...{ isRunning: this.node.isRunning, told: this.#told, due: this.#due?.index, known: this.#known.size },
-      ...{ wipes: this.wipes, refused: this.refused },
+      ...{
+        isRunning: this.node.isRunning,
+        told: this.#deliveredIndex,
+        due: this.#due?.index,
+        known: this.#known.size,
+      },
+      ...{ wipes: this.wipes, rejected: this.rejected },
     }
     return `${JSON.stringify(state)}\n${this.node.logTail()}`
   }
 
   /** Whether it has received every announcement that is due. */
   get isUpToDate(): boolean {
-    return this.#due === undefined || this.#told === this.#due.index
+    return this.#due === undefined || this.#deliveredIndex === this.#due.index
   }
 
   async stop(): Promise<void> {
     this.#isOver = true
     for (const timer of this.#timers) clearTimeout(timer)
-    this.#bell.resolve()
+    this.#wakeUp.resolve()
     this.node.resume()
     await this.#restarting
     await this.node.stop('SIGKILL')
@@ -118,7 +123,7 @@ export class FedClient {
   }
 
   /** Runs restarts one at a time, because two at once would start two clients on one data directory. */
-  async #restarted(end: () => Promise<void>): Promise<void> {
+  async #restartAfter(end: () => Promise<void>): Promise<void> {
     while (this.#restarting !== undefined) await this.#restarting.catch(() => {})
     this.#restarting = (async () => {
       await end()
@@ -129,7 +134,7 @@ export class FedClient {
 
   async #wipe(): Promise<void> {
     this.#known.clear()
-    this.#told = -1
+    this.#deliveredIndex = -1
     this.wipes++
     await this.node.reset()
   }
@@ -137,27 +142,27 @@ export class FedClient {
   async #follow(): Promise<void> {
     while (!this.#isOver) {
       const tip = this.#due
-      if (tip === undefined || this.#isHeld || this.#told === tip.index) {
-        await this.#bell.promise
-        this.#bell = Promise.withResolvers()
+      if (tip === undefined || this.#isHeld || this.#deliveredIndex === tip.index) {
+        await this.#wakeUp.promise
+        this.#wakeUp = Promise.withResolvers()
         continue
       }
       try {
         await this.#restarting
-        await this.#tell(tip)
+        await this.#deliver(tip)
       } catch {
         // The client is or was down, or has lost blocks. Query its blocks as soon as it responds.
-        await sleep(AGAIN_MS)
-        await this.#relearn().catch(() => {})
+        await sleep(RETRY_MS)
+        await this.#reloadKnownBlocks().catch(() => {})
       }
     }
   }
 
-  async #tell(tip: Tip): Promise<void> {
+  async #deliver(tip: Tip): Promise<void> {
     const missing = this.#unknownUpTo(tip.block)
     for (const [i, block] of missing.entries()) {
       const status = await this.#net.offer(this.node, block)
-      if (status === 'INVALID') this.refused.push(`block ${block.number} ${block.hash}`)
+      if (status === 'INVALID') this.rejected.push(`block ${block.number} ${block.hash}`)
       if (status !== 'VALID') throw new Error(`block ${block.number} is ${status}`)
       this.#known.add(block.hash)
       if (i % HEAD_EVERY_BLOCKS === HEAD_EVERY_BLOCKS - 1 && i < missing.length - 1)
@@ -166,7 +171,7 @@ export class FedClient {
     const atMs = performance.now()
     await this.#net.setHead(this.node, tip.block.hash, tip.finality)
     this.headAtMs.set(tip.block.hash, this.headAtMs.get(tip.block.hash) ?? atMs)
-    this.#told = tip.index
+    this.#deliveredIndex = tip.index
   }
 
   /**
@@ -174,7 +179,7 @@ export class FedClient {
    * no block on top of them, it is wiped and restarts at genesis. That happens when geth has a block without
    * its state.
    */
-  async #relearn(): Promise<void> {
+  async #reloadKnownBlocks(): Promise<void> {
     if (!this.node.isRunning || this.#restarting !== undefined) return
     const { hash } = (await this.node.rpc('eth_getBlockByNumber', 'latest', false)) as { hash: Hex }
     this.#known.clear()
@@ -184,7 +189,7 @@ export class FedClient {
     if (tip === undefined) return
     for (const block of this.#unknownUpTo(tip.block)) {
       const status = await this.#net.offer(this.node, block)
-      if (status === 'SYNCING' || status === 'ACCEPTED') return this.#restarted(() => this.#wipe())
+      if (status === 'SYNCING' || status === 'ACCEPTED') return this.#restartAfter(() => this.#wipe())
       if (status !== 'VALID') return
       this.#known.add(block.hash)
     }

@@ -9,7 +9,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/linked.ts'
 import { needs } from '#test/support/needs.ts'
-import { NoConnection } from '#test/support/post-text.ts'
+import { ConnectionError } from '#test/support/post-text.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
 import { freePort } from '#test/support/free-port.ts'
@@ -31,7 +31,7 @@ type Kind = keyof typeof METHODS
  * Installs the same filters on the cluster and on its geth, which is the second node. The first node builds
  * the blocks.
  */
-class Scene {
+class FilterFixture {
   readonly net: Devnet
   readonly wallet: Wallet
   readonly cluster: Cluster
@@ -55,9 +55,9 @@ class Scene {
   async read(kind: Kind, url = this.cluster.gateway.url): Promise<unknown[]> {
     const id = this.#ids.get(`${url === this.geth} ${kind}`)
     return waitFor(`changes of ${kind}`, WAIT_MS, async () =>
-      result(url, 'eth_getFilterChanges', [id]).catch((thrown: unknown) => {
-        if (String(thrown).includes('try again') || thrown instanceof NoConnection) return undefined
-        throw thrown
+      result(url, 'eth_getFilterChanges', [id]).catch((error: unknown) => {
+        if (String(error).includes('try again') || error instanceof ConnectionError) return undefined
+        throw error
       }),
     ) as Promise<unknown[]>
   }
@@ -114,60 +114,60 @@ test('filters return the same changes as geth’s, and lose nothing when a gatew
     await net.produce()
     cluster = await startCluster({ client: node.webSocket, genesisFile: net.genesisFile, replicas: 2 })
     const { gateway, replicas, dir } = cluster
-    const scene = new Scene(net, wallet, cluster)
+    const fixture = new FilterFixture(net, wallet, cluster)
     /** Sends a transaction that stays pending. */
     const send = async (): Promise<Hex> =>
       (await result(gateway.url, 'eth_sendRawTransaction', [await sender.sign({ to: EMITTER })])) as Hex
-    await scene.grow()
+    await fixture.grow()
     await untilLinked(gateway.url)
-    await scene.begin()
+    await fixture.begin()
 
     await t.test('polls return nothing, then new blocks and logs, then nothing again', async () => {
-      await scene.sameAsGeth('blocks', 'logs')
-      for (let i = 0; i < 3; i++) await scene.grow()
-      await scene.sameAsGeth('blocks', 'logs')
-      await scene.sameAsGeth('blocks', 'logs')
+      await fixture.sameAsGeth('blocks', 'logs')
+      for (let i = 0; i < 3; i++) await fixture.grow()
+      await fixture.sameAsGeth('blocks', 'logs')
+      await fixture.sameAsGeth('blocks', 'logs')
     })
 
     await t.test('a reorg between two polls returns the removed logs and the new ones', async () => {
-      const { parentHash } = await scene.grow()
+      const { parentHash } = await fixture.grow()
       const sibling = await net.build(builder, { parent: parentHash })
       wallet.nonce-- // its last transaction was reorged out
       for (const each of net.nodes) {
         await net.importBlock(each, sibling)
         await net.setHead(each, sibling.hash)
       }
-      await scene.served(sibling.hash)
-      await scene.sameAsGeth('blocks', 'logs')
+      await fixture.served(sibling.hash)
+      await fixture.sameAsGeth('blocks', 'logs')
     })
 
     await t.test('pending transaction filters return hashes and full transactions', async () => {
       // The transaction of the removed block comes before this one.
-      await scene.samePendingUpTo(await send())
+      await fixture.samePendingUpTo(await send())
       await send()
-      await scene.samePendingUpTo(await send())
-      await scene.sameAsGeth('transactions', 'whole')
+      await fixture.samePendingUpTo(await send())
+      await fixture.sameAsGeth('transactions', 'whole')
     })
 
     await t.test('a filter survives the kill of the gateway between two polls', async () => {
-      await scene.grow()
+      await fixture.grow()
       const hash = await send()
       await gateway.process.kill('SIGKILL')
       await gateway.process.start()
-      await scene.grow()
-      await scene.sameAsGeth('blocks', 'logs')
-      await scene.readUpTo(hash, 'transactions')
+      await fixture.grow()
+      await fixture.sameAsGeth('blocks', 'logs')
+      await fixture.readUpTo(hash, 'transactions')
     })
 
     await t.test('a filter survives the kill of a replica and then of the gateway', async () => {
-      await scene.grow()
+      await fixture.grow()
       await replicas[0]?.process.kill('SIGKILL')
-      await scene.grow()
+      await fixture.grow()
       await gateway.process.kill('SIGKILL')
       await gateway.process.start()
       await replicas[0]?.process.start()
-      await scene.grow()
-      await scene.sameAsGeth('blocks', 'logs')
+      await fixture.grow()
+      await fixture.sameAsGeth('blocks', 'logs')
     })
 
     await t.test('a filter can be polled at two gateways alternately', async () => {
@@ -176,15 +176,15 @@ test('filters return the same changes as geth’s, and lose nothing when a gatew
       await other.process.start()
       const urls = [`http://127.0.0.1:${other.port}`, gateway.url]
       for (let i = 0; i < 4; i++) {
-        await scene.grow(...urls)
+        await fixture.grow(...urls)
         const url = urls[i % 2] as string
-        assert.deepEqual(await scene.read('logs', url), await scene.read('logs', scene.geth))
-        assert.deepEqual(await scene.read('blocks', url), await scene.read('blocks', scene.geth))
+        assert.deepEqual(await fixture.read('logs', url), await fixture.read('logs', fixture.geth))
+        assert.deepEqual(await fixture.read('blocks', url), await fixture.read('blocks', fixture.geth))
       }
     })
-  } catch (thrown) {
+  } catch (error) {
     const log = cluster?.gateway.process.log.slice(-3_000)
-    throw new Error(`the gateway's log:\n${log}`, { cause: thrown })
+    throw new Error(`the gateway's log:\n${log}`, { cause: error })
   } finally {
     await other.process?.stop()
     await cluster?.stop()

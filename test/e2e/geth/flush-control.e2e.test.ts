@@ -31,7 +31,7 @@ const interval = async (node: GethNode): Promise<number> =>
 /** Counts the flushes in geth's log. */
 const persisted = (node: GethNode): number => node.logTail(5_000).split('Persisted trie').length - 1
 const state = (master: RunningMaster): string | undefined =>
-  master.follower.maintenance.status().aids.find(({ what }) => what === 'flush control')?.state
+  master.follower.maintenance.status().clientCare.find(({ task }) => task === 'flush control')?.state
 
 function keepProducing(net: Devnet): AsyncDisposable {
   let isOver = false
@@ -125,8 +125,8 @@ test('flush control reports an execution client without the method only once', n
   writeFileSync(genesisFile, genesisText)
   const anvil = await Anvil.start(genesisFile)
   const log = createMemoryRecordLog()
-  const said: string[] = []
-  const noted = (message: string): unknown => said.push(message)
+  const logged: string[] = []
+  const noted = (message: string): unknown => logged.push(message)
   const master = startMaster({
     ...{ url: anvil.webSocket, genesisText, kv: memoryKeyValue(), openLog: async () => log },
     log: { error: noted, warn: noted, info: noted, debug() {}, with: (): never => assert.fail('not used') },
@@ -136,7 +136,7 @@ test('flush control reports an execution client without the method only once', n
     await anvil.mine()
     const why = await waitFor('the state of flush control', WAIT_MS, () => state(master))
     assert.match(why, /^not supported by the client: /)
-    assert.equal(said.filter((message) => message === 'flush control').length, 1)
+    assert.equal(logged.filter((message) => message === 'flush control').length, 1)
     await waitFor('the master to serve', WAIT_MS, () =>
       master.follower.phase() === 'serving' ? true : undefined,
     )

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import test from 'node:test'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { bodiesOf, wholeCounts } from '#test/e2e/master/feed.ts'
+import { bodiesOf, countCompleteFrames } from '#test/e2e/master/feed.ts'
 import { startMaster } from '#test/e2e/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
@@ -33,7 +33,7 @@ test('a master follows a geth without WebSocket block by block', {
         (await bodiesOf(log, 'headEvent')).at(-1)?.head.hash === hash ? true : undefined,
       )
     }
-    const counts = await wholeCounts(log)
+    const counts = await countCompleteFrames(log)
     assert.equal(counts.size, BLOCKS)
     assert.ok([...counts.values()].every((count) => count === 1))
   } finally {

@@ -5,14 +5,14 @@
 import assert from 'node:assert/strict'
 import test, { type TestContext } from 'node:test'
 import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
 import { compareParity, compareParityCall } from '#test/differential/beyond/derived.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { isRight, summary } from '#test/differential/attached/command.ts'
-import { createLivingJudge, type LivingJudge } from '#test/differential/attached/run.ts'
-import { type LivingRig, startLivingRig } from './attached/rig.ts'
+import { createAttachedRunner, type AttachedRunner } from '#test/differential/attached/run.ts'
+import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
 
 const SIZES = { accounts: 2_000, slots: 6_000 }
 /**
@@ -23,44 +23,46 @@ const HISTORY = 149
 const REQUESTS = sized(120, 300)
 const REORG_DEPTH = 3
 /** Most of this is the startup of six processes, which takes about 19 s of CPU. */
-const FIRST_ANSWER_MS_MAX = 120_000
+const FIRST_RESPONSE_MS_MAX = 120_000
 
 test('a cluster attached to a running geth responds like its archive node', {
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async (t) => {
-  const rig = await startLivingRig({ ...SIZES, seed: 'living', history: HISTORY })
+  const rig = await startAttachedRig({ ...SIZES, seed: 'living', history: HISTORY })
   let cluster: AttachedCluster | undefined
   try {
     cluster = await startAttached({
       client: `ipc:${rig.socket}`,
       more: ['--state', 'on-demand'],
       isRight: (url) => isRight(rig, url),
-      firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
+      firstResponseMsMax: FIRST_RESPONSE_MS_MAX,
     })
-    t.diagnostic(`the first correct response came after ${Math.round(cluster.firstAnswerMs)} ms`)
-    await judged(t, rig, cluster)
-  } catch (thrown) {
-    throw new Error(`the cluster's log:\n${cluster?.process.log.slice(-8_000)}`, { cause: thrown })
+    t.diagnostic(`the first correct response came after ${Math.round(cluster.firstResponseMs)} ms`)
+    await runComparisons(t, rig, cluster)
+  } catch (error) {
+    throw new Error(`the cluster's log:\n${cluster?.process.log.slice(-8_000)}`, { cause: error })
   } finally {
     await cluster?.stop()
     await rig.stop()
   }
 })
 
-async function judged(t: TestContext, rig: LivingRig, cluster: AttachedCluster): Promise<void> {
-  const said: string[] = []
-  const judge = await createLivingJudge({ rig, url: cluster.url }, (line) => said.push(line))
-  await t.test('traces of state from before the feed need one request each', () => tracesCold(rig, cluster))
+async function runComparisons(t: TestContext, rig: AttachedRig, cluster: AttachedCluster): Promise<void> {
+  const lines: string[] = []
+  const judge = await createAttachedRunner({ rig, url: cluster.url }, (line) => lines.push(line))
+  await t.test('traces of state from before the feed need one request each', () =>
+    traceMissingState(rig, cluster),
+  )
   rig.network.begin()
-  await t.test('responses match while blocks arrive', (part) => isEqual(part, judge, said))
+  await t.test('responses match while blocks arrive', (part) => assertMatchesArchive(part, judge, lines))
   await t.test(`responses match after a reorg of depth ${REORG_DEPTH}`, async (part) => {
     await rig.network.reorg(REORG_DEPTH)
-    await isEqual(part, judge, said)
+    await assertMatchesArchive(part, judge, lines)
   })
   await t.test('responses match after a master and a replica are killed', async (part) => {
     await Promise.all([cluster.kill('m1'), cluster.kill('r1')])
-    await isEqual(part, judge, said)
+    await assertMatchesArchive(part, judge, lines)
   })
 }
 
@@ -68,12 +70,12 @@ async function judged(t: TestContext, rig: LivingRig, cluster: AttachedCluster):
  * Traces calls on state that is not local yet. geth has no `trace_…` methods, so every response is computed
  * by a replica.
  */
-async function tracesCold({ twin, world }: LivingRig, { url }: AttachedCluster): Promise<void> {
+async function traceMissingState({ twin, world }: AttachedRig, { url }: AttachedCluster): Promise<void> {
   const pair = { geth: twin, ours: url }
   const head = `0x${HISTORY.toString(16)}`
   await waitFor(
     'the head',
-    FIRST_ANSWER_MS_MAX,
+    FIRST_RESPONSE_MS_MAX,
     async () => (await result(url, 'eth_blockNumber')) === head || undefined,
   )
   // PUSH20 holder, BALANCE: more missing accounts than a trace may fetch one by one.
@@ -84,14 +86,18 @@ async function tracesCold({ twin, world }: LivingRig, { url }: AttachedCluster):
   const block = await compareParity(pair, Number(head))
   assert.deepEqual([...call.differences, ...block.differences], [])
   await result(url, 'trace_filter', [{ fromBlock: `0x${(Number(head) - 10).toString(16)}`, toBlock: head }])
-  const { error } = await answer(url, 'trace_block', ['0x1'])
+  const { error } = await rpcCall(url, 'trace_block', ['0x1'])
   assert.match(error?.message ?? '', /^not found in blocks \d+ to \d+/)
 }
 
-async function isEqual(part: TestContext, judge: LivingJudge, said: readonly string[]): Promise<void> {
+async function assertMatchesArchive(
+  part: TestContext,
+  judge: AttachedRunner,
+  lines: readonly string[],
+): Promise<void> {
   const startedMs = performance.now()
   const report = await judge.run({ requests: REQUESTS, seed: part.name })
   part.diagnostic(summary(report, REQUESTS, performance.now() - startedMs))
-  assert.equal(report.different, 0, said.join('\n'))
+  assert.equal(report.different, 0, lines.join('\n'))
   assert.ok(report.moved < REQUESTS / 10, `${report.moved} requests could not be compared`)
 }

@@ -3,18 +3,18 @@
  * ordinary transactions.
  */
 import { createPrng, type Prng } from '#lib/prng.ts'
-import { mixture, together } from './adversarial/mixture.ts'
-import { createVectors, type Part } from './adversarial/vectors.ts'
-import { type Alloc, type BuiltBlock, type BlockMaker, type Hex, toHex } from './devnet.ts'
+import { mixture, combineVectors } from './adversarial/mixture.ts'
+import { createVectors, type VectorContent } from './adversarial/vectors.ts'
+import { type Alloc, type BuiltBlock, type BlockProducer, type Hex, toHex } from './devnet.ts'
 import { fund, Wallet } from './wallet.ts'
 
 export interface MixedChain {
   readonly alloc: Alloc
   readonly chain: readonly BuiltBlock[]
   /** Adds a block to the head of the devnet. */
-  block(net: BlockMaker): Promise<void>
+  block(net: BlockProducer): Promise<void>
   /** Replaces the last `depth` blocks with `depth + 1` others, in a single head change. */
-  reorg(net: BlockMaker, depth: number): Promise<void>
+  reorg(net: BlockProducer, depth: number): Promise<void>
 }
 
 const SAFE_BEHIND = 4
@@ -30,7 +30,7 @@ export function createMixedChain(
   { isYoung = false, hasBlobs = true } = {},
 ): MixedChain {
   const prng = createPrng(seed)
-  let net: BlockMaker | undefined
+  let net: BlockProducer | undefined
   const rpc = async (method: string, ...params: unknown[]): Promise<unknown> => {
     const [node] = net?.nodes ?? []
     if (node === undefined) throw new Error('the devnet has no node')
@@ -46,19 +46,19 @@ export function createMixedChain(
   let base: Hex | undefined
   let made = 0
 
-  const parts = async (first: boolean): Promise<Part[]> => {
+  const parts = async (first: boolean): Promise<VectorContent[]> => {
     if (first) return [await vectors.setup(), await users.setup()]
-    const drawn: Part[] = []
+    const drawn: VectorContent[] = []
     for (const name of mixture(names, prng.child(`block ${++made}`))) drawn.push(await vectors.make(name))
     return [...drawn, await users.traffic()]
   }
   const add = async (): Promise<void> => {
     base ??= ((await rpc('eth_getBlockByNumber', 'latest', false)) as { hash: Hex }).hash
-    const undo = [vectors.mark(), users.mark()]
+    const undo = [vectors.saveNonces(), users.mark()]
     before.push(() => undo.forEach((each) => each()))
     const parent = chain.at(-1)?.hash ?? base
     if (net === undefined) throw new Error('no devnet to build the block on')
-    const block = together(await parts(chain.length === 0))
+    const block = combineVectors(await parts(chain.length === 0))
     const marks = { safe: chain.at(-SAFE_BEHIND)?.hash, finalized: chain.at(-FINALIZED_BEHIND)?.hash }
     chain.push(await net.produce({ ...block, ...(!isYoung && marks), parent }))
   }
@@ -101,12 +101,12 @@ function createUsers(prng: Prng) {
   ]
   return {
     alloc: fund(user),
-    async setup(): Promise<Part> {
+    async setup(): Promise<VectorContent> {
       const { raw, address: at } = await user.deploy('Token')
       token = at
       return { txs: [raw, await user.call('Token', at, 'mint', [user.address, 10n ** 24n])] }
     },
-    async traffic(): Promise<Part> {
+    async traffic(): Promise<VectorContent> {
       const txs: Hex[] = []
       for (let left = prng.between(0, 4); left > 0; left--) txs.push(await prng.pick(makers)())
       return { txs }

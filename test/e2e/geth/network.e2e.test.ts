@@ -7,7 +7,7 @@ import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import type { FedClient } from './fed-client.ts'
+import type { DrivenClient } from './fed-client.ts'
 import { Network } from './network.ts'
 
 const WAIT_MS = 60_000
@@ -19,16 +19,16 @@ test('execution clients catch up with the test network after every kind of fault
   timeout: scaled(400_000),
 }, async (t) => {
   const network = await Network.start({ clients: 2, blockTimeMs: 50 })
-  const [first, second] = network.clients as [FedClient, FedClient]
-  const headOf = async ({ node }: FedClient): Promise<unknown> =>
+  const [first, second] = network.clients as [DrivenClient, DrivenClient]
+  const headOf = async ({ node }: DrivenClient): Promise<unknown> =>
     ((await node.rpc('eth_getBlockByNumber', 'latest', false)) as { hash: string }).hash
   const bothAtHead = async (): Promise<void> => {
     const wanted = network.chain.at(-1)?.hash
     for (const client of network.clients)
       await waitFor(`block ${network.chain.length}`, WAIT_MS, async () =>
         (await headOf(client)) === wanted ? true : undefined,
-      ).catch((thrown: unknown) => {
-        throw new Error(client.describe(), { cause: thrown })
+      ).catch((error: unknown) => {
+        throw new Error(client.describe(), { cause: error })
       })
   }
   const blocks = async (count: number): Promise<void> => {
@@ -73,7 +73,7 @@ test('execution clients catch up with the test network after every kind of fault
       await network.quiet()
       await bothAtHead()
       assert.ok(first.wipes >= 1)
-      assert.deepEqual([first.refused, second.refused], [[], []])
+      assert.deepEqual([first.rejected, second.rejected], [[], []])
     })
   } finally {
     await network.stop()

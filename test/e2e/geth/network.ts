@@ -4,15 +4,15 @@
  * branch that is one block longer, in a single head change.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Alloc, type BlockMaker, type BuildOptions, type BuiltBlock, Devnet } from './devnet.ts'
+import { type Alloc, type BlockProducer, type BuildOptions, type BuiltBlock, Devnet } from './devnet.ts'
 import type { Finality, Hex } from './devnet.ts'
-import { FedClient, type Tip } from './fed-client.ts'
+import { DrivenClient, type Tip } from './fed-client.ts'
 import type { GethNode } from './node.ts'
 import { createScenario, type Scenario } from './scenario.ts'
 
-export class Network implements BlockMaker {
+export class Network implements BlockProducer {
   readonly net: Devnet
-  readonly clients: readonly FedClient[]
+  readonly clients: readonly DrivenClient[]
   /** `performance.now()` at which each block was built. */
   readonly builtAtMs = new Map<Hex, number>()
   readonly #scenario: Scenario
@@ -28,7 +28,7 @@ export class Network implements BlockMaker {
     this.net = net
     this.#scenario = scenario
     this.#blockTimeMs = blockTimeMs
-    this.clients = nodes.map((node) => new FedClient(node, net, this.#blocks))
+    this.clients = nodes.map((node) => new DrivenClient(node, net, this.#blocks))
   }
 
   static async start(options: {
@@ -49,9 +49,9 @@ export class Network implements BlockMaker {
       const nodes: GethNode[] = []
       for (let i = 0; i < options.clients; i++) nodes.push(await net.addNode({ args, kind }))
       return new Network(net, nodes, scenario, options.blockTimeMs)
-    } catch (thrown) {
+    } catch (error) {
       await net.stop()
-      throw thrown
+      throw error
     }
   }
 

@@ -14,7 +14,7 @@ import { scaled } from '#test/support/wait.ts'
 export type Json = Record<string, unknown>
 
 /** Longer than any pause in a test, so a node that does not respond in time has failed. */
-const ANSWER_MS = 60_000
+const RESPONSE_TIMEOUT_MS = 60_000
 
 export interface NodeSettings {
   readonly geth: string
@@ -143,9 +143,9 @@ export class GethNode {
   async stop(signal: 'SIGINT' | 'SIGKILL' = 'SIGINT'): Promise<void> {
     const child = this.#process
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return
-    const gone = new Promise((resolve) => child.once('exit', resolve))
+    const exited = new Promise((resolve) => child.once('exit', resolve))
     child.kill(signal)
-    await gone
+    await exited
   }
 
   async reset(): Promise<void> {
@@ -180,7 +180,10 @@ export class GethNode {
     headers: Record<string, string>,
   ): Promise<unknown> {
     const body = JSON.stringify({ jsonrpc: '2.0', id: ++this.#id, method, params })
-    const text = await postText(url, body, { headers, signal: AbortSignal.timeout(scaled(ANSWER_MS)) })
+    const text = await postText(url, body, {
+      headers,
+      signal: AbortSignal.timeout(scaled(RESPONSE_TIMEOUT_MS)),
+    })
     const answer = JSON.parse(text) as { result?: unknown; error?: { message: string } }
     if (answer.error !== undefined) throw new Error(`${method}: ${answer.error.message}`)
     return answer.result

@@ -18,7 +18,7 @@ const WAIT_MS = 60_000
 const PEERS = ['--maxpeers', '5']
 
 const state = (master: RunningMaster): string | undefined =>
-  master.follower.maintenance.status().aids.find(({ what }) => what === 'peering')?.state
+  master.follower.maintenance.status().clientCare.find(({ task }) => task === 'peering')?.state
 const peers = async (node: GethNode): Promise<number> => Number(await node.rpc('net_peerCount'))
 
 test('two masters connect their execution clients as peers', {

@@ -26,15 +26,15 @@ test('mainnet, sepolia and hoodi have the right genesis block and built-in rules
     const preset = parseChainConfig(presetConfig(name))
     assert.equal(preset.chainId, genesis.config.chainId)
     const { config } = JSON.parse(stdout) as { config: Record<string, unknown> }
-    const numbers = [0, 15_537_393, 15_537_394, ...ends(config, /Block$/)]
-    const times = [0, ...ends(config, /Time$/)]
+    const numbers = [0, 15_537_393, 15_537_394, ...forkBoundaries(config, /Block$/)]
+    const times = [0, ...forkBoundaries(config, /Time$/)]
     for (const number of numbers)
       for (const time of times) {
         const rules = (from: typeof preset): unknown => {
           try {
             return from.rulesAt(number, time)
-          } catch (thrown) {
-            return faultCode(thrown)
+          } catch (error) {
+            return faultCode(error)
           }
         }
         assert.deepEqual(rules(preset), rules(genesis.config), `${name}, block ${number} at ${time}`)
@@ -45,7 +45,7 @@ test('mainnet, sepolia and hoodi have the right genesis block and built-in rules
 })
 
 /** Returns the block numbers or timestamps on both sides of each fork. */
-function ends(config: Record<string, unknown>, key: RegExp): number[] {
+function forkBoundaries(config: Record<string, unknown>, key: RegExp): number[] {
   return Object.entries(config).flatMap(([name, at]) =>
     key.test(name) && typeof at === 'number' ? [Math.max(at - 1, 0), at] : [],
   )
@@ -55,7 +55,7 @@ test('an unknown chain name is rejected with an error that contains it', () => {
   const genesis = JSON.stringify({ config: 'goerli', alloc: {} })
   assert.throws(
     () => parseGenesis(genesis),
-    (thrown) =>
-      faultCode(thrown) === 'chain/unsupported-rules' && /"goerli".*mainnet, sepolia/.test(String(thrown)),
+    (error) =>
+      faultCode(error) === 'chain/unsupported-rules' && /"goerli".*mainnet, sepolia/.test(String(error)),
   )
 })

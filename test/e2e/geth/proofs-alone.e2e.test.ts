@@ -19,21 +19,21 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import { type Logger, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { createBriefCalls } from '#master/client/brief-calls.ts'
+import { createBestEffortCalls } from '#master/client/brief-calls.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
-import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
+import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createStatelessExecutor } from '#master/execute/stateless-executor.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { ACCESS_LIST_TIMEOUT_MS } from '#master/limits.ts'
-import { livingSource } from '#master/source/living.ts'
+import { statelessSource } from '#master/source/living.ts'
 import { stored } from '#store/testing/stored.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
-import { mixture, together } from './adversarial/mixture.ts'
+import { mixture, combineVectors } from './adversarial/mixture.ts'
 import { createVectors } from './adversarial/vectors.ts'
 import { Devnet, type Hex } from './devnet.ts'
 import { Wallet } from './wallet.ts'
@@ -43,15 +43,15 @@ const DEFAULT_NAMESPACES = /^(eth|net|web3)_/
 
 /** Wraps a client so that it rejects other namespaces with geth's error, and counts the requested keys. */
 function onDefaultFlags(client: ExecutionClient, count: { keys: number }): ExecutionClient {
-  const ask: ExecutionClient['ask'] = async (method, params) => {
+  const ask: ExecutionClient['request'] = async (method, params) => {
     if (!DEFAULT_NAMESPACES.test(method))
       return { error: { code: -32601, message: `the method ${method} does not exist/is not available` } }
     if (method === 'eth_getProof') count.keys += 1 + (params[1] as unknown[]).length
-    return client.ask(method, params)
+    return client.request(method, params)
   }
   return {
     ...client,
-    ask,
+    request: ask,
     async call(method, params) {
       const outcome = await ask(method, params)
       return 'result' in outcome ? outcome.result : assert.fail(`${method}: ${outcome.error.message}`)
@@ -59,7 +59,7 @@ function onDefaultFlags(client: ExecutionClient, count: { keys: number }): Execu
   }
 }
 
-async function difficultChain(fork: 'osaka' | 'amsterdam'): Promise<Devnet> {
+async function buildAdversarialChain(fork: 'osaka' | 'amsterdam'): Promise<Devnet> {
   const prng = createPrng(5)
   Wallet.gasScale = fork === 'amsterdam' ? 5n : 1n
   let net: Devnet | undefined
@@ -67,13 +67,13 @@ async function difficultChain(fork: 'osaka' | 'amsterdam'): Promise<Devnet> {
     Number(await net?.nodes[0]?.rpc('eth_getTransactionCount', address, 'latest'))
   const vectors = createVectors(prng.child('vectors'), nonceOf)
   net = await Devnet.start({ alloc: vectors.alloc, fork })
-  await net.produce(together([await vectors.setup()]))
+  await net.produce(combineVectors([await vectors.setup()]))
   for (let number = 2; number <= BLOCKS; number++) {
     const parts = []
     // One at a time, because each vector signs with the next nonce.
     for (const name of mixture(vectors.names, prng.child(`block ${number}`)))
       parts.push(await vectors.make(name))
-    await net.produce(together(parts))
+    await net.produce(combineVectors(parts))
   }
   return net
 }
@@ -83,7 +83,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
     ...needs('geth'),
     timeout: scaled(400_000),
   }, async (t) => {
-    const net = await difficultChain(fork)
+    const net = await buildAdversarialChain(fork)
     const [clock, http] = [createClock(), createHttpClient()]
     try {
       const connect = (timeoutMs: number): ExecutionClient =>
@@ -95,24 +95,30 @@ for (const fork of ['osaka', 'amsterdam'] as const)
       const rounds: number[] = []
       const log: Logger = { ...silent, debug: (_, facts) => void rounds.push(Number(facts?.['rounds'])) }
       const client = onDefaultFlags(connect(10_000), count)
-      const brief = createBriefCalls(() => connect(ACCESS_LIST_TIMEOUT_MS), {
-        isDialled: false,
+      const brief = createBestEffortCalls(() => connect(ACCESS_LIST_TIMEOUT_MS), {
+        isPersistent: false,
         clock,
       })
       // geth serves block access lists only on its authenticated port.
       const engine: EngineClient = {
-        async ask(method, params) {
+        async request(method, params) {
           return { result: await net.nodes[0]?.engine(method, ...params) }
         },
       }
       const source = fork === 'amsterdam' ? 'bal' : 'proofs'
-      const chain = await livingSource({ heavy: client, brief, engine, clock, log }).identify(client)
+      const chain = await statelessSource({
+        heavy: client,
+        bestEffortCalls: brief,
+        engine,
+        clock,
+        log,
+      }).identify(client)
       assert.equal(chain.source, source)
 
       const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
       const metrics = createMasterMetrics(createMeterRegistry())
       createStatelessExecutor(theirs, { compress: stored, clock, log: silent, metrics })
-      const executor = openExecutorDoor(mine)
+      const executor = createExecutorClient(mine)
       const generation = await chain.newFeed()
       assert.equal(generation.base.number, 0)
       const identity = {

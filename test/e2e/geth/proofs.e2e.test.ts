@@ -8,7 +8,7 @@ import { createPrng } from '#lib/prng.ts'
 import { toHex as hexOf } from '#lib/bytes.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
@@ -57,7 +57,7 @@ test('proofs within the state history match geth’s, and every block is verifie
       const who = prng.chance(0.1) ? hexOf(prng.bytes(20)) : prng.pick(accounts)
       const keys = ['0x0', toHex(prng.between(1, 9)), hexOf(prng.bytes(32))]
       const params = [who, keys, toHex(prng.between(0, scenario.chain.length))]
-      const ours = await answer(url, 'eth_getProof', params)
+      const ours = await rpcCall(url, 'eth_getProof', params)
       assert.deepEqual(ours.result, await node.rpc('eth_getProof', ...params), JSON.stringify(params))
     }
     const headers = await fetch(url, {

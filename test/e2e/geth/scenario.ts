@@ -3,15 +3,15 @@
  * ERC-20 traffic, SELFDESTRUCT (same transaction, older contract, reverted), EIP-7702 delegations set and
  * cleared, blobs, withdrawals, advancing finality and reorgs.
  */
-import { type BlockMaker, type BuiltBlock, type Hex, toHex } from './devnet.ts'
+import { type BlockProducer, type BuiltBlock, type Hex, toHex } from './devnet.ts'
 import { callData, fund, Wallet } from './wallet.ts'
 
 export interface Scenario {
   readonly alloc: ReturnType<typeof fund>
   /** Adds a block to the head of the devnet. */
-  block(net: BlockMaker): Promise<BuiltBlock>
+  block(net: BlockProducer): Promise<BuiltBlock>
   /** Replaces the last `depth` blocks with `depth + 1` others, in a single head change. */
-  reorg(net: BlockMaker, depth: number, afterBlock?: () => Promise<unknown>): Promise<void>
+  reorg(net: BlockProducer, depth: number, afterBlock?: () => Promise<unknown>): Promise<void>
   readonly chain: readonly BuiltBlock[]
 }
 
@@ -113,7 +113,7 @@ export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
     return out
   }
 
-  const add = async (net: BlockMaker, feeRecipient?: Hex): Promise<BuiltBlock> => {
+  const add = async (net: BlockProducer, feeRecipient?: Hex): Promise<BuiltBlock> => {
     nonces.push(wallets.map((wallet) => wallet.nonce))
     const number = chain.length + 1
     const parent = chain.at(-1)?.hash ?? genesis
@@ -163,7 +163,7 @@ const ZERO: Hex = `0x${'00'.repeat(20)}`
 const toHex32 = (n: number): Hex => `0x${n.toString(16).padStart(64, '0')}`
 const fresh = (n: number): Hex => `0x${(0xabcd_0000 + n).toString(16).padStart(40, '0')}`
 
-async function genesisHash(net: BlockMaker): Promise<Hex> {
+async function genesisHash(net: BlockProducer): Promise<Hex> {
   const [node] = net.nodes
   if (node === undefined) throw new Error('the devnet has no node')
   return ((await node.rpc('eth_getBlockByNumber', '0x0', false)) as { hash: Hex }).hash

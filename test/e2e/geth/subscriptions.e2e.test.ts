@@ -48,7 +48,7 @@ test('subscribers receive the same events as from geth while replicas are killed
      * Waits until the master has seen the head. A busy master would skip the heads of a new branch that are
      * below its old head.
      */
-    const heard = (): Promise<unknown> =>
+    const waitForMaster = (): Promise<unknown> =>
       waitFor('the master to see the head', WAIT_MS, async () => {
         const metrics = await (await fetch(`${operators[0]}/metrics`)).text()
         return metrics.includes(`drover_master_client_head_block ${scenario.chain.length}\n`) || undefined
@@ -59,7 +59,7 @@ test('subscribers receive the same events as from geth while replicas are killed
 
     await t.test('events match for new blocks and a reorg', async () => {
       await grow(4)
-      await scenario.reorg(net, 1, heard)
+      await scenario.reorg(net, 1, waitForMaster)
       await served(gateway.url)
       await sameEvents(geth, user)
     })
@@ -73,7 +73,7 @@ test('subscribers receive the same events as from geth while replicas are killed
     await t.test('events match when a replica is killed and misses a reorg', async () => {
       await first.kill('SIGKILL')
       await grow(2)
-      await scenario.reorg(net, 3, heard)
+      await scenario.reorg(net, 3, waitForMaster)
       await served(gateway.url)
       await sameEvents(geth, user)
     })
@@ -82,7 +82,7 @@ test('subscribers receive the same events as from geth while replicas are killed
       await served(replicas[0]?.url ?? '')
       await second.kill('SIGKILL')
       await grow(2)
-      await scenario.reorg(net, 2, heard)
+      await scenario.reorg(net, 2, waitForMaster)
       await served(gateway.url)
       await sameEvents(geth, user)
     })
@@ -112,9 +112,9 @@ async function sameEvents(wanted: Subscriber, got: Subscriber): Promise<void> {
     // Either subscriber may lag behind the other.
     await waitFor(`as many events of ${kind} as geth has sent`, WAIT_MS, () =>
       all.length > 0 && ours.length === all.length ? true : undefined,
-    ).catch((thrown: unknown) => {
+    ).catch((error: unknown) => {
       assert.deepEqual(ours, all, kind) // shows the difference
-      throw thrown
+      throw error
     })
     assert.deepEqual(ours, all, kind)
   }

@@ -23,7 +23,7 @@ export function callData(name: string, functionName: string, args: readonly unkn
   return encodeFunctionData({ abi: contract(name).abi, functionName, args } as never)
 }
 
-export interface Request {
+export interface TransactionRequest {
   readonly to?: Hex
   readonly value?: bigint
   readonly data?: Hex
@@ -52,7 +52,7 @@ export class Wallet {
   }
 
   /** Signs the next transaction, EIP-1559 by default. */
-  sign(request: Request): Promise<Hex> {
+  sign(request: TransactionRequest): Promise<Hex> {
     const {
       tip = 1_000_000_000n,
       nonce = this.nonce++,
@@ -77,11 +77,11 @@ export class Wallet {
     to: Hex,
     functionName: string,
     args: readonly unknown[] = [],
-    more: Request = {},
+    more: TransactionRequest = {},
   ): Promise<Hex> {
     return this.sign({ to, data: callData(name, functionName, args), ...more })
   }
-  async deploy(name: string, more: Request = {}): Promise<{ raw: Hex; address: Hex }> {
+  async deploy(name: string, more: TransactionRequest = {}): Promise<{ raw: Hex; address: Hex }> {
     const address = getContractAddress({ from: this.address, nonce: BigInt(this.nonce) }).toLowerCase() as Hex
     return { raw: await this.sign({ data: contract(name).bytecode, gas: 3_000_000n, ...more }), address }
   }
@@ -97,7 +97,7 @@ export class Wallet {
    * Signs a blob transaction without a KZG library: the zero blob's commitment and proofs are the point at
    * infinity. The result is in Osaka's network format.
    */
-  async blobTransaction(request: Request, blobs = 1): Promise<Hex> {
+  async blobTransaction(request: TransactionRequest, blobs = 1): Promise<Hex> {
     const infinity = `0xc0${'00'.repeat(47)}` as Hex
     const digest = createHash('sha256')
       .update(Buffer.from(infinity.slice(2), 'hex'))

@@ -20,7 +20,7 @@ const GENESIS = join(SUITE, 'genesis.json')
 const HEAD = '0xd226371d0b1551adb03fb52b71f08e3e11247fe9b1af994768af8cdaa8e7dcd7'
 const WAIT_MS = 60_000
 
-async function inFolder(run: (dir: string) => Promise<void>): Promise<void> {
+async function withTempDir(run: (dir: string) => Promise<void>): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-import-'))
   try {
     await run(dir)
@@ -29,7 +29,7 @@ async function inFolder(run: (dir: string) => Promise<void>): Promise<void> {
   }
 }
 
-const importing = (
+const runImport = (
   dir: string,
   chain: string,
   genesis: string,
@@ -41,7 +41,7 @@ test(
   'a replica with a trie serves the imported conformance chain, and a repeated import changes nothing',
   options,
   () =>
-    inFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const address = `unix:${join(dir, 'feed.sock')}`
       const feed = new DroverProcess('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', address)
       const port = await freePort()
@@ -64,7 +64,7 @@ test(
       )
       try {
         await feed.start()
-        const { code, output } = await importing(dir, CHAIN, GENESIS, '--feed', address)
+        const { code, output } = await runImport(dir, CHAIN, GENESIS, '--feed', address)
         assert.equal(code, 0, output)
         assert.match(output, /"message":"imported".*"head":54.*"blocks":54/)
         await replica.start()
@@ -81,7 +81,7 @@ test(
           old.every(({ root }) => /^0x[0-9a-f]{64}$/.test(root ?? '')),
           'receipts of old forks have their roots',
         )
-        const again = await importing(dir, CHAIN, GENESIS, '--feed', address)
+        const again = await runImport(dir, CHAIN, GENESIS, '--feed', address)
         assert.equal(again.code, 0, again.output)
         assert.match(again.output, /"message":"imported".*"blocks":0/)
       } finally {
@@ -95,15 +95,15 @@ test(
   'import rejects a file or a genesis with one flipped bit, and names the block and the field',
   options,
   () =>
-    inFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const chain = Uint8Array.from(readFileSync(CHAIN))
       chain[chain.length >> 1] = (chain[chain.length >> 1] as number) ^ 1
       const file = join(dir, 'chain.rlp')
       writeFileSync(file, chain)
-      const flipped = await importing(dir, file, GENESIS)
-      assert.equal(flipped.code, 1)
+      const corrupted = await runImport(dir, file, GENESIS)
+      assert.equal(corrupted.code, 1)
       assert.match(
-        flipped.output,
+        corrupted.output,
         /block \d+ \(?0x.*is not valid: \w+: .*import\/rejected|malformed chain file at byte \d+.*import\/malformed/,
       )
       const genesis = JSON.parse(readFileSync(GENESIS, 'utf8')) as {
@@ -115,24 +115,24 @@ test(
       const other = join(dir, 'genesis.json')
       writeFileSync(other, JSON.stringify(genesis))
       rmSync(join(dir, 'import'), { recursive: true })
-      const foreign = await importing(dir, CHAIN, other)
+      const foreign = await runImport(dir, CHAIN, other)
       assert.equal(foreign.code, 1)
       assert.match(foreign.output, /block 1 .*is not valid: parentHash: .*import\/rejected/)
     }),
 )
 
 test('a killed import resumes, and a file that is truncated within a block is reported', options, () =>
-  inFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const whole = readFileSync(CHAIN)
     const half = join(dir, 'half.rlp')
     writeFileSync(half, whole.subarray(0, whole.length >> 1))
-    const cut = await importing(dir, half, GENESIS)
+    const cut = await runImport(dir, half, GENESIS)
     assert.equal(cut.code, 1)
     assert.match(cut.output, /the file ends within a block.*import\/malformed/)
     const killed = new DroverProcess('import', CHAIN, '--genesis', GENESIS, '--datadir', join(dir, 'import'))
     await killed.start()
     await killed.kill('SIGKILL')
-    const rest = await importing(dir, CHAIN, GENESIS)
+    const rest = await runImport(dir, CHAIN, GENESIS)
     assert.equal(rest.code, 0, rest.output)
     assert.match(rest.output, new RegExp(`"message":"imported".*"head":54,"hash":"${HEAD}"`))
 

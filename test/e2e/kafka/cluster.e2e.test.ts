@@ -4,9 +4,14 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { Hammer } from '#test/e2e/cluster/hammer.ts'
-import { exactReplicas, framesOf, grows, likeFromScratch } from '#test/e2e/cluster/judge.ts'
-import { onFeed } from '#test/e2e/cluster/published.ts'
+import { ConsistencyProbe } from '#test/e2e/cluster/hammer.ts'
+import {
+  assertReplicasMatchClient,
+  countFrames,
+  waitForNewBlocks,
+  assertStoresMatchFreshReplica,
+} from '#test/e2e/cluster/judge.ts'
+import { withFeed } from '#test/e2e/cluster/published.ts'
 import { leaderOf, openKafkaRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
 import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/e2e/cluster/windows.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
@@ -14,7 +19,7 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 
 const BLOCKS = 3
 const CLIENTS = 2
-const ASK_EVERY_MS = 50
+const REQUEST_EVERY_MS = 50
 const STALL_MS = 1_000
 const WAIT_MS = 60_000
 const LOG_BYTES = 3_000
@@ -29,9 +34,9 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
     replicas: sized(2, 4),
     blocks: sized('light', 'full'),
   })
-  const { cluster, network, keeper } = rig
+  const { cluster, network, feedServer } = rig
   const { gateway, masters, replicas } = cluster
-  const hammers = Array.from({ length: CLIENTS }, () => new Hammer(gateway.url, ASK_EVERY_MS))
+  const hammers = Array.from({ length: CLIENTS }, () => new ConsistencyProbe(gateway.url, REQUEST_EVERY_MS))
   /**
    * Runs a step. If it fails, the logs of masters and clients are printed: a rare failure is hard to
    * reproduce.
@@ -40,18 +45,18 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
     t.test(what, options, async (part) => {
       try {
         await work()
-      } catch (thrown) {
+      } catch (error) {
         for (const { args, log } of masters) part.diagnostic(`${args[2]}: ${log.slice(-LOG_BYTES)}`)
         for (const client of network.clients) part.diagnostic(client.describe().slice(-LOG_BYTES))
-        throw thrown
+        throw error
       }
     })
   try {
-    await step("serves the clients' blocks", () => grows(gateway.url, BLOCKS))
+    await step("serves the clients' blocks", () => waitForNewBlocks(gateway.url, BLOCKS))
     await step('recovers after a kill of the broker', async () => {
-      await keeper.kill()
-      await keeper.start()
-      await grows(gateway.url, BLOCKS)
+      await feedServer.kill()
+      await feedServer.start()
+      await waitForNewBlocks(gateway.url, BLOCKS)
     })
     await step('continues without its leading master', async () => {
       const { master, name } = await leaderOf(rig)
@@ -60,35 +65,35 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
       await waitFor('a block of the other master', WAIT_MS, async () =>
         (await leaderOf(rig)).name === name ? undefined : true,
       )
-      await grows(gateway.url, BLOCKS)
+      await waitForNewBlocks(gateway.url, BLOCKS)
       await master.start()
-      await grows(gateway.url, BLOCKS)
+      await waitForNewBlocks(gateway.url, BLOCKS)
     })
     await step(
       "continues while the leader's client is paused, late or wiped",
       async () => {
         const { client } = await leaderOf(rig)
         client.node.pause()
-        await grows(gateway.url, BLOCKS)
+        await waitForNewBlocks(gateway.url, BLOCKS)
         client.node.resume()
         client.delayMs = 900
-        await grows(gateway.url, BLOCKS)
+        await waitForNewBlocks(gateway.url, BLOCKS)
         client.delayMs = 0
-        await Promise.all([client.kill({ wipe: true }), grows(gateway.url, BLOCKS)])
+        await Promise.all([client.kill({ wipe: true }), waitForNewBlocks(gateway.url, BLOCKS)])
       },
       FULL_SIZE_ONLY,
     )
     await step(
       'two execution clients under maintenance stall one after the other, and users notice neither',
       async () => {
-        const both = [0, 1].map((place) =>
-          stallUnderLease(rig, place, { stallMs: STALL_MS, waitMs: WAIT_MS }),
+        const both = [0, 1].map((index) =>
+          stallUnderLease(rig, index, { stallMs: STALL_MS, waitMs: WAIT_MS }),
         )
-        await grows(gateway.url, BLOCKS)
+        await waitForNewBlocks(gateway.url, BLOCKS)
         for (const { code, output } of await Promise.all(both)) assert.equal(code, 0, output)
         const stalls = stallsOf(rig)
         assert.deepEqual([stalls.length, overlapsIn(stalls)], [4, []])
-        const { granted, ended, openMax, openNow } = await onFeed(cluster, leasesOn)
+        const { granted, ended, openMax, openNow } = await withFeed(cluster, leasesOn)
         assert.deepEqual(
           { granted, ended, openMax, openNow },
           { granted: 2, ended: 2, openMax: 1, openNow: 0 },
@@ -98,32 +103,32 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
     )
     await step('continues after a reorg', async () => {
       await network.reorg(2)
-      await grows(gateway.url, BLOCKS)
+      await waitForNewBlocks(gateway.url, BLOCKS)
     })
     await step('a killed replica resumes from its store', async () => {
       const [replica] = replicas
       assert.ok(replica)
       await replica.process.kill('SIGKILL')
       await replica.process.start()
-      await grows(replica.url, BLOCKS)
+      await waitForNewBlocks(replica.url, BLOCKS)
     })
     await Promise.all(hammers.map((hammer) => hammer.stop()))
     await rig.quiet()
     await t.test('the head never moved backwards', () => {
-      for (const { wrongs, answers } of hammers) {
-        assert.deepEqual(wrongs, [])
-        assert.ok(answers > 0)
+      for (const { violations, responses } of hammers) {
+        assert.deepEqual(violations, [])
+        assert.ok(responses > 0)
       }
     })
     await t.test('every block is on the feed, and replicas match the execution client exactly', async () => {
-      await exactReplicas(cluster, rig.reference, rig.accounts)
-      const frames = await framesOf(cluster)
+      await assertReplicasMatchClient(cluster, rig.reference, rig.accounts)
+      const frames = await countFrames(cluster)
       const repeated = [...frames.values()].filter((times) => times > 1).length
       // The number depends on the machine: if a master is slower than the grace period, another one publishes
       // the same block.
       t.diagnostic(`${repeated} of ${frames.size} were published twice`)
       assert.ok(repeated < frames.size / 2, `${repeated} of ${frames.size} were published twice`)
-      await likeFromScratch(cluster, rig.genesisFile)
+      await assertStoresMatchFreshReplica(cluster, rig.genesisFile)
     })
     assert.equal(masters.length, 2)
   } finally {

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { DEV_CHAIN_ID, devGenesis } from '#cli/dev/genesis.ts'
-import { grows } from '#test/e2e/cluster/judge.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -37,10 +37,10 @@ test('a feed can be copied from an embedded host to Kafka and back', {
     const count = (output: string): number =>
       Number(/(\d+) records are copied/.exec(output)?.[1] ?? Number.NaN)
 
-    await grows(cluster.gateway.url, 1) // a master is ready before it has written its first record
+    await waitForNewBlocks(cluster.gateway.url, 1) // a master is ready before it has written its first record
     const first = await run('copy', '--from', cluster.feedAddress, '--to', to)
     assert.equal(first.code, 0, first.output)
-    await grows(cluster.gateway.url, 3)
+    await waitForNewBlocks(cluster.gateway.url, 3)
     for (const process of [
       cluster.gateway.process,
       ...cluster.replicas.map((one) => one.process),
@@ -51,12 +51,12 @@ test('a feed can be copied from an embedded host to Kafka and back', {
     assert.equal(second.code, 0, second.output)
     assert.ok(count(first.output) > 0 && count(second.output) > 0, 'the copy continued')
 
-    const [here, there] = await Promise.all([
+    const [onHost, onKafka] = await Promise.all([
       run('verify', '--feed', cluster.feedAddress),
       run('verify', '--feed', to),
     ])
-    assert.match(here.output, /records 0 to \d+ hold: \d+ frames, head \d+/)
-    assert.equal(there.output, here.output)
+    assert.match(onHost.output, /records 0 to \d+ hold: \d+ frames, head \d+/)
+    assert.equal(onKafka.output, onHost.output)
 
     const other = new DroverProcess(
       'feed',

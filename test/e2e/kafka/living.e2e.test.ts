@@ -8,15 +8,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
-import { startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer, result } from '#test/support/json-rpc.ts'
+import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { createLivingJudge, type LivingJudge } from '#test/differential/attached/run.ts'
+import { createAttachedRunner, type AttachedRunner } from '#test/differential/attached/run.ts'
 
 const SIZES = { accounts: 200, slots: 600, payments: 1 }
 const HISTORY = 5
@@ -36,7 +36,7 @@ test('a cluster attached to a running geth works with its feed on Kafka', {
   const [broker] = brokers
   assert.ok(broker)
   await broker.start()
-  const rig = await startLivingRig({ ...SIZES, seed: 'kafka', history: HISTORY })
+  const rig = await startAttachedRig({ ...SIZES, seed: 'kafka', history: HISTORY })
   stack.defer(rig.stop)
   const dir = mkdtempSync(join(tmpdir(), 'drover-attached-kafka-'))
   stack.defer(() => rmSync(dir, { recursive: true, force: true }))
@@ -69,34 +69,38 @@ test('a cluster attached to a running geth works with its feed on Kafka', {
   const stopAll = async (): Promise<void> => void (await Promise.all(all.map((process) => process.stop())))
   stack.defer(stopAll)
   /** Waits until the gateway serves the newest block. */
-  const inStep = async (): Promise<number> => {
+  const waitForSync = async (): Promise<number> => {
     await rig.network.block()
-    await rig.inStep()
+    await rig.waitForSync()
     const head = await result(rig.twin, 'eth_blockNumber')
     await waitFor(`block ${Number(head)} to be served`, WAIT_MS, async () =>
-      (await answer(url, 'eth_blockNumber', [])).result === head ? true : undefined,
+      (await rpcCall(url, 'eth_blockNumber', [])).result === head ? true : undefined,
     )
     return Number(head)
   }
   try {
     await startAll()
-    const said: string[] = []
-    await inStep()
+    const lines: string[] = []
+    await waitForSync()
     const step = (name: string, work: () => Promise<void>): Promise<void> =>
       t.test(name, async (part) => {
         await work()
-        await inStep()
+        await waitForSync()
         // Only query blocks from now on, because geth has pruned the states before a gap.
-        await isEqual(part, await createLivingJudge({ rig, url }, (line) => said.push(line)), said)
+        await assertMatchesArchive(
+          part,
+          await createAttachedRunner({ rig, url }, (line) => lines.push(line)),
+          lines,
+        )
       })
     await step('responses match the archive node', async () => {})
     await step('the feed skips ahead to a newer block after a gap that no master can fill', async () => {
       const before = Number(await result(url, 'eth_blockNumber'))
       await master.stop()
       for (let made = 0; made < GAP_BLOCKS; made++) await rig.network.block()
-      await rig.inStep()
+      await rig.waitForSync()
       await master.start(WAIT_MS)
-      assert.ok((await inStep()) > before + GAP_BLOCKS)
+      assert.ok((await waitForSync()) > before + GAP_BLOCKS)
       assert.match(master.log, /skipping the feed ahead to a newer block/)
     })
     await step('the cluster recovers from a restart of everything, including the broker', async () => {
@@ -107,14 +111,18 @@ test('a cluster attached to a running geth works with its feed on Kafka', {
       await startAll()
     })
     assert.doesNotMatch(master.log, /newer block[^]*newer block/, 'the feed has one gap')
-  } catch (thrown) {
+  } catch (error) {
     const logs = all.map(({ args, log }) => `--- ${args[0]}\n${log.slice(-4_000)}`).join('\n')
-    throw new Error(logs, { cause: thrown })
+    throw new Error(logs, { cause: error })
   }
 })
 
-async function isEqual(part: TestContext, judge: LivingJudge, said: readonly string[]): Promise<void> {
+async function assertMatchesArchive(
+  part: TestContext,
+  judge: AttachedRunner,
+  lines: readonly string[],
+): Promise<void> {
   const report = await judge.run({ requests: REQUESTS, seed: part.name })
-  assert.equal(report.different, 0, said.join('\n'))
+  assert.equal(report.different, 0, lines.join('\n'))
   assert.ok(report.moved < REQUESTS / 10, `${report.moved} requests could not be compared`)
 }

@@ -22,14 +22,14 @@ import { textsOf } from './texts.ts'
 
 const OPEN = { tlsAuthorities: undefined, sasl: undefined }
 const TOPIC = 'drover.test.1.1'
-const BACK_MS = 90_000
+const RECOVERY_MS = 90_000
 const SMALL_DISK_MB = 64
 const CONFIGS = 'kafka.admin.ConfigCommand'
 const HOUR_MS = 3_600_000
 
-const fails = (code: string, message: RegExp) => (thrown: unknown) => {
-  assert.equal(faultCode(thrown), code, String(thrown))
-  assert.match((thrown as Error).message, message)
+const fails = (code: string, message: RegExp) => (error: unknown) => {
+  assert.equal(faultCode(error), code, String(error))
+  assert.match((error as Error).message, message)
   return true
 }
 
@@ -63,18 +63,18 @@ test(
       await assert.rejects(log.append([big]), fails('feed/record-too-large', /max\.message\.bytes/))
       assert.deepEqual(await log.append([utf8('small')]), [1])
 
-      let said = ''
-      await assert.rejects(open(), (thrown: Error) => {
-        said = thrown.message
-        return fails('feed/topic-settings', /max\.message\.bytes is 100000, not 8388608/)(thrown)
+      let errorMessage = ''
+      await assert.rejects(open(), (error: Error) => {
+        errorMessage = error.message
+        return fails('feed/topic-settings', /max\.message\.bytes is 100000, not 8388608/)(error)
       })
       // Run the command from the message, like an operator. Only the script and the address differ.
-      const mending = /kafka-configs\.sh --bootstrap-server \S+ (.*)$/.exec(said)?.[1]
-      assert.ok(mending !== undefined, said)
-      broker.command(CONFIGS, ...mending.split(' '))
-      const mended = await waitFor('the topic to be repaired', BACK_MS, open)
-      assert.deepEqual(await mended.append([big]), [2])
-      await Promise.all([log.close(), mended.close()])
+      const repairArgs = /kafka-configs\.sh --bootstrap-server \S+ (.*)$/.exec(errorMessage)?.[1]
+      assert.ok(repairArgs !== undefined, errorMessage)
+      broker.command(CONFIGS, ...repairArgs.split(' '))
+      const repaired = await waitFor('the topic to be repaired', RECOVERY_MS, open)
+      assert.deepEqual(await repaired.append([big]), [2])
+      await Promise.all([log.close(), repaired.close()])
     }),
 )
 
@@ -99,7 +99,7 @@ test('a rejected user gets access as soon as it is added to the brokers, without
     await assert.rejects(open(), fails('feed/rejected', /rejected the credentials/))
     const user = ['--alter', '--entity-type', 'users', '--entity-name', 'drover']
     broker.command(CONFIGS, ...user, '--add-config', 'SCRAM-SHA-512=[password=sesame]')
-    const log = await waitFor('the credentials to be accepted', BACK_MS, open)
+    const log = await waitFor('the credentials to be accepted', RECOVERY_MS, open)
     assert.deepEqual(await log.append([utf8('a')]), [0])
     await log.close()
   })
@@ -151,9 +151,9 @@ test('a broker with a full disk loses no acknowledged record, and resumes when s
         try {
           await log.append([utf8(text)])
           acknowledged.push(text)
-        } catch (thrown) {
+        } catch (error) {
           unknown.push(text)
-          throw thrown
+          throw error
         }
       }
       for (let i = 0; i < 10; i++) await write()
@@ -170,7 +170,7 @@ test('a broker with a full disk loses no acknowledged record, and resumes when s
       await broker.stop('SIGKILL')
       await broker.start()
       await log.close()
-      log = await waitFor('the feed', BACK_MS, open)
+      log = await waitFor('the feed', RECOVERY_MS, open)
       for (let i = 0; i < 10; i++) await write()
       const texts = await textsOf(log)
       assert.deepEqual(

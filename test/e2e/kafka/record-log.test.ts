@@ -17,7 +17,7 @@ import { waitFor } from '#test/support/wait.ts'
 import { textsOf } from './texts.ts'
 
 const OPEN = { tlsAuthorities: undefined, sasl: undefined }
-const BACK_MS = 60_000
+const RECOVERY_MS = 60_000
 const FOREVER = { maxBytes: 1e9 }
 
 suite('a feed on Kafka', needs('kafka'), () => {
@@ -39,7 +39,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
   const client = () => openKafkaClient([broker.address], OPEN)
   /** Reopens the feed until it works, as masters and replicas do. */
   const reopened = (topic: string): Promise<TrimmableLog> =>
-    waitFor('the feed to be back', BACK_MS, () => open(topic, false))
+    waitFor('the feed to be back', RECOVERY_MS, () => open(topic, false))
 
   recordLogContract('kafka', async () => {
     const topic = newTopic()
@@ -63,7 +63,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
 
   test('a reader waits for the topic, which a master creates with the right settings', async () => {
     const topic = newTopic()
-    await assert.rejects(open(topic, false), (thrown) => faultCode(thrown) === 'feed/topic-missing')
+    await assert.rejects(open(topic, false), (error) => faultCode(error) === 'feed/topic-missing')
     const log = await open(topic)
     const asked = client()
     const settings = await asked.settings(topic)
@@ -82,9 +82,9 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const asked = client()
     await asked.create(topic, 1, { 'cleanup.policy': 'compact', 'retention.ms': '1000' })
     await asked.close()
-    await assert.rejects(open(topic), (thrown) => {
-      assert.equal(faultCode(thrown), 'feed/topic-settings')
-      const { message } = thrown as Error
+    await assert.rejects(open(topic), (error) => {
+      assert.equal(faultCode(error), 'feed/topic-settings')
+      const { message } = error as Error
       assert.match(message, /cleanup\.policy is compact, not delete; retention\.ms is 1000, not -1/)
       assert.match(
         message,
@@ -100,14 +100,14 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const others = { 'max.message.bytes': '8388608', 'message.timestamp.type': 'LogAppendTime' }
     await asked.create(topic, 1, { 'retention.ms': '3600000', ...others })
     await asked.close()
-    await assert.rejects(open(topic), (thrown) => {
-      assert.equal(faultCode(thrown), 'feed/topic-settings')
-      assert.match((thrown as Error).message, /retention\.ms is 3600000, not -1.*--kafka-allow-retention/)
+    await assert.rejects(open(topic), (error) => {
+      assert.equal(faultCode(error), 'feed/topic-settings')
+      assert.match((error as Error).message, /retention\.ms is 3600000, not -1.*--kafka-allow-retention/)
       return true
     })
     const log = await openKafkaRecordLog({
       ...OPEN,
-      ...{ brokers: [broker.address], topic, mayCreate: false, mayForget: true },
+      ...{ brokers: [broker.address], topic, mayCreate: false, allowRetention: true },
     })
     assert.deepEqual(await log.append([utf8('a')]), [0])
     await log.close()
@@ -133,7 +133,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const asked = client()
     await asked.remove(topic)
     await asked.close()
-    const again = await waitFor('the new topic', BACK_MS, async () => {
+    const again = await waitFor('the new topic', RECOVERY_MS, async () => {
       const made = await open(topic)
       if ((await made.identity()) !== identity) return made
       await made.close()
@@ -150,15 +150,15 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const asked = client()
     await asked.trim(topic, 2)
     assert.deepEqual(await log.bounds(), { first: 2, next: 3 })
-    await assert.rejects(log.read(0, FOREVER), (thrown) => faultCode(thrown) === 'feed/too-old')
+    await assert.rejects(log.read(0, FOREVER), (error) => faultCode(error) === 'feed/too-old')
     await assert.rejects(
       allOf(log.tail(0, new AbortController().signal)),
-      (thrown) => faultCode(thrown) === 'feed/too-old',
+      (error) => faultCode(error) === 'feed/too-old',
     )
     assert.deepEqual(await log.read(4, FOREVER), [])
 
     await asked.append(topic, [{ value: utf8('foreign'), headers: new Map() }])
-    await assert.rejects(log.read(3, FOREVER), (thrown) => faultCode(thrown) === 'feed/damaged')
+    await assert.rejects(log.read(3, FOREVER), (error) => faultCode(error) === 'feed/damaged')
     await asked.close()
     await log.close()
   })
@@ -175,8 +175,8 @@ suite('a feed on Kafka', needs('kafka'), () => {
         try {
           await log.append([utf8(text)])
           acknowledged.push(text)
-        } catch (thrown) {
-          assert.match(faultCode(thrown) ?? String(thrown), /^feed\/(append-unknown|lost)$/)
+        } catch (error) {
+          assert.match(faultCode(error) ?? String(error), /^feed\/(append-unknown|lost)$/)
           unknown.add(text)
           await log.close()
           log = await reopened(topic)
@@ -185,7 +185,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     })()
     const grown = (count: number): Promise<true> => {
       const wanted = acknowledged.length + count
-      return waitFor(`${count} more records`, BACK_MS, () =>
+      return waitFor(`${count} more records`, RECOVERY_MS, () =>
         acknowledged.length >= wanted ? true : undefined,
       )
     }
@@ -208,15 +208,15 @@ suite('a feed on Kafka', needs('kafka'), () => {
   })
 
   test('opening a feed without a broker fails immediately with a clear error', async () => {
-    const away = openKafkaRecordLog({
+    const unreachable = openKafkaRecordLog({
       ...OPEN,
       brokers: ['127.0.0.1:9'],
       topic: 'drover.test.1.1',
       mayCreate: true,
     })
-    await assert.rejects(away, (thrown) => {
-      assert.equal(faultCode(thrown), 'feed/lost')
-      assert.match((thrown as Error).message, /127\.0\.0\.1:9.*ECONNREFUSED/)
+    await assert.rejects(unreachable, (error) => {
+      assert.equal(faultCode(error), 'feed/lost')
+      assert.match((error as Error).message, /127\.0\.0\.1:9.*ECONNREFUSED/)
       return true
     })
   })

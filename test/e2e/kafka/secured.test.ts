@@ -80,8 +80,8 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
   const refusal = async (...given: Parameters<typeof open>): Promise<readonly [string, string]> => {
     try {
       await (await open(...given)).close()
-    } catch (thrown) {
-      return [faultCode(thrown) ?? '', messageOf(thrown)]
+    } catch (error) {
+      return [faultCode(error) ?? '', messageOf(error)]
     }
     throw new Error('the broker accepted it')
   }

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { devGenesis } from '#cli/dev/genesis.ts'
-import { grows } from '#test/e2e/cluster/judge.ts'
-import { onFeed, publishedSince } from '#test/e2e/cluster/published.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
+import { withFeed, publishedSince } from '#test/e2e/cluster/published.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
@@ -32,30 +32,30 @@ test('killed masters rejoin a trimmed Kafka topic from their checkpoints', {
   const feed = `kafka://${broker.address}/trimmed`
   const cluster = await startCluster({ client: anvil.webSocket, genesisFile, masters: 2, replicas: 1, feed })
   const { masters, operators, gateway } = cluster
-  const metric = async (place: number, name: string): Promise<number> => {
-    const text = await (await fetch(`${operators[place]}/metrics`)).text()
+  const metric = async (index: number, name: string): Promise<number> => {
+    const text = await (await fetch(`${operators[index]}/metrics`)).text()
     return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])
   }
   const bothRanked = (): Promise<true> =>
     waitFor('both masters to have a rank', WAIT_MS, async () => {
-      const ranks = await Promise.all([0, 1].map((place) => metric(place, 'drover_master_rank')))
+      const ranks = await Promise.all([0, 1].map((index) => metric(index, 'drover_master_rank')))
       return ranks.toSorted((a, b) => a - b).join() === '0,1' ? true : undefined
     })
   try {
-    await grows(gateway.url, 5)
+    await waitForNewBlocks(gateway.url, 5)
     const kept: number[] = []
-    for (const [place, master] of masters.entries()) {
-      const { next } = await onFeed(cluster, (log) => log.bounds())
+    for (const [index, master] of masters.entries()) {
+      const { next } = await withFeed(cluster, (log) => log.bounds())
       await master.kill('SIGKILL')
       await master.start()
       const position = await waitFor('a checkpoint', WAIT_MS, async () => {
-        const at = await metric(place, 'drover_master_checkpoint_position')
+        const at = await metric(index, 'drover_master_checkpoint_position')
         return at >= next - 1 ? at : undefined
       })
       kept.push(position)
     }
     await bothRanked()
-    await grows(gateway.url, 3)
+    await waitForNewBlocks(gateway.url, 3)
     const before = Math.min(...kept) + 1
     await waitFor('the replica to pass the records that will be deleted', WAIT_MS, async () => {
       const [replica] = (await fetchStatus(gateway.url)).replicas
@@ -65,13 +65,13 @@ test('killed masters rejoin a trimmed Kafka topic from their checkpoints', {
     assert.equal((await log.trim(before)).first, before)
     await log.close()
     for (const master of masters) await master.kill('SIGKILL')
-    const { next } = await onFeed(cluster, (feedLog) => feedLog.bounds())
+    const { next } = await withFeed(cluster, (feedLog) => feedLog.bounds())
     for (const master of masters) await master.start()
-    await grows(gateway.url, 5)
+    await waitForNewBlocks(gateway.url, 5)
     await bothRanked()
     // A lagging gateway could advance on older blocks alone, so check the feed.
     await waitFor('five blocks from the restarted masters on the feed', WAIT_MS, async () => {
-      const { blocks } = await onFeed(cluster, (feedLog) => publishedSince(feedLog, next))
+      const { blocks } = await withFeed(cluster, (feedLog) => publishedSince(feedLog, next))
       return blocks.size >= 5 || undefined
     })
   } finally {

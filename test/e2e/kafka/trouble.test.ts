@@ -22,9 +22,9 @@ import { textsOf } from './texts.ts'
 const OPEN = { tlsAuthorities: undefined, sasl: undefined }
 const TOPIC = 'drover.test.1.1'
 const CHAIN = { chainId: 1, mayCreate: false }
-const BACK_MS = 90_000
+const RECOVERY_MS = 90_000
 
-const fails = (code: string) => (thrown: unknown) => faultCode(thrown) === code
+const fails = (code: string) => (error: unknown) => faultCode(error) === code
 
 test('an unknown user and a wrong password get a clear error', {
   ...needs('kafka'),
@@ -73,7 +73,7 @@ test('with three brokers the feed survives a dead or paused leader without losin
     // records, and the factor is never checked again.
     await assert.rejects(open(), /cannot be reached: create topic .*Replication factor/)
     await late?.start()
-    const opened = (): Promise<RecordLog> => waitFor('the feed', BACK_MS, () => open())
+    const opened = (): Promise<RecordLog> => waitFor('the feed', RECOVERY_MS, () => open())
     let log = await opened()
     const asked = openKafkaClient(addresses, OPEN)
     const settings = await asked.settings(TOPIC)
@@ -103,8 +103,8 @@ test('with three brokers the feed survives a dead or paused leader without losin
         try {
           await log.append([utf8(text)])
           acknowledged.push(text)
-        } catch (thrown) {
-          assert.match(faultCode(thrown) ?? String(thrown), /^feed\/(append-unknown|lost)$/)
+        } catch (error) {
+          assert.match(faultCode(error) ?? String(error), /^feed\/(append-unknown|lost)$/)
           unknown.add(text)
           await log.close()
           log = await opened()
@@ -119,13 +119,13 @@ test('with three brokers the feed survives a dead or paused leader without losin
     // The brokers learn of a new leader one after another.
     await waitFor(
       'another leader',
-      BACK_MS,
+      RECOVERY_MS,
       async () => (await leadingBroker(brokers, TOPIC)) !== leader || undefined,
     )
     await leader.start()
     await write(5)
     // The first broker in the list accepts connections but never answers.
-    const silent = await waitFor('a leader', BACK_MS, () => leadingBroker(brokers, TOPIC))
+    const silent = await waitFor('a leader', RECOVERY_MS, () => leadingBroker(brokers, TOPIC))
     const others = addresses.filter((address) => address !== silent.address)
     open = feedOpener(`kafka://${[silent.address, ...others].join(',')}/test`, NO_SECURITY, CHAIN)
     await log.close()

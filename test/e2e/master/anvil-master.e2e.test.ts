@@ -16,7 +16,7 @@ import type { Store } from '#store/store.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Anvil } from '#test/support/anvil.ts'
-import { bodiesOf, framesOf, recordsOf, wholeCounts } from './feed.ts'
+import { bodiesOf, framesOf, recordsOf, countCompleteFrames } from './feed.ts'
 import { type RunningMaster, startMaster, stored } from './one-master.ts'
 
 const WAIT_MS = 60_000
@@ -68,7 +68,7 @@ class World implements AsyncDisposable {
     })
   }
   async eachBlockOnce(): Promise<void> {
-    const counts = await wholeCounts(this.log)
+    const counts = await countCompleteFrames(this.log)
     for (let number = 1; number <= (await this.anvil.headNumber()); number++) {
       const { hash } = await this.anvil.block(number)
       assert.equal(counts.get(hash), 1, `block ${number} is whole on the feed once`)
@@ -201,7 +201,7 @@ test('a master undoes to the common ancestor on a reorg and publishes the new br
   await world.anvil.mine()
   await world.followed()
   await stateEqualsAnvil(master.store, world.anvil)
-  const counts = await wholeCounts(world.log)
+  const counts = await countCompleteFrames(world.log)
   assert.equal(counts.size, 6 + 3 + 1)
   assert.ok([...counts.values()].every((count) => count === 1))
 })
@@ -283,7 +283,7 @@ test('a restarted master publishes a block that it had executed but not publishe
     return number === 5 ? true : undefined
   })
   await first.stop()
-  assert.equal((await wholeCounts(world.log)).size, 2)
+  assert.equal((await countCompleteFrames(world.log)).size, 2)
   world.startMaster()
   await world.followed()
   await world.eachBlockOnce()
@@ -362,7 +362,7 @@ async function refusedAfter(world: World, master: RunningMaster): Promise<void> 
   await waitFor('a heartbeat with the phase syncing', WAIT_MS, async () =>
     (await bodiesOf(world.log, 'beat')).at(-1)?.phase === 'syncing' ? true : undefined,
   )
-  assert.equal((await wholeCounts(world.log)).size, 1)
+  assert.equal((await countCompleteFrames(world.log)).size, 1)
 }
 
 test('a master does not publish an invalid block', skip, async () => {

@@ -22,9 +22,9 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
 import { identify } from '#master/client/identify.ts'
-import { type ExecutorDoor, executeWhole } from '#master/execute/messages.ts'
+import { type ExecutorClient, executeComplete } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { createWalk } from '#master/client/walk.ts'
+import { createChainWalker } from '#master/client/walk.ts'
 import { needs } from '#test/support/needs.ts'
 import { Anvil } from '#test/support/anvil.ts'
 
@@ -36,9 +36,12 @@ writeFileSync(genesisFile, genesisText)
 after(() => rmSync(dir, { recursive: true, force: true }))
 
 /** Creates a fake executor that only stores hashes, and rejects the block with the given number. */
-function believingExecutor(base: BlockRef, refusedNumber = -1): { door: ExecutorDoor; hashes: string[] } {
+function fakeExecutor(
+  base: BlockRef,
+  refusedNumber = -1,
+): { executorClient: ExecutorClient; hashes: string[] } {
   const hashes: string[] = [base.hash]
-  const answers: Record<string, (ask: never) => unknown> = {
+  const handlers: Record<string, (ask: never) => unknown> = {
     hashAt: ({ number }: { number: number }) => hashes[number],
     undoTo: ({ number }: { number: number }) => {
       hashes.length = number + 1
@@ -53,8 +56,10 @@ function believingExecutor(base: BlockRef, refusedNumber = -1): { door: Executor
       return { frame: { block: refOf(block.header) } }
     },
   }
-  const door = { ask: async (kind: string, ask: never) => answers[kind]?.(ask) } as ExecutorDoor
-  return { door, hashes }
+  const executorClient = {
+    request: async (kind: string, ask: never) => handlers[kind]?.(ask),
+  } as ExecutorClient
+  return { executorClient, hashes }
 }
 
 async function withClient(
@@ -63,14 +68,14 @@ async function withClient(
 ) {
   const anvil = await Anvil.start(genesisFile)
   const http = createHttpClient()
-  const parts = {
+  const deps = {
     clock: createClock(),
     random: createRandom(),
     http,
     webSocket: createWebSocketClient(),
     log: silent,
   }
-  const client = createExecutionClient({ url: url(anvil), timeoutMs: 5_000 }, parts)
+  const client = createExecutionClient({ url: url(anvil), timeoutMs: 5_000 }, deps)
   const stop = new AbortController()
   const connected = Promise.withResolvers<void>()
   const ended = client.run(() => connected.resolve(), stop.signal)
@@ -87,17 +92,17 @@ async function withClient(
 
 async function walkOn(client: ExecutionClient, refusedNumber?: number) {
   const { baseHeader } = await identify(client, parseGenesis(genesisText))
-  const { door, hashes } = believingExecutor(refOf(baseHeader), refusedNumber)
+  const { executorClient, hashes } = fakeExecutor(refOf(baseHeader), refusedNumber)
   const frames: number[] = []
   const heads: number[] = []
-  const walk = createWalk(refOf(baseHeader), {
+  const walk = createChainWalker(refOf(baseHeader), {
     client,
-    executor: door,
+    executor: executorClient,
     async fetch(hash) {
       const block = await fetchBlock(client, hash)
       return block && { block }
     },
-    execute: (fetched) => executeWhole(fetched, door),
+    execute: (fetched) => executeComplete(fetched, executorClient),
     clock: createClock(),
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),

@@ -2,7 +2,7 @@
 import type { Frame } from '#chain/block/frame.ts'
 import { concatBytes, toHex } from '#lib/bytes.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { FeedRecord, FramePart, RecordBody } from '#feed/records/records.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
@@ -27,7 +27,7 @@ export async function bodiesOf<K extends RecordBody['kind']>(log: RecordLog, kin
 }
 
 /** Counts the complete frames of each block on the feed. */
-export async function wholeCounts(log: RecordLog): Promise<Map<string, number>> {
+export async function countCompleteFrames(log: RecordLog): Promise<Map<string, number>> {
   const counts = new Map<string, number>()
   for (const part of await bodiesOf(log, 'framePart')) {
     if (part.index === part.count - 1) counts.set(part.block.hash, (counts.get(part.block.hash) ?? 0) + 1)
@@ -36,7 +36,7 @@ export async function wholeCounts(log: RecordLog): Promise<Map<string, number>> 
 }
 
 /** Returns all frames, in order of completion. */
-export async function framesOf(log: RecordLog, compress: Compress): Promise<Frame[]> {
+export async function framesOf(log: RecordLog, compress: Compressor): Promise<Frame[]> {
   const frames: Frame[] = []
   let parts: FramePart[] = []
   for (const part of await bodiesOf(log, 'framePart')) {

@@ -15,13 +15,13 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Anvil } from '#test/support/anvil.ts'
-import { bodiesOf, wholeCounts } from './feed.ts'
+import { bodiesOf, countCompleteFrames } from './feed.ts'
 import { startMaster } from './one-master.ts'
 
 const WAIT_MS = 60_000
 
 /** A proxy that forwards POST requests and does not support WebSocket. */
-async function plainHttpBefore(target: string): Promise<{ server: Server; url: string; posts: string[] }> {
+async function startHttpOnlyProxy(target: string): Promise<{ server: Server; url: string; posts: string[] }> {
   const posts: string[] = []
   const server = createServer((request, response) => {
     if (request.method !== 'POST') return void response.writeHead(405).end()
@@ -49,7 +49,7 @@ test(
     const genesisFile = join(dir, 'genesis.json')
     writeFileSync(genesisFile, genesisText)
     const anvil = await Anvil.start(genesisFile)
-    const { server, url, posts } = await plainHttpBefore(anvil.http)
+    const { server, url, posts } = await startHttpOnlyProxy(anvil.http)
     const log = createMemoryRecordLog()
     const master = startMaster({ url, genesisText, openLog: async () => log, kv: memoryKeyValue() })
     const followed = async (): Promise<void> => {
@@ -58,7 +58,7 @@ test(
         (await bodiesOf(log, 'headEvent')).at(-1)?.head.hash === head.hash ? true : undefined,
       )
     }
-    const beatSays = (wanted: string): Promise<true> =>
+    const waitForPhase = (wanted: string): Promise<true> =>
       waitFor(`a heartbeat with the phase ${wanted}`, WAIT_MS, async () =>
         (await bodiesOf(log, 'beat')).at(-1)?.phase === wanted ? true : undefined,
       )
@@ -67,7 +67,7 @@ test(
         await anvil.mine()
         await followed()
       }
-      await beatSays('serving')
+      await waitForPhase('serving')
       assert.ok(posts.includes('eth_blockNumber'))
       await anvil.rpc('anvil_reorg', 2, [])
       await followed()
@@ -75,13 +75,13 @@ test(
       await followed()
       const saved = await anvil.rpc('anvil_dumpState', true)
       await anvil.stop()
-      await beatSays('syncing')
+      await waitForPhase('syncing')
       await anvil.start()
       await anvil.rpc('anvil_loadState', saved)
       await anvil.mine()
       await followed()
-      await beatSays('serving')
-      const counts = await wholeCounts(log)
+      await waitForPhase('serving')
+      const counts = await countCompleteFrames(log)
       assert.equal(counts.size, 5 + 2 + 1 + 1)
       assert.ok([...counts.values()].every((count) => count === 1))
     } finally {

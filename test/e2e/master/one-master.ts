@@ -18,12 +18,12 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createEngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { mailboxPair } from '#io/mailbox.ts'
-import { createExecutor, type ExecutorCollaborators } from '#master/execute/executor.ts'
-import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
+import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
+import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createFollower, type Follower } from '#master/follower.ts'
 import { executeSource } from '#master/source/execute.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import type { FollowerCollaborators, FollowerOptions } from '#master/session/session.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Store } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -96,10 +96,10 @@ export function startMaster(options: {
 /** Creates the follower and the executor in this thread, with their own store. */
 function createMaster(
   options: FollowerOptions,
-  parts: Omit<FollowerCollaborators, 'executor' | 'source'> & ExecutorCollaborators,
+  deps: Omit<FollowerDeps, 'executor' | 'source'> & ExecutorDeps,
 ): Follower {
   const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
-  createExecutor(executorEnd, parts)
-  const executor = openExecutorDoor(followerEnd)
-  return createFollower(options, { ...parts, executor, source: executeSource(parts.genesis, parts) })
+  createExecutor(executorEnd, deps)
+  const executor = createExecutorClient(followerEnd)
+  return createFollower(options, { ...deps, executor, source: executeSource(deps.genesis, deps) })
 }

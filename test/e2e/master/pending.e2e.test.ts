@@ -26,18 +26,18 @@ const noSocket: WebSocketClient = {
 /** Collects the announcements of the client at this address. */
 async function listenTo(url: string, webSocket = socketsByAddress()) {
   const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
-  const parts = { clock, random, http, webSocket, log: silent }
-  const client = createExecutionClient({ url, timeoutMs: 5_000 }, parts)
-  const heard: string[] = []
+  const deps = { clock, random, http, webSocket, log: silent }
+  const client = createExecutionClient({ url, timeoutMs: 5_000 }, deps)
+  const received: string[] = []
   const stop = new AbortController()
   const begun = Promise.withResolvers<void>()
-  const ended = createPendingListener({ url, timeoutMs: 5_000 }, { ...parts, client })(
-    { begun: begun.resolve, announced: (hash) => heard.push(hash) },
+  const ended = createPendingListener({ url, timeoutMs: 5_000 }, { ...deps, client })(
+    { onSubscribed: begun.resolve, onTransaction: (hash) => received.push(hash) },
     stop.signal,
   )
   await begun.promise
   return {
-    heard,
+    received,
     async [Symbol.asyncDispose]() {
       stop.abort()
       await ended
@@ -60,9 +60,9 @@ test(
         await waitFor(
           'all transactions to be received',
           WAIT_MS,
-          async () => listener.heard.includes(hashes[2] ?? '') || undefined,
+          async () => listener.received.includes(hashes[2] ?? '') || undefined,
         )
-        assert.deepEqual(listener.heard.slice(-3), hashes)
+        assert.deepEqual(listener.received.slice(-3), hashes)
       }
     } finally {
       await anvil.stop()
@@ -85,7 +85,7 @@ test('the pending listener receives a transaction again when geth reorgs its blo
   try {
     await using listener = await listenTo(node.webSocket)
     const hash = await send()
-    const times = (): number => listener.heard.filter((one) => one === hash).length
+    const times = (): number => listener.received.filter((one) => one === hash).length
     // geth's pool updates in the background: it announces a transaction late, and may skip a short-lived
     // head.
     await waitFor('it is announced', WAIT_MS, () => times() > 0 || undefined)

@@ -20,7 +20,7 @@ import { parseYaml, renderYaml } from '#tools/yaml.ts'
 const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy', 'prometheus')
 const SCRAPED_MS = 60_000
 /** The rule requires the condition to hold for 30 s. Except at full size, the test shortens that. */
-const FIRES_MS = 120_000
+const ALERT_TIMEOUT_MS = 120_000
 
 const EVERY_SECOND = { scrape_interval: '1s', evaluation_interval: '1s' }
 
@@ -108,7 +108,7 @@ test('Prometheus fires no alert for a healthy cluster, and fires one when the ex
     assert.deepEqual(early, [])
 
     await anvil.stop()
-    const { annotations } = await waitFor('the alert', FIRES_MS, async () =>
+    const { annotations } = await waitFor('the alert', ALERT_TIMEOUT_MS, async () =>
       (await watching.alerts()).find(
         ({ state, labels }) => state === 'firing' && labels['alertname'] === 'DroverClientDown',
       ),

@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
-import { TROUBLES } from '#dashboard/troubles.ts'
+import { PROBLEMS } from '#dashboard/troubles.ts'
 import { expressionsOf, type Panel } from '#tools/monitoring/grafana.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy')
@@ -18,7 +18,7 @@ const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy')
  * The series of a healthy cluster, with values in promtool's expanding notation and one sample every 5 s. It
  * has one gateway, two masters, three replicas and 5 s blocks.
  */
-const WELL: Readonly<Record<string, string>> = {
+const HEALTHY: Readonly<Record<string, string>> = {
   ...gauge('up{job="drover-gateway",instance="g"', '1'),
   ...gauge('drover_gateway_head_block{instance="g"', '1000+1x200'),
   ...gauge('drover_gateway_routable_replicas{instance="g"', '3'),
@@ -49,7 +49,10 @@ function each(ids: readonly string[], of: (id: string) => Record<string, string>
 }
 
 /** Returns a change that replaces the values of every series whose name contains `part`. */
-function but(part: string, values: string): (series: Record<string, string>) => Record<string, string> {
+function withValues(
+  part: string,
+  values: string,
+): (series: Record<string, string>) => Record<string, string> {
   return (series) => {
     const found = Object.keys(series).filter((name) => name.includes(part))
     assert.ok(found.length > 0, `no series has ${part}`)
@@ -57,55 +60,63 @@ function but(part: string, values: string): (series: Record<string, string>) => 
   }
 }
 
-type Change = ReturnType<typeof but>
-const stands = but('drover_gateway_head_block', '1000')
-const clientStands = but('drover_master_client_head_block', '1000')
-const mastersSilent = but('drover_master_', '_')
+type Change = ReturnType<typeof withValues>
+const headStalled = withValues('drover_gateway_head_block', '1000')
+const clientStalled = withValues('drover_master_client_head_block', '1000')
+const mastersSilent = withValues('drover_master_', '_')
 
 /** Each situation, and the alerts that fire after ten minutes. */
 const CASES: readonly (readonly [what: string, changes: readonly Change[], firing: string])[] = [
   ['the cluster is healthy', [], ''],
-  ['the gateway is down', [but('job="drover-gateway"', '0')], 'GatewayDown'],
-  ['a replica is down', [but('job="drover-replica",instance="r2"', '0')], 'ReplicaDown'],
+  ['the gateway is down', [withValues('job="drover-gateway"', '0')], 'GatewayDown'],
+  ['a replica is down', [withValues('job="drover-replica",instance="r2"', '0')], 'ReplicaDown'],
   [
     'one replica is left',
-    [but('job="drover-replica",instance="r2"', '0'), but('routable', '1')],
+    [withValues('job="drover-replica",instance="r2"', '0'), withValues('routable', '1')],
     'SingleReplicaLeft ReplicaDown',
   ],
-  ['no replica is routable', [but('routable', '0'), stands], 'NoRoutableReplicas ServedHeadBehind'],
-  ['one master is down', [but('job="drover-master",instance="m2"', '0')], 'MasterDown'],
-  ['all masters are down', [but('job="drover-master"', '0'), mastersSilent, stands], 'AllMastersDown'],
+  [
+    'no replica is routable',
+    [withValues('routable', '0'), headStalled],
+    'NoRoutableReplicas ServedHeadBehind',
+  ],
+  ['one master is down', [withValues('job="drover-master",instance="m2"', '0')], 'MasterDown'],
+  [
+    'all masters are down',
+    [withValues('job="drover-master"', '0'), mastersSilent, headStalled],
+    'AllMastersDown',
+  ],
   [
     'the execution client of all masters is down',
-    [but('client-away', '1'), but('chain/stalled', '1'), stands, clientStands],
+    [withValues('client-away', '1'), withValues('chain/stalled', '1'), headStalled, clientStalled],
     'ClientDown MasterClientAway',
   ],
-  ['the chain is stalled', [but('chain/stalled', '1'), stands, clientStands], 'ChainStalled'],
+  ['the chain is stalled', [withValues('chain/stalled', '1'), headStalled, clientStalled], 'ChainStalled'],
   [
     'the masters reject a block',
-    [but('drover_master_head_block', '1000'), but('frames_published', '5'), stands],
+    [withValues('drover_master_head_block', '1000'), withValues('frames_published', '5'), headStalled],
     'MastersStalled ServedHeadBehind',
   ],
-  ['the masters catch up', [but('drover_master_head_block', '0+1')], 'MastersBehind'],
-  ['a replica catches up', [but('replica/behind",instance="r1"', '1')], 'ReplicaBehind'],
-  ['two masters differ', [but('feed/disputed', '1')], 'MastersDisagree'],
-  ['a disk is full', [but('store/disk-low",instance="r1"', '1')], 'StoreDiskLow'],
-  ['the first request of an hour fails', [but('unavailable', '0x110 1')], 'RequestsFailing'],
+  ['the masters catch up', [withValues('drover_master_head_block', '0+1')], 'MastersBehind'],
+  ['a replica catches up', [withValues('replica/behind",instance="r1"', '1')], 'ReplicaBehind'],
+  ['two masters differ', [withValues('feed/disputed', '1')], 'MastersDisagree'],
+  ['a disk is full', [withValues('store/disk-low",instance="r1"', '1')], 'StoreDiskLow'],
+  ['the first request of an hour fails', [withValues('unavailable', '0x110 1')], 'RequestsFailing'],
 ]
 
 /** `drover_gateway_…` is at block 1000. */
-const CHAIN_STILL = TROUBLES.chainStalled({
+const CHAIN_STALLED = PROBLEMS.chainStalled({
   ...{
     who: '',
     isOne: true,
     head: 'block 1000',
     ahead: '',
     left: null,
-    unharmed: '',
-    refused: '',
-    fading: '',
-    condition: { says: '', more: '', remedy: '' },
-    answering: '',
+    failures: '',
+    rejected: '',
+    missingState: '',
+    condition: { message: '', detail: '', remedy: '' },
+    serving: '',
     isDev: false,
   },
 })
@@ -141,12 +152,12 @@ test(
 )
 
 const changed = (changes: readonly Change[]): readonly object[] =>
-  Object.entries(changes.reduce((all, change) => change(all), { ...WELL })).map(([series, values]) => ({
+  Object.entries(changes.reduce((all, change) => change(all), { ...HEALTHY })).map(([series, values]) => ({
     ...{ series, values },
   }))
 
 /** Evaluates the rules over ten minutes of a cluster's series. */
-function judge(changes: readonly Change[], wanted: object): void {
+function assertAlerts(changes: readonly Change[], wanted: object): void {
   const rule_files = [join(deploy, 'prometheus', 'drover.rules.yml')]
   const tests = [{ interval: '5s', input_series: changed(changes), ...wanted }]
   promtool({ 'case.yml': { rule_files, evaluation_interval: '5s', tests } }, 'test', 'rules', 'case.yml')
@@ -157,15 +168,15 @@ for (const [what, changes, firing] of CASES)
     const names = firing.split(' ').filter((name) => name !== '')
     const exp_samples = names.map((name) => ({ labels: `{alertname="Drover${name}"}`, value: 1 }))
     const expr = 'count by (alertname) (ALERTS{alertstate="firing"}) > bool 0'
-    judge(changes, { promql_expr_test: [{ expr, eval_time: '10m', exp_samples }] })
+    assertAlerts(changes, { promql_expr_test: [{ expr, eval_time: '10m', exp_samples }] })
   })
 
 test('an alert has the same text as the verdict on the dashboard', skip, () => {
-  const { title, effect, advice } = CHAIN_STILL
+  const { title, effect, advice } = CHAIN_STALLED
   const alert = {
     exp_labels: { severity: 'critical', cluster: 'c' },
     exp_annotations: { summary: title, description: `${effect} ${advice}` },
   }
   const wanted = { alertname: 'DroverChainStalled', eval_time: '10m', exp_alerts: [alert] }
-  judge([but('chain/stalled', '1'), stands, clientStands], { alert_rule_test: [wanted] })
+  assertAlerts([withValues('chain/stalled', '1'), headStalled, clientStalled], { alert_rule_test: [wanted] })
 })

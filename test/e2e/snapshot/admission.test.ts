@@ -6,32 +6,41 @@ import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
-import type { Objects } from '#io/storage/objects.ts'
+import type { ObjectStore } from '#io/storage/objects.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { giveObjects, PEER_DOWNLOADS_MAX, peerObjects, PIECE_BYTES } from '#snapshot/repository/peer.ts'
+import {
+  objectReadHandlers,
+  PEER_DOWNLOADS_MAX,
+  peerObjects,
+  PIECE_BYTES,
+} from '#snapshot/repository/peer.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
-import { answeringState, askingState } from '#link/codec/state-sync.ts'
+import { createStateResponder, createStateRequester } from '#link/codec/state-sync.ts'
 import { memoryRepository } from './memory-objects.ts'
 
-async function stage() {
+async function setUp() {
   const [clock, { objects, repository }] = [createVirtualClock(), memoryRepository()]
   const long = await repository.put(new Uint8Array(PIECE_BYTES + 1))
   const short = await repository.put(Uint8Array.of(1))
-  const giver = () => answeringState(giveObjects(objects, objects, { clock }))
-  const peer = (answer: ReturnType<typeof giver>, taker?: string): Objects =>
-    peerObjects('peer', { dial: async () => askingState(answer), clock, taker }, new AbortController().signal)
-  const over = (...places: Objects[]) =>
+  const createServer = () => createStateResponder(objectReadHandlers(objects, objects, { clock }))
+  const peer = (handler: ReturnType<typeof createServer>, callerName?: string): ObjectStore =>
+    peerObjects(
+      'peer',
+      { dial: async () => createStateRequester(handler), clock, callerName },
+      new AbortController().signal,
+    )
+  const over = (...locations: ObjectStore[]) =>
     new Repository(
-      { now: () => places, pause: () => clock.sleep(1_000).then(() => true) },
+      { now: () => locations, pause: () => clock.sleep(1_000).then(() => true) },
       { sha256: async (bytes) => hash('sha256', bytes), checksum },
     )
-  const full = giver()
+  const full = createServer()
   for (let i = 0; i < PEER_DOWNLOADS_MAX; i++) await over(peer(full, `r${i}`)).get(long)
-  return { clock, long, short, giver, peer, over, full }
+  return { clock, long, short, createServer, peer, over, full }
 }
 
 test('a replica waits while all download slots are in use, and gets the slot of one that has stopped', async () => {
-  const { clock, long, peer, over, full } = await stage()
+  const { clock, long, peer, over, full } = await setUp()
   let isDone = false
   void over(peer(full, 'late'))
     .get(long)
@@ -46,16 +55,16 @@ test('a replica waits while all download slots are in use, and gets the slot of 
 })
 
 test('a replica skips a busy peer, and dials an unreachable one only once', async () => {
-  const { long, giver, peer, over, full } = await stage()
+  const { long, createServer, peer, over, full } = await setUp()
   let calls = 0
   const absent = peer(() => Promise.reject(new Fault('net/timeout', `call ${++calls}`)), 'late')
-  const repository = over(absent, peer(full, 'late'), peer(giver(), 'late'))
+  const repository = over(absent, peer(full, 'late'), peer(createServer(), 'late'))
   for (let i = 0; i < 3; i++) assert.equal((await repository.get(long)).length, long.bytes)
   assert.equal(calls, 1)
 })
 
 test('a short chunk, a command and a caller from the previous release need no download slot', async () => {
-  const { long, short, peer, over, full } = await stage()
+  const { long, short, peer, over, full } = await setUp()
   assert.equal((await over(peer(full, 'late')).get(short)).length, 1)
   assert.equal((await over(peer(full)).get(long)).length, long.bytes)
   const request = encodeRlp([utf8('getObject'), [utf8(`chunks/${long.hash}`), new Uint8Array()]])

@@ -15,22 +15,22 @@ import { openLmdb } from '#store/lmdb/key-value.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { reading } from '#io/storage/key-value.ts'
 import { recordsBetween } from '#snapshot/repository/joining.ts'
-import { readBaseMark } from '#store/chunks/base-mark.ts'
+import { readBaseMarker } from '#store/chunks/base-mark.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
-import { startPool, TRIM_SECRET, untilWhole } from '#test/e2e/geth/attached/pool.ts'
-import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { startPool, TRIM_SECRET, untilStateSynced } from '#test/e2e/geth/attached/pool.ts'
+import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { askingState } from '#link/codec/state-sync.ts'
+import { createStateRequester } from '#link/codec/state-sync.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { drover, flipLastByte, untilLogged, WAIT_MS } from './commands.ts'
+import { drover, corruptLastByte, untilLogged, WAIT_MS } from './commands.ts'
 
 test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: scaled(600_000) }, async (t) => {
-  const rig = await startLivingRig({
+  const rig = await startAttachedRig({
     accounts: 500,
     slots: 1_500,
     seed: 'snapshots',
@@ -43,10 +43,20 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   t.after(() => Promise.all(added.map((one) => one.kill('SIGKILL'))).then(pool.stop))
   const r1 = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '100')
   const path = (...names: string[]): string => join(dirname(r1.dataPath), ...names)
-  const place = ['--snapshots', path('snapshots'), '--feed', pool.feed]
+  const snapshotFlags = ['--snapshots', path('snapshots'), '--feed', pool.feed]
   const create = async (id: string): Promise<void> => {
     rig.network.begin()
-    await drover('snapshot', 'create', '--datadir', path(id), '--keep', '1', '--duty-cycle', '100', ...place)
+    await drover(
+      'snapshot',
+      'create',
+      '--datadir',
+      path(id),
+      '--keep',
+      '1',
+      '--duty-cycle',
+      '100',
+      ...snapshotFlags,
+    )
     await rig.network.quiet()
   }
   const replica = async (id: string, ...more: string[]) => {
@@ -93,7 +103,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   )
   const r3 = await replica('r3', '--snapshots', `peer:${pool.linkOf('r2')}`)
   for (let i = 0; i < 16; i++) await rig.network.block()
-  await untilWhole(r1)
+  await untilStateSynced(r1)
   await create('r1')
   await r1.process.stop()
 
@@ -106,7 +116,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       const { body } = decodeRecord(bytes)
       if (body.kind === 'generation') first = body.base.number
       if (body.kind !== 'beat') continue
-      bases.add(body.livingFrom)
+      bases.add(body.startBlockNumber)
       assert.ok(body.readTo !== undefined && body.readTo <= position)
     }
     await feed.close()
@@ -116,7 +126,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     const retain = [
       'snapshot',
       'retain',
-      ...place,
+      ...snapshotFlags,
       '--datadir',
       path('trial'),
       '--retention-time',
@@ -124,9 +134,9 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       '--trim-secret',
       TRIM_SECRET,
     ]
-    flipLastByte(baseChunk('snapshots'))
+    corruptLastByte(baseChunk('snapshots'))
     assert.match((await DroverProcess.run(...retain)).output, /^drover: .*snapshot\/damaged/m)
-    flipLastByte(baseChunk('snapshots'))
+    corruptLastByte(baseChunk('snapshots'))
     assert.match(await drover(...retain), /^([1-9]\d*) records are dropped; the feed begins at \1,/m)
   })
   await t.test('a new master and a new replica start on the trimmed feed', async () => {
@@ -157,7 +167,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       ])
       await Promise.all([r2.process.start(), copier.process.start()])
       for (const id of ['r1', 'r2'])
-        await untilFolded(path(id), readdirSync(path('snapshots', 'manifests'))[0])
+        await untilRebased(path(id), readdirSync(path('snapshots', 'manifests'))[0])
       await rig.network.reorg(1)
       for (const { url } of [r2, copier]) await assertAsTwin(url, rig)
       await copier.process.stop()
@@ -166,11 +176,11 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   await t.test(
     'a replica executes a block for a master whose client has pruned the state',
     async ({ signal }) => {
-      const parts = { transport: transportFor(NO_SECURITY), clock: createClock(), random: createRandom() }
-      const ask = askingState(
+      const deps = { transport: transportFor(NO_SECURITY), clock: createClock(), random: createRandom() }
+      const ask = createStateRequester(
         await openExchange(
           { address: pool.linkOf('r2'), role: 'master', name: 'm', secret: undefined },
-          parts,
+          deps,
           signal,
         ),
       )
@@ -191,9 +201,9 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     async () => {
       const contact = ['--join', pool.linkOf('overlay')]
       const seed = await pool.replica('seed', '--snapshots', path('snapshots'), '--compute-threads', '0')
-      let giver = { name: 'seed', process: seed.process }
+      let provider = { name: 'seed', process: seed.process }
       for (const name of ['found', 'next']) {
-        const offered = new RegExp(`^snapshots +${giver.name} \\(block \\d+, generation 1\\)$`, 'm')
+        const offered = new RegExp(`^snapshots +${provider.name} \\(block \\d+, generation 1\\)$`, 'm')
         await waitFor(
           'the offer',
           WAIT_MS,
@@ -201,11 +211,11 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
         )
         const { process, url } = await pool.replica(name, '--compute-threads', '0')
         await untilLogged(process, 'downloaded all chunks')
-        await giver.process.stop()
+        await provider.process.stop()
         await assertAsTwin(url, rig)
-        giver = { name, process }
+        provider = { name, process }
       }
-      await giver.process.stop()
+      await provider.process.stop()
     },
   )
   await t.test(
@@ -215,7 +225,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       await untilLogged(r3.process, 'downloaded all chunks')
       await r3.process.kill('SIGKILL')
       writeFileSync(path('r3', 'store', 'writing-since-boot'), 'another boot')
-      flipLastByte(baseChunk('r3/snapshot'))
+      corruptLastByte(baseChunk('r3/snapshot'))
       await r3.process.start()
       await assertAsTwin(r3.url, rig)
       await untilLogged(r3.process, 'replaced a damaged chunk')
@@ -225,17 +235,21 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   )
 })
 
-async function untilFolded(dataPath: string, id: string | undefined): Promise<void> {
+async function untilRebased(dataPath: string, id: string | undefined): Promise<void> {
   const kv = openLmdb({ path: join(dataPath, 'store'), mode: 'reader', durable: false })
   await waitFor(`the rebase of ${dataPath}`, WAIT_MS, () => {
-    const mark = reading(kv, readBaseMark)
+    const mark = reading(kv, readBaseMarker)
     return (mark?.id === id && mark?.next.length === 0) || undefined
   })
   await kv.close()
 }
 
 /** Compares responses with the reference node. A rejected request is retried, but every result must match. */
-async function assertAsTwin(url: string, { world, twin, network }: LivingRig, methods = /./): Promise<void> {
+async function assertAsTwin(
+  url: string,
+  { world, twin, network }: AttachedRig,
+  methods = /./,
+): Promise<void> {
   const at = network.chain.at(-1)?.hash
   const calls = [
     ...Array.from({ length: 40 }, (_, i) => world.holder(23 * i)).flatMap((holder) => [

@@ -9,7 +9,7 @@ import { valuesBefore } from '#chain/delta/values-before.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { bigintTo, equalBytes, fromHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
-import { canFoldInto } from '#snapshot/restore/fold.ts'
+import { canRebaseOnto } from '#snapshot/restore/fold.ts'
 import { writeLayers } from '#snapshot/create/layers.ts'
 import { readState } from '#snapshot/create/read-state.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
@@ -31,7 +31,7 @@ const codeHash = fromHex(EMPTY_CODE_HASH)
  * Runs `operations` random steps and returns how often each kind ran.
  * @throws if the two stores differ
  */
-export async function walkBaseAndTop(seed: number, operations: number): Promise<Walk['counts']> {
+export async function walkLayeredStore(seed: number, operations: number): Promise<Walk['counts']> {
   const prng = createPrng(seed)
   const walk = new Walk(prng)
   await walk.begin()
@@ -42,7 +42,7 @@ export async function walkBaseAndTop(seed: number, operations: number): Promise<
     merge: 4,
     prune: 1,
     snapshot: 1,
-    fold: 2,
+    rebase: 2,
     sweep: 6,
     read: 3,
   }
@@ -56,8 +56,8 @@ export async function walkBaseAndTop(seed: number, operations: number): Promise<
 class Walk {
   readonly counts = { reads: 0, folds: 0, layered: 0, sweeps: 0 }
   readonly #prng: Prng
-  readonly #place = memoryRepository(300)
-  readonly #chunks = this.#place.chunks()
+  readonly #location = memoryRepository(300)
+  readonly #chunks = this.#location.chunks()
   readonly #chain = createChainBuilder()
   readonly #kv = memoryKeyValue()
   readonly #scratch = memoryKeyValue()
@@ -76,7 +76,7 @@ class Walk {
     this.#flat.initialise(identity, genesis)
     this.#top.initialise(identity, { header: genesis.header, hashesBelow: new Uint8Array(0) })
     await this.snapshot()
-    this.fold()
+    this.rebase()
   }
 
   block(): void {
@@ -109,7 +109,7 @@ class Walk {
   finalize(): void {
     this.#final = Math.min(this.#frames.length, this.#final + this.#prng.between(0, 4))
     const mark = this.#refAt(this.#final)
-    this.#top.commit((writer) => writer.setMarks({ safe: mark, finalized: mark, verified: mark }))
+    this.#top.commit((writer) => writer.setFinality({ safe: mark, finalized: mark, verified: mark }))
   }
 
   merge(): void {
@@ -122,7 +122,7 @@ class Walk {
   }
 
   async snapshot(): Promise<void> {
-    const { repository } = this.#place
+    const { repository } = this.#location
     const parts = {
       repository,
       base: repository,
@@ -138,12 +138,12 @@ class Walk {
     )
   }
 
-  fold(): void {
+  rebase(): void {
     const next = inSnapshot(this.#top, (view) =>
-      this.#snapshots.slice(-4).find((one) => canFoldInto(one, view)),
+      this.#snapshots.slice(-4).find((one) => canRebaseOnto(one, view)),
     )
     if (next === undefined) return
-    this.#top.commit((writer) => writer.standOn(next))
+    this.#top.commit((writer) => writer.setBaseSnapshot(next))
     this.counts.folds++
     if (next.layers.length > 1) this.counts.layered++
     this.read()

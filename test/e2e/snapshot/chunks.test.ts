@@ -6,7 +6,7 @@ import type { Row } from '#io/storage/key-value.ts'
 import { writeLayers } from '#snapshot/create/layers.ts'
 import { bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
-import { walkBaseAndTop } from './base-and-top.ts'
+import { walkLayeredStore } from './base-and-top.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 /** Generates rows with keys of all three lengths and long common prefixes. */
@@ -31,11 +31,11 @@ test('layers return the last written state, by key and as a stream, and stay bel
   const depths: number[] = []
   for (const share of [0, 0.1, 0.02, 0.004, 0.001, 0.1, 0.9]) {
     rows = rows.map((row) => (prng.chance(share) ? { ...row, value: prng.bytes(prng.pick([0, 200])) } : row))
-    const living = rows.filter(({ value }) => value.length > 0)
-    layers = await writeLayers([living], layers, { repository, base: repository, step: async () => {} })
+    const present = rows.filter(({ value }) => value.length > 0)
+    layers = await writeLayers([present], layers, { repository, base: repository, step: async () => {} })
     const read = chunks()((await repository.publish('manifests', { layers } as Manifest)).id)
     assert.ok(rows.every(({ key, value }) => equalBytes(read(key) as Uint8Array, value)))
-    assert.deepEqual(await collect(repository.state(layers)), living)
+    assert.deepEqual(await collect(repository.state(layers)), present)
     assert.ok(bytesOf(layers.slice(1).flat()) <= bytesOf(layers[0] as Run) / 2)
     depths.push(layers.length)
   }
@@ -64,7 +64,7 @@ test('any changed byte of a chunk or manifest fails its hash check, and a lookup
 
 test('a local layer on top of snapshots equals a flat store', async () => {
   for (let seed = 1; seed <= 6; seed++) {
-    const { folds, sweeps } = await walkBaseAndTop(seed, 1_000)
+    const { folds, sweeps } = await walkLayeredStore(seed, 1_000)
     assert.ok(folds > 3 && sweeps > 3, `seed ${seed} rebases and sweeps`)
   }
 })

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { copyClient, pathsIn, restoreClient } from '#cli/snapshot/support/client-files.ts'
-import type { ClientCopy } from '#snapshot/repository/repository.ts'
+import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 const LONG = 'x'.repeat(8 << 20) + 'the second piece'
@@ -28,7 +28,7 @@ async function copied(t: TestContext) {
   }
   const { repository, objects } = memoryRepository()
   const parts = { repository, step: async () => {} }
-  const copy: ClientCopy = { id: '', name: '', takenAtMs: 0, files: await copyClient(from, parts) }
+  const copy: ClientBackup = { id: '', name: '', takenAtMs: 0, files: await copyClient(from, parts) }
   const restore = ({ step = parts.step, start = async () => {}, copies = [copy] }) =>
     restoreClient(to, { find: async () => copies, start }, { repository, step })
   return { from, to, copy, parts, objects, restore }
@@ -66,7 +66,7 @@ test('a resumed restore changes nothing if other files have appeared since it wa
 
 test('a restore rejects a backup that names a key file or an outside path, and falls back from a damaged one', async (t) => {
   const { to, copy, restore } = await copied(t)
-  const naming = (path: string): ClientCopy => ({
+  const naming = (path: string): ClientBackup => ({
     ...copy,
     files: [{ path, mode: 0o600, blobs: [{ hash: '0'.repeat(64), bytes: 1 }] }],
   })

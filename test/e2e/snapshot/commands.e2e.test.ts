@@ -14,7 +14,7 @@ import { openRepository } from '#cli/snapshot/support/places.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { damaged, Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
 import { openStore } from '#store/open-store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
@@ -38,8 +38,8 @@ function folderFor(t: TestContext) {
     started.push(new DroverProcess(...words))
     return started.at(-1) as DroverProcess
   }
-  const open = (place: string) =>
-    openRepository({ ...NO_SECURITY, snapshots: [place], s3Endpoint: undefined }, t.signal)
+  const open = (location: string) =>
+    openRepository({ ...NO_SECURITY, snapshots: [location], s3Endpoint: undefined }, t.signal)
   /** Starts a feed host with the records of this feed. */
   const host = async ({ log, chain }: Feed) => {
     const address = `unix:${path('feed.link')}`
@@ -62,7 +62,7 @@ async function stoppedReplica(t: TestContext, blocks: number) {
   const hosted = await folder.host(made)
   const kv = openLmdb({ path: folder.path('r1/store'), mode: 'writer', durable: false })
   const store = openStore(kv, { compress: createZstd() })
-  await startingPointOf(store, made.chain.genesis, hosted.feed, t.signal)
+  await prepareStore(store, made.chain.genesis, hosted.feed, t.signal)
   for (let i = 0; i < blocks; i++) store.commit((writer) => writer.apply(made.chain.next()))
   await kv.close()
   const create = [
@@ -137,10 +137,13 @@ test('a replica that cannot reach the head serves finalized blocks, but is not r
   const made = new Feed(createChainBuilder({ number: 300 }))
   const { header, config } = made.chain.genesis
   const chainConfig = JSON.stringify({ chainId: Number(config.chainId), homesteadBlock: 0 })
-  await made.say('m1', {
+  await made.publish('m1', {
     ...{ kind: 'generation', chainId: config.chainId, generation: 1, settings: { agree: 1 } },
     ...{ genesisHash: header.hash, base: refOf(header), baseHeader: header.rlp },
-    ...{ baseStateRoot: toHex(header.stateRoot), living: { chainConfig, hashesBelow: new Uint8Array(0) } },
+    ...{
+      baseStateRoot: toHex(header.stateRoot),
+      startBlock: { chainConfig, hashesBelow: new Uint8Array(0) },
+    },
   })
   const none = new Uint8Array(0)
   const before = { exists: none, nonces: none, balances: none, codeHashes: none, slotValues: none }
@@ -149,7 +152,7 @@ test('a replica that cannot reach the head serves finalized blocks, but is not r
     Frame,
     Frame,
   ]
-  await made.say(
+  await made.publish(
     'm1',
     ...partsOf(final),
     ...partsOf(head),
@@ -169,12 +172,12 @@ test('a replica that cannot reach the head serves finalized blocks, but is not r
   ]
   await process('replica', ...own, '--feed', (await host(made)).address, '--rpc-threads', '1').start()
   const url = `http://127.0.0.1:${port}`
-  const block = (place: string) =>
-    result(url, 'eth_getBlockByNumber', [place, false]) as Promise<{ hash: string }>
+  const block = (selector: string) =>
+    result(url, 'eth_getBlockByNumber', [selector, false]) as Promise<{ hash: string }>
   assert.equal(
     (await waitFor('the final block', WAIT_MS, () => block('0x12d'))).hash,
     final.block.header.hash,
   )
-  for (const place of ['latest', '0x12e', '0x200']) await assert.rejects(block(place), /not ready|503/)
+  for (const selector of ['latest', '0x12e', '0x200']) await assert.rejects(block(selector), /not ready|503/)
   assert.equal((await fetch(`${url}/ready`)).status, 503)
 })

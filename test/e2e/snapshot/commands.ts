@@ -27,7 +27,7 @@ export async function untilLogged(process: DroverProcess, words: string): Promis
 }
 
 /** Corrupts the file in place, as a bad disk would. A second call restores it. */
-export function flipLastByte(path: string): void {
+export function corruptLastByte(path: string): void {
   const bytes = readFileSync(path)
   writeFileSync(path, bytes.with(-1, (bytes.at(-1) as number) ^ 1), { flag: 'r+' })
 }
@@ -40,8 +40,8 @@ export async function shellCommandFor(
   const server = createServer(({ url = '' }, response) => {
     void act(url.split('/').slice(1)).then(
       () => response.end(),
-      (thrown: unknown) => {
-        console.error(thrown)
+      (error: unknown) => {
+        console.error(error)
         response.destroy()
       },
     )
@@ -61,5 +61,5 @@ export async function killedWhen(
   const ended = command.start(WAIT_MS).catch(() => {}) // it never reports ready
   while (command.isRunning && !isTime(command.log)) await sleep(2)
   await Promise.all([command.kill('SIGKILL'), ended])
-  return command.ending === 'SIGKILL'
+  return command.exitStatus === 'SIGKILL'
 }

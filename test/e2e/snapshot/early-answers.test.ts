@@ -13,14 +13,14 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { RequestContext } from '#replica/rpc/batch/answer-body.ts'
-import { type AnswererParts, createAnswerer } from '#replica/rpc/batch/answerer.ts'
+import { type RpcHandlerDeps, createRpcHandler } from '#replica/rpc/batch/answerer.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
-import { beginOnSnapshot } from '#store/chunks/fill-store.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
+import { initialiseOnSnapshot } from '#store/chunks/fill-store.ts'
 import type { JoinPoint } from '#store/base-state/join-point.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { encodeAccount } from '#store/rows/rows.ts'
 import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
@@ -32,12 +32,12 @@ import { memoryRepository } from './memory-objects.ts'
 const ALICE = makeAddress(0xa11ce)
 const alice = toHex(ALICE)
 const codeHash = fromHex(EMPTY_CODE_HASH)
-const REFUSED = 'refused'
+const REJECTED = 'refused'
 
-type Asked = readonly [method: string, ...params: unknown[]]
+type Call = readonly [method: string, ...params: unknown[]]
 
 /** Restores a snapshot of block 16, whose finalized head is older. Alice's balance at block n is n. */
-async function restored(more: Pick<AnswererParts, 'aside' | 'methods'> = {}) {
+async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) {
   const [chain, kv, { repository, chunks }] = [
     createChainBuilder({ number: 16 }),
     memoryKeyValue(),
@@ -51,16 +51,28 @@ async function restored(more: Pick<AnswererParts, 'aside' | 'methods'> = {}) {
     block: refOf(header),
   } as unknown as Manifest)
   const older = { number: 15, hash: header.parentHash }
-  beginOnSnapshot(kv, id, { identity: chain.identity, header, hashesBelow: new Uint8Array(0) } as JoinPoint)
+  initialiseOnSnapshot(kv, id, {
+    identity: chain.identity,
+    header,
+    hashesBelow: new Uint8Array(0),
+  } as JoinPoint)
   const store = openStore(kv, { compress: stored, chunks: chunks() })
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  const write = (change: (writer: StoreWriter) => void): void => board.setSequence(store.commit(change))
-  write((writer) => writer.setMarks({ safe: older, finalized: older, verified: refOf(header) }))
-  const answerer = createAnswerer(
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  const write = (change: (writer: StoreWriter) => void): void =>
+    sharedStatus.setSequence(store.commit(change))
+  write((writer) => writer.setFinality({ safe: older, finalized: older, verified: refOf(header) }))
+  const rpcHandler = createRpcHandler(
     { clientVersion: '', serve: 'eager', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
     {
-      ...{ store, board, config, clock: createVirtualClock(), log: silent, meter: createMeterRegistry() },
-      ...{ onceMoved: () => () => {}, isOpen: () => true, ...more },
+      ...{
+        store,
+        sharedStatus,
+        config,
+        clock: createVirtualClock(),
+        log: silent,
+        meter: createMeterRegistry(),
+      },
+      ...{ onceChanged: () => () => {}, isOpen: () => true, ...more },
     },
   )
   const grow = (): Frame => {
@@ -74,22 +86,24 @@ async function restored(more: Pick<AnswererParts, 'aside' | 'methods'> = {}) {
   }
   const mark = (final: Frame, verified: Frame): void => {
     const finalized = refOf(final.block.header)
-    write((writer) => writer.setMarks({ safe: finalized, finalized, verified: refOf(verified.block.header) }))
+    write((writer) =>
+      writer.setFinality({ safe: finalized, finalized, verified: refOf(verified.block.header) }),
+    )
   }
-  const ask = async (calls: readonly Asked[], request: Partial<RequestContext> = {}): Promise<unknown[]> => {
+  const ask = async (calls: readonly Call[], request: Partial<RequestContext> = {}): Promise<unknown[]> => {
     const body = JSON.stringify(
       calls.map(([method, ...params]) => ({ jsonrpc: '2.0', id: 1, method, params })),
     )
-    const answer = await answerer.answer(utf8(body), { signal: new AbortController().signal, ...request })
+    const answer = await rpcHandler.handle(utf8(body), { signal: new AbortController().signal, ...request })
     assert.ok('items' in answer)
     assert.equal(answer.block, undefined, 'no head is shown')
     return answer.items.map(resultOf)
   }
-  return { first: refOf(header), grow, mark, ask, answerer }
+  return { first: refOf(header), grow, mark, ask, rpcHandler }
 }
 
-function resultOf(item: AnswerItem): unknown {
-  if (item.kind === 'retry') return REFUSED
+function resultOf(item: ResponseItem): unknown {
+  if (item.kind === 'retry') return REJECTED
   assert.ok(item.kind === 'answered' || item.kind === 'encoded', item.kind)
   const { result, error } = JSON.parse(item.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item.json)
   assert.equal(error, undefined)
@@ -98,7 +112,7 @@ function resultOf(item: AnswerItem): unknown {
 
 test("the state of the snapshot's block is served before any block is applied", async () => {
   const { first, ask } = await restored()
-  const calls: Asked[] = [
+  const calls: Call[] = [
     ['eth_getBalance', alice, '0x10'],
     ['eth_getBalance', alice, first.hash],
     ['eth_call', { to: alice }, { blockHash: first.hash }],
@@ -123,7 +137,7 @@ test('a call whose result the rest of the feed could change is rejected, along w
   const [final, head] = [grow(), grow()]
   mark(final, head)
   const unknown = `0x${'55'.repeat(32)}`
-  const calls: Asked[] = [
+  const calls: Call[] = [
     ...[
       'latest',
       'safe',
@@ -136,7 +150,7 @@ test('a call whose result the rest of the feed could change is rejected, along w
       head.block.header.hash,
       unknown,
       'x',
-    ].map((place): Asked => ['eth_getBalance', alice, place]),
+    ].map((selector): Call => ['eth_getBalance', alice, selector]),
     ['eth_getBalance', alice],
     ['eth_blockNumber'],
     ['eth_syncing'],
@@ -152,45 +166,45 @@ test('a call whose result the rest of the feed could change is rejected, along w
   for (const call of calls)
     assert.deepEqual(
       await ask([['eth_getBalance', alice, '0x11'], call]),
-      [REFUSED, REFUSED],
+      [REJECTED, REJECTED],
       JSON.stringify(call),
     )
 })
 
 test('an older block that is not stored yet is rejected, never reported as missing', async () => {
   const { ask } = await restored()
-  const calls: Asked[] = [
+  const calls: Call[] = [
     ['eth_getBlockByNumber', '0x5', false],
     ['eth_getLogs', { fromBlock: '0x5', toBlock: '0x10' }],
     ['eth_getBalance', alice, '0xf'],
   ]
-  assert.deepEqual(await ask(calls), [REFUSED, REFUSED, REFUSED])
+  assert.deepEqual(await ask(calls), [REJECTED, REJECTED, REJECTED])
 })
 
 test('requests for an unverified block, with a higher X-Min-Block, or from a gateway are rejected', async () => {
   const { first, grow, mark, ask } = await restored()
   const [verified, final] = [grow(), grow()]
   mark(final, verified)
-  const calls: Asked[] = [['eth_getBalance', alice, '0x11']]
+  const calls: Call[] = [['eth_getBalance', alice, '0x11']]
   const head = { position: 0, head: first, safe: first, finalized: first }
-  assert.deepEqual(await ask([['eth_getBalance', alice, '0x12']]), [REFUSED])
+  assert.deepEqual(await ask([['eth_getBalance', alice, '0x12']]), [REJECTED])
   assert.deepEqual(
     [await ask(calls), await ask(calls, { minBlock: 18 }), await ask(calls, { head })],
-    [['0x11'], [REFUSED], [REFUSED]],
+    [['0x11'], [REJECTED], [REJECTED]],
   )
 })
 
 test('a paged result is rejected, because the next catch-up batch would interrupt it', async () => {
-  const item: AnswerItem = { kind: 'encoded', parts: ['{"jsonrpc":"2.0","id":1,"result":['] }
+  const item: ResponseItem = { kind: 'encoded', parts: ['{"jsonrpc":"2.0","id":1,"result":['] }
   const methods = new Map(createMethods(''))
   const getLogs = methods.get('eth_getLogs')
   assert.ok(getLogs !== undefined)
-  const { answerer } = await restored({
-    methods: methods.set('eth_getLogs', { ...getLogs, lane: 'compute' }),
-    aside: async () => ({ kind: 'answered', item, next: { number: 16 } }),
+  const { rpcHandler } = await restored({
+    methods: methods.set('eth_getLogs', { ...getLogs, costClass: 'compute' }),
+    offload: async () => ({ kind: 'answered', item, next: { number: 16 } }),
   })
   const params = [{ fromBlock: '0x10', toBlock: '0x10' }]
   const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getLogs', params }))
-  const answer = await answerer.answer(body, { signal: new AbortController().signal })
-  assert.deepEqual('items' in answer && answer.items.map(resultOf), [REFUSED])
+  const answer = await rpcHandler.handle(body, { signal: new AbortController().signal })
+  assert.deepEqual('items' in answer && answer.items.map(resultOf), [REJECTED])
 })

@@ -3,8 +3,8 @@ import test from 'node:test'
 import { refOf } from '#chain/block/frame.ts'
 import { silent } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { Beat } from '#feed/records/records.ts'
-import { beatAt } from '#replica/sync/testing/feed.ts'
+import type { Heartbeat } from '#feed/records/records.ts'
+import { heartbeatAt } from '#replica/sync/testing/feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
 import type { TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
 import { hasGapAfter } from '#snapshot/repository/joining.ts'
@@ -20,18 +20,21 @@ test('a replica skips a snapshot from before a feed gap, but a master does not',
   const restored = async (takes: 'state' | 'checkpoint'): Promise<Manifest[]> => {
     const all: Manifest[] = []
     const restore = async (one: Manifest) => void all.push(one)
-    await restoreIfNeeded({ place: undefined, takes, restore }, { feed: feed.log, repository, log: silent })
+    await restoreIfNeeded(
+      { cursor: undefined, needs: takes, restore },
+      { feed: feed.log, repository, log: silent },
+    )
     return all
   }
   assert.deepEqual(await restored('state'), [old])
   const { header } = blocks.at(-1) as TestBlock
-  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
-  await feed.say('m1', {
+  const startBlock = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.publish('m1', {
     kind: 'rebase',
     after: old.block,
     base: refOf(header),
     baseHeader: header.rlp,
-    living,
+    startBlock,
   })
   assert.deepEqual([await restored('state'), await restored('checkpoint')], [[], [old]])
   // This one lacks a chunk, so the old one is tried first.
@@ -43,12 +46,15 @@ test('a replica skips a snapshot from before a feed gap, but a master does not',
 })
 
 test('hasGapAfter detects a gap from heartbeats that report the start block, or else by reading the feed', async () => {
-  for (const isTold of [false, true]) {
+  for (const isReported of [false, true]) {
     const { feed, last } = await feedWithGap()
     const { next } = await feed.log.bounds()
-    const told = isTold ? { livingFrom: 500, readTo: next + 1 } : {}
-    await feed.say('m1', beatAt(refOf(last.block.header)))
-    await feed.say('m1', ...Array<Beat>(100).fill({ ...(beatAt(refOf(last.block.header)) as Beat), ...told }))
+    const reported = isReported ? { startBlockNumber: 500, readTo: next + 1 } : {}
+    await feed.publish('m1', heartbeatAt(refOf(last.block.header)))
+    await feed.publish(
+      'm1',
+      ...Array<Heartbeat>(100).fill({ ...(heartbeatAt(refOf(last.block.header)) as Heartbeat), ...reported }),
+    )
     const starts: number[] = []
     const log: RecordLog = {
       ...feed.log,
@@ -57,7 +63,7 @@ test('hasGapAfter detects a gap from heartbeats that report the start block, or 
     const isVoid = (number: number, position: number) =>
       hasGapAfter(log, { block: { number }, position } as Manifest)
     assert.deepEqual([await isVoid(301, 3), await isVoid(503, next)], [true, false])
-    assert.equal(Math.min(...starts) > next, isTold)
+    assert.equal(Math.min(...starts) > next, isReported)
   }
 })
 
@@ -65,10 +71,17 @@ test('an ignored rebase record is not a gap, but only a heartbeat from a master 
   const { feed, last } = await feedWithGap()
   const { header } = last.block
   const [block, { next: position }] = [refOf(header), await feed.log.bounds()]
-  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
-  await feed.say('m2', { kind: 'rebase', after: block, base: block, baseHeader: header.rlp, living })
-  const isVoidAfter = async (beats: number, readTo: number): Promise<boolean> => {
-    await feed.say('m1', ...Array<Beat>(beats).fill({ ...(beatAt(block) as Beat), livingFrom: 500, readTo }))
+  const startBlock = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.publish('m2', { kind: 'rebase', after: block, base: block, baseHeader: header.rlp, startBlock })
+  const isVoidAfter = async (heartbeats: number, readTo: number): Promise<boolean> => {
+    await feed.publish(
+      'm1',
+      ...Array<Heartbeat>(heartbeats).fill({
+        ...(heartbeatAt(block) as Heartbeat),
+        startBlockNumber: 500,
+        readTo,
+      }),
+    )
     return hasGapAfter(feed.log, { block, position } as Manifest)
   }
   assert.equal(await isVoidAfter(1, position), true)

@@ -7,10 +7,10 @@ import { holdReplica, obeyHolds } from '#cli/snapshot/support/hold.ts'
 import { silent } from '#io/logger.ts'
 import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { Tidying } from '#replica/sync/follow/compaction.ts'
+import { Compactor } from '#replica/sync/follow/compaction.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -26,17 +26,20 @@ test('a replica holds history for a snapshot up to a limit, and releases the hol
   store.initialise(chain.identity, chain.genesis)
   store.commit((writer) => {
     for (let i = 0; i < 10; i++) writer.apply(chain.next({}))
-    writer.setMarks({ safe: writer.head(), finalized: writer.head(), verified: writer.head() })
+    writer.setFinality({ safe: writer.head(), finalized: writer.head(), verified: writer.head() })
   })
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const keptFrom = (): number => {
-    const tidying = new Tidying({ kind: 'blocks', blocks: 1 }, { store, board, clock: createVirtualClock() })
-    while (tidying.step(store.commit));
+    const compactor = new Compactor(
+      { kind: 'blocks', blocks: 1 },
+      { store, sharedStatus, clock: createVirtualClock() },
+    )
+    while (compactor.step(store.commit));
     return inSnapshot(store, ({ historyFrom }) => historyFrom)
   }
   const until = (isSo: () => boolean) => waitFor(String(isSo), 60_000, () => isSo() || undefined)
   let bytes = 0
-  const held = obeyHolds(dir, { store: { historyBytes: () => bytes }, board, log: silent }, scope)
+  const held = obeyHolds(dir, { store: { historyBytes: () => bytes }, sharedStatus, log: silent }, scope)
   await holdReplica(dir, scope)(3)
   await until(() => held() === 'top')
   assert.equal(keptFrom(), 3)

@@ -5,8 +5,8 @@ import { refOf } from '#chain/block/frame.ts'
 import { Fault } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { keepBase } from '#snapshot/restore/keep-base.ts'
-import type { CopyMark } from '#store/base-state/copy-mark.ts'
+import { runChunkFetcher } from '#snapshot/restore/keep-base.ts'
+import type { StateSyncMarker } from '#store/base-state/copy-mark.ts'
 import { END_KEY, FIRST_KEY } from '#store/base-state/entries.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import { chunkName, type Manifest, manifestName } from '#store/chunks/manifest.ts'
@@ -22,7 +22,7 @@ const LONG_MS = 20_000
 
 /** Sets up a store of an attached cluster, and a location with a snapshot of its finalized block. */
 async function replica(t: TestContext) {
-  const [chain, place, own, clock] = [
+  const [chain, location, own, clock] = [
     createChainBuilder(),
     memoryRepository(),
     memoryRepository(),
@@ -35,7 +35,7 @@ async function replica(t: TestContext) {
   ]
   store.initialise(chain.identity, start)
   const blobs: Blob[] = []
-  for (let i = 0; i < CHUNKS; i++) blobs.push(await place.repository.put(Uint8Array.of(i)))
+  for (let i = 0; i < CHUNKS; i++) blobs.push(await location.repository.put(Uint8Array.of(i)))
   const [joinPoint, ...layer] = blobs
   const fields = {
     block: refOf(header),
@@ -45,7 +45,7 @@ async function replica(t: TestContext) {
     blocks: [],
     hot: [],
   }
-  const snapshot = await place.repository.publish('manifests', fields as unknown as Manifest)
+  const snapshot = await location.repository.publish('manifests', fields as unknown as Manifest)
   const world = {
     /** The key that state sync has reached. */
     copiedTo: undefined as Uint8Array | undefined,
@@ -53,59 +53,62 @@ async function replica(t: TestContext) {
     onChunk(_given: number): void {},
     stalls: [] as string[],
   }
-  const { get } = place.objects
+  const { get } = location.objects
   let given = 0
-  place.objects.get = async (name) => {
+  location.objects.get = async (name) => {
     if (name.startsWith('chunks/')) world.onChunk(given++)
     return get(name)
   }
-  const copied = () => world.copiedTo && ({ next: world.copiedTo } as CopyMark)
+  const copied = () => world.copiedTo && ({ next: world.copiedTo } as StateSyncMarker)
   const keep = (options: { readonly keepsCopy: boolean }): void =>
-    void keepBase(
+    void runChunkFetcher(
       { ...options, rebaseIntervalMs: 1_000 },
       {
-        store: { snapshot: () => ({ ...store.snapshot(), copied }) },
-        ...{ repository: place.repository, base: own.repository, wanted: new Set(), clock, log: silent },
-        ...{ board: { setBase() {} }, onStalled: (reason) => reason && world.stalls.push(reason) },
+        store: { snapshot: () => ({ ...store.snapshot(), stateSyncMarker: copied }) },
+        ...{ repository: location.repository, base: own.repository, wanted: new Set(), clock, log: silent },
+        ...{
+          sharedStatus: { setBaseProgress() {} },
+          onStalled: (reason) => reason && world.stalls.push(reason),
+        },
       },
       t.signal,
-    ).catch((thrown: unknown) => assert.equal(thrown, t.signal.reason))
+    ).catch((error: unknown) => assert.equal(error, t.signal.reason))
   const chunksHere = (): number => blobs.filter(({ hash }) => own.all.has(chunkName(hash))).length
-  const isToFold = (): boolean => own.all.has(manifestName(snapshot.id))
-  return { store, start, place, snapshot, world, clock, keep, chunksHere, isToFold }
+  const isReadyToRebase = (): boolean => own.all.has(manifestName(snapshot.id))
+  return { store, start, location, snapshot, world, clock, keep, chunksHere, isReadyToRebase }
 }
 
 test('a replica keeps its fully synced state unless an option names a snapshot location', async (t) => {
   for (const keepsCopy of [true, false]) {
-    const { world, clock, keep, chunksHere, isToFold } = await replica(t)
+    const { world, clock, keep, chunksHere, isReadyToRebase } = await replica(t)
     world.copiedTo = END_KEY
     keep({ keepsCopy })
     await clock.advance(LONG_MS)
-    assert.deepEqual([chunksHere(), isToFold()], keepsCopy ? [0, false] : [CHUNKS, true])
+    assert.deepEqual([chunksHere(), isReadyToRebase()], keepsCopy ? [0, false] : [CHUNKS, true])
   }
 })
 
 test('a replica with an unfinished state sync downloads a snapshot', async (t) => {
-  const { world, clock, keep, isToFold } = await replica(t)
+  const { world, clock, keep, isReadyToRebase } = await replica(t)
   world.copiedTo = FIRST_KEY
   keep({ keepsCopy: true })
   await clock.advance(LONG_MS)
-  assert.ok(isToFold())
+  assert.ok(isReadyToRebase())
 })
 
 test('if state sync completes during a snapshot download, the synced state stays and the chunks are deleted', async (t) => {
-  const { world, clock, keep, chunksHere, isToFold } = await replica(t)
+  const { world, clock, keep, chunksHere, isReadyToRebase } = await replica(t)
   world.onChunk = () => (world.copiedTo = END_KEY)
   keep({ keepsCopy: true })
   await clock.advance(LONG_MS)
-  assert.deepEqual([chunksHere(), isToFold()], [0, false])
+  assert.deepEqual([chunksHere(), isReadyToRebase()], [0, false])
 })
 
 test('the chunks of a partly downloaded snapshot are kept while no location offers it', async (t) => {
-  const { place, snapshot, world, clock, keep, chunksHere } = await replica(t)
+  const { location, snapshot, world, clock, keep, chunksHere } = await replica(t)
   world.onChunk = (given) => {
     if (given < CHUNKS / 2) return
-    place.all.delete(manifestName(snapshot.id))
+    location.all.delete(manifestName(snapshot.id))
     throw new Fault('snapshot/storage', 'the server has left')
   }
   keep({ keepsCopy: false })
@@ -115,7 +118,7 @@ test('the chunks of a partly downloaded snapshot are kept while no location offe
 
 test('a store reset at a feed gap cancels the download without reporting a stall', async (t) => {
   const { store, start, snapshot, world, clock, keep } = await replica(t)
-  store.commit((writer) => writer.standOn(snapshot))
+  store.commit((writer) => writer.setBaseSnapshot(snapshot))
   let fetched = 0
   world.onChunk = (given) => {
     fetched++

@@ -6,13 +6,13 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
-import { standingIn, startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { readStartingPoint, prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
-import { stillOfHead } from '#snapshot/create/still.ts'
+import { pinHead } from '#snapshot/create/still.ts'
 import { decodeJoinPoint, encodeJoinPoint } from '#store/base-state/join-point.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 
@@ -21,13 +21,13 @@ async function follow(store: Store, { log }: Feed): Promise<void> {
     { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', prove: 'receipts' },
     {
       ...{ store, compress: stored, log: silent, clock: createVirtualClock(), moved: () => {} },
-      board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+      sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
       metrics: createApplierMetrics(createMeterRegistry()),
     },
-    standingIn(store),
+    readStartingPoint(store),
   )
   const { next } = await log.bounds()
-  while (applier.position() < next) applier.take(await log.read(applier.position(), { maxBytes: 1e9 }))
+  while (applier.position() < next) applier.apply(await log.read(applier.position(), { maxBytes: 1e9 }))
 }
 
 test('a store restored 2,100 blocks above the finalized head tracks finality like its source', async () => {
@@ -35,14 +35,14 @@ test('a store restored 2,100 blocks above the finalized head tracks finality lik
   await feed.begin()
   const frames = Array.from({ length: 2_100 }, () => feed.chain.next({}))
   const [final, head] = [frames[9] as Frame, frames.at(-1) as Frame]
-  await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(head, frames[0]))
+  await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(head, frames[0]))
   const source = openStore(memoryKeyValue(), { compress: stored })
-  await startingPointOf(source, feed.chain.genesis, feed.log, new AbortController().signal)
+  await prepareStore(source, feed.chain.genesis, feed.log, new AbortController().signal)
   await follow(source, feed)
-  const point = decodeJoinPoint(encodeJoinPoint(stillOfHead(source).point))
+  const point = decodeJoinPoint(encodeJoinPoint(pinHead(source).point))
   const joined = openStore(memoryKeyValue(), { compress: stored })
   joined.initialise(point.identity, point)
-  await feed.say('m1', headAt(head, final))
+  await feed.publish('m1', headAt(head, final))
   for (const store of [source, joined]) {
     await follow(store, feed)
     assert.deepEqual(

@@ -6,10 +6,10 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { Feed } from '#replica/sync/testing/feed.ts'
 import { createChangingChain, KEYS, type TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
-import { type TakeParts, takeSnapshot } from '#snapshot/create/take.ts'
+import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
@@ -29,19 +29,19 @@ export async function liveStore(seed: number) {
     createChainBuilder({ stateRoot: chain.first.header.stateRoot, ...allocOf(chain.first) }),
   )
   await feed.begin()
-  const [kv, blocks, place] = [memoryKeyValue(), [chain.first], memoryRepository()]
+  const [kv, blocks, location] = [memoryKeyValue(), [chain.first], memoryRepository()]
   const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
-  await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
+  await prepareStore(store, feed.chain.genesis, feed.log, new AbortController().signal)
   const grow = async (): Promise<void> => {
     blocks.push(withRoots(chain.next(blocks.at(-1) as TestBlock)))
     const mark = refOf((blocks.at(-4) ?? chain.first).header)
     store.commit((writer) => {
       writer.apply(blocks.at(-1)?.frame as Frame)
-      writer.setMarks({ safe: mark, finalized: mark, verified: mark })
+      writer.setFinality({ safe: mark, finalized: mark, verified: mark })
     })
   }
-  const { repository } = place
-  const take = (more: Partial<TakeParts> = {}): Promise<Manifest> =>
+  const { repository } = location
+  const take = (more: Partial<TakeDeps> = {}): Promise<Manifest> =>
     takeSnapshot(
       { waitMs: 1 },
       {
@@ -65,7 +65,7 @@ export async function liveStore(seed: number) {
       },
     )
   await grow()
-  return { ...place, feed, kv, store, blocks, grow, take }
+  return { ...location, feed, kv, store, blocks, grow, take }
 }
 
 /** Sets the header's roots to those of a block without transactions. */

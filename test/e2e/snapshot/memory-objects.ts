@@ -1,7 +1,7 @@
 /** An in-memory snapshot repository for tests, with chunks of a few rows. */
 import { hash } from 'node:crypto'
 import { checksum } from '#io/node/checksum/crc32c.ts'
-import type { ObjectFiles, Objects } from '#io/storage/objects.ts'
+import type { ObjectFiles, ObjectStore } from '#io/storage/objects.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
 import { openLookups } from '#store/chunks/lookup.ts'
 import { Killed } from '#store/testing/dying.ts'
@@ -13,7 +13,7 @@ export function memoryRepository(chunkBytesMax = 1_500, nowMs = () => 0) {
     if (life.writesLeft-- <= 0) throw new Killed()
     change()
   }
-  const objects: Objects & ObjectFiles = {
+  const objects: ObjectStore & ObjectFiles = {
     address: 'memory',
     list: async (folder) =>
       [...all].flatMap(([name, { content, writtenAtMs }]) =>
@@ -41,6 +41,6 @@ export function memoryRepository(chunkBytesMax = 1_500, nowMs = () => 0) {
       chunkBytesMax,
     }),
     /** Opens chunk lookups with an empty cache. */
-    chunks: () => openLookups({ places: [objects], checksum, wanted: (name) => wanted.add(name) }),
+    chunks: () => openLookups({ locations: [objects], checksum, onMissing: (name) => wanted.add(name) }),
   }
 }

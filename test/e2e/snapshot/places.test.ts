@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places.ts'
-import { openFolder } from '#snapshot/storage/folder.ts'
+import { openDirectoryStorage } from '#snapshot/storage/folder.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import { startS3 } from './s3-server.ts'
@@ -17,9 +17,13 @@ function folderFor(t: TestContext): string {
   return dir
 }
 
-async function assertKeeps(t: TestContext, place: string, more: Partial<PlaceSettings> = {}): Promise<void> {
+async function assertStoresObjects(
+  t: TestContext,
+  location: string,
+  more: Partial<PlaceSettings> = {},
+): Promise<void> {
   const repository = await openRepository(
-    { ...NO_SECURITY, snapshots: [place], s3Endpoint: undefined, ...more },
+    { ...NO_SECURITY, snapshots: [location], s3Endpoint: undefined, ...more },
     t.signal,
   )
   const { first } = repository
@@ -28,17 +32,17 @@ async function assertKeeps(t: TestContext, place: string, more: Partial<PlaceSet
   getRandomValues(content.subarray(-100))
   const blob = await repository.put(content)
   assert.deepEqual(new Uint8Array(await repository.get(blob)), content)
-  assert.ok((await repository.stock())(blob))
+  assert.ok((await repository.inventory())(blob))
   await first.put(`chunks/${blob.hash}`, Uint8Array.of(1))
   await assert.rejects(repository.get(blob), { code: 'snapshot/damaged' })
   for (let i = 0; i < 2; i++) await first.remove(`chunks/${blob.hash}`)
   assert.deepEqual(await first.list('chunks'), [])
 }
 
-test('a directory stores objects', (t) => assertKeeps(t, join(folderFor(t), 'new')))
+test('a directory stores objects', (t) => assertStoresObjects(t, join(folderFor(t), 'new')))
 
 test('a directory on a full disk rejects a chunk, but still accepts the lock of a prune', async (t) => {
-  const folder = openFolder(folderFor(t), Number.MAX_SAFE_INTEGER)
+  const folder = openDirectoryStorage(folderFor(t), Number.MAX_SAFE_INTEGER)
   await assert.rejects(folder.put('chunks/a', new Uint8Array(1 << 20)), {
     code: 'snapshot/storage',
     message: /free up space/,
@@ -55,10 +59,10 @@ test('a peer is read-only', async (t) => {
 })
 
 test('S3 stores objects', needs('s3'), async (t) => {
-  const { place, endpoint, stop } = await startS3(folderFor(t))
+  const { place: location, endpoint, stop } = await startS3(folderFor(t))
   t.after(stop)
-  await assertKeeps(t, place, { s3Endpoint: endpoint })
-  await assert.rejects(assertKeeps(t, 's3://no-such-bucket', { s3Endpoint: endpoint }), {
+  await assertStoresObjects(t, location, { s3Endpoint: endpoint })
+  await assert.rejects(assertStoresObjects(t, 's3://no-such-bucket', { s3Endpoint: endpoint }), {
     code: 'snapshot/storage',
   })
 })

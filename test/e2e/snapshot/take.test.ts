@@ -10,21 +10,21 @@ import { createRandom } from '#io/node/random/random.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { KEYS, type TestBlock, viewOf } from '#replica/state-sync/testing/changing-chain.ts'
-import { planOf } from '#snapshot/plan.ts'
-import { judgeByRecords } from '#snapshot/repository/joining.ts'
+import { planCapacity } from '#snapshot/plan.ts'
+import { joinCheckFromRecords } from '#snapshot/repository/joining.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
-import { giveObjects } from '#snapshot/repository/peer.ts'
+import { objectReadHandlers } from '#snapshot/repository/peer.ts'
 import { prune } from '#snapshot/repository/prune.ts'
-import { verify } from '#snapshot/repository/verify.ts'
+import { verifySnapshot } from '#snapshot/repository/verify.ts'
 import { fetchChunks } from '#snapshot/restore/fetch.ts'
 import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
-import { stillOfHead } from '#snapshot/create/still.ts'
+import { pinHead } from '#snapshot/create/still.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
 import { blobsOf, chunkName, decodeManifest, encodeManifest, type Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { putPlan } from '#store/progress/switch-plan.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { dying, Killed } from '#store/testing/dying.ts'
+import { killAfter, Killed } from '#store/testing/dying.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -53,8 +53,8 @@ async function killedEverywhere(
     try {
       await work(steps)
       return assert.ok(steps > 1, 'it was killed')
-    } catch (thrown) {
-      if (!(thrown instanceof Killed)) throw thrown
+    } catch (error) {
+      if (!(error instanceof Killed)) throw error
       await afterKill()
     }
   }
@@ -83,7 +83,7 @@ test('takeSnapshot starts over when its block is reorged out', async () => {
 
 test('a snapshot keeps reading during a large reorg above its block, but not during one below it or a catch-up', async () => {
   const { grow, blocks, store } = await liveStore(2)
-  const { read, point } = stillOfHead(store)
+  const { read, point } = pinHead(store)
   await grow()
   const [own, above] = [refOf(point.header), refOf((blocks.at(-1) as TestBlock).header)]
   const readDuring = (...undo: (typeof own)[]): number => {
@@ -158,7 +158,7 @@ test('a restore prefers a complete snapshot to a newer one that lacks a chunk', 
   const [whole, newer, restored] = [await take(), await take(), [] as Manifest[]]
   await objects.remove(chunkName(newer.layers.at(-1)?.[0]?.hash ?? ''))
   await restoreIfNeeded(
-    { place: undefined, takes: 'state', restore: async (one) => void restored.push(one) },
+    { cursor: undefined, needs: 'state', restore: async (one) => void restored.push(one) },
     { feed: feed.log, repository, log: silent },
   )
   assert.deepEqual(restored, [whole])
@@ -170,7 +170,7 @@ test('a manifest that is not JSON stops only a process whose options request a s
   await objects.put(`manifests/${toHex(keccak256(bytes)).slice(2)}`, bytes)
   const start = (isOptional: boolean) =>
     restoreIfNeeded(
-      { place: undefined, takes: 'state', restore: assert.fail as never, isOptional },
+      { cursor: undefined, needs: 'state', restore: assert.fail as never, isOptional },
       { feed: feed.log, repository, log: silent },
     )
   await start(true)
@@ -184,7 +184,7 @@ test('a snapshot is a layer on the previous one, unless that is damaged', async 
   objects.readAll(chunkName(first.layers[0]?.[1]?.hash ?? ''))?.reverse()
   const third = await take()
   assert.equal(third.layers.length, 1)
-  await verify(third, { repository, compress: stored, step })
+  await verifySnapshot(third, { repository, compress: stored, step })
 })
 
 test('a kill at any write of create or prune leaves only complete snapshots, and the next prune leaves no garbage', async () => {
@@ -192,11 +192,11 @@ test('a kill at any write of create or prune leaves only complete snapshots, and
   const allWhole = async (): Promise<void> => {
     const { found } = await repository.list('manifests')
     assert.ok(found.length > 0)
-    for (const one of found) await verify(one, { repository, compress: stored, step })
+    for (const one of found) await verifySnapshot(one, { repository, compress: stored, step })
   }
   await take()
   store.commit((writer) =>
-    writer.setMarks({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
+    writer.setFinality({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
   )
   for (const work of [take, () => prune(repository, { keep: 1 }, lock)])
     await killedEverywhere((steps) => {
@@ -212,14 +212,14 @@ test('the run after a kill writes only the chunks that are missing or damaged', 
   for (const isDamaged of [false, true]) {
     const { take, life, all, repository, store } = await liveStore(5)
     store.commit((writer) =>
-      writer.setMarks({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
+      writer.setFinality({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
     )
     life.writesLeft = 4
     await assert.rejects(take(), Killed)
     life.writesLeft = Number.POSITIVE_INFINITY
     const left = [...all].slice(1) // the join point is always written
     if (isDamaged) left.at(-1)?.[1].content.reverse()
-    await verify(await take(), { repository, compress: stored, step })
+    await verifySnapshot(await take(), { repository, compress: stored, step })
     assert.deepEqual(
       left.map(([name, object]) => all.get(name) === object),
       Array(3).fill(!isDamaged),
@@ -246,7 +246,7 @@ test('a restore that is killed at any transaction leaves the old store or none',
       restoreStore(
         snapshot,
         { trie: false },
-        { kv: dying(kv, steps), repository, base: repository, compress: stored, step },
+        { kv: killAfter(kv, steps), repository, base: repository, compress: stored, step },
       ),
     () => store.identity() && assertState(store, blocks.at(-1) as TestBlock),
   )
@@ -272,8 +272,12 @@ test('fetchChunks fetches missed chunks first, then hot ones, and replaces a dam
     code: 'snapshot/damaged',
   })
   assert.equal(own.all.size, near.all.size - 1)
-  await fetchChunks(snapshot, { repository: repository.before(near.repository), base: own.repository, step })
-  await verify(snapshot, { ...own, compress: stored, step })
+  await fetchChunks(snapshot, {
+    repository: repository.withFallback(near.repository),
+    base: own.repository,
+    step,
+  })
+  await verifySnapshot(snapshot, { ...own, compress: stored, step })
 })
 
 test('prune keeps the newest snapshot with a checkpoint, and does not count one that lacks a chunk', async () => {
@@ -288,32 +292,32 @@ test('prune keeps the newest snapshot with a checkpoint, and does not count one 
 test('a prune and a writer exclude each other until the lock of a killed one expires', async () => {
   let nowMs = 0
   const { objects } = memoryRepository(1, () => nowMs)
-  const parts = { clock: { ...createVirtualClock(), nowMs: () => nowMs }, random: createRandom() }
+  const deps = { clock: { ...createVirtualClock(), nowMs: () => nowMs }, random: createRandom() }
   const [writer] = [
-    await lockRepository(objects, 'write', parts),
-    await lockRepository(objects, 'write', parts),
+    await lockRepository(objects, 'write', deps),
+    await lockRepository(objects, 'write', deps),
   ]
-  await assert.rejects(lockRepository(objects, 'prune', parts), { code: 'snapshot/busy' })
+  await assert.rejects(lockRepository(objects, 'prune', deps), { code: 'snapshot/busy' })
   nowMs = 121_000
-  await lockRepository(objects, 'prune', parts)
+  await lockRepository(objects, 'prune', deps)
   assert.throws(writer.check, { code: 'snapshot/busy' })
-  await assert.rejects(lockRepository(objects, 'write', parts), { code: 'snapshot/busy' })
+  await assert.rejects(lockRepository(objects, 'write', deps), { code: 'snapshot/busy' })
 })
 
 test('a feed cannot be joined at a snapshot from before a gap or from another feed', async () => {
   const { take, feed, blocks } = await liveStore(9)
   const snapshot = await take()
-  assert.equal((await judgeByRecords(feed.log, [snapshot]))(snapshot), undefined)
+  assert.equal((await joinCheckFromRecords(feed.log, [snapshot]))(snapshot), undefined)
   const { header } = blocks.at(-1) as TestBlock
-  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
-  await feed.say('m1', {
+  const startBlock = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.publish('m1', {
     kind: 'rebase',
     after: snapshot.block,
     base: refOf(header),
     baseHeader: header.rlp,
-    living,
+    startBlock,
   })
-  const whyNot = await judgeByRecords(feed.log, [snapshot])
+  const whyNot = await joinCheckFromRecords(feed.log, [snapshot])
   assert.match(whyNot(snapshot) ?? '', /newer block/)
   assert.match(whyNot({ ...snapshot, feed: 'another' }) ?? '', /another feed/)
   assert.equal(whyNot({ ...snapshot, position: snapshot.position + 1 }), undefined)
@@ -329,10 +333,10 @@ test('a peer serves no file outside its repository', () => {
   for (const name of ['../node.key', 'chunks/../../node.key', '/etc/passwd', 'chunks/..'])
     assert.throws(
       () =>
-        giveObjects(objects, objects, { clock: { nowMs: () => 0 } }).getObject?.({
+        objectReadHandlers(objects, objects, { clock: { nowMs: () => 0 } }).getObject?.({
           name,
           offset: 0,
-          taker: 'r',
+          callerName: 'r',
         }),
       {
         code: 'snapshot/storage',
@@ -342,7 +346,7 @@ test('a peer serves no file outside its repository', () => {
 
 test('planCapacity: two clusters that are each down 10 % of the time are both down 1 % of the time', () => {
   const sizes = { clientBytes: 1e12, snapshotBytes: 1e11, feedBytes: 0, machineCost: 100, terabyteCost: 10 }
-  const { availability, machines, cost } = planOf({
+  const { availability, machines, cost } = planCapacity({
     mtbfMs: 9,
     mttrMs: 1,
     clusters: 2,
@@ -360,7 +364,7 @@ test('a prune whose lock has expired deletes nothing', async () => {
   nowMs = 121_000
   const underWay = await repository.put(Uint8Array.of(1))
   await assert.rejects(prune(repository, { keep: 1 }, lapsed), { code: 'snapshot/busy' })
-  assert.ok((await repository.stock())(underWay))
+  assert.ok((await repository.inventory())(underWay))
 })
 
 test('prune drops a generation only when a later one has a complete snapshot', async () => {

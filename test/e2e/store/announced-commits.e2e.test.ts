@@ -17,8 +17,8 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Store } from '#store/store.ts'
@@ -37,7 +37,7 @@ after(() => rmSync(directory, { recursive: true }))
 test('shared snapshots never show an older commit than another thread has already served', async () => {
   const path = join(directory, 'store')
   const kv = openLmdb({ path, mode: 'writer', durable: false })
-  const buffer = new SharedArrayBuffer(BOARD_BYTES)
+  const buffer = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const cells = new Int32Array(new SharedArrayBuffer(12))
   const real = openStore(kv, { compress: stored })
   const pause = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PAUSE_MS)
@@ -53,26 +53,26 @@ test('shared snapshots never show an older commit than another thread has alread
   }
   const feed = new Feed()
   await feed.begin()
-  const standing = await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
-  const board = createBoard(buffer)
-  board.setSequence(standing.sequence)
+  const startingPoint = await prepareStore(store, feed.chain.genesis, feed.log, new AbortController().signal)
+  const sharedStatus = createSharedStatus(buffer)
+  sharedStatus.setSequence(startingPoint.sequence)
   const applier = new Applier(
     { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', prove: 'receipts' },
     {
-      ...{ store, board, compress: stored, clock: createVirtualClock(), log: silent, moved: () => {} },
+      ...{ store, sharedStatus, compress: stored, clock: createVirtualClock(), log: silent, moved: () => {} },
       metrics: createApplierMetrics(createMeterRegistry()),
     },
-    standing,
+    startingPoint,
   )
-  const workerData = { path, board: buffer, cells }
+  const workerData = { path, sharedStatus: buffer, cells }
   const worker = new Worker(new URL('./sharing-thread.ts', import.meta.url), { workerData })
   const ended = once(worker, 'exit')
   let failure: unknown
-  worker.once('error', (thrown) => (failure = thrown))
+  worker.once('error', (error) => (failure = error))
   for (const frame of feed.branch(undefined, '', BLOCKS)) {
-    await feed.say('m1', ...partsOf(frame), headAt(frame))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame))
     const seen = Atomics.load(cells, 1)
-    applier.take(await feed.log.read(applier.position(), { maxBytes: 1e9 }))
+    applier.apply(await feed.log.read(applier.position(), { maxBytes: 1e9 }))
     while (failure === undefined && Atomics.load(cells, 1) === seen) await sleep(1)
   }
   Atomics.store(cells, 0, 1)

@@ -11,7 +11,7 @@ import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { allRows } from '#replica/sync/testing/history.ts'
-import { farFeed, live } from './far-behind.ts'
+import { farFeed, syncToEnd } from './far-behind.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'drover-catch-up-'))
 after(() => rmSync(directory, { recursive: true }))
@@ -19,7 +19,7 @@ after(() => rmSync(directory, { recursive: true }))
 test('catch-up that is killed repeatedly ends with the same rows as an uninterrupted one', async () => {
   const feed = await farFeed()
   const whole = memoryKeyValue()
-  await live(feed, whole, 'one by one')
+  await syncToEnd(feed, whole, 'one by one')
   const expected = allRows(whole)
   let betweenBlocks = 0
   // The first process creates the store. Each further one starts from the state that the kill left.
@@ -33,7 +33,7 @@ test('catch-up that is killed repeatedly ends with the same rows as an uninterru
     if (snapshot.catchingUpTo !== undefined) betweenBlocks++
     snapshot.release()
     if (i === 8) {
-      await live(feed, kv, 8)
+      await syncToEnd(feed, kv, 8)
       assert.deepEqual(allRows(kv), expected)
     }
     await kv.close()

@@ -6,7 +6,7 @@
 import { writeSync } from 'node:fs'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
-import { farFeed, live } from './far-behind.ts'
+import { farFeed, syncToEnd } from './far-behind.ts'
 
 const kv = openLmdb({ path: process.argv[2] ?? '', mode: 'writer', durable: false })
 let left = Number(process.argv[3])
@@ -20,4 +20,4 @@ const counted: KeyValue = {
     throw new Error('the process was not killed')
   },
 }
-await live(await farFeed(), counted, 8)
+await syncToEnd(await farFeed(), counted, 8)

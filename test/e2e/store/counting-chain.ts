@@ -42,7 +42,7 @@ export function countingBlock(parent: Pick<Genesis, 'header'>, extra = ''): Fram
 }
 
 /** Returns the block of a snapshot. Fails if any slot belongs to another block. */
-export function checkWhole(snapshot: Snapshot): number {
+export function checkConsistent(snapshot: Snapshot): number {
   const { head } = snapshot.heads
   assert.equal(snapshot.hashAt(head.number), head.hash)
   assert.equal(snapshot.header(head.number)?.hash, head.hash)

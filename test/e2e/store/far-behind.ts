@@ -3,17 +3,17 @@
  * replica on LMDB that applies a few blocks per batch.
  */
 import '#test/support/core.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { type Logger, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { catchUp } from '#replica/sync/follow/catch-up.ts'
 import type { StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
 import { openStore } from '#store/open-store.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -25,25 +25,25 @@ export async function farFeed(): Promise<Feed> {
   const feed = new Feed()
   await feed.begin()
   for (const frame of feed.branch(undefined, '', BLOCKS))
-    await feed.say('m1', ...partsOf(frame), headAt(frame, frame))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
   return feed
 }
 
-interface LiveParts {
+interface SyncDeps {
   readonly startReader?: StartReader
   readonly log?: Logger
-  readonly compress?: Compress
+  readonly compress?: Compressor
 }
 
 /**
  * Syncs a store to the end of the feed and compacts it. Returns the number of blocks that were applied in
  * bulk.
  */
-export async function live(
+export async function syncToEnd(
   feed: Pick<Feed, 'log' | 'chain'>,
   kv: KeyValue,
   blocksAtOnce: number | 'one by one',
-  { startReader, log = silent, compress = stored }: LiveParts = {},
+  { startReader, log = silent, compress = stored }: SyncDeps = {},
 ): Promise<number> {
   const { signal } = new AbortController()
   const options = {
@@ -52,23 +52,23 @@ export async function live(
     prove: 'receipts',
   } as const
   const store = openStore(kv, { compress })
-  const parts = {
+  const deps = {
     ...{ store, compress, clock: createVirtualClock(), log, moved: () => {} },
-    board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
   }
-  let standing = await startingPointOf(store, feed.chain.genesis, feed.log, signal)
-  const before = standing.heads.head.number
+  let startingPoint = await prepareStore(store, feed.chain.genesis, feed.log, signal)
+  const before = startingPoint.heads.head.number
   if (blocksAtOnce !== 'one by one')
-    standing = await catchUp(options, { ...parts, feed: feed.log, startReader }, signal, {
+    startingPoint = await catchUp(options, { ...deps, feed: feed.log, startReader }, signal, {
       blocksAtOnce,
       blocksMin: 1,
     })
-  const taken = standing.heads.head.number - before
-  const applier = new Applier(options, parts, standing)
+  const taken = startingPoint.heads.head.number - before
+  const applier = new Applier(options, deps, startingPoint)
   const { next } = await feed.log.bounds()
   while (applier.position() < next)
-    applier.take((await feed.log.read(applier.position(), { maxBytes: 1 })).slice(0, 1))
-  while (applier.tidy());
+    applier.apply((await feed.log.read(applier.position(), { maxBytes: 1 })).slice(0, 1))
+  while (applier.compact());
   return taken
 }

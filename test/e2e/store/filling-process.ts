@@ -20,8 +20,8 @@ try {
   kv.write((tx) => {
     for (let i = 0; i < ROWS; i++) tx.put('storage', key(i), value(i))
   })
-} catch (thrown) {
-  outcome = faultCode(thrown) ?? String(thrown)
+} catch (error) {
+  outcome = faultCode(error) ?? String(error)
 }
 kv.write((tx) => tx.put('meta', utf8('after'), value(2)))
 const tx = kv.read()

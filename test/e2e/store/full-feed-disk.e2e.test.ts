@@ -18,11 +18,11 @@ test('a segmented log on a full disk can be trimmed, and then accepts appends ag
   const dir = mkdtempSync(join(tmpdir(), 'drover-retention-'))
   const disk = mountSmallDisk(dir, 1)
   try {
-    const parts = {
+    const deps = {
       ...{ disk: createDisk(dir), random: createRandom(), checksum },
       ...{ clock: createVirtualClock(), log: silent },
     }
-    const log = await openSegmentedLog({ segmentBytesMax: 100_000 }, parts)
+    const log = await openSegmentedLog({ segmentBytesMax: 100_000 }, deps)
     let written = 0
     await assert.rejects(
       async () => {
@@ -34,7 +34,7 @@ test('a segmented log on a full disk can be trimmed, and then accepts appends ag
     assert.ok(first > 0)
     assert.deepEqual(await log.append([utf8('more')]), [written])
     await log.close()
-    const again = await openSegmentedLog({ segmentBytesMax: 100_000 }, parts)
+    const again = await openSegmentedLog({ segmentBytesMax: 100_000 }, deps)
     assert.deepEqual(again.bounds(), { first, next: written + 1 })
     await again.close()
   } finally {

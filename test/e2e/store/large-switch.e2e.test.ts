@@ -16,10 +16,10 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
-import { rowsOf } from '#replica/sync/commit/commit-size.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { estimateRows } from '#replica/sync/commit/commit-size.ts'
 import { ROWS_PER_COMMIT_MAX } from '#replica/sync/follow/switch-writer.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
 import { allRows } from '#replica/sync/testing/history.ts'
 import { openStore } from '#store/open-store.ts'
@@ -31,12 +31,13 @@ const directory = mkdtempSync(join(tmpdir(), 'drover-large-switch-'))
 after(() => rmSync(directory, { recursive: true }))
 
 const SLOTS = 1_500
-const PLACES = 1n << 256n
+const KEY_SPACE = 1n << 256n
 
 /** Returns a key at a pseudo-random position in the table. */
 const slotKey = (n: number): Uint8Array =>
   bigintTo(
-    (BigInt(n) * 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835_1082_276b_f3a2_7251_f86c_6a11_d0c1_8e95n) % PLACES,
+    (BigInt(n) * 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835_1082_276b_f3a2_7251_f86c_6a11_d0c1_8e95n) %
+      KEY_SPACE,
     32,
   )
 const account = (number: number) => ({
@@ -62,19 +63,23 @@ function branch(feed: Feed, parent: Frame | undefined, extra: string, length: nu
 
 async function applierOver(feed: Feed, kv: KeyValue, commitRowsMax?: number): Promise<Applier> {
   const store = openStore(kv, { compress: stored })
-  const parts = {
+  const deps = {
     ...{ store, compress: stored, clock: createVirtualClock(), log: silent, moved: () => {} },
-    board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
   }
   const options = { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', prove: 'receipts' } as const
-  const standing = await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
-  return new Applier({ ...options, ...(commitRowsMax !== undefined && { commitRowsMax }) }, parts, standing)
+  const startingPoint = await prepareStore(store, feed.chain.genesis, feed.log, new AbortController().signal)
+  return new Applier(
+    { ...options, ...(commitRowsMax !== undefined && { commitRowsMax }) },
+    deps,
+    startingPoint,
+  )
 }
 
 async function takeAll(feed: Feed, applier: Applier): Promise<void> {
   const { next } = await feed.log.bounds()
-  while (applier.position() < next) applier.take(await feed.log.read(applier.position(), { maxBytes: 1e9 }))
+  while (applier.position() < next) applier.apply(await feed.log.read(applier.position(), { maxBytes: 1e9 }))
 }
 
 test('a reader thread sees only branch tips while large branches are applied and undone on LMDB', async () => {
@@ -82,7 +87,7 @@ test('a reader thread sees only branch tips while large branches are applied and
   await feed.begin()
   const old = branch(feed, undefined, 'old', 14)
   const other = branch(feed, old[0], 'other', 16)
-  assert.ok(13 * rowsOf(old[0]) > ROWS_PER_COMMIT_MAX, 'each branch is above the limit')
+  assert.ok(13 * estimateRows(old[0]) > ROWS_PER_COMMIT_MAX, 'each branch is above the limit')
   const path = join(directory, 'switch')
   const kv = openLmdb({ path, mode: 'writer', durable: false })
   const applier = await applierOver(feed, kv)
@@ -98,23 +103,23 @@ test('a reader thread sees only branch tips while large branches are applied and
     Promise.race([
       failed.promise,
       new Promise<void>((resolve) => {
-        worker.on('message', (told) => told === hash && resolve())
+        worker.on('message', (reported) => reported === hash && resolve())
       }),
     ])
   await seen(ends[0])
   for (const [i, frames] of [old, other].entries()) {
-    await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
+    await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
     const shown = seen(ends[i + 1])
     await takeAll(feed, applier)
     await shown
   }
   Atomics.store(stop, 0, 1)
   await ended
-  while (applier.tidy());
+  while (applier.compact());
   const whole = memoryKeyValue()
   const atOnce = await applierOver(feed, whole, Number.POSITIVE_INFINITY)
   await takeAll(feed, atOnce)
-  while (atOnce.tidy());
+  while (atOnce.compact());
   const [found, expected] = [allRows(kv), allRows(whole)]
   for (const table of Object.keys(expected) as (keyof typeof expected)[])
     assert.deepEqual(found[table], expected[table], table)
@@ -139,7 +144,7 @@ test('the applier commits a single block above the row limit in one LMDB transac
   }))
   const log = { address, topics: [slotKey(1)], data: new Uint8Array(100) }
   const frame = builder.next({ slots, logs: [Array.from({ length: 1_000 }, () => log)] })
-  assert.ok(rowsOf(frame) > 45_000)
+  assert.ok(estimateRows(frame) > 45_000)
   const slot = new Uint8Array(32)
   const valueAt = (number: number, key: Uint8Array): bigint => {
     const snapshot = store.snapshot()

@@ -14,7 +14,7 @@ import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { command, runAgainstModel } from '#store/testing/state-model.ts'
 import { stored } from '#store/testing/stored.ts'
-import { builder, checkWhole, countingBlock, openCounting } from './counting-chain.ts'
+import { builder, checkConsistent, countingBlock, openCounting } from './counting-chain.ts'
 
 /** Number of commits that the reader must see. */
 const COMMITS_SEEN = 50
@@ -88,7 +88,7 @@ test('a writer killed at any moment leaves the store at a complete block, where 
     assert.deepEqual(await exited, [null, 'SIGKILL'])
     const { kv, store } = openCounting(path, 'writer')
     const snapshot = store.snapshot()
-    highest = Math.max(highest, checkWhole(snapshot))
+    highest = Math.max(highest, checkConsistent(snapshot))
     snapshot.release()
     await kv.close()
   }

@@ -17,7 +17,7 @@ import { allRows } from '#replica/sync/testing/history.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { farFeed, live } from './far-behind.ts'
+import { farFeed, syncToEnd } from './far-behind.ts'
 
 const CHAIN_ID = 31_337n
 
@@ -33,10 +33,10 @@ test('catch-up with read-ahead threads produces the same rows as applying block 
   const { log: made, chain } = await farFeed()
   const all = await made.read(0, { maxBytes: Number.POSITIVE_INFINITY })
   await log.append(all.map(({ bytes }) => bytes))
-  const feed = { log, chain } as unknown as Parameters<typeof live>[0]
+  const feed = { log, chain } as unknown as Parameters<typeof syncToEnd>[0]
   const whole = memoryKeyValue()
   const compress = createZstd()
-  await live(feed, whole, 'one by one', { compress })
+  await syncToEnd(feed, whole, 'one by one', { compress })
   const expected = allRows(whole)
   const settings = { ...NO_SECURITY, feed: address }
   const start = readerStarter(settings, CHAIN_ID, { clock: createClock(), log: silent })
@@ -46,11 +46,11 @@ test('catch-up with read-ahead threads produces the same rows as applying block 
     ['ended after its first records', endedAfter(start, 1), true],
   ] as const) {
     const kv = memoryKeyValue()
-    const said: string[] = []
-    await live(feed, kv, 8, { startReader, log: hearing(said), compress })
+    const warnings: string[] = []
+    await syncToEnd(feed, kv, 8, { startReader, log: recordWarnings(warnings), compress })
     assert.deepEqual(allRows(kv), expected, name)
     assert.equal(
-      said.some((text) => text.includes('read-ahead thread stopped')),
+      warnings.some((text) => text.includes('read-ahead thread stopped')),
       isLost,
       name,
     )
@@ -67,16 +67,16 @@ test('catch-up with read-ahead threads produces the same rows as applying block 
       await (back ??= host.start())
     },
   }
-  const said: string[] = []
+  const warnings: string[] = []
   const kv = memoryKeyValue()
-  const startReader = readerStarter(settings, CHAIN_ID, { clock, log: hearing(said) })
-  await live({ log: { ...made, identity: async () => identity }, chain }, kv, 8, {
+  const startReader = readerStarter(settings, CHAIN_ID, { clock, log: recordWarnings(warnings) })
+  await syncToEnd({ log: { ...made, identity: async () => identity }, chain }, kv, 8, {
     startReader,
-    log: hearing(said),
+    log: recordWarnings(warnings),
     compress,
   })
   assert.deepEqual(allRows(kv), expected)
-  assert.deepEqual(said, ['read-ahead stopped early: restarting it'])
+  assert.deepEqual(warnings, ['read-ahead stopped early: restarting it'])
 })
 
 /** Wraps a reader so that its thread exits after a given number of pieces. */
@@ -95,6 +95,6 @@ function endedAfter(start: StartReader, pieces: number): StartReader {
   }
 }
 
-function hearing(said: string[]): Logger {
-  return { ...silent, warn: (message) => void said.push(message) }
+function recordWarnings(warnings: string[]): Logger {
+  return { ...silent, warn: (message) => void warnings.push(message) }
 }

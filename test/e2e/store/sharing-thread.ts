@@ -4,7 +4,7 @@
  */
 import { workerData } from 'node:worker_threads'
 import { createClock } from '#io/node/clock/clock.ts'
-import { createBoard } from '#store/progress/shared-status.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
 import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 import { openCounting } from './counting-chain.ts'
 
@@ -12,16 +12,23 @@ import { openCounting } from './counting-chain.ts'
  * `cells` holds the stop flag, the number of commits seen, and the last commit that another thread has
  * served.
  */
-const { path, board, cells } = workerData as { path: string; board: SharedArrayBuffer; cells: Int32Array }
+const { path, sharedStatus, cells } = workerData as {
+  path: string
+  sharedStatus: SharedArrayBuffer
+  cells: Int32Array
+}
 const { store } = openCounting(path, 'reader')
-const snapshots = createSharedSnapshots(store, { board: createBoard(board), clock: createClock() })
+const snapshots = createSharedSnapshots(store, {
+  sharedStatus: createSharedStatus(sharedStatus),
+  clock: createClock(),
+})
 let last = 0
 while (Atomics.load(cells, 0) === 0) {
   const shown = Atomics.load(cells, 2)
-  const snapshot = snapshots.bind()
+  const snapshot = snapshots.acquire()
   if (snapshot.sequence < shown) throw new Error(`commit ${snapshot.sequence} is shown after commit ${shown}`)
   if (snapshot.sequence > last) Atomics.add(cells, 1, 1)
   last = snapshot.sequence
   snapshot.release()
 }
-snapshots.rest()
+snapshots.releaseIdle()

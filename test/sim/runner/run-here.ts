@@ -3,9 +3,9 @@
  * and reports unhandled rejections as bugs.
  */
 import { readFileSync } from 'node:fs'
-import { installCore } from '#wasm/core.ts'
+import { installWasm } from '#wasm/core.ts'
 import type { ScenarioOptions } from '#sim/scenario/options.ts'
-import { type Host, runSeed, type SeedRun } from '#sim/scenario/run-seed.ts'
+import { type Driver, runSeed, type SeedRun } from '#sim/scenario/run-seed.ts'
 import { Killed } from '#sim/world/life.ts'
 
 export type RunOne = (seed: number, options: ScenarioOptions, verbosity: 'short' | 'full') => Promise<SeedRun>
@@ -14,15 +14,15 @@ export type RunOne = (seed: number, options: ScenarioOptions, verbosity: 'short'
  * Number of turns per event loop iteration. Batching them avoids polling for I/O, which a simulation never
  * has. Promises still settle between any two turns.
  */
-const TURNS_IN_A_ROW = 64
+const TURNS_PER_ITERATION = 64
 
 /** Returns a function that runs one seed in this process. Call it only once per process. */
-export function runHere(): RunOne {
-  const host = hostHere()
+export function createRunOne(): RunOne {
+  const drive = createDriver()
   return (seed, options, verbosity) => {
     // Stack traces of expected faults would take a third of the run time. Only a replay records them.
     Error.stackTraceLimit = verbosity === 'full' ? 10 : 0
-    return runSeed(seed, options, { host, verbosity })
+    return runSeed(seed, options, { drive, verbosity })
   }
 }
 
@@ -30,9 +30,9 @@ export function runHere(): RunOne {
  * Loads the WebAssembly module and returns the driver that runs a simulation's turns. Call it only once per
  * process.
  */
-export function hostHere(): Host {
+export function createDriver(): Driver {
   const wasm = readFileSync(new URL('../../../crates/drover_evm.wasm', import.meta.url))
-  installCore(new WebAssembly.Module(wasm))
+  installWasm(new WebAssembly.Module(wasm))
   /**
    * The first unhandled rejection since the last turn. Rejections in killed processes are expected and
    * ignored.
@@ -53,12 +53,12 @@ export function hostHere(): Host {
         if (seen !== undefined) throw seen.reason
         if (turn()) return void setImmediate(next)
         resolve()
-      } catch (thrown) {
-        reject(thrown)
+      } catch (error) {
+        reject(error)
       }
       isOver = true
     }
-    for (let i = 0; i < TURNS_IN_A_ROW; i++) setImmediate(next)
+    for (let i = 0; i < TURNS_PER_ITERATION; i++) setImmediate(next)
     return promise
   }
 }

@@ -3,7 +3,7 @@
  */
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
-import { openLanes, type SeedReport } from './lanes.ts'
+import { createRunners, type SeedReport } from './lanes.ts'
 
 export interface ManyOptions {
   readonly from: number
@@ -26,29 +26,29 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
   const startedMs = performance.now()
   const failed: string[] = []
   const running = new Set<number>()
-  let [started, done, answers, coldReads, maintenances, cpuMicros] = [0, 0, 0, 0, 0, 0]
-  let toldMs = startedMs
+  let [started, done, responses, onDemandReads, maintenances, cpuMicros] = [0, 0, 0, 0, 0, 0]
+  let reportedMs = startedMs
   let isStopped = false
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
   const optionsOf = (seed: number): ScenarioOptions =>
     many.isAll ? { ...options, scenario: ALL[seed % ALL.length] as ScenarioName } : options
   /** Returns the command that resumes the run from the first unfinished seed. */
-  const goOn = (): string => {
+  const resumeCommand = (): string => {
     const next = Math.min(from + started, ...running)
     return `npm run sim -- --seeds ${from + count - next} --from ${next}${many.isAll ? ' --scenario all' : ''}${flags(options)}${many.jobs > 1 ? ` --jobs ${many.jobs}` : ''}`
   }
-  const took = (report: SeedReport): void => {
+  const onReport = (report: SeedReport): void => {
     done++
-    answers += report.answers
-    coldReads += report.coldReads
+    responses += report.responses
+    onDemandReads += report.onDemandReads
     maintenances += report.maintenances
     cpuMicros += report.cpuMicros
-    if (performance.now() - toldMs >= PROGRESS_MS) {
-      toldMs = performance.now()
-      const rate = (done * 1_000) / (toldMs - startedMs)
+    if (performance.now() - reportedMs >= PROGRESS_MS) {
+      reportedMs = performance.now()
+      const rate = (done * 1_000) / (reportedMs - startedMs)
       const left = (count - done) / rate / 60
       console.log(
-        `${done} of ${count} seeds, ${failed.length} failed, ${rate.toFixed(1)} a second, ${left.toFixed(0)} min left; continue with: ${goOn()}`,
+        `${done} of ${count} seeds, ${failed.length} failed, ${rate.toFixed(1)} a second, ${left.toFixed(0)} min left; continue with: ${resumeCommand()}`,
       )
     }
     if (report.failure === undefined) return
@@ -58,24 +58,24 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     console.log(`seed ${report.seed} failed. Replay it: npm run sim -- --seed ${report.seed}${flags(own)}\n`)
     if (many.untilFailure) isStopped = true
   }
-  const lanes = openLanes(Math.min(many.jobs, count))
+  const runners = createRunners(Math.min(many.jobs, count))
   await Promise.all(
-    lanes.map(async (lane) => {
+    runners.map(async (runner) => {
       while (started < count && !isStopped) {
         const seed = from + started++
         running.add(seed)
-        const report = await lane.run({ seed, options: optionsOf(seed) })
+        const report = await runner.run({ seed, options: optionsOf(seed) })
         running.delete(seed)
-        took(report)
+        onReport(report)
       }
-      lane.close()
+      runner.close()
     }),
   )
   console.log(
-    `${done} seeds from ${from}, ${failed.length} failed, ${answers} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${coldReads > 0 ? `${coldReads} on-demand reads, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
+    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} on-demand reads, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
   )
   if (failed.length > 0) console.log(`failed: ${failed.join(', ')}`)
-  if (done < count && !many.untilFailure) console.log(`stopped early; the rest: ${goOn()}`)
+  if (done < count && !many.untilFailure) console.log(`stopped early; the rest: ${resumeCommand()}`)
   return failed.length === 0 && done === count
 }
 

@@ -7,16 +7,16 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { CONTROL_WORLDS } from '#sim/control/run-seed.ts'
 import { search, SEARCHES } from '#sim/head-switch/explore.ts'
-import { FLIP_WORLDS } from '#sim/head-switch/worlds.ts'
-import type { Host } from '#sim/scenario/run-seed.ts'
+import { HEAD_SWITCH_WORLDS } from '#sim/head-switch/worlds.ts'
+import type { Driver } from '#sim/scenario/run-seed.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
 import { refuse } from '#tools/flags.ts'
-import { hostHere } from './run-here.ts'
+import { createDriver } from './run-here.ts'
 
 const TRACE_LINES = 30
 const PROGRESS_SEEDS = 500
 
-type Play = (world: World, host: Host) => Promise<Readonly<Record<string, number>>>
+type RunWorld = (world: World, drive: Driver) => Promise<Readonly<Record<string, number>>>
 
 /** Runs the seeds in order and stops at the first failure. Returns true if all of them passed. */
 export async function runWorlds(
@@ -25,19 +25,19 @@ export async function runWorlds(
 ): Promise<boolean> {
   if (scenario === 'flip-search') return SEARCHES.slice(from - 1, from - 1 + seeds).every(runSearch)
   const subject = scenario.startsWith('flip') ? 'flip' : 'control'
-  const worlds: Record<string, Play> = subject === 'flip' ? FLIP_WORLDS : CONTROL_WORLDS
+  const worlds: Record<string, RunWorld> = subject === 'flip' ? HEAD_SWITCH_WORLDS : CONTROL_WORLDS
   const all = Object.keys(worlds)
   const names = all.filter((name) => scenario === subject || scenario === `${subject}-${name}`)
   if (names.length === 0)
     refuse('sim', `--scenario is one of ${[subject, ...all].join(`, ${subject}-`)}, not ${scenario}`)
-  const host = hostHere()
+  const drive = createDriver()
   const sums = new Map(names.map((name) => [name, new Map<string, number>()]))
   Error.stackTraceLimit = verbosity === 'full' ? 10 : 0
   for (let seed = from; seed < from + seeds; seed++) {
     for (const [name, sum] of sums) {
       const world = createWorld(seed, verbosity)
-      const counts = await worlds[name]?.(world, host).catch((thrown: unknown) =>
-        world.violate('bug', thrown instanceof Error ? String(thrown.stack) : String(thrown)),
+      const counts = await worlds[name]?.(world, drive).catch((error: unknown) =>
+        world.violate('bug', error instanceof Error ? String(error.stack) : String(error)),
       )
       for (const [what, count] of Object.entries(counts ?? {})) sum.set(what, (sum.get(what) ?? 0) + count)
       if (verbosity === 'full') console.log(world.trace.lines().join('\n'))
@@ -56,7 +56,7 @@ export async function runWorlds(
 }
 
 /** Splits the seeds across several processes, each of which prints its own result. */
-export async function runWorldsApart(
+export async function runWorldsInParallel(
   scenario: string,
   { from, seeds, jobs }: { from: number; seeds: number; jobs: number },
 ): Promise<boolean> {

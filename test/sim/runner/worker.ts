@@ -2,11 +2,11 @@
  * Worker process for `npm run sim -- --jobs N`: runs the seeds that its parent sends, until the parent
  * disconnects.
  */
-import { laneHere, type SeedOrder } from './lanes.ts'
+import { createLocalRunner, type SeedJob } from './lanes.ts'
 
-const lane = laneHere()
+const runner = createLocalRunner()
 // Only the parent handles Ctrl-C, so that running seeds can finish.
 process.on('SIGINT', () => {})
-process.on('message', (order: SeedOrder) => {
-  void lane.run(order).then((report) => process.send?.(report))
+process.on('message', (job: SeedJob) => {
+  void runner.run(job).then((report) => process.send?.(report))
 })

@@ -2,7 +2,7 @@
 import { nibbleAt } from '#chain/trie/nibbles.ts'
 import { type TrieEntry, trieRoot } from '#chain/trie/trie-root.ts'
 import { compareBytes } from '#lib/bytes.ts'
-import { type PlacedNode, trieNodes } from './trie-nodes.ts'
+import { type NodeAtPath, trieNodes } from './trie-nodes.ts'
 
 export interface ServedTrie {
   readonly root: Uint8Array
@@ -16,7 +16,7 @@ export interface ServedTrie {
 /** Builds a trie from the entries that can serve ranges and proofs. */
 export function serveTrie(entries: readonly TrieEntry[]): ServedTrie {
   const all = entries.toSorted((a, b) => compareBytes(a.key, b.key))
-  let nodes: readonly PlacedNode[] | undefined
+  let nodes: readonly NodeAtPath[] | undefined
   const proof: ServedTrie['proof'] = (...keys) =>
     (nodes ??= trieNodes(all))
       .filter(({ path }) => keys.some((key) => path.every((nibble, i) => nibbleAt(key, i) === nibble)))

@@ -8,7 +8,7 @@ import type { TrieEntry } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { compareBytes } from '#lib/bytes.ts'
 
-export interface PlacedNode {
+export interface NodeAtPath {
   /** One nibble per byte, from the root. */
   readonly path: Uint8Array
   readonly rlp: Uint8Array
@@ -20,9 +20,9 @@ interface Leaf {
 }
 
 /** Returns the nodes that are referenced by hash: the root and every node of 32 bytes or more. */
-export function trieNodes(entries: readonly TrieEntry[]): PlacedNode[] {
-  const nodes: PlacedNode[] = []
-  const placed = (path: Uint8Array, item: RlpItem): RlpItem => {
+export function trieNodes(entries: readonly TrieEntry[]): NodeAtPath[] {
+  const nodes: NodeAtPath[] = []
+  const addNode = (path: Uint8Array, item: RlpItem): RlpItem => {
     const rlp = encodeRlp(item)
     if (rlp.length >= 32 || path.length === 0) nodes.push({ path, rlp })
     return rlp.length < 32 ? item : keccak256(rlp)
@@ -32,19 +32,19 @@ export function trieNodes(entries: readonly TrieEntry[]): PlacedNode[] {
     const { nibbles, value } = first
     const path = nibbles.subarray(0, depth)
     const last = others.at(-1)
-    if (last === undefined) return placed(path, [hexPrefix(nibbles.subarray(depth), true), value])
+    if (last === undefined) return addNode(path, [hexPrefix(nibbles.subarray(depth), true), value])
     const leaves = [first, ...others]
     let shared = depth
     while (nibbles[shared] === last.nibbles[shared]) shared++
     if (shared > depth)
-      return placed(path, [hexPrefix(nibbles.subarray(depth, shared), false), build(leaves, shared)])
+      return addNode(path, [hexPrefix(nibbles.subarray(depth, shared), false), build(leaves, shared)])
     const children = Array.from({ length: 16 }, (_, nibble) =>
       build(
         leaves.filter((leaf) => leaf.nibbles[depth] === nibble),
         depth + 1,
       ),
     )
-    return placed(path, [...children, new Uint8Array(0)])
+    return addNode(path, [...children, new Uint8Array(0)])
   }
   const leaves = entries.map(({ key, value }) => ({ nibbles: nibblesOf(key), value }))
   build(

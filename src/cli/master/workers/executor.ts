@@ -37,14 +37,14 @@ await runThread('executor', async ({ scope }) => {
   scope.defer(() => follower.close())
   const mailbox = createMailbox<ExecutorReply, ExecutorRequest>(follower)
   const meter = meterPort ? createThreadMeter(meterPort, 'executor', scope) : createMeterRegistry()
-  const parts = {
+  const deps = {
     compress: createZstd(),
     clock: createClock(),
     log: loggerFor(options.id, options),
     metrics: createMasterMetrics(meter),
   }
   if (options.genesisPath === undefined) {
-    createStatelessExecutor(mailbox, parts)
+    createStatelessExecutor(mailbox, deps)
     return
   }
   const genesis = readGenesis(options.genesisPath)
@@ -53,7 +53,7 @@ await runThread('executor', async ({ scope }) => {
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))
   createExecutor(mailbox, {
-    ...{ ...parts, genesis },
-    store: openStore(kv, { compress: parts.compress, trie: options.trie }),
+    ...{ ...deps, genesis },
+    store: openStore(kv, { compress: deps.compress, trie: options.trie }),
   })
 })

@@ -22,11 +22,15 @@ import { createWebSocketServer } from '#io/node/web-socket/server.ts'
 import { startMemoryGuard } from '#io/memory-guard.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import type { Scope } from '#lib/scope.ts'
-import { type AnswererAsks, type ApplierNews, createBoard } from '#store/progress/shared-status.ts'
-import type { ComputeAsk, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import {
+  type RpcThreadRequest,
+  type ApplierNotification,
+  createSharedStatus,
+} from '#store/progress/shared-status.ts'
+import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
 import type { HttpListener } from '#io/net/http.ts'
-import { type Serving, startServing } from '#replica/rpc/server/serving.ts'
+import { type RpcService, startRpcService } from '#replica/rpc/server/serving.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
@@ -40,7 +44,7 @@ export interface AnswererThreadData {
     TlsSettings &
     TraceSettings
   readonly clientVersion: string
-  readonly board: SharedArrayBuffer
+  readonly sharedStatus: SharedArrayBuffer
   readonly memory: SharedArrayBuffer
   readonly meterPort: MessagePort
   readonly applier: MessagePort
@@ -95,12 +99,12 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
   )
 
   const random = createRandom()
-  const board = createBoard(data.board)
+  const sharedStatus = createSharedStatus(data.sharedStatus)
   const linkFree = Promise.withResolvers<void>()
   if (link.isFree) linkFree.resolve()
   scope.defer(() => linkFree.resolve())
 
-  const serving = await startServing(
+  const serving = await startRpcService(
     {
       id: options.id,
       link: link.address,
@@ -118,10 +122,10 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       openStore,
       spools: traceSpools(options),
       missed: (cold) => data.cold?.postMessage(cold),
-      giveState: data.copier && relayTo(createMailbox(data.copier)),
+      serveState: data.copier && relayTo(createMailbox(data.copier)),
       config: configIn(options),
-      board: board,
-      applier: createMailbox<AnswererAsks, ApplierNews>(applier),
+      sharedStatus,
+      applier: createMailbox<RpcThreadRequest, ApplierNotification>(applier),
       transport: transportFor(options),
       clock,
       random,
@@ -131,13 +135,13 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       tracer: await tracerFor(options, 'drover-replica', { clock, log, meter, scope }),
       renderMetrics: meter.render,
       linkFree: linkFree.promise,
-      compute: data.compute && createMailbox<ComputeAsk, ComputeReply>(data.compute),
+      compute: data.compute && createMailbox<ComputeRequest, ComputeReply>(data.compute),
     },
     scope,
   )
   // If the replica is already serving, wait for the store: otherwise this thread would refuse requests that
   // the others answer.
-  if (board.isReady()) await serving.storeOpened
+  if (sharedStatus.isReady()) await serving.storeOpened
   const close = await listen(serving, scope)
 
   const drain = async (noticeMs: number): Promise<void> => {
@@ -161,7 +165,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
 type Close = HttpListener['close']
 
 /** Returns a function that closes the server: it takes no new connections and gives open ones time to end. */
-async function listen(serving: Serving, scope: Scope): Promise<Close> {
+async function listen(serving: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
   const listener = await httpServerFor().listen(

@@ -21,15 +21,19 @@ import type { Level } from '#chain/block/frame.ts'
 import type { Logger } from '#io/logger.ts'
 import { freeBytes } from '#io/memory-guard.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
-import { joinAnswerers } from '#replica/rpc/server/answerers.ts'
+import { createRpcThreadMux } from '#replica/rpc/server/answerers.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { type AnswererAsks, type ApplierNews, createBoard } from '#store/progress/shared-status.ts'
+import {
+  type RpcThreadRequest,
+  type ApplierNotification,
+  createSharedStatus,
+} from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import type { CopyOptions } from '#replica/state-sync/options.ts'
-import { type Found, joinPointFetcher } from '#replica/state-sync/sources.ts'
-import type { OlderOptions } from '#replica/sync/backfill/options.ts'
+import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
+import type { BackfillOptions } from '#replica/sync/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
@@ -42,10 +46,10 @@ export interface ApplierThreadData {
   readonly options: ReplicaOptions &
     CopyOptions &
     BaseOptions &
-    OlderOptions &
+    BackfillOptions &
     LogSettings &
-    FeedSettings & { readonly feed: string; readonly found: Found | undefined }
-  readonly board: SharedArrayBuffer
+    FeedSettings & { readonly feed: string; readonly found: DiscoveredPeers | undefined }
+  readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
   readonly memory: SharedArrayBuffer
   /** Undefined without a copier, and in the copier itself. */
@@ -54,7 +58,7 @@ export interface ApplierThreadData {
 
 const MAINTAIN_EVERY_MS = 60_000
 
-const { options, board, meterPort, memory, copier } = workerData as ApplierThreadData
+const { options, sharedStatus, meterPort, memory, copier } = workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onOrder }) => {
   installCommittedCore()
@@ -68,22 +72,22 @@ await runThread('applier', async ({ scope, onOrder }) => {
   scope.defer(() => clearInterval(maintenance))
   const compress = createZstd()
   const meter = createThreadMeter(meterPort, 'applier', scope)
-  const answerers = joinAnswerers()
+  const answerers = createRpcThreadMux()
   onOrder(
     takeAnswerers(
-      (port) => port.on('close', answerers.add(createMailbox<ApplierNews, AnswererAsks>(port))),
+      (port) => port.on('close', answerers.add(createMailbox<ApplierNotification, RpcThreadRequest>(port))),
       scope,
     ),
   )
 
   const clock = createClock()
   const store = openStore(kv, { compress, trie: options.trie, holds: servingOf(options).holds })
-  const progress = createBoard(board)
+  const progress = createSharedStatus(sharedStatus)
   const config = storedConfig(genesis?.config, () => store, progress)
   const found = hearFound(options.found, scope)
   let applier: Applier | undefined
-  const commit: Applier['commitAside'] = (change) => applier?.commitAside(change) === true
-  const aside = { store, commit, board: progress, clock, log }
+  const commit: Applier['tryCommit'] = (change) => applier?.tryCommit(change) === true
+  const aside = { store, commit, sharedStatus: progress, clock, log }
   startOlderBlocks(options, { ...aside, found, config, meter }, scope)
   const restore = startApplierPart(options, { ...aside, kv, found }, scope)
   scope.spawn('follow the feed', (signal) =>
@@ -97,7 +101,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
       },
       {
         store,
-        board: progress,
+        sharedStatus: progress,
         onApplier: (next) => (applier = next),
         restore,
         compress,
@@ -107,7 +111,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
         genesis,
         fetchJoinPoint:
           copier &&
-          joinPointFetcher(
+          createJoinPointFetcher(
             { ...options, secret: secretIn(options) },
             {
               clock,
@@ -122,7 +126,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
           mayCreate: false,
           role: 'replica',
         }),
-        answerers: answerers.all,
+        rpcThreads: answerers.all,
         startReader: readerStarter(options, chainId, { clock, log }),
         memory: { read: () => readShared(memory) },
       },

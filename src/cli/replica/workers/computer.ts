@@ -10,17 +10,17 @@ import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { traceSpools } from '#cli/replica/trace-spools.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { dropInstances } from '#wasm/evm.ts'
-import { releaseWhenIdle, threadUse } from '#io/node/memory/idle-release.ts'
+import { releaseWhenIdle, threadUsage } from '#io/node/memory/idle-release.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
-import { createBoard } from '#store/progress/shared-status.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
 import {
-  type ComputeNews,
-  type ComputeOrder,
-  createCancelled,
+  type ComputeJobResult,
+  type ComputeJob,
+  createCancelFlag,
 } from '#replica/rpc/compute/compute-messages.ts'
-import { startComputer } from '#replica/rpc/compute/computer.ts'
+import { startComputeWorker } from '#replica/rpc/compute/computer.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
@@ -29,7 +29,7 @@ import { storeOpener } from '#cli/replica/reader-store.ts'
 export interface ComputerThreadData {
   readonly options: ReplicaOptions & RepositoryOptions & LogSettings
   readonly clientVersion: string
-  readonly board: SharedArrayBuffer
+  readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
   readonly cancelled: SharedArrayBuffer
   readonly queue: MessagePort
@@ -60,26 +60,26 @@ await runThread('computer', async ({ scope }) => {
     dropInstances()
     collectGarbage()
   }
-  scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUse, release, clock }, signal))
+  scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUsage, release, clock }, signal))
   const openStore = storeOpener(options, { hasBase: data.cold !== undefined }, scope)
-  startComputer(
+  startComputeWorker(
     {
       clientVersion: data.clientVersion,
       callGasMax: options.callGasMax,
       callTimeMaxMs: options.callTimeMaxMs,
     },
     {
-      giveWay: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
+      yieldCpu: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
       missed: (cold) => data.cold?.postMessage(cold),
       openStore,
       spools: traceSpools(options),
-      board: createBoard(data.board),
+      sharedStatus: createSharedStatus(data.sharedStatus),
       config: configIn(options),
       clock,
       log: loggerFor(options.id, options),
       meter: createThreadMeter(data.meterPort, 'compute', scope),
-      cancelled: createCancelled(data.cancelled),
-      queue: createMailbox<ComputeNews, ComputeOrder>(queue),
+      cancelled: createCancelFlag(data.cancelled),
+      queue: createMailbox<ComputeJobResult, ComputeJob>(queue),
     },
   )
 })

@@ -18,47 +18,60 @@ import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createPeerDialer } from '#replica/state-sync/rlpx/dialer.ts'
-import { nodeKeyIn } from '#replica/state-sync/rlpx/node-key.ts'
+import { loadOrCreateNodeKey } from '#replica/state-sync/rlpx/node-key.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { type CopyingParts, startCopying } from '#replica/state-sync/copying.ts'
-import { answerRelayed } from '#replica/state-sync/serve/relay.ts'
+import { type StateSyncDeps, startStateSync } from '#replica/state-sync/copying.ts'
+import { serveRelayed } from '#replica/state-sync/serve/relay.ts'
 import { openStore } from '#store/open-store.ts'
-import { createBoard } from '#store/progress/shared-status.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import type { ApplierThreadData } from './applier.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
-const { options, board, meterPort } = workerData as ApplierThreadData
+const { options, sharedStatus, meterPort } = workerData as ApplierThreadData
 
 await runThread('copier', async ({ scope, onOrder }) => {
   installCommittedCore()
   const copy = openCopy(options, 'writer', scope)
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
   let store: Store | undefined
-  const parts = {
-    ...{ copy, requireRoom, board: createBoard(board), clock: createClock(), random: createRandom() },
+  const deps = {
+    ...{
+      copy,
+      requireFreeSpace,
+      sharedStatus: createSharedStatus(sharedStatus),
+      clock: createClock(),
+      random: createRandom(),
+    },
     openStore() {
       if (store !== undefined) return store
       const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
       scope.defer(() => kv.close())
       return (store = openStore(kv, { compress: createZstd(), copy, chunks: openChunkReads(options, scope) }))
     },
-    dialer: createPeerDialer(nodeKeyIn(join(options.dataPath, 'node.key')), () => new KeccakStream()),
+    dialer: createPeerDialer(
+      loadOrCreateNodeKey(join(options.dataPath, 'node.key')),
+      () => new KeccakStream(),
+    ),
     found: hearFound(options.found, scope),
     transport: transportFor(options),
     log: loggerFor(options.id, options),
     meter,
     condition: createApplierMetrics(meter).condition,
   }
-  const keepChunks: CopyingParts['keepChunks'] = (onStalled) =>
-    startCopierPart(options, { ...parts, onStalled }, scope)
-  const give = startCopying({ ...options, secret: secretIn(options) }, { ...parts, keepChunks }, scope)
-  onOrder(takeAnswerers((port) => answerRelayed(createMailbox(port), give), scope))
+  const keepChunks: StateSyncDeps['startChunkFetcher'] = (onStalled) =>
+    startCopierPart(options, { ...deps, onStalled }, scope)
+  const give = startStateSync(
+    { ...options, secret: secretIn(options) },
+    { ...deps, startChunkFetcher: keepChunks },
+    scope,
+  )
+  onOrder(takeAnswerers((port) => serveRelayed(createMailbox(port), give), scope))
 })
 
-function requireRoom(): void {
+function requireFreeSpace(): void {
   const { bavail, bsize } = statfsSync(copyPath(options))
   if (bavail * bsize >= options.freeDiskBytesMin) return
   throw new Fault(

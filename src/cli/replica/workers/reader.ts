@@ -4,14 +4,14 @@ import { installCommittedCore } from '#cli/shared/core.ts'
 import { feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
-import { readAhead, type ReaderNews, type ReaderOrder } from '#replica/sync/read-ahead/reader.ts'
-import type { Stretch } from '#replica/sync/read-ahead/ready-frame.ts'
+import { readAhead, type ReaderBatch, type ReaderAck } from '#replica/sync/read-ahead/reader.ts'
+import type { FeedRange } from '#replica/sync/read-ahead/ready-frame.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
 export interface ReaderThreadData {
   readonly options: FeedSettings & { readonly feed: string }
   readonly chainId: bigint
-  readonly stretch: Stretch
+  readonly stretch: FeedRange
   readonly box: MessagePort
 }
 
@@ -23,7 +23,7 @@ await runThread('reader', async ({ scope }) => {
   scope.spawn('read ahead', async (signal) => {
     const feed = await feedOpener(options.feed, options, { chainId, mayCreate: false, role: 'replica' })()
     try {
-      const mailbox = createMailbox<ReaderNews, ReaderOrder>(box)
+      const mailbox = createMailbox<ReaderBatch, ReaderAck>(box)
       await readAhead(stretch, { feed, compress: createZstd(), box: mailbox }, signal)
     } finally {
       await feed.close()

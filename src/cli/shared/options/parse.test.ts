@@ -24,9 +24,9 @@ const parse = (written: Partial<Written>) => parseOptions(table, { args: [], env
 const faultOf = (act: () => unknown): Fault => {
   try {
     act()
-  } catch (thrown) {
-    if (thrown instanceof Fault) return thrown
-    throw thrown
+  } catch (error) {
+    if (error instanceof Fault) return error
+    throw error
   }
   throw new Error('nothing was thrown')
 }

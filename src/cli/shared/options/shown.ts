@@ -1,12 +1,12 @@
 /** Formats option values for people: hides secrets and writes quantities with units. */
 import type { Horizon, OptionSpec } from '#lib/options.ts'
 import type { LimitUnit } from '#lib/limit.ts'
-import { HIDDEN, withoutSecrets } from '#lib/shown-url.ts'
+import { REDACTED, redactUrl } from '#lib/shown-url.ts'
 
 /** An option's value as text; empty if it has none. */
 export function shownValue(spec: OptionSpec, value: unknown): string {
   if (value === undefined) return ''
-  if (spec.secret === 'value') return HIDDEN
+  if (spec.secret === 'value') return REDACTED
   if (Array.isArray(value)) return value.map((one) => shownText(spec, String(one))).join(',')
   if (spec.type === 'bytes') return quantity(Number(value), 'bytes')
   if (spec.type === 'duration') return quantity(Number(value), 'ms')
@@ -28,7 +28,7 @@ function shownHorizon(horizon: Horizon): string {
 }
 
 function shownText(spec: OptionSpec, text: string): string {
-  return spec.secret === 'url' ? withoutSecrets(text) : text
+  return spec.secret === 'url' ? redactUrl(text) : text
 }
 
 const BYTES = [

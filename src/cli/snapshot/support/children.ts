@@ -6,7 +6,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { Step } from '#snapshot/repository/verify.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 
 const [LOOK_EVERY_MS, ANSWER_MS] = [1_000, 5_000]
 const MAIN = fileURLToPath(new URL('../../main.ts', import.meta.url))
@@ -30,13 +30,13 @@ export function passedOn<T extends OptionTable>(
 export function startRole(
   name: string,
   words: readonly string[],
-  parts: {
+  deps: {
     readonly variables: Readonly<Record<string, string>>
     readonly log: Logger
     readonly scope: Scope
   },
 ): { readonly ready: Promise<unknown>; check(): void } {
-  const { variables, log, scope } = parts
+  const { variables, log, scope } = deps
   let failure: Fault | undefined
   const onExit = (reason: string): Fault =>
     (failure = new Fault('dev/role-failed', `${name} has ended (${reason}): its own message stands above`))
@@ -55,7 +55,7 @@ export function startRole(
  * @param feed `CLUSTER/GENERATION`, which the replica must follow
  * @throws Fault options/invalid if it follows another feed
  */
-export async function untilWhole(url: string, step: Step, feed?: string): Promise<void> {
+export async function untilWhole(url: string, step: ProgressCallback, feed?: string): Promise<void> {
   // Twice in a row, because the copier begins a moment after the replica is ready.
   for (let times = 0; ; await sleep(LOOK_EVERY_MS)) {
     const isReady = (await textAt(url, '/ready')) !== undefined && (await follows(url, feed))

@@ -12,8 +12,8 @@ import { createDisk } from '#io/node/disk/disk.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
 import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
-import { type ClientCopy, inParallel, type Repository } from '#snapshot/repository/repository.ts'
-import type { Step } from '#snapshot/repository/verify.ts'
+import { type ClientBackup, inParallel, type Repository } from '#snapshot/repository/repository.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import { bytesOf } from '#store/chunks/manifest.ts'
 
@@ -23,19 +23,22 @@ const PRIVATE = /jwt|secret|nodekey|keystore|passw|(^|\/)\.|(^|[/.])(key|pem|tom
 /** The first mark lists the files that a restore writes. It becomes the second, which stays until the client has started. */
 const [UNFINISHED, UNSTARTED] = ['.drover-is-restoring', '.drover-has-restored']
 
-interface Parts {
+interface Deps {
   readonly repository: Repository
-  readonly step: Step
+  readonly step: ProgressCallback
 }
 
 /** @throws Fault snapshot/client, snapshot/storage */
-export function copyClient(folder: string, { repository, step }: Parts): Promise<ClientCopy['files']> {
+export function copyClient(folder: string, { repository, step }: Deps): Promise<ClientBackup['files']> {
   return explained(folder, async () => {
     if (existsSync(join(folder, UNFINISHED))) throw new Error('a restore was interrupted there')
     const before = filesIn(folder)
     if (before.length === 0) throw new Error('it has no files')
     refuseLocked(folder)
-    const [isThere, allBytes] = [await repository.stock(), before.reduce((sum, { size }) => sum + size, 0)]
+    const [isThere, allBytes] = [
+      await repository.inventory(),
+      before.reduce((sum, { size }) => sum + size, 0),
+    ]
     const files = before.map(({ path, mode }) => ({ path, mode, blobs: [] as Blob[] }))
     let doneBytes = 0
     await inParallel(files, async ({ path, blobs }) => {
@@ -63,8 +66,8 @@ export function restoreClient(
   {
     find,
     start,
-  }: { readonly find: () => Promise<readonly ClientCopy[]>; readonly start: () => Promise<void> },
-  parts: Parts,
+  }: { readonly find: () => Promise<readonly ClientBackup[]>; readonly start: () => Promise<void> },
+  deps: Deps,
 ): Promise<void> {
   return explained(folder, async () => {
     await mkdir(folder, { recursive: true })
@@ -72,10 +75,10 @@ export function restoreClient(
     const copies = isToFill ? await find() : []
     for (const copy of copies) {
       try {
-        await fill(folder, copy, parts)
+        await fill(folder, copy, deps)
         break
-      } catch (thrown) {
-        if (faultCode(thrown) !== 'snapshot/damaged' || copy === copies.at(-1)) throw thrown
+      } catch (error) {
+        if (faultCode(error) !== 'snapshot/damaged' || copy === copies.at(-1)) throw error
       }
     }
     if (existsSync(join(folder, UNSTARTED)))
@@ -83,7 +86,7 @@ export function restoreClient(
   })
 }
 
-async function fill(folder: string, copy: ClientCopy, { repository, step }: Parts): Promise<void> {
+async function fill(folder: string, copy: ClientBackup, { repository, step }: Deps): Promise<void> {
   const paths = new Set(copy.files.map(({ path }) => path))
   await beginFilling(folder, paths)
   const allBytes = bytesOf(blobsOfClient(copy))
@@ -108,9 +111,9 @@ async function fill(folder: string, copy: ClientCopy, { repository, step }: Part
     }
     await file.sync()
   })
-  for (const inner of new Set([...paths].map(dirname))) await createDisk(join(folder, inner)).syncNames()
+  for (const inner of new Set([...paths].map(dirname))) await createDisk(join(folder, inner)).syncDirectory()
   await rename(join(folder, UNFINISHED), join(folder, UNSTARTED))
-  await createDisk(folder).syncNames()
+  await createDisk(folder).syncDirectory()
 }
 
 /** Removes only files that an earlier attempt has written. */

@@ -10,9 +10,9 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
-import { noting } from '#snapshot/repository/repository.ts'
-import type { FoldParts } from '#snapshot/restore/fold.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import { collectFault } from '#snapshot/repository/repository.ts'
+import type { RebaseDeps } from '#snapshot/restore/fold.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 
 const LIFE_MS = snapshotLimits.snapshotLockTtlMs.value
@@ -33,7 +33,7 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
     }
   }
   scope.spawn('renew the hold', async (signal) => {
-    for (;;) await sleep(LIFE_MS / 12, undefined, { signal }).then(() => noting([], write())) // a hold that lapses is noticed
+    for (;;) await sleep(LIFE_MS / 12, undefined, { signal }).then(() => collectFault([], write())) // a hold that lapses is noticed
   })
   scope.defer(() => rmSync(file, { force: true }))
   return async (from) => {
@@ -48,11 +48,15 @@ export function obeyHolds(
   dataPath: string,
   {
     store,
-    board,
+    sharedStatus,
     log,
-  }: { readonly store: Pick<Store, 'historyBytes'>; readonly board: Board; readonly log: Logger },
+  }: {
+    readonly store: Pick<Store, 'historyBytes'>
+    readonly sharedStatus: SharedStatus
+    readonly log: Logger
+  },
   scope: Scope,
-): FoldParts['held'] {
+): RebaseDeps['held'] {
   let hold: { readonly text: string; bytesMax: number } | undefined
   scope.spawn('obey holds', async (signal) => {
     for (; ; await sleep(LOOK_EVERY_MS, undefined, { signal })) {
@@ -70,7 +74,7 @@ export function obeyHolds(
         )
         hold.bytesMax = 0
       }
-      board.setHeldFrom(hold?.text && hold.bytesMax ? Number(hold.text) : undefined)
+      sharedStatus.setPinnedFrom(hold?.text && hold.bytesMax ? Number(hold.text) : undefined)
     }
   })
   return () => hold && (hold.text === '' ? 'base' : 'top')

@@ -1,6 +1,6 @@
 /** A master's part of a snapshot: what it knows of the feed, its store where it has one, and its client's folder. */
 import { join } from 'node:path'
-import type { Home } from '#cli/shared/runtime.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
 import { Fault } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
@@ -14,14 +14,14 @@ import type { MasterOptions } from '#master/options.ts'
 import {
   type Checkpoint,
   CHECKPOINT_FILE,
-  checkpointOf,
+  createCheckpoint,
   decodeCheckpoint,
   encodeCheckpoint,
 } from '#master/publish/checkpoint.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
 import { recordsBetween } from '#snapshot/repository/joining.ts'
-import type { ClientCopy } from '#snapshot/repository/repository.ts'
-import type { Step } from '#snapshot/repository/verify.ts'
+import type { ClientBackup } from '#snapshot/repository/repository.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
@@ -62,12 +62,12 @@ export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
 type Settings = MasterOptions & PlaceSettings & OptionValues<typeof clientOptions>
 
 /** @throws Fault snapshot/*, options/missing */
-export async function restoreMastersClient(options: Settings, { log, scope }: Home): Promise<void> {
+export async function restoreMastersClient(options: Settings, { log, scope }: Runtime): Promise<void> {
   const { clientPath, clientName, clientStart, snapshots } = options
   if (clientPath === undefined) return
   if (snapshots.length === 0) throw new Fault('options/missing', '--client-datadir needs --snapshots')
   const repository = await openRepository(options, scope.signal)
-  const find = async (): Promise<ClientCopy[]> => {
+  const find = async (): Promise<ClientBackup[]> => {
     const { found, faults } = await repository.list('clients')
     const copies = found.filter(({ name }) => name === clientName)
     if (copies.length > 0) return copies
@@ -90,7 +90,7 @@ export async function restoreMastersClient(options: Settings, { log, scope }: Ho
 export async function restoreMaster(
   options: Settings,
   openFeed: () => Promise<RecordLog>,
-  { log, scope }: Home,
+  { log, scope }: Runtime,
 ): Promise<void> {
   await using reading = openScope('feed')
   const feed = await openFeed()
@@ -112,8 +112,8 @@ export async function restoreMaster(
     }
     await folder.replace(CHECKPOINT_FILE, checkpoint)
   }
-  const place = kept && { feed: kept.identity, position: kept.position + 1 }
-  await restoreIfNeeded({ place, restore, takes: 'checkpoint' }, { feed, repository, log })
+  const cursor = kept && { feed: kept.identity, position: kept.position + 1 }
+  await restoreIfNeeded({ cursor, restore, needs: 'checkpoint' }, { feed, repository, log })
 }
 
 /**
@@ -122,16 +122,16 @@ export async function restoreMaster(
  */
 export async function readAsMaster(
   { from, end }: { readonly from: Checkpoint | undefined; readonly end: number },
-  { feed, step }: { readonly feed: RecordLog; readonly step: Step },
+  { feed, step }: { readonly feed: RecordLog; readonly step: ProgressCallback },
 ): Promise<Uint8Array> {
   const readBack = createReadBack('', createRandom(), { onAlarm() {}, onLease() {} })
   if (from !== undefined) readBack.restore(from.state)
   const first = from === undefined ? 0 : from.position + 1
   for await (const record of recordsBetween(feed, first, end)) {
     await step('reading the feed', (record.position - first) / (end - first))
-    readBack.take(record)
+    readBack.apply(record)
   }
-  const checkpoint = checkpointOf(await feed.identity(), readBack) ?? from
+  const checkpoint = createCheckpoint(await feed.identity(), readBack) ?? from
   if (checkpoint === undefined) throw new Fault('feed/foreign', 'the feed is empty: check --feed')
   // The snapshot has no frame that a fence made void.
   return encodeCheckpoint({ ...checkpoint, state: { ...checkpoint.state, redo: undefined } })

@@ -11,16 +11,16 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { sha256 } from '#io/node/checksum/sha256.ts'
 import { createClock } from '#io/node/clock/clock.ts'
-import { lockFolder } from '#io/node/disk/folder-lock.ts'
-import { openFolder, openFolderFiles } from '#snapshot/storage/folder.ts'
+import { lockDirectory } from '#io/node/disk/folder-lock.ts'
+import { openDirectoryStorage, openDirectoryFiles } from '#snapshot/storage/folder.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { Objects } from '#io/storage/objects.ts'
+import type { ObjectStore } from '#io/storage/objects.ts'
 import { type BaseOptions, OVERLAY, type RepositoryOptions } from '#snapshot/options.ts'
 import { peerObjects } from '#snapshot/repository/peer.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
 import { openLookups, type ReadKey } from '#store/chunks/lookup.ts'
-import { askingState } from '#link/codec/state-sync.ts'
+import { createStateRequester } from '#link/codec/state-sync.ts'
 
 /** A replica removes all other snapshots from a folder with this file. */
 const OWN_MARK = 'of-a-replica'
@@ -58,19 +58,19 @@ export async function openRepository(settings: PlaceSettings, signal: AbortSigna
 
 type Opening = PlaceSettings & { readonly taker?: string }
 
-export async function openPlace(place: string, settings: Opening, signal: AbortSignal): Promise<Objects> {
+export async function openPlace(place: string, settings: Opening, signal: AbortSignal): Promise<ObjectStore> {
   const kind = kindOfPlace(place)
-  if (kind === 'folder') return openFolder(place, FREE_BYTES_MIN)
+  if (kind === 'folder') return openDirectoryStorage(place, FREE_BYTES_MIN)
   if (kind === 'peer') return openPeer(place, settings, signal)
   return (await import('#snapshot/storage/s3.ts')).openS3(place, settings.s3Endpoint, signal)
 }
 
-export function openPeer(place: string, settings: Opening, signal: AbortSignal): Objects {
+export function openPeer(place: string, settings: Opening, signal: AbortSignal): ObjectStore {
   const call = { address: place.slice('peer:'.length), name: processName(), secret: secretIn(settings) }
-  const parts = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
+  const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
   const dial = (until: AbortSignal) =>
-    openExchange({ ...call, role: 'replica' }, parts, until).then(askingState)
-  return peerObjects(place, { dial, clock: parts.clock, taker: settings.taker }, signal)
+    openExchange({ ...call, role: 'replica' }, deps, until).then(createStateRequester)
+  return peerObjects(place, { dial, clock: deps.clock, callerName: settings.taker }, signal)
 }
 
 export const processName = (): string => `${hostname()}/${process.pid}`
@@ -97,7 +97,7 @@ export const ownChunksPath = ({ dataPath }: Owner): string => join(dataPath, 'sn
 export const usesSnapshots = (owner: Owner): boolean => existsSync(ownChunksPath(owner))
 
 export function openOwnChunks(owner: Owner, freeBytesMin = 0): Repository {
-  return new Repository([openFolder(ownChunksPath(owner), freeBytesMin)], { sha256, checksum })
+  return new Repository([openDirectoryStorage(ownChunksPath(owner), freeBytesMin)], { sha256, checksum })
 }
 
 /**
@@ -127,7 +127,7 @@ export function claimOwnChunks(
       { cause },
     )
   }
-  scope.defer(lockFolder(path, { code: 'store/locked', what: 'snapshot' }))
+  scope.defer(lockDirectory(path, { code: 'store/locked', what: 'snapshot' }))
 }
 
 /** For a thread that reads state. A chunk that has not come yet is read in place, where `--snapshots` is a folder. */
@@ -139,9 +139,9 @@ export function openChunkReads(
     ownChunksPath(owner),
     ...owner.snapshots.filter((place) => place !== OVERLAY && kindOfPlace(place) === 'folder'),
   ]
-  const places = folders.map((folder) => openFolderFiles(folder, 'for a while'))
-  for (const place of places) scope.defer(place.close)
-  return openLookups({ places, checksum, wanted: tellWanted(scope) })
+  const locations = folders.map((folder) => openDirectoryFiles(folder, 'for a while'))
+  for (const place of locations) scope.defer(place.close)
+  return openLookups({ locations, checksum, onMissing: tellWanted(scope) })
 }
 
 export function tellWanted(scope: Pick<Scope, 'defer'>): (name: string) => void {

@@ -5,8 +5,8 @@ import { sha256 } from '#io/node/checksum/sha256.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Objects } from '#io/storage/objects.ts'
-import type { Found } from '#replica/state-sync/sources.ts'
+import type { ObjectStore } from '#io/storage/objects.ts'
+import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import { OVERLAY } from '#snapshot/options.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
 import { openPeer, openPlace, type PlaceSettings, processName } from './places.ts'
@@ -14,8 +14,8 @@ import { openPeer, openPlace, type PlaceSettings, processName } from './places.t
 const SLOT_PAUSE_MS = 1_000
 const TELL_WAIT_EVERY_MS = 60_000
 
-export interface PlaceParts {
-  readonly found: (() => Found) | undefined
+export interface PlaceDeps {
+  readonly found: (() => DiscoveredPeers) | undefined
   readonly clock: Clock
   readonly log: Logger
 }
@@ -27,7 +27,7 @@ export interface PlaceParts {
  */
 export async function openReplicaRepository(
   settings: PlaceSettings & { readonly id: string; readonly pausesMax: number },
-  { found, clock, log }: PlaceParts,
+  { found, clock, log }: PlaceDeps,
   signal: AbortSignal,
 ): Promise<Repository> {
   const [random, own] = [createRandom(), { ...settings, taker: `${processName()} ${settings.id}` }]
@@ -36,9 +36,9 @@ export async function openReplicaRepository(
       place === OVERLAY ? undefined : openPlace(place, own, signal),
     ),
   )
-  const open = (link: string): Objects => asMember(openPeer(`peer:${link}`, own, signal), log)
-  let members = new Map<string, Objects>()
-  const membersNow = (): Objects[] => {
+  const open = (link: string): ObjectStore => asMember(openPeer(`peer:${link}`, own, signal), log)
+  let members = new Map<string, ObjectStore>()
+  const membersNow = (): ObjectStore[] => {
     members = new Map(found?.().snapshots?.map((link) => [link, members.get(link) ?? open(link)]))
     return members.size > 0 ? [...members.values()] : [NO_MEMBER]
   }
@@ -52,20 +52,20 @@ export async function openReplicaRepository(
     await clock.sleep(SLOT_PAUSE_MS * (1 + random.unit()), signal)
     return true
   }
-  const now = (): Objects[] => given.flatMap((place) => place ?? membersNow())
+  const now = (): ObjectStore[] => given.flatMap((place) => place ?? membersNow())
   return new Repository({ now, pause }, { sha256, checksum })
 }
 
 /** True if no option names a place, and the replica looks in the overlay by itself. */
-export function usesOverlayUnasked({ snapshots }: PlaceSettings, found: PlaceParts['found']): boolean {
+export function usesOverlayUnasked({ snapshots }: PlaceSettings, found: PlaceDeps['found']): boolean {
   return snapshots.length === 0 && found?.().snapshots !== undefined
 }
 
 /** Members come and go. So one that is away offers nothing, and does not keep a replica from the others. */
-function asMember(peer: Objects, log: Logger): Objects {
-  const none = (thrown: unknown): [] => {
-    if (!(thrown instanceof Fault)) throw thrown
-    log.warn('a member does not list its snapshots', { reason: thrown.message })
+function asMember(peer: ObjectStore, log: Logger): ObjectStore {
+  const none = (error: unknown): [] => {
+    if (!(error instanceof Fault)) throw error
+    log.warn('a member does not list its snapshots', { reason: error.message })
     return []
   }
   return { ...peer, list: (folder) => peer.list(folder).catch(none) }
@@ -73,7 +73,7 @@ function asMember(peer: Objects, log: Logger): Objects {
 
 const refuse = (): Promise<never> =>
   Promise.reject(new Fault('snapshot/storage', 'no member of the overlay gives a snapshot now'))
-const NO_MEMBER: Objects = {
+const NO_MEMBER: ObjectStore = {
   address: OVERLAY,
   list: async () => [],
   get: refuse,

@@ -3,7 +3,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Step } from '#snapshot/repository/verify.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 
 const LOG_EVERY_MS = 10_000
@@ -13,7 +13,7 @@ const WORK_MS_MIN = 10
 export function createSteps(
   signal: AbortSignal,
   { log, loadPercent = 100 }: { readonly log?: Logger | undefined; readonly loadPercent?: number } = {},
-): Step {
+): ProgressCallback {
   const progress = startProgress(process.stderr)
   let phase = { what: '', share: 0, atMs: 0 }
   let [resumedMs, loggedMs] = [performance.now(), performance.now()]

@@ -28,10 +28,10 @@ export function createEtcdGateway(tls?: Record<'ca' | 'cert' | 'key', string | u
         yield* documentsOf(response.setEncoding('utf8'))
       } catch (cause) {
         if (cause instanceof Fault) throw cause
-        const why = signal.aborted ? 'request timed out' : messageOf(cause)
+        const reason = signal.aborted ? 'request timed out' : messageOf(cause)
         throw new Fault(
           'net/unreachable',
-          `etcd at ${address} cannot be reached: ${why}`,
+          `etcd at ${address} cannot be reached: ${reason}`,
           { address },
           { cause },
         )
@@ -42,16 +42,16 @@ export function createEtcdGateway(tls?: Record<'ca' | 'cert' | 'key', string | u
 }
 
 async function* documentsOf(pieces: AsyncIterable<string>): AsyncGenerator<unknown> {
-  let begun = ''
+  let partialLine = ''
   for await (const piece of pieces) {
     const [first, ...others] = piece.split('\n')
-    begun += first
-    if (begun.length > DOCUMENT_BYTES_MAX)
+    partialLine += first
+    if (partialLine.length > DOCUMENT_BYTES_MAX)
       throw new Fault('net/response-too-large', `etcd response exceeds ${DOCUMENT_BYTES_MAX} bytes`)
     for (const next of others) {
-      yield JSON.parse(begun)
-      begun = next
+      yield JSON.parse(partialLine)
+      partialLine = next
     }
   }
-  if (begun !== '') yield JSON.parse(begun)
+  if (partialLine !== '') yield JSON.parse(partialLine)
 }

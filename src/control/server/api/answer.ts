@@ -3,63 +3,68 @@
  * HTTP.
  */
 import { controlLimits, LONG_POLL_MS } from '#control/client/limits.ts'
-import { refusal, type Reply, type Request, tooMany } from '#control/client/requests.ts'
+import { errorReply, type Reply, type ControlRequest, checkListSize } from '#control/client/requests.ts'
 import type { Driver } from '#control/server/member/driver.ts'
-import type { Answer } from '#control/server/member/member.ts'
+import type { Responder } from '#control/server/member/member.ts'
 import type { Store } from '#control/server/store/store.ts'
-import { handOver, seat, topologyOf } from './membership.ts'
+import { transferLeadership, changeMembers, topologyOf } from './membership.ts'
 
 /** A partitioned member rejects its watchers after this time. */
-const WATCHING = { read: { staleMs: LONG_POLL_MS / 2 } }
+const WATCH_READ = { read: { staleMs: LONG_POLL_MS / 2 } }
 
-export function answerRequest(
-  { member, reads, writes, watches, keeper }: Driver,
-  request: Request,
-  answer: Answer,
+export function handleRequest(
+  { member, reads, writes, watches, persistence }: Driver,
+  request: ControlRequest,
+  respond: Responder,
 ): void {
-  const { scope, folder } = member
-  if (scope.signal.aborted) return answer(refusal('control/no-leader', 'this member is stopping'))
+  const { scope, dataDir } = member
+  if (scope.signal.aborted) return respond(errorReply('control/no-leader', 'this member is stopping'))
   switch (request.kind) {
     case 'get':
-      return reads.when(
+      return reads.whenReadable(
         request,
-        () => answer({ revision: member.store.revision, item: member.store.get(request.key) }),
-        answer,
+        () => respond({ revision: member.store.revision, item: member.store.get(request.key) }),
+        respond,
       )
     case 'list':
-      return reads.when(
+      return reads.whenReadable(
         request,
-        () => reads.inTurn(() => answer(listOf(member.store, request.prefix)), answer),
-        answer,
+        () => reads.queueScan(() => respond(listOf(member.store, request.prefix)), respond),
+        respond,
       )
     case 'changes':
-      return reads.when({ ...WATCHING, atLeast: request.after }, () => watches.add(request, answer), answer)
+      return reads.whenReadable(
+        { ...WATCH_READ, atLeast: request.after },
+        () => watches.add(request, respond),
+        respond,
+      )
     case 'run':
-      return writes.submit(request, answer)
+      return writes.submit(request, respond)
     case 'members':
-      return answer(topologyOf(member))
+      return respond(topologyOf(member))
     // Confirm leadership first: a deposed leader must not report a change as complete.
     case 'changeMembers':
-      return reads.when({}, () => answer(seat(member, request.seats)), answer)
+      return reads.whenReadable({}, () => respond(changeMembers(member, request.assignments)), respond)
     case 'transfer':
-      return reads.when({}, () => answer(handOver(member, request.to)), answer)
+      return reads.whenReadable({}, () => respond(transferLeadership(member, request.to)), respond)
     case 'snapshot':
       return scope.spawn('take a snapshot for an operator', async () => {
-        const taking = keeper.snapshot()
-        if (taking === undefined) return answer(refusal('control/busy', 'another snapshot is being written'))
-        await taking
-        const { mark, files } = folder.snapshots.manifest
-        answer({ index: mark.index, files })
+        const snapshotting = persistence.snapshot()
+        if (snapshotting === undefined)
+          return respond(errorReply('control/busy', 'another snapshot is being written'))
+        await snapshotting
+        const { mark, files } = dataDir.snapshots.manifest
+        respond({ index: mark.index, files })
       })
     case 'chunk':
       return scope.spawn('read a snapshot', async () => {
-        const chunk = await folder.snapshots.chunk(request.name, request.offset)
-        answer(chunk ?? refusal('control/too-old', 'the snapshot is no longer available'))
+        const chunk = await dataDir.snapshots.chunk(request.name, request.offset)
+        respond(chunk ?? errorReply('control/too-old', 'the snapshot is no longer available'))
       })
   }
 }
 
 function listOf(store: Store, prefix: string): Reply {
   const items = store.list(prefix, controlLimits.controlListMax.value)
-  return tooMany(items) ?? { revision: store.revision, items }
+  return checkListSize(items) ?? { revision: store.revision, items }
 }

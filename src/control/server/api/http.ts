@@ -10,21 +10,21 @@ import {
   checkPut,
   checkRequest,
   type Outcome,
-  type Refusal,
-  refusal,
+  type ErrorReply,
+  errorReply,
   type Reply,
-  type Request,
+  type ControlRequest,
 } from '#control/client/requests.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { HttpGate, HttpHandler, HttpHead, HttpRequest, HttpResponse } from '#io/net/http.ts'
 import { NO_MEMBER } from '#control/raft/membership.ts'
 import type { Driver } from '#control/server/member/driver.ts'
-import { allowed, type Answer, BUSY } from '#control/server/member/member.ts'
+import { effectiveLimit, type Responder, BUSY } from '#control/server/member/member.ts'
 import { isSameProof } from '#net/handshake-codec.ts'
 import type { RenderMetrics } from '#io/meter.ts'
 import { metricsResponse } from '#telemetry/metrics/pages.ts'
-import { answerRequest } from './answer.ts'
+import { handleRequest } from './answer.ts'
 
 const REQUESTS = ['get', 'list', 'changes', 'run', 'members']
 const COMMANDS = ['set', 'delete', 'write', 'grant', 'renew', 'revoke', 'open']
@@ -37,7 +37,7 @@ const OUTCOME_STATUS = { done: 200, conflict: 409, noLease: 409, full: 507 } sat
   Outcome['kind'],
   number
 >
-const REFUSAL_STATUS: Record<string, number> = {
+const ERROR_STATUS: Record<string, number> = {
   'control/invalid': 400,
   'control/too-many': 400,
   'control/token': 401,
@@ -46,11 +46,11 @@ const REFUSAL_STATUS: Record<string, number> = {
   'control/store-mismatch': 409,
 }
 
-export interface HttpParts {
+export interface HttpDeps {
   /** Bearer token that every POST must carry. */
   readonly token: string | undefined
   /** Called with the size of each authorized request, whose buffers will become garbage. */
-  readonly arrived: (bytes: number) => void
+  readonly onRequestBytes: (bytes: number) => void
   readonly metrics: RenderMetrics
 }
 
@@ -60,9 +60,9 @@ export interface HttpParts {
  * @returns `gate`, which checks authorization and the memory budget before a body is read, and `handle`,
  *   which serves the request.
  */
-export function createControlHttp(driver: Driver, parts: HttpParts): { gate: HttpGate; handle: HttpHandler } {
-  const expected = parts.token === undefined ? undefined : keccak256(utf8(`Bearer ${parts.token}`))
-  const busy = refused(BUSY)
+export function createControlHttp(driver: Driver, deps: HttpDeps): { gate: HttpGate; handle: HttpHandler } {
+  const expected = deps.token === undefined ? undefined : keccak256(utf8(`Bearer ${deps.token}`))
+  const busy = errorResponse(BUSY)
   let heldBytes = 0
   const enter = (head: HttpHead): HttpResponse<string> | undefined => {
     const { authorization = '', origin } = head.headers
@@ -70,15 +70,15 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
     if (head.method !== 'GET' || bytes > REQUEST_BYTES) {
       // Browsers send Origin with every POST. No web page that an operator visits may write here.
       if (origin !== undefined)
-        return refused(
-          refusal('control/token', 'requests from web pages are not allowed: omit the Origin header'),
+        return errorResponse(
+          errorReply('control/token', 'requests from web pages are not allowed: omit the Origin header'),
         )
       if (expected && !isSameProof(expected, keccak256(utf8(authorization))))
-        return refused(
-          refusal('control/token', 'send "Authorization: Bearer TOKEN" with the --control-token'),
+        return errorResponse(
+          errorReply('control/token', 'send "Authorization: Bearer TOKEN" with the --control-token'),
         )
-      parts.arrived(bytes - REQUEST_BYTES)
-      if (heldBytes > allowed(driver.member, HELD_BYTES_MAX)) return busy
+      deps.onRequestBytes(bytes - REQUEST_BYTES)
+      if (heldBytes > effectiveLimit(driver.member, HELD_BYTES_MAX)) return busy
     }
     heldBytes += bytes
     return undefined
@@ -97,10 +97,10 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
   return {
     gate: { enter, left: (head) => (heldBytes -= bytesOf(head)) },
     handle(request) {
-      if (request.method !== 'POST') return page(request.target, driver, parts)
+      if (request.method !== 'POST') return handleGet(request.target, driver, deps)
       let response: HttpResponse | undefined
-      let respond = (made: HttpResponse): unknown => (response = made)
-      post(driver, request, (made) => respond(held(made)))
+      let respond = (result: HttpResponse): unknown => (response = result)
+      handlePost(driver, request, (result) => respond(held(result)))
       return response ?? new Promise((resolve) => (respond = resolve))
     },
   }
@@ -116,38 +116,38 @@ function bytesOf({ headers }: HttpHead): number {
   )
 }
 
-function page(
+function handleGet(
   target: string,
   { member }: Driver,
-  { metrics }: HttpParts,
+  { metrics }: HttpDeps,
 ): HttpResponse | Promise<HttpResponse> {
   if (target === '/metrics') return metricsResponse(metrics)
   if (target === '/live') return json(200, {})
   const { leader } = member.raft
   if (target === '/ready') return json(leader === NO_MEMBER ? 503 : 200, { leader })
-  return json(404, refusal('control/invalid', usage()))
+  return json(404, errorReply('control/invalid', usage()))
 }
 
-function post(
+function handlePost(
   driver: Driver,
   { target, body }: HttpRequest,
   respond: (response: HttpResponse<string>) => void,
 ): void {
   const name = target.slice(1)
-  let request: Request
+  let request: ControlRequest
   try {
     request = requestOf(name, fieldsOf(body))
-  } catch (thrown) {
-    if (!(thrown instanceof Fault)) throw thrown
-    return respond(refused(refusal(thrown.code, thrown.message)))
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return respond(errorResponse(errorReply(error.code, error.message)))
   }
-  const answer: Answer = (reply) => respond(responseOf(name, reply))
+  const onReply: Responder = (reply) => respond(responseOf(name, reply))
   const { raft, settings } = driver.member
   const leader = raft.role.kind === 'leader' ? undefined : driver.peers.addressOf(raft.leader)
-  if (request.kind !== 'run' || leader === undefined) return answerRequest(driver, request, answer)
-  driver.peers.lines
-    .ask(leader, request, FORWARD_ELECTIONS_MAX * settings.electionMs)
-    .then(answer, ({ code, message }: Fault) => answer(refusal(code, message)))
+  if (request.kind !== 'run' || leader === undefined) return handleRequest(driver, request, onReply)
+  driver.peers.pool
+    .request(leader, request, FORWARD_ELECTIONS_MAX * settings.electionMs)
+    .then(onReply, ({ code, message }: Fault) => onReply(errorReply(code, message)))
 }
 
 function fieldsOf(body: Uint8Array): Record<string, unknown> {
@@ -158,7 +158,7 @@ function fieldsOf(body: Uint8Array): Record<string, unknown> {
   }
 }
 
-function requestOf(kind: string, fields: Record<string, unknown>): Request {
+function requestOf(kind: string, fields: Record<string, unknown>): ControlRequest {
   if (typeof fields !== 'object' || Array.isArray(fields)) throw new Fault('control/invalid', usage())
   if (REQUESTS.includes(kind)) return checkRequest(Object.assign(fields, { kind }))
   if (!COMMANDS.includes(kind)) throw new Fault('control/invalid', usage())
@@ -168,7 +168,7 @@ function requestOf(kind: string, fields: Record<string, unknown>): Request {
 }
 
 function responseOf(name: string, reply: Reply): HttpResponse<string> {
-  if ('error' in reply) return refused(reply)
+  if ('error' in reply) return errorResponse(reply)
   if (!COMMANDS.includes(name)) return json(200, reply)
   const [outcome] = reply as readonly [Outcome]
   if (name === 'grant' && outcome.kind === 'done') return json(200, { ...outcome, lease: String(outcome.id) })
@@ -178,8 +178,8 @@ function responseOf(name: string, reply: Reply): HttpResponse<string> {
   return json(OUTCOME_STATUS[outcome.kind], outcome)
 }
 
-function refused(reply: Refusal): HttpResponse<string> {
-  const status = REFUSAL_STATUS[reply.error.code]
+function errorResponse(reply: ErrorReply): HttpResponse<string> {
+  const status = ERROR_STATUS[reply.error.code]
   return status === undefined
     ? { ...json(503, reply), headers: { ...JSON_TYPE, 'retry-after': '1' } }
     : json(status, reply)

@@ -1,23 +1,23 @@
 /** Listener of the `control` service: accepts requests from clients and Raft messages from other members. */
 import { controlLimits, QUEUED_BYTES_MAX } from '#control/client/limits.ts'
-import { checkRequest, refusal, type Reply } from '#control/client/requests.ts'
-import type { Caller, House } from '#net/handshake-machine.ts'
-import { listenAtDoor } from '#net/listen.ts'
+import { checkRequest, errorReply, type Reply } from '#control/client/requests.ts'
+import type { Caller, ServerIdentity } from '#net/handshake-machine.ts'
+import { listenForServices } from '#net/listen.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Connection, Listener, Transport } from '#io/net/transport.ts'
 import { controlMemberLimits } from '#control/server/limits.ts'
-import { type Driver, forgotten } from '#control/server/member/driver.ts'
+import { type Driver, dataLossFault } from '#control/server/member/driver.ts'
 import type { Member } from '#control/server/member/member.ts'
-import { decodeControlFrame, encodeControlFrame, TOLD } from '#control/codec/frame.ts'
-import { readLetter } from '#control/codec/raft-messages.ts'
+import { decodeControlFrame, encodeControlFrame, ONE_WAY_ID } from '#control/codec/frame.ts'
+import { decodePeerMessage } from '#control/codec/raft-messages.ts'
 import { CONTROL_VERSIONS } from '#net/versions.ts'
-import { answerRequest } from './answer.ts'
+import { handleRequest } from './answer.ts'
 
 /** Large responses that clients have not read yet; above it the largest backlog is disconnected. */
 const UNREAD_BYTES_MAX = 8 * 1024 * 1024
 /** Connection slots reserved for members, so that clients cannot lock them out. */
-const PEER_PLACES = 4 * controlLimits.controlMembersMax.value
+const RESERVED_PEER_SLOTS = 4 * controlLimits.controlMembersMax.value
 const SHORT_BYTES_MAX = 8 * 1024
 
 /**
@@ -25,34 +25,34 @@ const SHORT_BYTES_MAX = 8 * 1024
  *
  * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
-export function openDoor(driver: Driver, transport: Transport): Promise<Listener> {
-  const { settings, folder, clock, random, log } = driver.member
-  const house: House = {
+export function startListener(driver: Driver, transport: Transport): Promise<Listener> {
+  const { settings, dataDir, clock, random, log } = driver.member
+  const serverIdentity: ServerIdentity = {
     name: `control ${settings.id}`,
     get cluster() {
-      return folder.identity.store
+      return dataDir.identity.store
     },
-    doors: { control: { versions: CONTROL_VERSIONS, secret: settings.secret } },
-    about: () => utf8(folder.journal.log.identity()),
+    services: { control: { versions: CONTROL_VERSIONS, secret: settings.secret } },
+    about: () => utf8(dataDir.journal.log.identity()),
   }
   const callers = new Set<Connection>()
   const take = (connection: Connection, caller: Caller): void => {
-    const peer = caller.role === 'control' ? recognise(driver.member, caller, connection) : undefined
+    const peer = caller.role === 'control' ? identifyPeer(driver.member, caller, connection) : undefined
     if (
       callers.size >=
-      controlMemberLimits.controlConnectionsMax.value + (peer === undefined ? 0 : PEER_PLACES)
+      controlMemberLimits.controlConnectionsMax.value + (peer === undefined ? 0 : RESERVED_PEER_SLOTS)
     )
       throw new Fault('control/busy', 'too many clients are connected')
     callers.add(connection)
     connection.onLost(() => callers.delete(connection))
     const bytesMax = peer === undefined ? controlLimits.controlRequestBytesMax.value : QUEUED_BYTES_MAX
-    connection.onMessage((bytes) => hear(bytes, connection, peer), 'lent', bytesMax)
+    connection.onMessage((bytes) => onMessage(bytes, connection, peer), 'lent', bytesMax)
   }
-  const hear = (bytes: Uint8Array, connection: Connection, peer: number | undefined): void => {
+  const onMessage = (bytes: Uint8Array, connection: Connection, peer: number | undefined): void => {
     const frame = decodeControlFrame(bytes)
     const { id, content } = frame
-    if (id === TOLD) return driver.receive(readLetter(frame, peer))
-    const answer = (reply: Reply): void => {
+    if (id === ONE_WAY_ID) return driver.receive(decodePeerMessage(frame, peer))
+    const respond = (reply: Reply): void => {
       if (!callers.has(connection)) return
       connection.send(encodeControlFrame({ id, content: reply }))
       if (connection.queuedBytes() > SHORT_BYTES_MAX) dropSlowest(callers)
@@ -60,9 +60,9 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
     const request = checkRequest(content)
     if (request.kind === 'chunk' && peer === undefined)
       throw new Fault('handshake/protocol', 'only members may fetch snapshots')
-    answerRequest(driver, request, answer)
+    handleRequest(driver, request, respond)
   }
-  return listenAtDoor(settings.listen, house, {
+  return listenForServices(settings.listen, serverIdentity, {
     transport,
     clock,
     random,
@@ -86,18 +86,18 @@ function dropSlowest(callers: Set<Connection>): void {
  *
  * @throws Fault control/data-lost, handshake/protocol
  */
-function recognise({ folder, scope }: Member, { name, cluster }: Caller, connection: Connection): number {
-  const { identity } = folder
+function identifyPeer({ dataDir, scope }: Member, { name, cluster }: Caller, connection: Connection): number {
+  const { identity } = dataDir
   const [, digits, journal] = /^(\d{1,15}) ([0-9a-f]{32})$/.exec(name) ?? []
   if (journal === undefined || cluster === undefined)
     throw new Fault('handshake/protocol', `"${name}" is not a member of a control store`)
   const id = Number(digits)
   if (identity.store === undefined) {
     identity.store = cluster
-    scope.spawn('save the store identity', () => folder.saveIdentity())
+    scope.spawn('save the store identity', () => dataDir.saveIdentity())
   }
   if ((identity.journals[id] ?? journal) === journal) return id
-  const fault = forgotten(id)
-  connection.send(encodeControlFrame({ id: TOLD, content: refusal(fault.code, fault.message) }))
+  const fault = dataLossFault(id)
+  connection.send(encodeControlFrame({ id: ONE_WAY_ID, content: errorReply(fault.code, fault.message) }))
   throw fault
 }

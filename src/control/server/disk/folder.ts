@@ -6,11 +6,11 @@
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { NO_MEMBERS } from '#control/raft/membership.ts'
-import type { Stored } from '#control/raft/state.ts'
+import type { PersistedState } from '#control/raft/state.ts'
 import type { MemberSettings } from '#control/server/settings.ts'
 import type { Manifest, MemberAddress } from '#control/codec/raft-messages.ts'
 import { type Journal, openJournal } from './journal.ts'
-import { damaged, type DiskParts, readSmallFile, writeSmallFile } from './small-file.ts'
+import { damaged, type DiskDeps, readMetadataFile, writeMetadataFile } from './small-file.ts'
 import { MANIFEST, Snapshots } from './snapshots.ts'
 
 const MEMBER = 'member'
@@ -25,7 +25,7 @@ export interface Identity {
   readonly journals: Record<number, string>
 }
 
-export interface Folder {
+export interface DataDir {
   readonly identity: Identity
   readonly journal: Journal
   readonly snapshots: Snapshots
@@ -37,55 +37,55 @@ export interface Folder {
  *
  * @throws Fault options/control, control/damaged, disk/*
  */
-export async function openFolder(
+export async function openDataDir(
   settings: MemberSettings,
-  parts: DiskParts,
-): Promise<{ folder: Folder; stored: Stored }> {
+  deps: DiskDeps,
+): Promise<{ dataDir: DataDir; stored: PersistedState }> {
   const { id } = settings
   const identity =
-    ((await readSmallFile(MEMBER, parts)) as Identity | undefined) ?? (await found(settings, parts))
+    ((await readMetadataFile(MEMBER, deps)) as Identity | undefined) ?? (await initDataDir(settings, deps))
   if (identity.id !== id)
     throw new Fault(
       'options/control',
       `this data directory belongs to member ${identity.id}, not ${id}: check --control-id and --control-datadir`,
     )
-  const manifest = (await readSmallFile(MANIFEST, parts)) as Manifest | undefined
+  const manifest = (await readMetadataFile(MANIFEST, deps)) as Manifest | undefined
   if (manifest === undefined) throw damaged('the manifest is missing')
-  const { journal, hardState, entries } = await openJournal({ ...settings, snapshot: manifest.mark }, parts)
+  const { journal, hardState, entries } = await openJournal({ ...settings, snapshot: manifest.mark }, deps)
   let saving = Promise.resolve()
   const saveIdentity = (): Promise<void> =>
-    (saving = saving.then(() => writeSmallFile(MEMBER, identity, parts)))
+    (saving = saving.then(() => writeMetadataFile(MEMBER, identity, deps)))
   try {
     if ((identity.journals[id] ??= journal.log.identity()) !== journal.log.identity())
       throw damaged('the journal is missing')
     await saveIdentity()
-  } catch (thrown) {
+  } catch (error) {
     await journal.log.close()
-    throw thrown
+    throw error
   }
-  const snapshots = new Snapshots(manifest, settings.chunkBytes, parts)
+  const snapshots = new Snapshots(manifest, settings.chunkBytes, deps)
   return {
-    folder: { identity, journal, snapshots, saveIdentity },
+    dataDir: { identity, journal, snapshots, saveIdentity },
     stored: { hardState, entries, snapshot: manifest.mark },
   }
 }
 
-async function found({ id, founders }: MemberSettings, parts: DiskParts): Promise<Identity> {
-  if ((await parts.disk.list()).some((name) => name.endsWith('.log')))
+async function initDataDir({ id, initialMembers }: MemberSettings, deps: DiskDeps): Promise<Identity> {
+  if ((await deps.disk.list()).some((name) => name.endsWith('.log')))
     throw new Fault(
       'options/control',
       'this data directory has a log but no "member" file: point --control-datadir at an empty directory',
     )
-  const addresses = founders.some((founder) => founder.id === id)
-    ? founders.toSorted((a, b) => a.id - b.id)
+  const addresses = initialMembers.some((member) => member.id === id)
+    ? initialMembers.toSorted((a, b) => a.id - b.id)
     : []
   const store =
     addresses.length === 0
       ? undefined
-      : `control-${parts.checksum(utf8(JSON.stringify(addresses))).toString(16)}`
+      : `control-${deps.checksum(utf8(JSON.stringify(addresses))).toString(16)}`
   const identity = { id, store, journals: {} }
-  await writeSmallFile(MANIFEST, firstManifest(addresses), parts)
-  await writeSmallFile(MEMBER, identity, parts)
+  await writeMetadataFile(MANIFEST, initialManifest(addresses), deps)
+  await writeMetadataFile(MEMBER, identity, deps)
   return identity
 }
 
@@ -93,8 +93,8 @@ async function found({ id, founders }: MemberSettings, parts: DiskParts): Promis
  * Returns the manifest of a new member. Initial members start above index 0, so every member that joins later
  * needs a snapshot, from which it learns the membership.
  */
-export function firstManifest(founders: readonly MemberAddress[]): Manifest {
-  const index = Math.min(founders.length, 1)
-  const membership = { ...NO_MEMBERS, voters: founders.map(({ id }) => id) }
-  return { mark: { index, term: index, membership }, revision: 0, addresses: founders, files: [] }
+export function initialManifest(initialMembers: readonly MemberAddress[]): Manifest {
+  const index = Math.min(initialMembers.length, 1)
+  const membership = { ...NO_MEMBERS, voters: initialMembers.map(({ id }) => id) }
+  return { mark: { index, term: index, membership }, revision: 0, addresses: initialMembers, files: [] }
 }

@@ -13,7 +13,7 @@ import {
 import { NO_MEMBER } from '#control/raft/membership.ts'
 import type { Entry, EntryId, HardState } from '#control/raft/messages.ts'
 import { withData, withoutData } from '#control/codec/entries.ts'
-import { damaged, type DiskParts } from './small-file.ts'
+import { damaged, type DiskDeps } from './small-file.ts'
 
 const READ_BYTES = 1024 * 1024
 
@@ -32,17 +32,17 @@ export interface JournalRecord {
  */
 export async function openJournal(
   options: SegmentedLogOptions & { readonly snapshot: EntryId },
-  parts: DiskParts,
+  deps: DiskDeps,
 ): Promise<{ journal: Journal } & JournalRecord> {
   let log: SegmentedLog | undefined
   try {
-    log = await openSegmentedLog(options, parts)
+    log = await openSegmentedLog(options, deps)
     const journal = new Journal(log)
     return { journal, ...(await journal.replay(options.snapshot)) }
-  } catch (thrown) {
+  } catch (error) {
     await log?.close()
-    if (!(thrown instanceof Fault) || thrown.code !== 'feed/damaged') throw thrown
-    throw damaged(`the journal is damaged in ${thrown.detail['name']}`, thrown)
+    if (!(error instanceof Fault) || error.code !== 'feed/damaged') throw error
+    throw damaged(`the journal is damaged in ${error.detail['name']}`, error)
   }
 }
 
@@ -61,7 +61,7 @@ export class Journal {
     const { entries, lines } = withoutData(record.entries)
     const text = [JSON.stringify({ ...record, entries }), ...lines].join('\n')
     const [position = 0] = await this.log.append([utf8(text)])
-    this.#note(position, record)
+    this.#track(position, record)
   }
 
   /** Drops segments whose entries a durable snapshot covers. The last record stays, for its hard state. */
@@ -78,10 +78,10 @@ export class Journal {
       hardState = record.hardState
       if (record.isRestart) [entries.length, isOtherBranch] = [0, false]
       for (const entry of record.entries) {
-        const place = entry.index - snapshot.index - 1
-        if (place > entries.length) throw damaged(`the journal is missing entry ${entry.index - 1}`)
-        entries.length = Math.max(place, 0)
-        if (place >= 0) entries.push(entry)
+        const offset = entry.index - snapshot.index - 1
+        if (offset > entries.length) throw damaged(`the journal is missing entry ${entry.index - 1}`)
+        entries.length = Math.max(offset, 0)
+        if (offset >= 0) entries.push(entry)
         else isOtherBranch = entry.index === snapshot.index && entry.term !== snapshot.term
       }
     }
@@ -100,13 +100,13 @@ export class Journal {
       for (const { bytes } of await this.log.read(at, { maxBytes: READ_BYTES })) {
         const [head = '', ...lines] = fromUtf8(bytes).split('\n')
         const record = JSON.parse(head) as JournalRecord
-        this.#note(at++, record)
+        this.#track(at++, record)
         yield { ...record, entries: withData(record.entries, lines) }
       }
     }
   }
 
-  #note(position: number, { entries }: JournalRecord): void {
+  #track(position: number, { entries }: JournalRecord): void {
     this.#lastPosition = position
     if (entries.length > 0)
       this.#records.push({ position, highest: entries.reduce((most, { index }) => Math.max(most, index), 0) })

@@ -13,7 +13,7 @@ import type { Disk } from '#io/storage/disk.ts'
 const FORMAT = 1
 const LINE_FEED = 10
 
-export interface DiskParts {
+export interface DiskDeps {
   readonly disk: Disk
   readonly checksum: Checksum
   readonly clock: Clock
@@ -21,27 +21,31 @@ export interface DiskParts {
   readonly log: Logger
 }
 
-export function writeSmallFile(name: string, content: object, { disk, checksum }: DiskParts): Promise<void> {
-  return disk.replace(name, sealed(utf8(JSON.stringify(content)), checksum))
+export function writeMetadataFile(
+  name: string,
+  content: object,
+  { disk, checksum }: DiskDeps,
+): Promise<void> {
+  return disk.replace(name, withHeader(utf8(JSON.stringify(content)), checksum))
 }
 
 /** Reads and verifies a file. Returns undefined if it does not exist. @throws Fault control/damaged */
-export async function readSmallFile(name: string, { disk, checksum }: DiskParts): Promise<unknown> {
+export async function readMetadataFile(name: string, { disk, checksum }: DiskDeps): Promise<unknown> {
   const bytes = await disk.readAll(name)
   if (bytes === undefined) return undefined
   const body = bytes.subarray(bytes.indexOf(LINE_FEED) + 1)
-  if (!equalBytes(bytes, sealed(body, checksum)))
+  if (!equalBytes(bytes, withHeader(body, checksum)))
     throw damaged(`the file "${name}" is damaged, or is not in format ${FORMAT}`)
   return JSON.parse(fromUtf8(body))
 }
 
-function sealed(body: Uint8Array, checksum: Checksum): Uint8Array {
+function withHeader(body: Uint8Array, checksum: Checksum): Uint8Array {
   return concatBytes(utf8(`drover control ${FORMAT} ${checksum(body)}\n`), body)
 }
 
-export const REPLACE_MEMBER =
+export const REPLACE_MEMBER_HINT =
   'Start a member with a new id on an empty directory, and run `drover control add ID=ADDRESS --replace OLD`'
 
 export function damaged(what: string, cause?: unknown): Fault {
-  return new Fault('control/damaged', `${what}. ${REPLACE_MEMBER}`, {}, { cause })
+  return new Fault('control/damaged', `${what}. ${REPLACE_MEMBER_HINT}`, {}, { cause })
 }

@@ -24,22 +24,22 @@ export function* encodeChunks(
   chunkBytes: number,
   checksum: Checksum,
 ): Generator<Uint8Array> {
-  let taken: [number, Row][] = []
+  let pendingRows: [number, Row][] = []
   let [offset, bytes] = [0, 0]
   const finish = (): Uint8Array => {
     const writer = new LinkWriter(CHUNK_HEAD_BYTES + bytes).u32(bytes).u32(0)
-    for (const [table, row] of taken)
+    for (const [table, row] of pendingRows)
       writer.u8(table).text(row.key).text(row.value).u64(row.revision).u64(row.lease)
     const chunk = writer.done()
-    new DataView(chunk.buffer, chunk.byteOffset).setUint32(4, sumOf(chunk, offset, checksum), true)
+    new DataView(chunk.buffer, chunk.byteOffset).setUint32(4, checksumOf(chunk, offset, checksum), true)
     offset += chunk.length
-    taken = []
+    pendingRows = []
     bytes = 0
     return chunk
   }
   for (const [table, rows] of tables.entries()) {
     for (const row of rows) {
-      taken.push([table, row])
+      pendingRows.push([table, row])
       bytes += rowBytes(row)
       if (bytes >= chunkBytes) yield finish()
     }
@@ -68,15 +68,15 @@ export async function readChunk(
     offset,
     Math.min(CHUNK_HEAD_BYTES + new LinkReader(head).u32(), CHUNK_BYTES_MAX),
   )
-  return isChunk(chunk, offset, checksum) ? chunk : undefined
+  return isValidChunk(chunk, offset, checksum) ? chunk : undefined
 }
 
-export function isChunk(chunk: Uint8Array, offset: number, checksum: Checksum): boolean {
+export function isValidChunk(chunk: Uint8Array, offset: number, checksum: Checksum): boolean {
   if (chunk.length <= CHUNK_HEAD_BYTES) return false
   const head = new LinkReader(chunk)
-  return head.u32() === chunk.length - CHUNK_HEAD_BYTES && head.u32() === sumOf(chunk, offset, checksum)
+  return head.u32() === chunk.length - CHUNK_HEAD_BYTES && head.u32() === checksumOf(chunk, offset, checksum)
 }
 
-function sumOf(chunk: Uint8Array, offset: number, checksum: Checksum): number {
+function checksumOf(chunk: Uint8Array, offset: number, checksum: Checksum): number {
   return checksum(chunk.subarray(CHUNK_HEAD_BYTES), offset >>> 0)
 }

@@ -1,38 +1,38 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { entryData, Store } from '#control/server/store/store.ts'
-import { stage } from '#sim/control/testing/stage.ts'
-import { type Manifest, readLetter, type SnapshotFile } from '#control/codec/raft-messages.ts'
-import { firstManifest } from './folder.ts'
-import { readSmallFile } from './small-file.ts'
+import { createSimFixture } from '#sim/control/testing/stage.ts'
+import { type Manifest, decodePeerMessage, type SnapshotFile } from '#control/codec/raft-messages.ts'
+import { initialManifest } from './folder.ts'
+import { readMetadataFile } from './small-file.ts'
 import { encodeChunks, readChunk } from './snapshot-file.ts'
 import { MANIFEST, nextKind, Snapshots } from './snapshots.ts'
 
-const FIRST = firstManifest([{ id: 1, address: 'a:1' }])
+const FIRST = initialManifest([{ id: 1, address: 'a:1' }])
 
 /** Creates a member's store and data directory, with a full snapshot of 20 keys. */
 async function memberIn(t: TestContext, value = 'ü') {
-  const parts = stage(t, value.length).newDisk()
-  const [store, snapshots] = [new Store(FIRST), new Snapshots(FIRST, 200, parts)]
+  const deps = createSimFixture(t, value.length).newDisk()
+  const [store, snapshots] = [new Store(FIRST), new Snapshots(FIRST, 200, deps)]
   const put = (key: number, value: string | null): void => {
     const order = { kind: 'run', commands: [{ kind: 'write', puts: [{ key: `k${key}`, value }] }] }
     store.apply(
       entryData({ bytesMax: 1e9, leasesMax: 1, sessionsMax: 1, firstId: 0 }, [JSON.stringify(order)]),
     )
   }
-  const take = () => snapshots.take(store, { ...FIRST.mark, index: store.revision, term: 7 })
+  const take = () => snapshots.create(store, { ...FIRST.mark, index: store.revision, term: 7 })
   const rows = (of = store) => of.list('', 1_000)
   const restored = async () => {
-    const manifest = (await readSmallFile(MANIFEST, parts)) as Manifest
+    const manifest = (await readMetadataFile(MANIFEST, deps)) as Manifest
     const fresh = new Store(manifest)
-    await new Snapshots(manifest, 200, parts).restore(fresh)
+    await new Snapshots(manifest, 200, deps).restore(fresh)
     return rows(fresh)
   }
   const give = async (name: string, offset: number) => (await snapshots.chunk(name, offset)) as Uint8Array
   for (let key = 0; key < 20; key++) put(key, value)
   await take()
   return {
-    ...parts,
+    ...deps,
     store,
     snapshots,
     put,
@@ -71,11 +71,11 @@ test('restore rebuilds the state from at most 1.5 times the live data, and no un
 test('a snapshot captures the state, index and term at its start while writes continue', async (t) => {
   const member = await memberIn(t)
   member.put(1, 'before')
-  const [before, taking] = [member.rows(), member.take()]
+  const [before, snapshotting] = [member.rows(), member.take()]
   member.put(1, 'meanwhile')
-  await taking
+  await snapshotting
   assert.deepEqual(await member.restored(), before)
-  assert.deepEqual(((await readSmallFile(MANIFEST, member)) as Manifest).mark, {
+  assert.deepEqual(((await readMetadataFile(MANIFEST, member)) as Manifest).mark, {
     ...FIRST.mark,
     index: 21,
     term: 7,
@@ -97,7 +97,7 @@ test('restore ignores a leftover increment that is older than the full file', as
 
 test('a pinned snapshot is kept for a while after a newer one replaces it', async (t) => {
   const { put, take, snapshots, full, clock, disk } = await memberIn(t)
-  snapshots.lend()
+  snapshots.pin()
   for (const isKept of [true, false]) {
     put(1, 'long'.repeat(500))
     await take()
@@ -108,7 +108,7 @@ test('a pinned snapshot is kept for a while after a newer one replaces it', asyn
 
 test('fetch resumes after an interruption at any byte, and the old snapshot stays valid until it completes', async (t) => {
   const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
-  const manifest = leader.snapshots.lend()
+  const manifest = leader.snapshots.pin()
   await follower.snapshots.fetch(manifest, leader.give)
   for (let cut = 0; cut < leader.full.bytes; cut++) {
     await (await follower.disk.open(leader.full.name)).truncate(cut)
@@ -126,7 +126,7 @@ test('fetch resumes after an interruption at any byte, and the old snapshot stay
 test('a misplaced chunk, a corrupted byte and a truncated file are rejected', async (t) => {
   const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
   await assert.rejects(
-    follower.snapshots.fetch(leader.snapshots.lend(), (name) => leader.give(name, 0)),
+    follower.snapshots.fetch(leader.snapshots.pin(), (name) => leader.give(name, 0)),
     { code: 'handshake/protocol' },
   )
   for (const name of [leader.full.name, MANIFEST]) {
@@ -142,7 +142,7 @@ test('a misplaced chunk, a corrupted byte and a truncated file are rejected', as
 })
 
 test('readChunk reads at offsets beyond 4 GiB', async (t) => {
-  const { disk, checksum } = stage(t).newDisk()
+  const { disk, checksum } = createSimFixture(t).newDisk()
   const [chunk = new Uint8Array()] = encodeChunks(
     [[{ key: 'k', value: '', revision: 1, lease: 0 }]],
     1,
@@ -155,7 +155,7 @@ test('readChunk reads at offsets beyond 4 GiB', async (t) => {
 test('decodePeerMessage rejects a manifest that names a file outside the data directory', () => {
   const message = { from: 1, to: 2, term: 1, body: { kind: 'snapshot', mark: FIRST.mark } }
   const read = (name: string) =>
-    readLetter({ id: 0, content: { message, manifest: { ...FIRST, files: [{ name, bytes: 1 }] } } }, 1)
+    decodePeerMessage({ id: 0, content: { message, manifest: { ...FIRST, files: [{ name, bytes: 1 }] } } }, 1)
   const good = 'snapshot-1-0123456789abcdef.full'
   read(good)
   for (const name of [`../${good}`, `/${good}`, MANIFEST])
@@ -166,7 +166,7 @@ test('a snapshot that fails on a full disk leaves no file behind', async (t) => 
   const { put, take, disk, hardware } = await memberIn(t)
   const before = await disk.list()
   for (let key = 0; key < 20; key++) put(key, 'changed')
-  hardware.onceWriting(() => (hardware.faults.full = true))
+  hardware.onNextWrite(() => (hardware.faults.full = true))
   await assert.rejects(take(), { code: 'disk/full' })
   assert.deepEqual(await disk.list(), before)
 })

@@ -9,12 +9,12 @@
 import { toHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { DiskFile } from '#io/storage/disk.ts'
-import type { SnapshotMark } from '#control/raft/messages.ts'
+import type { SnapshotMetadata } from '#control/raft/messages.ts'
 import type { Store } from '#control/server/store/store.ts'
 import { rowBytes, type Table } from '#control/server/store/table.ts'
 import { type Manifest, SNAPSHOT_NAME, type SnapshotFile } from '#control/codec/raft-messages.ts'
-import { damaged, type DiskParts, writeSmallFile } from './small-file.ts'
-import { CHUNK_HEAD_BYTES, encodeChunks, isChunk, readChunk, rowsOf } from './snapshot-file.ts'
+import { damaged, type DiskDeps, writeMetadataFile } from './small-file.ts'
+import { CHUNK_HEAD_BYTES, encodeChunks, isValidChunk, readChunk, rowsOf } from './snapshot-file.ts'
 
 /** How long an old snapshot is kept after another member has requested it. */
 const SNAPSHOT_GRACE_MS = 10_000
@@ -43,14 +43,14 @@ export function nextKind(
 export class Snapshots {
   manifest: Manifest
   readonly #chunkBytes: number
-  readonly #parts: DiskParts
+  readonly #deps: DiskDeps
   /** Snapshots that other members are fetching, and until when they are kept. */
-  readonly #lent = new Map<Manifest, number>()
+  readonly #pinned = new Map<Manifest, number>()
 
-  constructor(manifest: Manifest, chunkBytes: number, parts: DiskParts) {
+  constructor(manifest: Manifest, chunkBytes: number, deps: DiskDeps) {
     this.manifest = manifest
     this.#chunkBytes = chunkBytes
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /** Loads the snapshot into an empty store. @throws Fault control/damaged, disk/* */
@@ -68,20 +68,20 @@ export class Snapshots {
    *
    * @throws Fault disk/*
    */
-  async take(store: Store, mark: SnapshotMark): Promise<void> {
+  async create(store: Store, mark: SnapshotMetadata): Promise<void> {
     const { revision, tables } = store
     const addresses = [...store.addresses].map(([id, address]) => ({ id, address }))
     const kind = nextKind(this.manifest.files, this.#sizesOf(tables))
     const rows = tables.map((table) => [...(kind === 'full' ? table.rows : table.changed).values()])
     for (const table of tables) table.changed.clear()
     // The name has a random part, because a member also holds files from other members.
-    const name = `snapshot-${mark.index}-${toHex(this.#parts.random.bytes(8)).slice(2)}.${kind}`
+    const name = `snapshot-${mark.index}-${toHex(this.#deps.random.bytes(8)).slice(2)}.${kind}`
     // A file left by a killed or failed run would keep a full disk full.
-    await this.#sweep([])
-    const chunks = encodeChunks(rows, this.#chunkBytes, this.#parts.checksum)
-    const bytes = await this.#write(name, 0, chunks).catch(async (thrown: unknown) => {
-      await this.#sweep([])
-      throw thrown
+    await this.#removeUnused([])
+    const chunks = encodeChunks(rows, this.#chunkBytes, this.#deps.checksum)
+    const bytes = await this.#write(name, 0, chunks).catch(async (error: unknown) => {
+      await this.#removeUnused([])
+      throw error
     })
     const files = [...(kind === 'full' ? [] : this.manifest.files), { name, bytes }]
     await this.adopt({ mark, revision, addresses, files })
@@ -93,19 +93,19 @@ export class Snapshots {
    */
   async fetch(
     { files }: Manifest,
-    ask: (name: string, offset: number) => Promise<Uint8Array>,
+    requestChunk: (name: string, offset: number) => Promise<Uint8Array>,
   ): Promise<void> {
-    const { checksum } = this.#parts
+    const { checksum } = this.#deps
     async function* rest({ name, bytes }: SnapshotFile, from: number): AsyncGenerator<Uint8Array> {
       for (let offset = from; offset < bytes; ) {
-        const chunk = await ask(name, offset)
-        if (!isChunk(chunk, offset, checksum) || offset + chunk.length > bytes)
+        const chunk = await requestChunk(name, offset)
+        if (!isValidChunk(chunk, offset, checksum) || offset + chunk.length > bytes)
           throw new Fault('handshake/protocol', `a chunk of ${name} arrived damaged`)
         offset += chunk.length
         yield chunk
       }
     }
-    await this.#sweep(files)
+    await this.#removeUnused(files)
     for (const file of files) {
       const from = await this.#scan(file.name, () => {})
       await this.#write(file.name, from, rest(file, from))
@@ -114,10 +114,10 @@ export class Snapshots {
 
   /** Makes files that were already written the current snapshot. @throws Fault disk/* */
   async adopt(manifest: Manifest): Promise<void> {
-    await this.#parts.disk.syncNames()
-    await writeSmallFile(MANIFEST, manifest, this.#parts)
+    await this.#deps.disk.syncDirectory()
+    await writeMetadataFile(MANIFEST, manifest, this.#deps)
     this.manifest = manifest
-    await this.#sweep([])
+    await this.#removeUnused([])
   }
 
   /**
@@ -128,8 +128,8 @@ export class Snapshots {
     return totalBytes(this.manifest.files) > RESTORE_SHARE_MAX * totalBytes(tables) + this.#chunkBytes
   }
 
-  lend(manifest = this.manifest): Manifest {
-    this.#lent.set(manifest, this.#parts.clock.nowMs() + SNAPSHOT_GRACE_MS)
+  pin(manifest = this.manifest): Manifest {
+    this.#pinned.set(manifest, this.#deps.clock.nowMs() + SNAPSHOT_GRACE_MS)
     return manifest
   }
 
@@ -140,13 +140,13 @@ export class Snapshots {
    * @throws Fault control/damaged, so that a member with a healthy disk takes over as leader
    */
   async chunk(name: string, offset: number): Promise<Uint8Array | undefined> {
-    const lent = [...this.#lent.keys()].filter(({ files }) => files.some((file) => file.name === name))
-    for (const manifest of lent) this.lend(manifest)
-    if (lent.length === 0) return undefined
-    const chunk = await this.#using(name, (file) => readChunk(file, offset, this.#parts.checksum))
+    const pinned = [...this.#pinned.keys()].filter(({ files }) => files.some((file) => file.name === name))
+    for (const manifest of pinned) this.pin(manifest)
+    if (pinned.length === 0) return undefined
+    const chunk = await this.#using(name, (file) => readChunk(file, offset, this.#deps.checksum))
     if (chunk !== undefined) return chunk
     const end = await this.#scan(name, () => {})
-    if (lent[0]?.files.some((file) => file.name === name && file.bytes === end)) return undefined
+    if (pinned[0]?.files.some((file) => file.name === name && file.bytes === end)) return undefined
     throw damaged(`${name} is damaged at byte ${end}`)
   }
 
@@ -158,12 +158,12 @@ export class Snapshots {
   }
 
   /** Passes each valid chunk of a file to `onChunk`, and returns the offset after the last one. */
-  #scan(name: string, take: (chunk: Uint8Array) => void): Promise<number> {
+  #scan(name: string, onChunk: (chunk: Uint8Array) => void): Promise<number> {
     return this.#using(name, async (file) => {
       for (let offset = 0; ; ) {
-        const chunk = await readChunk(file, offset, this.#parts.checksum)
+        const chunk = await readChunk(file, offset, this.#deps.checksum)
         if (chunk === undefined) return offset
-        take(chunk)
+        onChunk(chunk)
         offset += chunk.length
       }
     })
@@ -179,7 +179,7 @@ export class Snapshots {
       let [end, count] = [from, 0]
       // The next run must not resume on pages that a failed sync has left in the cache.
       const sync = (): Promise<void> =>
-        file.sync().catch((thrown: unknown) => file.truncate(from).then(() => Promise.reject(thrown)))
+        file.sync().catch((error: unknown) => file.truncate(from).then(() => Promise.reject(error)))
       for await (const chunk of chunks) {
         await file.write(end, [chunk])
         end += chunk.length
@@ -190,22 +190,22 @@ export class Snapshots {
     })
   }
 
-  async #sweep(wanted: readonly SnapshotFile[]): Promise<void> {
-    const { disk, clock, log } = this.#parts
-    for (const [manifest, untilMs] of this.#lent) if (untilMs < clock.nowMs()) this.#lent.delete(manifest)
-    const kept = [...wanted, ...[this.manifest, ...this.#lent.keys()].flatMap(({ files }) => files)]
+  async #removeUnused(wanted: readonly SnapshotFile[]): Promise<void> {
+    const { disk, clock, log } = this.#deps
+    for (const [manifest, untilMs] of this.#pinned) if (untilMs < clock.nowMs()) this.#pinned.delete(manifest)
+    const kept = [...wanted, ...[this.manifest, ...this.#pinned.keys()].flatMap(({ files }) => files)]
     for (const name of await disk.list()) {
       if (!SNAPSHOT_NAME.test(name) || kept.some((file) => file.name === name)) continue
       await disk
         .remove(name)
-        .catch((thrown: unknown) =>
-          log.warn('cannot delete old snapshot file, will retry later', { name, error: messageOf(thrown) }),
+        .catch((error: unknown) =>
+          log.warn('cannot delete old snapshot file, will retry later', { name, error: messageOf(error) }),
         )
     }
   }
 
   async #using<T>(name: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
-    const file = await this.#parts.disk.open(name)
+    const file = await this.#deps.disk.open(name)
     try {
       return await use(file)
     } finally {

@@ -6,11 +6,11 @@ import { Fault } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { takeEffects } from '#control/raft/effects.ts'
-import { NO_MEMBER, seatOf } from '#control/raft/membership.ts'
+import { NO_MEMBER, memberRoleOf } from '#control/raft/membership.ts'
 import { step } from '#control/raft/raft.ts'
-import { REPLACE_MEMBER } from '#control/server/disk/small-file.ts'
-import type { Letter } from '#control/codec/raft-messages.ts'
-import { Keeper } from './persistence.ts'
+import { REPLACE_MEMBER_HINT } from '#control/server/disk/small-file.ts'
+import type { PeerMessage } from '#control/codec/raft-messages.ts'
+import { Persistence } from './persistence.ts'
 import type { Member } from './member.ts'
 import { Peers } from './peers.ts'
 import { Reads } from './reads.ts'
@@ -25,16 +25,16 @@ const STUCK_ELECTIONS_MAX = 4
 /** Split votes happen on fast disks too, so the first elections keep the normal timeout. */
 const PROMPT_TERMS = 2
 
-export const forgotten = (id: number): Fault =>
+export const dataLossFault = (id: number): Fault =>
   new Fault(
     'control/data-lost',
-    `member ${id} has lost data that it had stored, and must not vote again. ${REPLACE_MEMBER}`,
+    `member ${id} has lost data that it had stored, and must not vote again. ${REPLACE_MEMBER_HINT}`,
   )
 
 export class Driver {
   readonly member: Member
   readonly peers: Peers
-  readonly keeper: Keeper
+  readonly persistence: Persistence
   readonly writes: Writes
   readonly reads: Reads
   readonly watches: Watches
@@ -47,10 +47,10 @@ export class Driver {
   #timer: Timer | undefined
   #seen = { term: 0, leader: NO_MEMBER }
 
-  constructor(parts: Omit<Member, 'step' | 'wake'>, transport: Transport) {
-    const { raft, clock } = parts
+  constructor(deps: Omit<Member, 'step' | 'wake'>, transport: Transport) {
+    const { raft, clock } = deps
     this.member = {
-      ...parts,
+      ...deps,
       step: (event) => {
         step(raft, event, clock.nowMs())
         this.#wake()
@@ -58,7 +58,7 @@ export class Driver {
       wake: () => this.#wake(),
     }
     this.peers = new Peers(this.member, transport)
-    this.keeper = new Keeper(this.member, this.peers)
+    this.persistence = new Persistence(this.member, this.peers)
     this.writes = new Writes(this.member)
     this.reads = new Reads(this.member)
     this.watches = new Watches(this.member)
@@ -70,21 +70,21 @@ export class Driver {
 
   stop(): void {
     this.#timer?.cancel()
-    this.peers.lines.close()
+    this.peers.pool.close()
     this.#abandon()
   }
 
-  receive({ message, address, manifest }: Letter): void {
+  receive({ message, address, manifest }: PeerMessage): void {
     const { raft, settings } = this.member
     const { from, to, term, body } = message
     // A new member may have taken over the address of an old one.
     if (to !== settings.id) return
-    if (address !== undefined) this.peers.introduced.set(from, address)
+    if (address !== undefined) this.peers.advertised.set(from, address)
     this.#guarded(() => {
       if (body.kind === 'heartbeat' && term >= raft.term && body.commit > raft.log.lastIndex)
-        throw forgotten(to)
-      if (manifest !== undefined) this.keeper.offered(message, manifest)
-      else if (body.kind !== 'append' || !this.keeper.isBehind())
+        throw dataLossFault(to)
+      if (manifest !== undefined) this.persistence.onSnapshotOffer(message, manifest)
+      else if (body.kind !== 'append' || !this.persistence.isBehind())
         this.member.step({ kind: 'received', message })
     })
   }
@@ -92,24 +92,24 @@ export class Driver {
   #wake(): void {
     if (this.#isAwake) return
     this.#isAwake = true
-    this.member.afterTurn(() => this.#guarded(() => this.#pump()))
+    this.member.afterTurn(() => this.#guarded(() => this.#processEffects()))
   }
 
-  #pump(): void {
+  #processEffects(): void {
     const { raft, clock } = this.member
     for (;;) {
-      this.#noticeLeader()
+      this.#checkLeaderChange()
       this.reads.advance()
-      if (!this.keeper.isBehind()) this.writes.proposeWaiting()
+      if (!this.persistence.isBehind()) this.writes.proposeWaiting()
       const effects = takeEffects(raft)
       if (effects === undefined) break
       this.peers.send(effects.send)
-      this.keeper.store(effects)
+      this.persistence.store(effects)
       for (const entry of effects.apply) {
         this.#stuckTicks = 0
         this.writes.apply(entry)
         this.member.step({ kind: 'applied', index: entry.index })
-        if (entry.change !== undefined) this.#tellSeat()
+        if (entry.change !== undefined) this.#logMembershipChange()
       }
       if (effects.apply.length > 0) this.watches.advance(clock.nowMs())
       for (const point of effects.reads) this.reads.confirmed(point)
@@ -118,7 +118,7 @@ export class Driver {
     this.peers.flush()
   }
 
-  #noticeLeader(): void {
+  #checkLeaderChange(): void {
     const { term, leader } = this.member.raft
     if (term === this.#seen.term && leader === this.#seen.leader) return
     if (leader !== NO_MEMBER) this.#leaderlessTerms = 0
@@ -128,10 +128,10 @@ export class Driver {
     this.#abandon()
   }
 
-  #tellSeat(): void {
+  #logMembershipChange(): void {
     const { raft, log, settings } = this.member
     log.info('control store membership changed', {
-      thisMember: seatOf(raft.membership, settings.id),
+      thisMember: memberRoleOf(raft.membership, settings.id),
     })
   }
 
@@ -162,8 +162,8 @@ export class Driver {
     const nowMs = clock.nowMs()
     const elections = ++this.#ticks / settings.electionTicks
     if (this.#ticks % this.#backOff() === 0) step({ kind: 'tick', chance: random.unit() })
-    this.keeper.tick(tickMs)
-    this.#handOverIfStuck()
+    this.persistence.tick(tickMs)
+    this.#transferIfStalled()
     this.writes.expireLeases(nowMs)
     this.reads.expire(nowMs)
     this.watches.advance(nowMs)
@@ -188,20 +188,20 @@ export class Driver {
    * Transfers leadership if the disk hangs. Such a leader still sends heartbeats, so no follower would
    * replace it.
    */
-  #handOverIfStuck(): void {
+  #transferIfStalled(): void {
     const {
       raft: { role, log, membership },
       settings,
       clock,
       step,
     } = this.member
-    const isStuck = role.kind === 'leader' && (log.stored < log.commit || this.keeper.isBehind())
+    const isStuck = role.kind === 'leader' && (log.stored < log.commit || this.persistence.isBehind())
     this.#stuckTicks = isStuck ? this.#stuckTicks + 1 : 0
     if (!isStuck || this.#stuckTicks < STUCK_ELECTIONS_MAX * settings.electionTicks) return
     const [member] =
       [...role.progress].find(
-        ([id, { match, loyalUntilMs }]) =>
-          membership.voters.includes(id) && match === log.lastIndex && loyalUntilMs > clock.nowMs(),
+        ([id, { match, leaseUntilMs }]) =>
+          membership.voters.includes(id) && match === log.lastIndex && leaseUntilMs > clock.nowMs(),
       ) ?? []
     if (member !== undefined) step({ kind: 'transfer', member })
   }
@@ -211,8 +211,8 @@ export class Driver {
     const { scope } = this.member
     try {
       if (!scope.signal.aborted) work()
-    } catch (thrown) {
-      scope.spawn('run Raft', () => Promise.reject(thrown))
+    } catch (error) {
+      scope.spawn('run Raft', () => Promise.reject(error))
     }
   }
 }

@@ -2,14 +2,14 @@
  * State and helpers shared by the components of a running control store member. The driver (`driver.ts`) owns
  * the state.
  */
-import { type Refusal, refusal, type Reply } from '#control/client/requests.ts'
+import { type ErrorReply, errorReply, type Reply } from '#control/client/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { RaftEvent } from '#control/raft/raft.ts'
 import type { Raft } from '#control/raft/state.ts'
-import type { Folder } from '#control/server/disk/folder.ts'
+import type { DataDir } from '#control/server/disk/folder.ts'
 import type { MemberSettings } from '#control/server/settings.ts'
 import type { Store } from '#control/server/store/store.ts'
 
@@ -21,7 +21,7 @@ export interface Member {
   readonly raft: Raft
   /** Reflects the log up to `raft.log.applied`, unless `raft.isInstalling`. */
   store: Store
-  readonly folder: Folder
+  readonly dataDir: DataDir
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -40,24 +40,24 @@ export interface Member {
 }
 
 /** Callback that sends the reply to a request. It is called exactly once, synchronously or later. */
-export type Answer = (reply: Reply) => void
+export type Responder = (reply: Reply) => void
 
-export const BUSY = refusal('control/busy', 'the control store is overloaded: try again')
+export const BUSY = errorReply('control/busy', 'the control store is overloaded: try again')
 
-export function redirect({ raft, store }: Member): Refusal {
+export function redirect({ raft, store }: Member): ErrorReply {
   const leader = raft.role.kind === 'leader' ? undefined : store.addresses.get(raft.leader)
-  const why =
+  const reason =
     leader === undefined
       ? 'has no leader: more than half of the voters must be running'
       : `is a follower: the leader is ${leader}`
-  return refusal('control/no-leader', `member ${raft.options.id} ${why}`, leader)
+  return errorReply('control/no-leader', `member ${raft.options.id} ${reason}`, leader)
 }
 
 /**
  * Returns the current value of a limit, which is reduced under memory pressure. It never drops to 0: the
  * allocator keeps freed memory, so a member that rejected everything might never look healthy again.
  */
-export function allowed(member: Member, limit: number): number {
+export function effectiveLimit(member: Member, limit: number): number {
   const percent = member.isShortOfMemory() ? LOW_MEMORY_PERCENT : 100
   return (limit * percent) / 100
 }

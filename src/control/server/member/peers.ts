@@ -2,14 +2,14 @@
  * Outbound connections from a control store member to its peers. Every member dials every other one, and
  * sends only on the connections that it has dialled.
  */
-import { Lines } from '#control/client/connections.ts'
-import type { Host } from '#net/handshake-machine.ts'
+import { ConnectionPool } from '#control/client/connections.ts'
+import type { ServerInfo } from '#net/handshake-machine.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { membersOf } from '#control/raft/membership.ts'
 import type { Message } from '#control/raft/messages.ts'
-import { frameOf, type Letter } from '#control/codec/raft-messages.ts'
+import { encodePeerMessage, type PeerMessage } from '#control/codec/raft-messages.ts'
 import type { Member } from './member.ts'
 import { withoutSuperseded } from './superseded.ts'
 
@@ -17,12 +17,12 @@ import { withoutSuperseded } from './superseded.ts'
 const KNOWN_MEMBERS_MAX = 1_024
 
 export class Peers {
-  readonly lines: Lines
+  readonly pool: ConnectionPool
   /**
    * Addresses that peers advertised for themselves. A lagging member does not find a new leader's address in
    * its store.
    */
-  readonly introduced = new Map<number, string>()
+  readonly advertised = new Map<number, string>()
   readonly #member: Member
   readonly #outbox: Message[] = []
   readonly #down = new Set<string>()
@@ -30,31 +30,31 @@ export class Peers {
    * Handshake results by the address of each open connection. A connection may predate its member, because a
    * new member can take over an old one's address.
    */
-  readonly #hosts = new Map<string, Host>()
+  readonly #hosts = new Map<string, ServerInfo>()
 
   constructor(member: Member, transport: Transport) {
     const {
       settings: { id, secret },
-      folder: { identity },
+      dataDir: { identity },
       clock,
       random,
     } = member
     this.#member = member
-    this.lines = new Lines(
+    this.pool = new ConnectionPool(
       () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
       {
         ...{ transport, clock, random },
-        greeted: (address, host) => {
+        onHandshake: (address, host) => {
           this.#hosts.set(address, host)
-          this.#remember(Number(/^control (\d+)$/.exec(host.name)?.[1]))
+          this.#recordJournal(Number(/^control (\d+)$/.exec(host.name)?.[1]))
         },
-        lost: (address, fault) => this.#lost(address, fault),
+        onLost: (address, fault) => this.#onLost(address, fault),
       },
     )
   }
 
   addressOf(id: number): string | undefined {
-    return this.#member.store.addresses.get(id) ?? this.introduced.get(id)
+    return this.#member.store.addresses.get(id) ?? this.advertised.get(id)
   }
 
   /** Queues messages to other members until `flush`. Messages to this member are delivered immediately. */
@@ -73,10 +73,10 @@ export class Peers {
     if (this.#outbox.length === 0) return
     for (const message of withoutSuperseded(this.#outbox.splice(0))) {
       const address = this.addressOf(message.to)
-      if (address !== undefined && this.#remember(message.to))
-        this.lines.tell(address, frameOf(this.#letterOf(message)))
+      if (address !== undefined && this.#recordJournal(message.to))
+        this.pool.send(address, encodePeerMessage(this.#toPeerMessage(message)))
     }
-    this.lines.flush()
+    this.pool.flush()
   }
 
   /**
@@ -86,26 +86,26 @@ export class Peers {
   probe(timeoutMs: number): void {
     const { log, scope } = this.#member
     for (const [id, address] of this.#others()) {
-      this.#remember(id)
+      this.#recordJournal(id)
       scope.spawn('probe a member', async () => {
         try {
-          await this.lines.ask(address, { kind: 'members' }, timeoutMs)
+          await this.pool.request(address, { kind: 'members' }, timeoutMs)
           if (this.#down.delete(address)) log.info('control store member is reachable again', { id, address })
-        } catch (thrown) {
-          if (!(thrown instanceof Fault) || scope.signal.aborted) throw thrown
+        } catch (error) {
+          if (!(error instanceof Fault) || scope.signal.aborted) throw error
           if (!this.#down.has(address))
-            log.warn('control store member is unreachable', { id, error: thrown.message })
+            log.warn('control store member is unreachable', { id, error: error.message })
           this.#down.add(address)
         }
       })
     }
   }
 
-  #letterOf(message: Message): Letter {
-    const { store, folder } = this.#member
+  #toPeerMessage(message: Message): PeerMessage {
+    const { store, dataDir } = this.#member
     const address = store.addresses.get(message.from)
     if (message.body.kind !== 'snapshot') return { message, address }
-    const manifest = folder.snapshots.lend()
+    const manifest = dataDir.snapshots.pin()
     return { message: { ...message, body: { kind: 'snapshot', mark: manifest.mark } }, address, manifest }
   }
 
@@ -122,19 +122,19 @@ export class Peers {
    *
    * @returns false if the limit of known members is reached, in which case the member is sent no messages.
    */
-  #remember(id: number): boolean {
-    const { folder, scope } = this.#member
-    const { journals } = folder.identity
+  #recordJournal(id: number): boolean {
+    const { dataDir, scope } = this.#member
+    const { journals } = dataDir.identity
     if (journals[id] !== undefined) return true
     if (Object.keys(journals).length >= KNOWN_MEMBERS_MAX) return false
     const host = this.#hosts.get(this.addressOf(id) ?? '')
     if (host?.name !== `control ${id}` || host.about.length === 0) return true
     journals[id] = fromUtf8(host.about)
-    scope.spawn("save a member's journal identity", () => folder.saveIdentity())
+    scope.spawn("save a member's journal identity", () => dataDir.saveIdentity())
     return true
   }
 
-  #lost(address: string, fault: Fault): void {
+  #onLost(address: string, fault: Fault): void {
     const { scope, step } = this.#member
     this.#hosts.delete(address)
     if (fault.code === 'control/data-lost') scope.spawn('connect to a member', () => Promise.reject(fault))

@@ -25,12 +25,12 @@ const CHUNK_ELECTIONS_MAX = 10
  */
 const QUIET_ELECTIONS = 0.5
 
-const HARD_STATE_ALONE: Effects = {
+const HARD_STATE_ONLY: Effects = {
   ...{ send: [], entries: [], afterSync: [], apply: [], reads: [] },
   ...{ install: undefined, hardState: undefined, receipt: undefined, mustSync: true },
 }
 
-export class Keeper {
+export class Persistence {
   readonly #member: Member
   readonly #peers: Peers
   readonly #queue: Effects[] = []
@@ -76,8 +76,8 @@ export class Keeper {
    * disk/failed
    */
   tick(tickMs: number): void {
-    const { settings, folder, store } = this.#member
-    if (this.#backlogBytes >= settings.snapshotAfterBytes || folder.snapshots.isBloated(store))
+    const { settings, dataDir, store } = this.#member
+    if (this.#backlogBytes >= settings.snapshotAfterBytes || dataDir.snapshots.isBloated(store))
       void this.snapshot()
     if (!this.#isWriting) this.#writeCommitIfDue(tickMs)
     if (this.#stalledMs === undefined) return
@@ -88,29 +88,29 @@ export class Keeper {
 
   /** Starts a snapshot. Returns a promise of its completion, or undefined while another job is running. */
   snapshot(): Promise<void> | undefined {
-    const { raft, store, folder, scope, step } = this.#member
+    const { raft, store, dataDir, scope, step } = this.#member
     if (this.#job !== undefined || raft.isInstalling) return undefined
     const mark = { ...raft.log.idAt(raft.log.applied), membership: raft.membership }
     // Entries since the previous snapshot stay in memory, for followers that are slightly behind.
     const [dropUpTo, covered] = [raft.snapshot.index, this.#backlogBytes]
     if (mark.index === dropUpTo) return Promise.resolve()
     this.#job = 'take'
-    const taking = folder.snapshots.take(store, mark).then(async () => {
+    const snapshotting = dataDir.snapshots.create(store, mark).then(async () => {
       this.#backlogBytes -= covered
       step({ kind: 'snapshotted', mark, dropUpTo })
-      await folder.journal.trim(mark.index)
+      await dataDir.journal.trim(mark.index)
       this.#job = undefined
     })
-    scope.spawn('write a snapshot', () => taking)
-    return taking
+    scope.spawn('write a snapshot', () => snapshotting)
+    return snapshotting
   }
 
   /**
    * Handles a snapshot offer from the leader. Raft receives the message only after all files have been
    * fetched. An offer may be ignored, because the leader repeats it.
    */
-  offered(message: Message, manifest: Manifest): void {
-    const { raft, folder, scope, settings, log, step } = this.#member
+  onSnapshotOffer(message: Message, manifest: Manifest): void {
+    const { raft, dataDir, scope, settings, log, step } = this.#member
     const { mark } = manifest
     const deliver = (): void =>
       step({ kind: 'received', message: { ...message, body: { kind: 'snapshot', mark } } })
@@ -120,9 +120,9 @@ export class Keeper {
     this.#job = 'fetch'
     scope.spawn('fetch a snapshot', async () => {
       try {
-        await folder.snapshots.fetch(manifest, (name, offset) => {
+        await dataDir.snapshots.fetch(manifest, (name, offset) => {
           if (message.term < raft.term) throw new Fault('control/no-leader', 'the leader has changed')
-          return this.#peers.lines.ask(
+          return this.#peers.pool.request(
             address,
             { kind: 'chunk', name, offset },
             CHUNK_ELECTIONS_MAX * settings.electionMs,
@@ -130,9 +130,9 @@ export class Keeper {
         })
         this.#fetched = manifest
         deliver()
-      } catch (thrown) {
-        if (!(thrown instanceof Fault) || thrown.code.startsWith('disk/')) throw thrown
-        log.warn('snapshot transfer interrupted', { error: thrown.message })
+      } catch (error) {
+        if (!(error instanceof Fault) || error.code.startsWith('disk/')) throw error
+        log.warn('snapshot transfer interrupted', { error: error.message })
       }
       this.#job = undefined
     })
@@ -146,11 +146,11 @@ export class Keeper {
     this.#commitWaitMs -= tickMs
     if (this.#commitWaitMs > 0 || this.#hardState.commit === this.#writtenCommit) return
     this.#commitWaitMs = this.#member.settings.electionMs
-    this.store(HARD_STATE_ALONE)
+    this.store(HARD_STATE_ONLY)
   }
 
   async #writeAll(signal: AbortSignal): Promise<void> {
-    const { folder, settings, step } = this.#member
+    const { dataDir, settings, step } = this.#member
     while (this.#queue.length > 0 && !signal.aborted) {
       const nextInstall = this.#queue.findIndex(({ install }, i) => i > 0 && install !== undefined)
       const group = this.#queue.splice(0, nextInstall < 0 ? this.#queue.length : nextInstall)
@@ -160,7 +160,7 @@ export class Keeper {
       for (const { hardState } of group) this.#hardState = hardState ?? this.#hardState
       if (group.some(needsRecord)) {
         const entries = group.flatMap((effects) => effects.entries)
-        await folder.journal.write({ hardState: this.#hardState, isRestart, entries })
+        await dataDir.journal.write({ hardState: this.#hardState, isRestart, entries })
         this.#writtenCommit = this.#hardState.commit
         this.#commitWaitMs = Math.max(this.#commitWaitMs, QUIET_ELECTIONS * settings.electionMs)
       }
@@ -180,10 +180,10 @@ export class Keeper {
       manifest?.mark === member.raft.snapshot,
       'the snapshot to install must be the one that was fetched',
     )
-    await member.folder.snapshots.adopt(manifest)
+    await member.dataDir.snapshots.adopt(manifest)
     // Release the old store first, so that memory never holds both.
     member.store = new Store(manifest)
-    await member.folder.snapshots.restore(member.store)
+    await member.dataDir.snapshots.restore(member.store)
     this.#backlogBytes = 0
     member.log.info("installed the leader's snapshot", { index: manifest.mark.index })
   }

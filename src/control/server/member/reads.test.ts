@@ -19,7 +19,7 @@ test('Reads ignores a late reply to an abandoned ReadIndex request', () => {
   let served = 0
   const serve = (): void => void served++
   const ask = (): void => {
-    reads.when({}, serve, () => {})
+    reads.whenReadable({}, serve, () => {})
     reads.advance()
   }
   ask()

@@ -2,35 +2,35 @@
  * Decides when a member's local state is fresh enough to serve a read. All waiting reads share one ReadIndex
  * request to the leader. A read that arrives after that request was sent waits for the next one.
  */
-import { type Reading, refusal } from '#control/client/requests.ts'
+import { type ReadOptions, errorReply } from '#control/client/requests.ts'
 import { NO_MEMBER } from '#control/raft/membership.ts'
 import { leasedIndex } from '#control/raft/reads.ts'
 import type { ReadPoint } from '#control/raft/state.ts'
 import { PENDING_READS_MAX } from '#control/server/limits.ts'
 import { DRIFT } from '#control/server/settings.ts'
-import { type Answer, BUSY, type Member, redirect } from './member.ts'
+import { type Responder, BUSY, type Member, redirect } from './member.ts'
 
 /** Queued list requests; more fail with `control/busy`. */
 const QUEUED_LISTS_MAX = 256
 
-interface Reader {
+interface PendingRead {
   readonly atLeast: number
   readonly serve: () => void
-  readonly refuse: Answer
+  readonly reject: Responder
 }
 
-const UNCONFIRMED = refusal('control/no-leader', 'no leader has confirmed the read')
-const FROM_THE_FUTURE = refusal(
+const UNCONFIRMED = errorReply('control/no-leader', 'no leader has confirmed the read')
+const REVISION_AHEAD = errorReply(
   'control/store-mismatch',
   'this store has not reached a revision that the client has seen: it was recreated',
 )
-const QUESTION_ELECTIONS_MAX = 4
+const READ_INDEX_ELECTIONS_MAX = 4
 
 export class Reads {
   readonly #member: Member
-  readonly #waiting: Reader[] = []
-  #question: { readonly readers: Reader[]; readonly askedMs: number; index: number } | undefined
-  readonly #scans: Omit<Reader, 'atLeast'>[] = []
+  readonly #waiting: PendingRead[] = []
+  #batch: { readonly readers: PendingRead[]; readonly sentMs: number; index: number } | undefined
+  readonly #scans: Omit<PendingRead, 'atLeast'>[] = []
   #id: number
   /** The store contains every write that had completed by this time. */
   #freshMs = Number.NEGATIVE_INFINITY
@@ -41,33 +41,33 @@ export class Reads {
     this.#id = member.random.bytes(6).reduce((id, byte) => id * 256 + byte, 0)
   }
 
-  when(reading: Reading, serve: () => void, refuse: Answer): void {
-    if (this.#isKnown(reading)) return serve()
-    if (this.#member.raft.leader === NO_MEMBER) return refuse(redirect(this.#member))
-    if (this.#waiting.length >= PENDING_READS_MAX) return refuse(BUSY)
-    this.#waiting.push({ serve, refuse, atLeast: reading.atLeast ?? 0 })
-    if (this.#question === undefined) this.#member.wake()
+  whenReadable(options: ReadOptions, serve: () => void, reject: Responder): void {
+    if (this.#canServeLocally(options)) return serve()
+    if (this.#member.raft.leader === NO_MEMBER) return reject(redirect(this.#member))
+    if (this.#waiting.length >= PENDING_READS_MAX) return reject(BUSY)
+    this.#waiting.push({ serve, reject, atLeast: options.atLeast ?? 0 })
+    if (this.#batch === undefined) this.#member.wake()
   }
 
   /**
    * Queues a read that scans all keys. One runs per event loop iteration, so that a burst does not delay
    * heartbeats.
    */
-  inTurn(serve: () => void, refuse: Answer): void {
-    if (this.#scans.length >= QUEUED_LISTS_MAX) return refuse(BUSY)
-    if (this.#scans.push({ serve, refuse }) === 1) this.#scanSoon()
+  queueScan(serve: () => void, reject: Responder): void {
+    if (this.#scans.length >= QUEUED_LISTS_MAX) return reject(BUSY)
+    if (this.#scans.push({ serve, reject }) === 1) this.#scanSoon()
   }
 
   #scanSoon(): void {
     this.#member.afterTurn(() => {
       const scan = this.#scans.shift()
       if (this.#scans.length > 0) this.#scanSoon()
-      if (this.#member.raft.isInstalling) scan?.refuse(BUSY)
+      if (this.#member.raft.isInstalling) scan?.reject(BUSY)
       else scan?.serve()
     })
   }
 
-  #isKnown({ read, atLeast = 0 }: Reading): boolean {
+  #canServeLocally({ read, atLeast = 0 }: ReadOptions): boolean {
     const { raft, store, clock } = this.#member
     // A member that has not joined yet would report every key as absent.
     if (raft.isInstalling || raft.log.applied === 0 || store.revision < atLeast) return false
@@ -78,41 +78,38 @@ export class Reads {
   }
 
   confirmed({ id, index }: ReadPoint): void {
-    if (id === this.#id && this.#question !== undefined) this.#question.index = index
+    if (id === this.#id && this.#batch !== undefined) this.#batch.index = index
   }
 
   advance(): void {
     const { raft, clock } = this.#member
-    const question = this.#question
-    if (question !== undefined) {
-      if (raft.isInstalling || raft.log.applied < question.index) return
-      this.#question = undefined
-      this.#freshMs = question.askedMs
-      for (const { serve, refuse, atLeast } of question.readers) {
-        if (atLeast > this.#member.store.revision) refuse(FROM_THE_FUTURE)
+    const batch = this.#batch
+    if (batch !== undefined) {
+      if (raft.isInstalling || raft.log.applied < batch.index) return
+      this.#batch = undefined
+      this.#freshMs = batch.sentMs
+      for (const { serve, reject, atLeast } of batch.readers) {
+        if (atLeast > this.#member.store.revision) reject(REVISION_AHEAD)
         else serve()
       }
     }
     if (this.#waiting.length === 0) return
-    this.#question = {
+    this.#batch = {
       readers: this.#waiting.splice(0),
-      askedMs: clock.nowMs(),
+      sentMs: clock.nowMs(),
       index: Number.POSITIVE_INFINITY,
     }
     this.#member.step({ kind: 'read', id: ++this.#id })
   }
 
   expire(nowMs: number): void {
-    if (
-      nowMs - (this.#question?.askedMs ?? nowMs) >
-      QUESTION_ELECTIONS_MAX * this.#member.settings.electionMs
-    )
+    if (nowMs - (this.#batch?.sentMs ?? nowMs) > READ_INDEX_ELECTIONS_MAX * this.#member.settings.electionMs)
       this.abandon()
   }
 
   abandon(): void {
-    const readers = [...(this.#question?.readers ?? []), ...this.#waiting.splice(0)]
-    this.#question = undefined
-    for (const { refuse } of readers) refuse(UNCONFIRMED)
+    const readers = [...(this.#batch?.readers ?? []), ...this.#waiting.splice(0)]
+    this.#batch = undefined
+    for (const { reject } of readers) reject(UNCONFIRMED)
   }
 }

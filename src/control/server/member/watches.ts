@@ -3,15 +3,15 @@
  * watcher holds no resources.
  */
 import { LONG_POLL_MS } from '#control/client/limits.ts'
-import { refusal } from '#control/client/requests.ts'
+import { errorReply } from '#control/client/requests.ts'
 import { PENDING_READS_MAX } from '#control/server/limits.ts'
-import { type Answer, BUSY, type Member } from './member.ts'
+import { type Responder, BUSY, type Member } from './member.ts'
 
 interface Poll {
   readonly prefix: string
   after: number
   readonly untilMs: number
-  readonly answer: Answer
+  readonly respond: Responder
 }
 
 export class Watches {
@@ -22,24 +22,24 @@ export class Watches {
     this.#member = member
   }
 
-  add({ prefix, after }: Pick<Poll, 'prefix' | 'after'>, answer: Answer): void {
-    if (this.#polls.length >= PENDING_READS_MAX) return answer(BUSY)
+  add({ prefix, after }: Pick<Poll, 'prefix' | 'after'>, respond: Responder): void {
+    if (this.#polls.length >= PENDING_READS_MAX) return respond(BUSY)
     const nowMs = this.#member.clock.nowMs()
-    const poll = { prefix, after, answer, untilMs: nowMs + LONG_POLL_MS }
-    if (this.#waitsOn(poll, nowMs)) this.#polls.push(poll)
+    const poll = { prefix, after, respond, untilMs: nowMs + LONG_POLL_MS }
+    if (this.#keepWaiting(poll, nowMs)) this.#polls.push(poll)
   }
 
   /** Responds to the polls that have changes or have timed out. */
   advance(nowMs: number): void {
-    this.#polls = this.#polls.filter((poll) => this.#waitsOn(poll, nowMs))
+    this.#polls = this.#polls.filter((poll) => this.#keepWaiting(poll, nowMs))
   }
 
-  #waitsOn(poll: Poll, nowMs: number): boolean {
+  #keepWaiting(poll: Poll, nowMs: number): boolean {
     const { history, revision } = this.#member.store
     const changes = revision <= poll.after ? [] : history.since(poll.after, poll.prefix)
     if (changes === undefined) {
-      poll.answer(
-        refusal(
+      poll.respond(
+        errorReply(
           'control/too-old',
           `the changes after revision ${poll.after} are no longer available: list the keys, and watch from there`,
         ),
@@ -48,7 +48,7 @@ export class Watches {
     }
     poll.after = Math.max(poll.after, revision)
     if (changes.length === 0 && nowMs < poll.untilMs) return true
-    poll.answer({ revision: poll.after, changes })
+    poll.respond({ revision: poll.after, changes })
     return false
   }
 }

@@ -6,16 +6,16 @@ import type { Entry } from '#control/raft/messages.ts'
 import { propose } from '#control/raft/proposals.ts'
 import { UNCOMMITTED_BYTES_MAX } from '#control/server/limits.ts'
 import { DRIFT } from '#control/server/settings.ts'
-import { entryData, type Order, type Quota } from '#control/server/store/store.ts'
+import { entryData, type Operation, type Quota } from '#control/server/store/store.ts'
 import type { Row } from '#control/server/store/table.ts'
-import { allowed, type Answer, BUSY, type Member, redirect } from './member.ts'
+import { effectiveLimit, type Responder, BUSY, type Member, redirect } from './member.ts'
 
 /** Leases in the store; more fail with `control/full`. */
 const LEASES_MAX = 4_096
 /** Writes waiting for the log or for the leader; more fail with `control/busy`. */
 const PENDING_WRITES_MAX = 1_024
 /** One entry is synced while the next is being sent. */
-const ENTRIES_UNDER_WAY_MAX = 2
+const ENTRIES_IN_FLIGHT_MAX = 2
 /** An id has at most 15 digits. */
 const ID_RANGE = 2 ** 48
 
@@ -29,8 +29,8 @@ export function quotaOf({ settings, random }: Member): Quota {
 }
 
 interface Write {
-  readonly order: Order
-  readonly answer: Answer
+  readonly operation: Operation
+  readonly respond: Responder
 }
 
 export class Writes {
@@ -47,15 +47,15 @@ export class Writes {
     this.#member = member
   }
 
-  submit(order: Order, answer: Answer): void {
-    if (this.#member.raft.role.kind !== 'leader') return answer(redirect(this.#member))
-    const room = roomFor(order)
+  submit(operation: Operation, respond: Responder): void {
+    if (this.#member.raft.role.kind !== 'leader') return respond(redirect(this.#member))
+    const limitFactor = limitFactorOf(operation)
     const isFull =
-      this.#waiting.length >= room * PENDING_WRITES_MAX ||
-      this.#waitingBytes >= room * allowed(this.#member, UNCOMMITTED_BYTES_MAX)
-    if (isFull) return answer(BUSY)
-    const text = JSON.stringify(order)
-    this.#waiting.push({ order, text, answer })
+      this.#waiting.length >= limitFactor * PENDING_WRITES_MAX ||
+      this.#waitingBytes >= limitFactor * effectiveLimit(this.#member, UNCOMMITTED_BYTES_MAX)
+    if (isFull) return respond(BUSY)
+    const text = JSON.stringify(operation)
+    this.#waiting.push({ operation, text, respond })
     this.#waitingBytes += text.length
     if (this.#mayPropose()) this.#member.wake()
   }
@@ -80,7 +80,7 @@ export class Writes {
 
   /** A second entry is worth its messages and syncs only if it is full, or as large as the first. */
   #mayPropose(): boolean {
-    if (this.#proposed.length >= ENTRIES_UNDER_WAY_MAX) return false
+    if (this.#proposed.length >= ENTRIES_IN_FLIGHT_MAX) return false
     const isFull = this.#waitingBytes >= this.#member.settings.entryBytesMax
     return isFull || this.#waiting.length >= (this.#proposed[0]?.writes.length ?? 1)
   }
@@ -91,15 +91,15 @@ export class Writes {
     const [own] = this.#proposed
     if (own?.index !== index) return void store.apply(data)
     this.#proposed.shift()
-    const orders = own.writes.map(({ order }) => order)
-    store.carryOut(orders, own.quota).forEach((result, i) => own.writes[i]?.answer(result))
+    const operations = own.writes.map(({ operation }) => operation)
+    store.execute(operations, own.quota).forEach((result, i) => own.writes[i]?.respond(result))
   }
 
   /** Redirects all pending writes. Another leader may commit these entries or overwrite them. */
   abandon(): void {
     const all = [...this.#proposed.splice(0).flatMap(({ writes }) => writes), ...this.#waiting.splice(0)]
     this.#waitingBytes = 0
-    for (const { answer } of all) answer(redirect(this.#member))
+    for (const { respond } of all) respond(redirect(this.#member))
   }
 
   /**
@@ -125,7 +125,7 @@ export class Writes {
  * Returns the factor by which an operation may exceed the queue limits. Overload must neither preserve a dead
  * holder's lock nor revoke a live holder's. At most one expiry is queued per lease.
  */
-function roomFor(order: Order): number {
-  if (order.kind !== 'run') return Number.POSITIVE_INFINITY
-  return order.commands.every(({ kind }) => kind === 'renew') ? 2 : 1
+function limitFactorOf(operation: Operation): number {
+  if (operation.kind !== 'run') return Number.POSITIVE_INFINITY
+  return operation.commands.every(({ kind }) => kind === 'renew') ? 2 : 1
 }

@@ -3,14 +3,20 @@
  * the Raft log alone and never depends on a clock or a local option: the leader writes lease expiries and its
  * own limits into the log.
  */
-import { type Command, type Outcome, type Refusal, refusal, type Run } from '#control/client/requests.ts'
+import {
+  type Command,
+  type Outcome,
+  type ErrorReply,
+  errorReply,
+  type RunRequest,
+} from '#control/client/requests.ts'
 import { byKey, type Item } from '#control/control.ts'
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
 import { History } from './history.ts'
-import { deletion, type Row, rowBytes, Table } from './table.ts'
+import { tombstone, type Row, rowBytes, Table } from './table.ts'
 
-export type Order =
-  | Run
+export type Operation =
+  | RunRequest
   /** Ends the lease unless it was renewed after `revision`. */
   | { readonly kind: 'expire'; readonly lease: string; readonly revision: number }
   | ({ readonly kind: 'address' } & MemberAddress)
@@ -25,14 +31,14 @@ export interface Quota {
   readonly firstId: number
 }
 
-export type Result = readonly Outcome[] | Refusal
+export type Result = readonly Outcome[] | ErrorReply
 
 /** Memory overhead of a key, in addition to its size in a snapshot. */
 const KEY_MEMORY_BYTES = 100
 
 /** Builds the data of a Raft entry. @param operations each already encoded as JSON */
-export function entryData(quota: Quota, orders: readonly string[]): string {
-  return `[${[JSON.stringify(quota), ...orders].join()}]`
+export function entryData(quota: Quota, operations: readonly string[]): string {
+  return `[${[JSON.stringify(quota), ...operations].join()}]`
 }
 
 export class Store {
@@ -88,28 +94,29 @@ export class Store {
   /** Applies the data of an entry and returns the result of each operation. */
   apply(data: string): Result[] {
     if (data === '') return []
-    const [quota, ...orders] = JSON.parse(data) as [Quota, ...Order[]]
-    return this.carryOut(orders, quota)
+    const [quota, ...operations] = JSON.parse(data) as [Quota, ...Operation[]]
+    return this.execute(operations, quota)
   }
 
   /** Like `apply`, but without parsing, for the leader that still has the entry's operations. */
-  carryOut(orders: readonly Order[], quota: Quota): Result[] {
-    return orders.map((order) => {
-      if (order.kind === 'run') return this.#runOnce(order, quota)
-      if (order.kind === 'address') this.addresses.set(order.id, order.address)
-      else if (this.leases.rows.get(order.lease)?.revision === order.revision)
-        this.#run({ kind: 'revoke', lease: order.lease }, quota)
+  execute(operations: readonly Operation[], quota: Quota): Result[] {
+    return operations.map((operation) => {
+      if (operation.kind === 'run') return this.#runOnce(operation, quota)
+      if (operation.kind === 'address') this.addresses.set(operation.id, operation.address)
+      else if (this.leases.rows.get(operation.lease)?.revision === operation.revision)
+        this.#run({ kind: 'revoke', lease: operation.lease }, quota)
       return []
     })
   }
 
-  #runOnce({ session, commands }: Run, quota: Quota): Result {
+  #runOnce({ session, commands }: RunRequest, quota: Quota): Result {
     if (session === undefined) return commands.map((command) => this.#run(command, quota))
     const row = this.#sessions.rows.get(String(session.id))
-    if (row === undefined) return refusal('control/session', 'the session has ended: open another one')
+    if (row === undefined) return errorReply('control/session', 'the session has ended: open another one')
     const [last, remembered] = JSON.parse(row.value) as [number, Outcome[]]
     if (session.number === last) return remembered
-    if (session.number < last) return refusal('control/session', `the session is already at number ${last}`)
+    if (session.number < last)
+      return errorReply('control/session', `the session is already at number ${last}`)
     const outcomes = commands.map((command) => this.#run(command, quota))
     // An `open` among these commands may have evicted this very session.
     if (this.#sessions.rows.has(row.key))
@@ -128,7 +135,9 @@ export class Store {
       // Evict by revision, because map order differs between members that restored different snapshots.
       if (this.#sessions.rows.size >= quota.sessionsMax)
         this.#sessions.put(
-          deletion([...this.#sessions.rows.values()].reduce((a, b) => (a.revision < b.revision ? a : b)).key),
+          tombstone(
+            [...this.#sessions.rows.values()].reduce((a, b) => (a.revision < b.revision ? a : b)).key,
+          ),
         )
       return this.#create(this.#sessions, '[0,[]]', quota)
     }
@@ -170,13 +179,13 @@ export class Store {
 
   #endLease(id: string): void {
     for (const key of [...(this.#leased.get(Number(id)) ?? [])].sort()) this.#change(key, null, 0)
-    this.leases.put(deletion(id))
+    this.leases.put(tombstone(id))
   }
 
   #change(key: string, value: string | null, lease: number): void {
     if (value === null && !this.keys.rows.has(key)) return
     const { revision } = this
-    this.#putKey(value === null ? deletion(key) : { key, value, revision, lease })
+    this.#putKey(value === null ? tombstone(key) : { key, value, revision, lease })
     this.history.add({ key, value, revision })
   }
 

@@ -16,7 +16,7 @@ export interface Row {
 /** Size of a row's table index, two lengths, revision and lease (snapshot-file.ts). */
 const ROW_HEAD_BYTES = 25
 
-export function deletion(key: string): Row {
+export function tombstone(key: string): Row {
   return { key, value: '', revision: 0, lease: 0 }
 }
 

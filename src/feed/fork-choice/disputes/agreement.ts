@@ -12,20 +12,20 @@ export function countVotes(state: FeedState, producer: string, { client, checked
   if (client === undefined) return false
   let isAnyAgreed = false
   for (const { block, deltaHash } of checked) {
-    const word = state.firstWords.find(({ hash }) => hash === block.hash)
-    if (word?.votes === undefined || word.deltaHash !== deltaHash) continue
-    if (word.votes.some((vote) => vote.client === client || vote.producer === producer)) continue
-    word.votes.push({ producer, client })
-    if (word.votes.length < state.agree) continue
-    delete word.votes
+    const first = state.firstFrames.find(({ hash }) => hash === block.hash)
+    if (first?.votes === undefined || first.deltaHash !== deltaHash) continue
+    if (first.votes.some((vote) => vote.client === client || vote.producer === producer)) continue
+    first.votes.push({ producer, client })
+    if (first.votes.length < state.agree) continue
+    delete first.votes
     isAnyAgreed = true
   }
   return isAnyAgreed
 }
 
 /** Returns the hashes of the blocks that have a complete frame but not enough votes yet. */
-export function unagreed({ firstWords }: FeedState): ReadonlySet<BlockHash> {
-  return new Set(firstWords.flatMap(({ hash, votes }) => (votes === undefined ? [] : hash)))
+export function blocksAwaitingVotes({ firstFrames }: FeedState): ReadonlySet<BlockHash> {
+  return new Set(firstFrames.flatMap(({ hash, votes }) => (votes === undefined ? [] : hash)))
 }
 
 /**

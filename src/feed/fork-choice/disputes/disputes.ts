@@ -5,8 +5,8 @@
  * resolves it.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Dispute, FeedEffect, WholeFrame } from '#feed/fork-choice/effects.ts'
-import type { Checked } from '#feed/records/records.ts'
+import type { Dispute, FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
+import type { CheckedBlock } from '#feed/records/records.ts'
 import type { FeedState } from '#feed/fork-choice/machine-state.ts'
 
 /** Number of blocks to compare. Masters check the same block within a few blocks of each other. */
@@ -15,24 +15,27 @@ const COMPARED_BLOCKS = 32
 /**
  * Records the delta hash of a block's first complete frame. Blocks that are awaiting votes are never evicted.
  */
-export function firstWord(state: FeedState, { block, producer, deltaHash, level }: WholeFrame): void {
-  const word = { hash: block.hash, producer, deltaHash, level, ...(state.agree > 1 && { votes: [] }) }
-  state.firstWords = [...state.firstWords, word].filter(
+export function recordFirstFrame(
+  state: FeedState,
+  { block, producer, deltaHash, level }: CompleteFrame,
+): void {
+  const first = { hash: block.hash, producer, deltaHash, level, ...(state.agree > 1 && { votes: [] }) }
+  state.firstFrames = [...state.firstFrames, first].filter(
     ({ votes }, i, all) => votes !== undefined || i >= all.length - COMPARED_BLOCKS,
   )
 }
 
 /** Removes the recorded delta hashes of blocks whose frames were dropped or voided. */
-export function forgetWords(state: FeedState, blocks: readonly BlockRef[]): void {
-  const gone = new Set(blocks.map(({ hash }) => hash))
-  state.firstWords = state.firstWords.filter(({ hash }) => !gone.has(hash))
+export function forgetFirstFrames(state: FeedState, blocks: readonly BlockRef[]): void {
+  const dropped = new Set(blocks.map(({ hash }) => hash))
+  state.firstFrames = state.firstFrames.filter(({ hash }) => !dropped.has(hash))
 }
 
 /** Returns an alarm if `producer` reports a different delta hash. Only the first dispute is kept. */
-export function disputed(state: FeedState, producer: string, said: Checked): FeedEffect[] {
-  const first = state.firstWords.find(({ hash }) => hash === said.block.hash)
-  if (first === undefined || first.deltaHash === said.deltaHash || state.dispute !== undefined) return []
-  const { block, level } = said
+export function detectDispute(state: FeedState, producer: string, reported: CheckedBlock): FeedEffect[] {
+  const first = state.firstFrames.find(({ hash }) => hash === reported.block.hash)
+  if (first === undefined || first.deltaHash === reported.deltaHash || state.dispute !== undefined) return []
+  const { block, level } = reported
   const dispute = { producer, block, level, against: first.producer, levelAgainst: first.level }
   if (stopsAtDisputes(state)) state.dispute = dispute
   return [{ kind: 'alarm', alarm: { code: 'dispute', ...dispute } }]

@@ -5,12 +5,12 @@
  * remaining masters derive those blocks again. The head stays on the void blocks until the new frames reach
  * its number, and then a single head move replaces them (judging.ts).
  */
-import type { Born } from '#feed/fork-choice/base.ts'
+import type { MachineState } from '#feed/fork-choice/base.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import type { Fence } from '#feed/records/records.ts'
 import type { FeedState } from '#feed/fork-choice/machine-state.ts'
 import { keptAbove } from '#feed/fork-choice/tree.ts'
-import { forgetWords } from './disputes.ts'
+import { forgetFirstFrames } from './disputes.ts'
 
 /** Above this limit the oldest fence is forgotten. */
 const FENCED_MAX = 64
@@ -20,7 +20,7 @@ const FENCED_MAX = 64
  *
  * @returns undefined if the fence is ignored, for example because it was appended twice.
  */
-export function takeFence({ state, tree }: Born, fence: Fence): FeedEffect | undefined {
+export function applyFence({ state, tree }: MachineState, fence: Fence): FeedEffect | undefined {
   const { master } = fence
   const isKnown = state.fenced.some((known) => known.master === master && known.from <= fence.from)
   if (isKnown) return undefined
@@ -29,7 +29,7 @@ export function takeFence({ state, tree }: Born, fence: Fence): FeedEffect | und
   if (!leavesDispute({ state, tree }, master, from)) state.dispute = undefined
   state.fenced = [...state.fenced.slice(1 - FENCED_MAX), { master, from: fence.from }]
   state.voidFrom = from <= state.head.number ? from : undefined
-  forgetWords(state, blocks)
+  forgetFirstFrames(state, blocks)
   state.revision++
   if (state.leader === master) state.leader = undefined
   for (const producer of state.producers.values()) producer.event = undefined
@@ -44,7 +44,7 @@ export function isFenced({ fenced }: FeedState, id: string): boolean {
  * Returns the reason why a fence would not have the effect that its operator expects, or undefined if it
  * would.
  */
-export function whyNotFence({ state, tree }: Born, { master, from }: Fence): string | undefined {
+export function validateFence({ state, tree }: MachineState, { master, from }: Fence): string | undefined {
   if (!state.producers.has(master) && !isFenced(state, master))
     return `the feed has no master ${master}, only ${[...state.producers.keys()].join(', ')}`
   const lowest = lowestToUndo(state)
@@ -63,7 +63,7 @@ function lowestToUndo({ floor, highest }: FeedState): number {
  * Checks whether the dispute would outlast a fence: its frame stays on the chain, and the master that
  * contradicts it is still trusted.
  */
-function leavesDispute({ state, tree }: Born, master: string, from: number): boolean {
+function leavesDispute({ state, tree }: MachineState, master: string, from: number): boolean {
   const { dispute } = state
   if (dispute === undefined || dispute.producer === master) return false
   return dispute.block.number < from && tree.isCanonical(dispute.block)

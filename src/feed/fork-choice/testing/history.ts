@@ -23,7 +23,7 @@ import { createFeedMachine, type FeedMachine } from '#feed/fork-choice/machine.t
 import type { Envelope, FeedRecord, FramePart, Phase, RecordBody } from '#feed/records/records.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
 
-interface Life {
+interface ProducerIncarnation {
   readonly epoch: number
   readonly incarnation: bigint
   sequence: number
@@ -31,45 +31,45 @@ interface Life {
 
 export class History {
   readonly records: FeedRecord[] = []
-  readonly #lives = new Map<string, Life>()
+  readonly #incarnations = new Map<string, ProducerIncarnation>()
 
   /** Runs a command and returns the new records. */
   command(line: string): readonly FeedRecord[] {
-    const [verb = '', producer = 'm1', ...words] = line.split(/\s+/)
+    const [verb = '', producer = 'm1', ...args] = line.split(/\s+/)
     const before = this.records.length
     if (verb === 'life') {
-      const [epoch, incarnation] = words
-      this.#lives.set(producer, {
+      const [epoch, incarnation] = args
+      this.#incarnations.set(producer, {
         epoch: Number(epoch),
         incarnation: BigInt(incarnation ?? epoch ?? 1),
         sequence: 0,
       })
     } else if (verb === 'chain') {
-      for (let number = Number(words[0]); number <= Number(words[1]); number++)
+      for (let number = Number(args[0]); number <= Number(args[1]); number++)
         this.#append(producer, frameOf([`${number}`, `${number - 1}`], producer))
     } else if (verb === 'foreign') {
-      this.#append(producer, beatOf([]), { cluster: 'another' })
+      this.#append(producer, heartbeatOf([]), { cluster: 'another' })
     } else if (verb === 'raise') {
-      this.#append(producer, { kind: 'schemaRaise' }, { schema: Number(words[0]) })
+      this.#append(producer, { kind: 'schemaRaise' }, { schema: Number(args[0]) })
     } else {
       const body = BODIES[verb]
       assert(body !== undefined, `unknown command: ${line}`)
-      this.#append(producer, body(words, producer))
+      this.#append(producer, body(args, producer))
     }
     return this.records.slice(before)
   }
 
   #append(producer: string, body: RecordBody, other: Partial<Envelope> = {}): void {
-    const life = this.#lives.get(producer) ?? { epoch: 1, incarnation: 1n, sequence: 0 }
-    this.#lives.set(producer, life)
-    life.sequence++
-    this.records.push({ schema: 1, cluster: 'c', producer, ...life, ...other, body })
+    const current = this.#incarnations.get(producer) ?? { epoch: 1, incarnation: 1n, sequence: 0 }
+    this.#incarnations.set(producer, current)
+    current.sequence++
+    this.records.push({ schema: 1, cluster: 'c', producer, ...current, ...other, body })
   }
 }
 
-const BODIES: Record<string, (words: readonly string[], producer: string) => RecordBody> = {
-  generation(words) {
-    const base = option(words, 'base')
+const BODIES: Record<string, (args: readonly string[], producer: string) => RecordBody> = {
+  generation(args) {
+    const base = option(args, 'base')
     return {
       kind: 'generation',
       chainId: 1n,
@@ -79,28 +79,28 @@ const BODIES: Record<string, (words: readonly string[], producer: string) => Rec
       baseHeader: new Uint8Array(),
       baseStateRoot: hashOf(base ?? '0'),
       settings: {
-        agree: Number(option(words, 'agree') ?? 1),
-        ...(words.includes('back') && { goesBack: true }),
+        agree: Number(option(args, 'agree') ?? 1),
+        ...(args.includes('back') && { goesBack: true }),
       },
-      ...(base && { living: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...marksIn(words) } }),
+      ...(base && { startBlock: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...finalityIn(args) } }),
     }
   },
-  rebase(words) {
-    const [after = '', base = ''] = ['after', 'base'].map((name) => option(words, name))
+  rebase(args) {
+    const [after = '', base = ''] = ['after', 'base'].map((name) => option(args, name))
     return {
       ...{ kind: 'rebase', after: refNamed(after), base: refNamed(base), baseHeader: new Uint8Array() },
-      ...clientIn(words),
-      living: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...marksIn(words) },
+      ...clientIn(args),
+      startBlock: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...finalityIn(args) },
     }
   },
   frame: frameOf,
-  head(words) {
-    const checked = (option(words, 'checked')?.split(',') ?? []).map((text) => text.split(':'))
+  head(args) {
+    const checked = (option(args, 'checked')?.split(',') ?? []).map((text) => text.split(':'))
     return {
       kind: 'headEvent',
-      head: refNamed(words[0] ?? ''),
-      ...marksIn(words),
-      ...clientIn(words),
+      head: refNamed(args[0] ?? ''),
+      ...finalityIn(args),
+      ...clientIn(args),
       checked: checked.map(([block = '', delta = 'd']) => ({
         block: refNamed(block),
         deltaHash: hashOf(delta),
@@ -108,30 +108,30 @@ const BODIES: Record<string, (words: readonly string[], producer: string) => Rec
       })),
     }
   },
-  beat: beatOf,
+  heartbeat: heartbeatOf,
   fence: ([master = '', from]) => ({ kind: 'fence', master, from: Number(from) }),
-  lease: ([id = '', ...words]) => ({
-    ...{ kind: 'maintenanceLease', lease: BigInt(id), client: option(words, 'client') ?? 'c' },
+  lease: ([id = '', ...args]) => ({
+    ...{ kind: 'maintenanceLease', lease: BigInt(id), client: option(args, 'client') ?? 'c' },
     ...{ reason: 'compaction', others: 1, alarmAfterMs: 60_000, override: false },
   }),
   release: ([id = '']) => ({ kind: 'maintenanceRelease', lease: BigInt(id) }),
 }
 
-function clientIn(words: readonly string[]): { client?: string } {
-  const client = option(words, 'client')
+function clientIn(args: readonly string[]): { client?: string } {
+  const client = option(args, 'client')
   return client === undefined ? {} : { client }
 }
 
-function marksIn(words: readonly string[]): { safe?: BlockRef; finalized?: BlockRef } {
-  const [safe, finalized] = ['safe', 'final'].map((name) => option(words, name))
+function finalityIn(args: readonly string[]): { safe?: BlockRef; finalized?: BlockRef } {
+  const [safe, finalized] = ['safe', 'final'].map((name) => option(args, name))
   return {
     ...(safe !== undefined && { safe: refNamed(safe) }),
     ...(finalized !== undefined && { finalized: refNamed(finalized) }),
   }
 }
 
-function frameOf(words: readonly string[], producer: string): FramePart {
-  const [block = '', parent = '', ...more] = words
+function frameOf(args: readonly string[], producer: string): FramePart {
+  const [block = '', parent = '', ...more] = args
   const [index = 1, count = 1] = (more.find((word) => word.includes('/')) ?? '1/1').split('/').map(Number)
   const delta = option(more, 'delta') ?? 'd'
   return {
@@ -147,13 +147,13 @@ function frameOf(words: readonly string[], producer: string): FramePart {
   }
 }
 
-function beatOf(words: readonly string[]): RecordBody {
-  const client = { id: option(words, 'client') ?? 'c', version: 'v' }
-  return { kind: 'beat', phase: (words[0] ?? 'serving') as Phase, head: refNamed('0'), client }
+function heartbeatOf(args: readonly string[]): RecordBody {
+  const client = { id: option(args, 'client') ?? 'c', version: 'v' }
+  return { kind: 'beat', phase: (args[0] ?? 'serving') as Phase, head: refNamed('0'), client }
 }
 
-export function option(words: readonly string[], name: string): string | undefined {
-  return words.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
+export function option(args: readonly string[], name: string): string | undefined {
+  return args.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
 }
 
 /** Encodes a name as a hash. `nameOf` decodes it. */
@@ -170,7 +170,7 @@ export function nameOf({ hash }: { readonly hash: BlockHash }): string {
 }
 
 /** Runs commands through a machine and returns the transcript. Each effect's line begins with its command. */
-export function converse(commands: readonly string[], machine: FeedMachine = createFeedMachine()): string {
+export function runHistory(commands: readonly string[], machine: FeedMachine = createFeedMachine()): string {
   const history = new History()
   const output: string[] = []
   for (const command of commands) {
@@ -180,9 +180,9 @@ export function converse(commands: readonly string[], machine: FeedMachine = cre
         for (const effect of effects)
           if (effect.kind !== 'partKept' && !command.startsWith('chain'))
             output.push(`${command}: ${print(effect)}`)
-      } catch (thrown) {
-        if (!(thrown instanceof Fault)) throw thrown
-        output.push(`${command}: REFUSED ${thrown.code}`)
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
+        output.push(`${command}: REFUSED ${error.code}`)
       }
     }
   }

@@ -4,9 +4,9 @@
  * blocks, 64 producers) and no effects.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import type { Checked, FeedRecord, Fence, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
+import type { CheckedBlock, FeedRecord, Fence, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
 
-export interface Decided {
+export interface Decisions {
   head: BlockRef
   safe: BlockRef
   finalized: BlockRef
@@ -14,7 +14,7 @@ export interface Decided {
   leader: string | undefined
 }
 
-interface Deciding extends Decided {
+interface ReferenceState extends Decisions {
   /** The highest number that the head has had. */
   top: number
   readonly goesBack: boolean
@@ -28,20 +28,20 @@ interface Deciding extends Decided {
   dispute: { readonly block: BlockRef; readonly by: string } | undefined
 }
 
-type Placed<Body> = FeedRecord & { readonly position: number; readonly body: Body }
+type Positioned<Body> = FeedRecord & { readonly position: number; readonly body: Body }
 
 /** Returns the decisions after the last record. The first record must be a generation record. */
-export function decideSlowly(records: readonly FeedRecord[]): Decided {
+export function decideSlowly(records: readonly FeedRecord[]): Decisions {
   const [first] = records
   if (first?.body.kind !== 'generation') throw new Error('a history must begin with a generation record')
-  const { genesisHash, living, settings } = first.body
+  const { genesisHash, startBlock, settings } = first.body
   let { base } = first.body
   /** Frames and head events up to this position are void. */
   let voidTo = 0
-  const finalized = living?.finalized ?? { number: 0, hash: genesisHash }
-  const now: Deciding = {
+  const finalized = startBlock?.finalized ?? { number: 0, hash: genesisHash }
+  const now: ReferenceState = {
     head: base,
-    safe: living?.safe ?? finalized,
+    safe: startBlock?.safe ?? finalized,
     finalized,
     floor: base,
     leader: undefined,
@@ -52,32 +52,32 @@ export function decideSlowly(records: readonly FeedRecord[]): Decided {
   const proposed = new Map<string, Rebase>()
   const fences: Fence[] = []
   for (let end = 2; end <= records.length; end++) {
-    const all = aliveOf(records.slice(0, end)).filter(
+    const all = acceptedRecords(records.slice(0, end)).filter(
       ({ producer }) => !fences.some(({ master }) => master === producer),
     )
     const record = all.find(({ position }) => position === end - 1)
     if (
       record?.body.kind === 'rebase' &&
-      living !== undefined &&
-      isToCount(now, record.producer, record.body, all) &&
-      hasVotes(now, record as Placed<Rebase>, proposed)
+      startBlock !== undefined &&
+      isRebaseValid(now, record.producer, record.body, all) &&
+      hasVotes(now, record as Positioned<Rebase>, proposed)
     ) {
       ;({ base } = record.body)
       voidTo = record.position
       rebase(now, record.body)
     }
-    const alive = all.filter(({ body, position }) => position > voidTo || body.kind === 'beat')
-    const before = alive.filter(({ position }) => position < end - 1)
+    const accepted = all.filter(({ body, position }) => position > voidTo || body.kind === 'beat')
+    const before = accepted.filter(({ position }) => position < end - 1)
     if (record?.body.kind === 'fence') {
       const { master, from } = record.body
       if (fences.some((each) => each.master === master && each.from <= from)) continue
-      fence(now, record.body, alive)
+      fence(now, record.body, accepted)
       fences.push(record.body)
       proposed.delete(master)
       voidTo = record.position
     } else if (record !== undefined) {
-      if (!now.goesBack || now.agree > 1) compare(now, record, alive)
-      if (now.dispute === undefined) decide(now, base, alive, before, record)
+      if (!now.goesBack || now.agree > 1) compare(now, record, accepted)
+      if (now.dispute === undefined) decide(now, base, accepted, before, record)
     }
   }
   return now
@@ -87,7 +87,7 @@ export function decideSlowly(records: readonly FeedRecord[]): Decided {
  * Returns the records that count: those of the producer's latest epoch at the time, from that epoch's first
  * incarnation.
  */
-function aliveOf(records: readonly FeedRecord[]): Placed<FeedRecord['body']>[] {
+function acceptedRecords(records: readonly FeedRecord[]): Positioned<FeedRecord['body']>[] {
   return records
     .map((record, position) => ({ ...record, position }))
     .filter(({ producer, epoch, incarnation, position }) => {
@@ -102,29 +102,29 @@ function aliveOf(records: readonly FeedRecord[]): Placed<FeedRecord['body']>[] {
  * Checks that the head is still the one before the gap, and that too few other masters are serving and not
  * silent.
  */
-function isToCount(
-  { head, top, agree, dispute }: Deciding,
+function isRebaseValid(
+  { head, top, agree, dispute }: ReferenceState,
   own: string,
   { after, base }: Rebase,
-  alive: Alive,
+  accepted: AcceptedRecords,
 ): boolean {
-  const servesBeside = (id: string): boolean => {
-    const records = alive.filter(({ producer }) => producer === id)
-    const beats = records.flatMap(({ body }) => (body.kind === 'beat' ? [body] : []))
-    return beats.at(-1)?.phase === 'serving' && !isSilent(id, alive)
+  const isServing = (id: string): boolean => {
+    const records = accepted.filter(({ producer }) => producer === id)
+    const heartbeats = records.flatMap(({ body }) => (body.kind === 'beat' ? [body] : []))
+    return heartbeats.at(-1)?.phase === 'serving' && !isSilent(id, accepted)
   }
-  const others = new Set(alive.map(({ producer }) => producer).filter((id) => id !== own))
+  const others = new Set(accepted.map(({ producer }) => producer).filter((id) => id !== own))
   return (
     sameBlock(after, head) &&
     base.number > top &&
-    [...others].filter(servesBeside).length < agree &&
+    [...others].filter(isServing).length < agree &&
     dispute === undefined
   )
 }
 
 function hasVotes(
-  { agree }: Deciding,
-  { producer, body }: Placed<Rebase>,
+  { agree }: ReferenceState,
+  { producer, body }: Positioned<Rebase>,
   proposed: Map<string, Rebase>,
 ): boolean {
   if (body.client === undefined) return agree === 1
@@ -135,8 +135,8 @@ function hasVotes(
   return new Set(same.map(({ client }) => client)).size >= agree
 }
 
-function fence(now: Deciding, { master, from }: Fence, alive: Alive): void {
-  const frames = now.isVoid ? now.kept : [...now.kept, ...wholeFrames(alive)]
+function fence(now: ReferenceState, { master, from }: Fence, accepted: AcceptedRecords): void {
+  const frames = now.isVoid ? now.kept : [...now.kept, ...completeFrames(accepted)]
   const sound = now.chain.slice(1).filter(({ number }) => number < from || number <= now.floor.number)
   now.kept = sound.flatMap((block) => frames.find((frame) => sameBlock(frame.block, block)) ?? [])
   now.isVoid = now.kept.length < now.chain.length - 1
@@ -146,12 +146,16 @@ function fence(now: Deciding, { master, from }: Fence, alive: Alive): void {
 }
 
 /** Detects a dispute. Only blocks that are canonical, or can still become so, can be disputed. */
-function compare(now: Deciding, { producer, body }: Alive[number], alive: Alive): void {
-  const frames = [...now.kept, ...wholeFrames(alive)]
-  const completes = wholeFrames(alive).length > wholeFrames(alive.slice(0, -1)).length
+function compare(
+  now: ReferenceState,
+  { producer, body }: AcceptedRecords[number],
+  accepted: AcceptedRecords,
+): void {
+  const frames = [...now.kept, ...completeFrames(accepted)]
+  const completes = completeFrames(accepted).length > completeFrames(accepted.slice(0, -1)).length
   const isNamed = body.kind === 'framePart' && (body.index === 0 || completes)
-  const said: readonly Checked[] = body.kind === 'headEvent' ? body.checked : isNamed ? [body] : []
-  for (const { block, deltaHash } of said) {
+  const reported: readonly CheckedBlock[] = body.kind === 'headEvent' ? body.checked : isNamed ? [body] : []
+  for (const { block, deltaHash } of reported) {
     const matters =
       block.number > now.floor.number || now.chain.slice(1).some((each) => sameBlock(each, block))
     const first = frames.find((frame) => sameBlock(frame.block, block))
@@ -164,11 +168,11 @@ function compare(now: Deciding, { producer, body }: Alive[number], alive: Alive)
  * Returns the first frame of each block, if enough masters and clients have confirmed it since it was
  * completed.
  */
-function agreedFrames({ agree, kept }: Deciding, alive: Alive): FramePart[] {
-  const frames = wholeFrames(alive)
+function agreedFrames({ agree, kept }: ReferenceState, accepted: AcceptedRecords): FramePart[] {
+  const frames = completeFrames(accepted)
   const isAgreed = (frame: (typeof frames)[number]): boolean => {
     const [masters, clients] = [new Set<string>(), new Set<string>()]
-    for (const { body, producer, position } of alive) {
+    for (const { body, producer, position } of accepted) {
       if (body.kind !== 'headEvent' || body.client === undefined || position < frame.position) continue
       const confirms = body.checked.some(
         ({ block, deltaHash }) => sameBlock(block, frame.block) && deltaHash === frame.deltaHash,
@@ -183,36 +187,42 @@ function agreedFrames({ agree, kept }: Deciding, alive: Alive): FramePart[] {
   return [...kept, ...(agree === 1 ? firsts : firsts.filter(isAgreed))]
 }
 
-function rebase(now: Deciding, { base, living }: Rebase): void {
-  const marks = [now.finalized, living.finalized, now.safe, living.safe].map((mark) =>
-    mark && mark.number >= base.number ? base : mark,
+function rebase(now: ReferenceState, { base, startBlock }: Rebase): void {
+  const candidates = [now.finalized, startBlock.finalized, now.safe, startBlock.safe].map((block) =>
+    block && block.number >= base.number ? base : block,
   )
-  const highest = (of: typeof marks): BlockRef =>
+  const highest = (of: typeof candidates): BlockRef =>
     of.reduce((a, b) => (b && b.number > (a as BlockRef).number ? b : a)) as BlockRef
-  now.finalized = highest(marks.slice(0, 2))
-  now.safe = highest([now.finalized, ...marks.slice(2)])
+  now.finalized = highest(candidates.slice(0, 2))
+  now.safe = highest([now.finalized, ...candidates.slice(2)])
   Object.assign(now, { head: base, floor: base, top: base.number, leader: undefined })
   Object.assign(now, { chain: [base], kept: [], isVoid: false })
 }
 
-type Alive = readonly Placed<FeedRecord['body']>[]
+type AcceptedRecords = readonly Positioned<FeedRecord['body']>[]
 
-function decide(now: Deciding, base: BlockRef, alive: Alive, before: Alive, record: Alive[number]): void {
-  const frames = agreedFrames(now, alive)
+function decide(
+  now: ReferenceState,
+  base: BlockRef,
+  accepted: AcceptedRecords,
+  before: AcceptedRecords,
+  record: AcceptedRecords[number],
+): void {
+  const frames = agreedFrames(now, accepted)
   const framesBefore = agreedFrames(now, before)
-  const isReady = (event: Placed<HeadEvent>): boolean => {
+  const isReady = (event: Positioned<HeadEvent>): boolean => {
     if (event === record) return true
     if (record.body.kind === 'beat') return event.producer === record.producer
     return chainOf(event.body.head, base, framesBefore) === undefined // completed by this record, if at all
   }
-  for (const event of newestEvents(alive).filter(isReady)) {
+  for (const event of newestEvents(accepted).filter(isReady)) {
     const path = chainOf(event.body.head, base, frames)
-    if (path !== undefined) judgeSlowly(now, event, path, now.chain, alive)
+    if (path !== undefined) evaluateSlowly(now, event, path, now.chain, accepted)
   }
 }
 
-function newestEvents(alive: Alive): Placed<HeadEvent>[] {
-  const events = alive.filter((each): each is Placed<HeadEvent> => each.body.kind === 'headEvent')
+function newestEvents(accepted: AcceptedRecords): Positioned<HeadEvent>[] {
+  const events = accepted.filter((each): each is Positioned<HeadEvent> => each.body.kind === 'headEvent')
   return events.filter(
     ({ producer, position }) =>
       !events.some((other) => other.producer === producer && other.position > position),
@@ -236,11 +246,11 @@ function chainOf(block: BlockRef, base: BlockRef, frames: readonly FramePart[]):
  * Returns the complete frames, in the order of their last parts. All parts must be consecutive within one
  * epoch of one producer.
  */
-function wholeFrames(alive: Alive): (FramePart & { readonly position: number })[] {
-  return alive.flatMap(({ body, producer, epoch, position }) => {
+function completeFrames(accepted: AcceptedRecords): (FramePart & { readonly position: number })[] {
+  return accepted.flatMap(({ body, producer, epoch, position }) => {
     if (body.kind !== 'framePart' || body.index !== body.count - 1) return []
-    const parts = alive.filter(
-      (each): each is Placed<FramePart> =>
+    const parts = accepted.filter(
+      (each): each is Positioned<FramePart> =>
         each.body.kind === 'framePart' &&
         each.producer === producer &&
         each.epoch === epoch &&
@@ -252,12 +262,12 @@ function wholeFrames(alive: Alive): (FramePart & { readonly position: number })[
   })
 }
 
-function judgeSlowly(
-  now: Deciding,
-  { producer, body: event }: Placed<HeadEvent>,
+function evaluateSlowly(
+  now: ReferenceState,
+  { producer, body: event }: Positioned<HeadEvent>,
   path: readonly BlockRef[],
   old: readonly BlockRef[],
-  alive: Alive,
+  accepted: AcceptedRecords,
 ): void {
   const [base] = path
   // The client is trusted for blocks below the base.
@@ -266,7 +276,7 @@ function judgeSlowly(
   const isKnown = on(old, event.head)
   if (!isKnown && !on(path, now.floor)) return // 1
   if (now.isVoid && event.head.number < now.head.number) return
-  if (now.isVoid || (isKnown ? isSetBack() : moves())) {
+  if (now.isVoid || (isKnown ? isRewind() : moves())) {
     now.isVoid = false
     now.head = event.head
     now.leader = producer
@@ -281,7 +291,7 @@ function judgeSlowly(
   if (now.safe.number < now.finalized.number) now.safe = now.finalized
   if (now.finalized.number > now.floor.number) now.floor = now.finalized
 
-  function isSetBack(): boolean {
+  function isRewind(): boolean {
     const { number } = event.head
     return (
       now.goesBack && producer === now.leader && number >= now.floor.number && number < now.head.number // 2
@@ -296,21 +306,25 @@ function judgeSlowly(
       !on(old, event.finalized) &&
       on(path, event.finalized)
     if (settles || producer === now.leader) return true // 4a, 4b
-    return (event.head.number > now.head.number && isGone(now, alive)) || event.head.number >= now.top + 2 // 4c, 4d
+    return (
+      (event.head.number > now.head.number && isLeaderDown(now, accepted)) || event.head.number >= now.top + 2
+    ) // 4c, 4d
   }
 }
 
-function isGone({ leader }: Decided, alive: Alive): boolean {
+function isLeaderDown({ leader }: Decisions, accepted: AcceptedRecords): boolean {
   if (leader === undefined) return true
-  const beats = alive.filter(({ body }) => body.kind === 'beat')
-  const own = beats.filter(({ producer }) => producer === leader).at(-1)?.body
+  const heartbeats = accepted.filter(({ body }) => body.kind === 'beat')
+  const own = heartbeats.filter(({ producer }) => producer === leader).at(-1)?.body
   if (own?.kind !== 'beat' || own.phase !== 'serving') return true
-  return isSilent(leader, alive)
+  return isSilent(leader, accepted)
 }
 
 /** Checks whether another master has sent three heartbeats since this one's last record. */
-function isSilent(id: string, alive: Alive): boolean {
-  const last = Math.max(...alive.filter(({ producer }) => producer === id).map(({ position }) => position))
-  const since = alive.filter(({ body, position }) => body.kind === 'beat' && position > last)
-  return since.some((beat) => since.filter(({ producer }) => producer === beat.producer).length >= 3)
+function isSilent(id: string, accepted: AcceptedRecords): boolean {
+  const last = Math.max(...accepted.filter(({ producer }) => producer === id).map(({ position }) => position))
+  const since = accepted.filter(({ body, position }) => body.kind === 'beat' && position > last)
+  return since.some(
+    (heartbeat) => since.filter(({ producer }) => producer === heartbeat.producer).length >= 3,
+  )
 }

@@ -12,12 +12,17 @@
  */
 import { assert } from '#lib/assert.ts'
 import { createFeedMachine } from '#feed/fork-choice/machine.ts'
-import { type Item, Publishing, type Proven, type Situation } from '#feed/fork-choice/publishing.ts'
+import {
+  type QueueItem,
+  PublishQueue,
+  type ProvenFrame,
+  type PublishContext,
+} from '#feed/fork-choice/publishing.ts'
 import { GRACE_MS_MIN } from '#feed/fork-choice/grace.ts'
-import { WholeFrames } from '#feed/records/whole-frames.ts'
+import { CompleteFrames } from '#feed/records/whole-frames.ts'
 import { hashOf, History, nameOf, option, refNamed } from './history.ts'
 
-interface NamedFrame extends Proven {
+interface NamedFrame extends ProvenFrame {
   readonly parent: string
   readonly delta: string
 }
@@ -25,12 +30,12 @@ interface NamedFrame extends Proven {
 /** More steps than any scenario needs before its master waits or is done. */
 const STEPS_MAX = 100
 
-export class Story {
+export class PublishingScenario {
   readonly output: string[] = []
   readonly #history = new History()
   readonly #machine = createFeedMachine()
-  readonly #whole = new WholeFrames()
-  readonly #publishing = new Publishing<NamedFrame>()
+  readonly #completeFrames = new CompleteFrames()
+  readonly #queue = new PublishQueue<NamedFrame>()
   #me = 'm2'
   #nowMs = 0
   #graceMs = GRACE_MS_MIN
@@ -38,23 +43,23 @@ export class Story {
   #isLost = false
   /** How many records of the next append are written before the feed is lost. */
   #written: number | undefined
-  #taken = 0
+  #readPosition = 0
   #command = ''
   #printed = ''
   #waitMs = Number.POSITIVE_INFINITY
 
   run(command: string): void {
     this.#command = command
-    const [verb = '', ...words] = command.split(/\s+/)
+    const [verb = '', ...args] = command.split(/\s+/)
     const own = this.#commands[verb]
     if (own === undefined) {
       this.#history.command(command)
       this.#readBack()
-    } else own(words)
+    } else own(args)
     this.#act()
   }
 
-  readonly #commands: Record<string, (words: readonly string[]) => void> = {
+  readonly #commands: Record<string, (args: readonly string[]) => void> = {
     me: ([id = '']) => (this.#me = id),
     grace: ([ms]) => (this.#graceMs = Number(ms)),
     at: ([ms]) => {
@@ -65,30 +70,30 @@ export class Story {
       const delta = option(more, 'delta') ?? 'd'
       const block = refNamed(name)
       const rest = { deltaHash: hashOf(delta), level: 'receipts', bytes: new Uint8Array() } as const
-      this.#publishing.proven({ block, parent, delta, ...rest }, this.#nowMs)
-      if (!more.includes('passed')) this.#publishing.named(block)
+      this.#queue.addFrame({ block, parent, delta, ...rest }, this.#nowMs)
+      if (!more.includes('passed')) this.#queue.addHead(block)
     },
-    named: ([block = '']) => this.#publishing.named(refNamed(block)),
-    marks: ([safe = '', finalized = '']) => this.#publishing.marks(refNamed(safe), refNamed(finalized)),
-    unread: (words) => void this.#history.command(words.join(' ')),
+    named: ([block = '']) => this.#queue.addHead(refNamed(block)),
+    marks: ([safe = '', finalized = '']) => this.#queue.setFinality(refNamed(safe), refNamed(finalized)),
+    unread: (args) => void this.#history.command(args.join(' ')),
     lose: ([, records]) => (this.#written = Number(records)),
     feed: ([state]) => {
       this.#isLost = state === 'lost'
       if (this.#isLost) return
       this.#readBack()
       this.#openSinceMs = this.#nowMs
-      this.#publishing.lost()
+      this.#queue.lost()
     },
   }
 
   #readBack(): void {
     const { records } = this.#history
-    for (; this.#taken < records.length; this.#taken++) {
-      const record = records[this.#taken] as (typeof records)[number]
-      this.#machine.step(this.#taken, record)
-      this.#whole.take(record)
+    for (; this.#readPosition < records.length; this.#readPosition++) {
+      const record = records[this.#readPosition] as (typeof records)[number]
+      this.#machine.step(this.#readPosition, record)
+      this.#completeFrames.step(record)
       const heads = this.#machine.heads()
-      if (heads !== undefined) this.#whole.judged(heads)
+      if (heads !== undefined) this.#completeFrames.setHeads(heads)
     }
   }
 
@@ -97,42 +102,42 @@ export class Story {
     this.#waitMs = Number.POSITIVE_INFINITY
     for (let steps = 0; !this.#isLost; steps++) {
       assert(steps < STEPS_MAX, 'the master must finish in a bounded number of steps')
-      const standing: Situation = {
+      const context: PublishContext = {
         ...{ nowMs: this.#nowMs, graceMs: this.#graceMs, openSinceMs: this.#openSinceMs },
         rank: this.#machine.rank(this.#me),
-        needs: (block, delta) => this.#whole.needs(block, delta),
+        needs: (block, delta) => this.#completeFrames.needs(block, delta),
       }
-      const suppressed = this.#publishing.settle(standing)
+      const suppressed = this.#queue.dropPublished(context)
       if (suppressed > 0) this.#print(`suppressed ${suppressed}`)
-      const next = this.#publishing.next(standing)
+      const next = this.#queue.next(context)
       if (next.kind === 'nothing') return
       if (next.kind === 'wait') {
         this.#waitMs = next.untilMs
-        return this.#print(`rank ${standing.rank ?? 'unknown'} waits until ${next.untilMs}`)
+        return this.#print(`rank ${context.rank ?? 'unknown'} waits until ${next.untilMs}`)
       }
       if (next.kind === 'catchUp') {
         this.#print('look')
         this.#readBack()
-        this.#publishing.looked(this.#nowMs)
+        this.#queue.caughtUp(this.#nowMs)
       } else this.#append(next.items)
     }
   }
 
-  #append(items: readonly Item<NamedFrame>[]): void {
+  #append(items: readonly QueueItem<NamedFrame>[]): void {
     const records = items.map((item) =>
       item.kind === 'head'
         ? `head ${this.#me} ${nameOf(item.event.head)}`
         : `frame ${this.#me} ${nameOf(item.frame.block)} ${item.frame.parent} delta=${item.frame.delta}`,
     )
-    const said = items.map((item) =>
+    const labels = items.map((item) =>
       item.kind === 'head' ? `head ${nameOf(item.event.head)}` : `frame ${nameOf(item.frame.block)}`,
     )
     this.#isLost = this.#written !== undefined
     for (const record of records.slice(0, this.#written)) this.#history.command(record)
-    this.#print(`append ${said.join(', ')}${this.#isLost ? ' LOST' : ''}`)
+    this.#print(`append ${labels.join(', ')}${this.#isLost ? ' LOST' : ''}`)
     this.#written = undefined
     if (this.#isLost) return
-    this.#publishing.appended()
+    this.#queue.appended()
     this.#readBack()
   }
 

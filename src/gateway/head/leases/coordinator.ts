@@ -7,7 +7,7 @@
 import { sameHead } from '#chain/block/decided-head.ts'
 import {
   compareRounds,
-  type FrontHead,
+  type GroupHead,
   isLater,
   latest,
   type Report,
@@ -24,12 +24,12 @@ export const GATEWAYS_MAX = 128
  * Timeout for a reply to `close`. Counted in ticks, so that a pause of the coordinator is not blamed on other
  * gateways.
  */
-const PATIENCE_TICKS = 2
+const CLOSE_TIMEOUT_TICKS = 2
 /** C7: a gateway that is late twice within this time gets zero-length leases for the same duration. */
 const PROBATION_MS = 60_000
 
 /** Returns how long to wait on this clock until `ms` have passed on every clock. */
-export function outlast(ms: number): number {
+export function withClockDrift(ms: number): number {
   return ms * CLOCK_RATIO_MAX
 }
 
@@ -38,14 +38,14 @@ export interface Ledger {
   /** Gateways that may have held a lease on a head above the floor. */
   readonly members: readonly string[]
   /** Lower bound for the served head. It also identifies the served feed. */
-  readonly floor: FrontHead
+  readonly floor: GroupHead
 }
 
 /** The coordinator's state for one incarnation of a gateway. */
-interface Seat {
+interface MemberState {
   /** The gateway may hold a lease until this time. */
   untilMs: number
-  heardMs: number
+  lastMessageMs: number
   /** Nonce of its newest open lease request, or 0. */
   nonce: number
   report: Report | undefined
@@ -59,23 +59,23 @@ export interface Coordinator {
   readonly leaseDurationMs: number
   /** All leases of earlier terms have expired by this time. */
   readonly inheritedUntilMs: number
-  readonly seats: Map<string, Seat>
+  readonly gateways: Map<string, MemberState>
   round: Round
   authorityUntilMs: number
   phase:
     | { readonly kind: 'takeover' }
-    | { readonly kind: 'open'; readonly served: FrontHead }
+    | { readonly kind: 'open'; readonly served: GroupHead }
     | {
         readonly kind: 'closing'
-        readonly served: FrontHead
-        readonly target: FrontHead
+        readonly served: GroupHead
+        readonly target: GroupHead
         readonly ticks: number
       }
   ledger: Ledger
   /** A pending write. The driver stores it in the control store and then sends `recorded`. */
   writing: Ledger | undefined
-  ready: FrontHead | undefined
-  end: FrontHead | undefined
+  ready: GroupHead | undefined
+  end: GroupHead | undefined
 }
 
 export type CoordinatorInput =
@@ -87,12 +87,12 @@ export type CoordinatorInput =
   /**
    * Enough replicas have this head. `isEnd` means that it has reached a feed end that was read in this term.
    */
-  | { readonly kind: 'ready'; readonly head: FrontHead; readonly isEnd: boolean }
+  | { readonly kind: 'ready'; readonly head: GroupHead; readonly isEnd: boolean }
   /**
    * Switches to a head of another feed that was compared with `from`. Ignored unless `from` is still
    * `lastKnown`.
    */
-  | { readonly kind: 'switch'; readonly from: FrontHead | 'any'; readonly to: FrontHead }
+  | { readonly kind: 'switch'; readonly from: GroupHead | 'any'; readonly to: GroupHead }
   | { readonly kind: 'recorded' | 'tick' }
 
 export interface Send {
@@ -103,7 +103,7 @@ export interface Send {
 export interface Term extends Ledger {
   readonly term: number
   /** The longest lease duration that an earlier term may have left outstanding. */
-  readonly grantMsMax: number
+  readonly leaseMsMax: number
 }
 
 /**
@@ -113,15 +113,15 @@ export interface Term extends Ledger {
  * @param nowMs a time after the authority of all earlier terms has ended
  */
 export function createCoordinator(
-  { term, members, floor, grantMsMax }: Term,
+  { term, members, floor, leaseMsMax }: Term,
   leaseDurationMs: number,
   nowMs: number,
 ): Coordinator {
-  const inheritedUntilMs = nowMs + outlast(grantMsMax)
+  const inheritedUntilMs = nowMs + withClockDrift(leaseMsMax)
   return {
     leaseDurationMs,
     inheritedUntilMs,
-    seats: new Map(members.map((id) => [id, createSeat(inheritedUntilMs, nowMs)])),
+    gateways: new Map(members.map((id) => [id, createMemberState(inheritedUntilMs, nowMs)])),
     round: { term, step: 0 },
     authorityUntilMs: -Infinity,
     phase: { kind: 'takeover' },
@@ -132,10 +132,10 @@ export function createCoordinator(
   }
 }
 
-function createSeat(untilMs: number, heardMs: number): Seat {
+function createMemberState(untilMs: number, lastMessageMs: number): MemberState {
   return {
     untilMs,
-    heardMs,
+    lastMessageMs,
     nonce: 0,
     report: undefined,
     isSuspect: true,
@@ -150,29 +150,29 @@ function createSeat(untilMs: number, heardMs: number): Seat {
  * @param nowMs a clock reading taken after the input arrived
  */
 export function stepCoordinator(view: Coordinator, input: CoordinatorInput, nowMs: number): readonly Send[] {
-  note(view, input, nowMs)
+  recordInput(view, input, nowMs)
   if (nowMs >= view.authorityUntilMs) return []
   takeOver(view, nowMs)
   // Each step may change the phase for the next. Open lease requests are served between two head switches.
   const sends = [
-    ...finishFlip(view, nowMs),
+    ...finishHeadSwitch(view, nowMs),
     ...(input.kind === 'message' ? remind(view, input.from, input.message) : []),
-    ...answerAsks(view, nowMs),
-    ...beginFlip(view, nowMs),
-    ...finishFlip(view, nowMs),
+    ...serveLeaseRequests(view, nowMs),
+    ...beginHeadSwitch(view, nowMs),
+    ...finishHeadSwitch(view, nowMs),
   ]
   view.writing ??= nextLedger(view, nowMs)
   return sends
 }
 
-function note(view: Coordinator, input: CoordinatorInput, nowMs: number): void {
+function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number): void {
   const { phase } = view
   switch (input.kind) {
     case 'message':
-      return hear(view, input, nowMs)
+      return receive(view, input, nowMs)
     case 'lost': {
-      const seat = view.seats.get(input.from)
-      if (seat !== undefined) seat.isSuspect = true
+      const gateway = view.gateways.get(input.from)
+      if (gateway !== undefined) gateway.isSuspect = true
       return
     }
     case 'authority':
@@ -195,33 +195,37 @@ function note(view: Coordinator, input: CoordinatorInput, nowMs: number): void {
   }
 }
 
-function hear(
+function receive(
   view: Coordinator,
   { from, message }: CoordinatorInput & { kind: 'message' },
   nowMs: number,
 ): void {
-  if (!view.seats.has(from) && view.seats.size >= GATEWAYS_MAX) return
-  const seat = view.seats.get(from) ?? createSeat(-Infinity, nowMs)
-  view.seats.set(from, seat)
+  if (!view.gateways.has(from) && view.gateways.size >= GATEWAYS_MAX) return
+  const gateway = view.gateways.get(from) ?? createMemberState(-Infinity, nowMs)
+  view.gateways.set(from, gateway)
   if (message.kind === 'leave') {
-    Object.assign(seat, { untilMs: -Infinity, heardMs: -Infinity, nonce: 0 })
+    Object.assign(gateway, { untilMs: -Infinity, lastMessageMs: -Infinity, nonce: 0 })
     return
   }
-  Object.assign(seat, { heardMs: nowMs, isSuspect: false, nonce: Math.max(seat.nonce, message.nonce) })
+  Object.assign(gateway, {
+    lastMessageMs: nowMs,
+    isSuspect: false,
+    nonce: Math.max(gateway.nonce, message.nonce),
+  })
   const isOfRound = compareRounds(message.round, view.round) === 0
-  if (isOfRound && message.kind === 'report') seat.report = message
-  if (isOfRound && view.phase.kind === 'closing') seat.untilMs = -Infinity
+  if (isOfRound && message.kind === 'report') gateway.report = message
+  if (isOfRound && view.phase.kind === 'closing') gateway.untilMs = -Infinity
 }
 
 /** Takeover (T1 to T3): finds a head that is not older than any head served so far. */
 function takeOver(view: Coordinator, nowMs: number): void {
   if (view.phase.kind !== 'takeover') return
-  const { seats, ledger, ready, end } = view
+  const { gateways, ledger, ready, end } = view
   const known = lastKnown(view)
-  const valid = [...seats.values()].find(({ report }) => report?.valid !== undefined)?.report?.valid
+  const valid = [...gateways.values()].find(({ report }) => report?.valid !== undefined)?.report?.valid
   if (valid !== undefined) view.phase = { kind: 'open', served: valid }
-  else if (ledger.members.every((id) => seats.get(id)?.report !== undefined)) {
-    for (const seat of seats.values()) seat.untilMs = -Infinity
+  else if (ledger.members.every((id) => gateways.get(id)?.report !== undefined)) {
+    for (const gateway of gateways.values()) gateway.untilMs = -Infinity
     view.phase = { kind: 'open', served: nextAfter(known, ready) }
   } else if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known))
     view.phase = { kind: 'open', served: nextAfter(known, end) }
@@ -231,16 +235,16 @@ function takeOver(view: Coordinator, nowMs: number): void {
  * Returns the served head. During a takeover, a gateway that has not reported yet may have served a later
  * one.
  */
-export function lastKnown({ phase, ledger, seats }: Coordinator): FrontHead {
+export function lastKnown({ phase, ledger, gateways }: Coordinator): GroupHead {
   if (phase.kind !== 'takeover') return phase.served
-  return latest(ledger.floor, ...Array.from(seats.values(), ({ report }) => report?.high))
+  return latest(ledger.floor, ...Array.from(gateways.values(), ({ report }) => report?.high))
 }
 
 /**
  * Returns `proposed` if it may follow `served`, otherwise `served`. As in ../machine/head-switch.ts, the
  * finalized block never decreases, and replicas may correct the head at the served position.
  */
-export function nextAfter(served: FrontHead, proposed: FrontHead | undefined): FrontHead {
+export function nextAfter(served: GroupHead, proposed: GroupHead | undefined): GroupHead {
   const mayFollow =
     proposed !== undefined &&
     !isLater(served, proposed) &&
@@ -256,17 +260,17 @@ function remind({ phase, round }: Coordinator, to: string, message: ToCoordinato
   return compareRounds(message.round, round) < 0 ? [{ to, message: { kind: 'close', round } }] : []
 }
 
-function answerAsks(view: Coordinator, nowMs: number): Send[] {
-  return [...view.seats].flatMap((entry) => (entry[1].nonce === 0 ? [] : grant(view, entry, nowMs)))
+function serveLeaseRequests(view: Coordinator, nowMs: number): Send[] {
+  return [...view.gateways].flatMap((entry) => (entry[1].nonce === 0 ? [] : issueLease(view, entry, nowMs)))
 }
 
-function grant(view: Coordinator, [to, seat]: readonly [string, Seat], nowMs: number): Send[] {
+function issueLease(view: Coordinator, [to, gateway]: readonly [string, MemberState], nowMs: number): Send[] {
   const { phase, round } = view
-  const { nonce } = seat
-  const forMs = nonce === 0 || nowMs < seat.shortUntilMs ? 0 : view.leaseDurationMs
+  const { nonce } = gateway
+  const forMs = nonce === 0 || nowMs < gateway.shortUntilMs ? 0 : view.leaseDurationMs
   if (phase.kind !== 'open' || !isRecorded(view, to)) return []
-  if (forMs > 0) seat.untilMs = Math.max(seat.untilMs, nowMs + outlast(forMs))
-  seat.nonce = 0
+  if (forMs > 0) gateway.untilMs = Math.max(gateway.untilMs, nowMs + withClockDrift(forMs))
+  gateway.nonce = 0
   return [{ to, message: { kind: 'grant', round, head: phase.served, nonce, forMs } }]
 }
 
@@ -276,7 +280,7 @@ function isRecorded({ ledger, writing = ledger }: Coordinator, id: string): bool
 }
 
 /** C3: starts a head switch by sending `close` to all lease holders. */
-function beginFlip(view: Coordinator, nowMs: number): Send[] {
+function beginHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase, ledger, writing = ledger } = view
   const isSwitching = switchesOf(writing.floor) > switchesOf(ledger.floor)
   if (phase.kind !== 'open' || isSwitching) return []
@@ -292,25 +296,25 @@ function beginFlip(view: Coordinator, nowMs: number): Send[] {
  * C4 commits the head switch. C5 aborts it and reopens the old head, so that the others need not wait for an
  * unresponsive gateway's lease to expire.
  */
-function finishFlip(view: Coordinator, nowMs: number): Send[] {
+function finishHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase } = view
   if (phase.kind !== 'closing') return []
   const silent = holdersAt(view, nowMs)
   if (silent.length === 0) {
     enter(view, { kind: 'open', served: phase.target })
-    return [...view.seats].flatMap((entry) => grant(view, entry, nowMs))
+    return [...view.gateways].flatMap((entry) => issueLease(view, entry, nowMs))
   }
-  if (phase.ticks < PATIENCE_TICKS) return []
-  for (const [, seat] of silent) {
-    if (nowMs < seat.lateMs + PROBATION_MS) seat.shortUntilMs = nowMs + PROBATION_MS
-    Object.assign(seat, { isSuspect: true, lateMs: nowMs })
+  if (phase.ticks < CLOSE_TIMEOUT_TICKS) return []
+  for (const [, gateway] of silent) {
+    if (nowMs < gateway.lateMs + PROBATION_MS) gateway.shortUntilMs = nowMs + PROBATION_MS
+    Object.assign(gateway, { isSuspect: true, lateMs: nowMs })
   }
   enter(view, { kind: 'open', served: phase.served })
   return []
 }
 
-function holdersAt({ seats }: Coordinator, nowMs: number): [string, Seat][] {
-  return [...seats].filter(([, { untilMs }]) => nowMs < untilMs)
+function holdersAt({ gateways }: Coordinator, nowMs: number): [string, MemberState][] {
+  return [...gateways].filter(([, { untilMs }]) => nowMs < untilMs)
 }
 
 function enter(view: Coordinator, phase: Coordinator['phase']): void {
@@ -323,12 +327,13 @@ function enter(view: Coordinator, phase: Coordinator['phase']): void {
  * nothing changes.
  */
 function nextLedger(view: Coordinator, nowMs: number): Ledger | undefined {
-  const { phase, seats, ledger, leaseDurationMs } = view
+  const { phase, gateways, ledger, leaseDurationMs } = view
   // A record that was lost or restored may predate a feed switch.
   if (switchesOf(lastKnown(view)) > switchesOf(ledger.floor)) return { ...ledger, floor: lastKnown(view) }
   if (phase.kind === 'takeover') return undefined
-  for (const [id, { untilMs, heardMs }] of seats)
-    if (nowMs >= Math.max(untilMs, heardMs + leaseDurationMs)) seats.delete(id)
-  if (seats.size === ledger.members.length && ledger.members.every((id) => seats.has(id))) return undefined
-  return { members: [...seats.keys()], floor: latest(ledger.floor, phase.served) }
+  for (const [id, { untilMs, lastMessageMs }] of gateways)
+    if (nowMs >= Math.max(untilMs, lastMessageMs + leaseDurationMs)) gateways.delete(id)
+  if (gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id)))
+    return undefined
+  return { members: [...gateways.keys()], floor: latest(ledger.floor, phase.served) }
 }

@@ -6,29 +6,29 @@
 import { sameHead } from '#chain/block/decided-head.ts'
 import {
   compareRounds,
-  type FrontHead,
-  type Grant,
+  type GroupHead,
+  type Lease,
   type Round,
   type ToCoordinator,
   type ToHolder,
 } from './messages.ts'
 
 /** Number of lease requests to remember. A lease for an older request is ignored. */
-const ASKS_KEPT = 16
+const REQUESTS_KEPT = 16
 
 export interface Holder {
   round: Round
   /** The head of the newest lease, even if that lease has expired. */
-  head: FrontHead | undefined
+  head: GroupHead | undefined
   untilMs: number
   /** Nonce of the newest lease request. */
   nonce: number
-  asks: readonly { readonly nonce: number; readonly sentMs: number }[]
+  requests: readonly { readonly nonce: number; readonly sentMs: number }[]
 }
 
 /** Creates the state of a gateway that holds no lease yet. */
 export function createHolder(): Holder {
-  return { round: { term: 0, step: 0 }, head: undefined, untilMs: -Infinity, nonce: 0, asks: [] }
+  return { round: { term: 0, step: 0 }, head: undefined, untilMs: -Infinity, nonce: 0, requests: [] }
 }
 
 /**
@@ -36,21 +36,21 @@ export function createHolder(): Holder {
  *
  * @param arrivedMs any clock reading taken after the request was read from its socket
  */
-export function bind(holder: Holder, arrivedMs: number): FrontHead | undefined {
+export function bind(holder: Holder, arrivedMs: number): GroupHead | undefined {
   return arrivedMs < holder.untilMs ? holder.head : undefined
 }
 
 /** Builds a lease request and records its send time, from which the lease will be measured (G3). */
-export function ask(holder: Holder, nowMs: number): ToCoordinator & { kind: 'ask' } {
+export function requestLease(holder: Holder, nowMs: number): ToCoordinator & { kind: 'ask' } {
   const nonce = ++holder.nonce
-  holder.asks = [...holder.asks.slice(1 - ASKS_KEPT), { nonce, sentMs: nowMs }]
+  holder.requests = [...holder.requests.slice(1 - REQUESTS_KEPT), { nonce, sentMs: nowMs }]
   return { kind: 'ask', round: holder.round, nonce }
 }
 
 /** Gives up the current lease and any that are still in transit. */
 export function renounce(holder: Holder): void {
   holder.untilMs = -Infinity
-  holder.asks = []
+  holder.requests = []
 }
 
 /**
@@ -64,23 +64,23 @@ export function stepHolder(holder: Holder, message: ToHolder, nowMs: number): To
   holder.round = message.round
   switch (message.kind) {
     case 'grant':
-      takeGrant(holder, message)
+      acceptLease(holder, message)
       return undefined
     case 'close':
       holder.untilMs = -Infinity // only a new lease allows binding again
-      return ask(holder, nowMs)
+      return requestLease(holder, nowMs)
     case 'take':
-      return { ...ask(holder, nowMs), kind: 'report', valid: bind(holder, nowMs), high: holder.head }
+      return { ...requestLease(holder, nowMs), kind: 'report', valid: bind(holder, nowMs), high: holder.head }
   }
 }
 
-function takeGrant(holder: Holder, { head, nonce, forMs }: Grant): void {
+function acceptLease(holder: Holder, { head, nonce, forMs }: Lease): void {
   if (holder.head === undefined || !sameHead(holder.head, head)) {
     holder.head = head
     holder.untilMs = -Infinity
   }
   // Measure from the request, not from arrival: a lease that sat in a buffer during a pause must be expired
   // when it is read.
-  const asked = holder.asks.find((one) => one.nonce === nonce)
-  if (asked !== undefined) holder.untilMs = Math.max(holder.untilMs, asked.sentMs + forMs)
+  const request = holder.requests.find((one) => one.nonce === nonce)
+  if (request !== undefined) holder.untilMs = Math.max(holder.untilMs, request.sentMs + forMs)
 }

@@ -8,7 +8,7 @@ import type { DecidedHead } from '#chain/block/decided-head.ts'
  * A head of one of the group's feeds. Its `position` is an index (see `indexOf`), which also orders heads of
  * different feeds.
  */
-export interface FrontHead extends DecidedHead {
+export interface GroupHead extends DecidedHead {
   /** `CLUSTER/GENERATION` */
   readonly feed: string
 }
@@ -40,8 +40,8 @@ export function isLater(a: DecidedHead, b: DecidedHead): boolean {
   return (a.position - b.position || a.head.number - b.head.number) > 0
 }
 
-export function latest(first: FrontHead, ...others: readonly (FrontHead | undefined)[]): FrontHead {
-  return others.reduce<FrontHead>((best, one) => (one && isLater(one, best) ? one : best), first)
+export function latest(first: GroupHead, ...others: readonly (GroupHead | undefined)[]): GroupHead {
+  return others.reduce<GroupHead>((best, one) => (one && isLater(one, best) ? one : best), first)
 }
 
 /** Within a coordinator's term, even steps are open and odd steps are closing. */
@@ -70,22 +70,22 @@ export interface Report {
   readonly round: Round
   readonly nonce: number
   /** The head of a lease that has not expired. */
-  readonly valid: FrontHead | undefined
+  readonly valid: GroupHead | undefined
   /** The latest head that this gateway ever held a lease on. */
-  readonly high: FrontHead | undefined
+  readonly high: GroupHead | undefined
 }
 
 export type ToHolder =
-  | Grant
+  | Lease
   /** Stop binding: the head is about to move. */
   | { readonly kind: 'close'; readonly round: Round }
   /** A new coordinator requests a report. */
   | { readonly kind: 'take'; readonly round: Round }
 
-export interface Grant {
+export interface Lease {
   readonly kind: 'grant'
   readonly round: Round
-  readonly head: FrontHead
+  readonly head: GroupHead
   /**
    * Nonce of the request that this lease fulfils. With 0 it allows no responses, and only advances
    * subscriptions.

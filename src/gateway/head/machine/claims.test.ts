@@ -10,7 +10,7 @@ import {
   type Role,
   stepClaims,
 } from './claims.ts'
-import { headIn, numberIn, printHead, replay, type Talk } from './testing/conversation.ts'
+import { headIn, numberIn, printHead, replay, type ScriptStep } from './testing/conversation.ts'
 
 test('stepClaims matches the scripts in testdata/claims.txt', () => replay('claims', start))
 
@@ -18,12 +18,12 @@ function roleOf(group: string): Role {
   return group.startsWith('m') ? 'master' : 'replica'
 }
 
-function said(group: string, head: string, nowMs: number): ClaimsInput {
+function claim(group: string, head: string, nowMs: number): ClaimsInput {
   const servesProven = group.startsWith('v')
   return { kind: 'claim', group, role: roleOf(group), servesProven, head: headIn(head), nowMs }
 }
 
-function start(): Talk {
+function start(): ScriptStep {
   const view = createClaims()
   const count = (voters: readonly string[], from: number, nowMs: number): readonly string[] =>
     stepClaims(view, { kind: 'count', voters: new Set(voters), from, nowMs }).map(print)
@@ -31,7 +31,7 @@ function start(): Talk {
     const words = line.split(' ')
     const [group = '', verb, head = ''] = words
     const nowMs = numberIn(line, 'at')
-    if (verb === 'says') return stepClaims(view, said(group, head, nowMs)).map(print)
+    if (verb === 'says') return stepClaims(view, claim(group, head, nowMs)).map(print)
     if (verb === 'leaves') return stepClaims(view, { kind: 'left', group }).map(print)
     if (group === 'count')
       return count(
@@ -41,7 +41,7 @@ function start(): Talk {
       )
     // "both N …": a and b report the same head at each of these positions.
     return words.slice(1).flatMap((position) => {
-      for (const one of ['a', 'b']) stepClaims(view, said(one, `${position}:${position}:0`, 0))
+      for (const one of ['a', 'b']) stepClaims(view, claim(one, `${position}:${position}:0`, 0))
       return count(['a', 'b'], Number(position), 0)
     })
   }
@@ -72,7 +72,7 @@ test('with a wrong minority, every order of reports decides the right head and d
         for (let position = 1; position <= positions; position++)
           for (const group of order) {
             const head = `${position}:${position}:0${wrong.includes(group) ? 'b' : ''}`
-            stepClaims(view, said(group, head, position))
+            stepClaims(view, claim(group, head, position))
             const count = { kind: 'count', voters: new Set(groups), from: position, nowMs: position } as const
             for (const effect of stepClaims(view, count))
               if (effect.kind === 'decided') assert.equal(printHead(effect.head), `${position}:${position}:0`)
@@ -85,10 +85,10 @@ test('with a wrong minority, every order of reports decides the right head and d
 
 test('a member that races ahead with its own positions uses bounded memory and displaces no other claims', () => {
   const view = createClaims()
-  stepClaims(view, said('a', '5:5:0', 0))
-  for (let i = 0; i < 3 * CLAIMS_KEPT_MAX; i++) stepClaims(view, said('b', `${1_000 + i}:${1_000 + i}:0`, 0))
+  stepClaims(view, claim('a', '5:5:0', 0))
+  for (let i = 0; i < 3 * CLAIMS_KEPT_MAX; i++) stepClaims(view, claim('b', `${1_000 + i}:${1_000 + i}:0`, 0))
   assert.equal(view.groups.get('b')?.claims.size, CLAIMS_KEPT_MAX)
-  stepClaims(view, said('c', '5:5:0', 0))
+  stepClaims(view, claim('c', '5:5:0', 0))
   const effects = stepClaims(view, { kind: 'count', voters: new Set(['a', 'b', 'c']), from: 0, nowMs: 0 })
   assert.ok(effects.some((effect) => effect.kind === 'decided' && effect.position === 5))
 })

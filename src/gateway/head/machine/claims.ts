@@ -20,7 +20,7 @@ import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
  * After one group reports a position, the others have this long to report it. A slower group has fallen
  * behind.
  */
-export const WORD_WITHIN_MS = 1_000
+export const CLAIM_TIMEOUT_MS = 1_000
 /**
  * Number of consecutive decisions that a distrusted group must agree with before it receives requests again.
  */
@@ -39,7 +39,7 @@ interface Claim {
   readonly mayBeOlder: boolean
   /** Identifies the head: equal heads have equal keys. */
   readonly key: string
-  readonly saidMs: number
+  readonly claimedMs: number
   /** Key of the decision that this claim was last compared with. */
   judgedBy: string | undefined
 }
@@ -51,7 +51,7 @@ interface Group {
   /** True once one of its claims has matched a decision. */
   hasAgreed: boolean
   /** Number of decisions that it must still agree with before it is trusted; 0 for a trusted group. */
-  owes: number
+  agreementsNeeded: number
 }
 
 export interface Claims {
@@ -102,7 +102,7 @@ export function createClaims(): Claims {
 }
 
 export function isTrusted(view: Claims, group: string): boolean {
-  return (view.groups.get(group)?.owes ?? 0) === 0
+  return (view.groups.get(group)?.agreementsNeeded ?? 0) === 0
 }
 
 /**
@@ -111,7 +111,7 @@ export function isTrusted(view: Claims, group: string): boolean {
  */
 export function vouchesFor(view: Claims, name: string, head: DecidedHead): boolean {
   const group = view.groups.get(name)
-  if (group === undefined || group.owes > 0) return false
+  if (group === undefined || group.agreementsNeeded > 0) return false
   const claim = group.claims.get(head.position)
   return claim === undefined ? group.hasAgreed : sameHead(claim.head, head)
 }
@@ -119,7 +119,7 @@ export function vouchesFor(view: Claims, name: string, head: DecidedHead): boole
 export function stepClaims(view: Claims, input: ClaimsInput): readonly ClaimsEffect[] {
   switch (input.kind) {
     case 'claim':
-      take(view, input)
+      recordClaim(view, input)
       return []
     case 'left':
       view.groups.delete(input.group)
@@ -129,7 +129,7 @@ export function stepClaims(view: Claims, input: ClaimsInput): readonly ClaimsEff
   }
 }
 
-function take(
+function recordClaim(
   view: Claims,
   { group: name, role, servesProven = false, head, nowMs }: ClaimsInput & { kind: 'claim' },
 ): void {
@@ -138,14 +138,14 @@ function take(
     claims: new Map<number, Claim>(),
     newest: -1,
     hasAgreed: false,
-    owes: 0,
+    agreementsNeeded: 0,
   }
   view.groups.set(name, group)
   const { claims } = group
   const { position } = head
   const key = [head.head.hash, head.safe.hash, head.finalized.hash].join()
   if (claims.get(position)?.key === key) return
-  claims.set(position, { head, mayBeOlder: servesProven, key, saidMs: nowMs, judgedBy: undefined })
+  claims.set(position, { head, mayBeOlder: servesProven, key, claimedMs: nowMs, judgedBy: undefined })
   group.newest = Math.max(group.newest, position)
   if (claims.size > CLAIMS_KEPT_MAX) claims.delete(Math.min(...claims.keys()))
   view.named.add(position)
@@ -164,20 +164,20 @@ function count(
   }
   const effects: ClaimsEffect[] = []
   for (const position of [...positions].toSorted((a, b) => a - b)) {
-    const said = saidOf(view, position, voters)
-    const key = decide(view, said, { position, voters, nowMs })
-    const decision = key === undefined ? undefined : said.heads.get(key)
+    const tally = tallyClaims(view, position, voters)
+    const key = decide(view, tally, { position, voters, nowMs })
+    const decision = key === undefined ? undefined : tally.heads.get(key)
     if (decision !== undefined) judge(view, position, decision, effects)
-    if (position < from || said.byVoter.size === 0) continue
-    const { sinceMs } = said
+    if (position < from || tally.byVoter.size === 0) continue
+    const { sinceMs } = tally
     if (decision !== undefined) effects.push({ kind: 'decided', position, sinceMs, head: decision.head })
-    else effects.push({ kind: 'undecided', position, sinceMs, disputed: said.heads.size > 1 })
+    else effects.push({ kind: 'undecided', position, sinceMs, disputed: tally.heads.size > 1 })
   }
   return effects
 }
 
 /** All claims for one position. */
-interface Said {
+interface Tally {
   readonly byVoter: Map<string, string>
   /** Claims of trusted masters that can confirm or contradict a voter's claim. */
   readonly byMaster: Set<string>
@@ -186,39 +186,39 @@ interface Said {
   sinceMs: number
 }
 
-function saidOf({ groups }: Claims, position: number, voters: ReadonlySet<string>): Said {
-  const said: Said = {
+function tallyClaims({ groups }: Claims, position: number, voters: ReadonlySet<string>): Tally {
+  const tally: Tally = {
     byVoter: new Map(),
     byMaster: new Set(),
     heads: new Map(),
     sinceMs: Number.POSITIVE_INFINITY,
   }
-  for (const [name, { role, claims, owes }] of groups) {
+  for (const [name, { role, claims, agreementsNeeded }] of groups) {
     const claim = claims.get(position)
     if (claim === undefined || role === 'master' || !voters.has(name)) continue
-    said.byVoter.set(name, claim.key)
-    if (owes === 0) said.sinceMs = Math.min(said.sinceMs, claim.saidMs)
-    said.heads.set(claim.key, claim)
+    tally.byVoter.set(name, claim.key)
+    if (agreementsNeeded === 0) tally.sinceMs = Math.min(tally.sinceMs, claim.claimedMs)
+    tally.heads.set(claim.key, claim)
   }
-  const named = [...said.heads.values()]
-  for (const { role, claims, owes } of groups.values()) {
+  const named = [...tally.heads.values()]
+  for (const { role, claims, agreementsNeeded } of groups.values()) {
     const claim = claims.get(position)
-    if (claim === undefined || role !== 'master' || !named.some((one) => speaksOf(claim, one))) continue
-    if (owes === 0) said.byMaster.add(claim.key)
-    if (!said.heads.has(claim.key)) said.heads.set(claim.key, claim)
+    if (claim === undefined || role !== 'master' || !named.some((one) => isComparable(claim, one))) continue
+    if (agreementsNeeded === 0) tally.byMaster.add(claim.key)
+    if (!tally.heads.has(claim.key)) tally.heads.set(claim.key, claim)
   }
-  return said
+  return tally
 }
 
 /** Returns whether a master's claim can confirm or contradict a replica's claim. */
-function speaksOf(master: Claim, { head, mayBeOlder }: Claim): boolean {
+function isComparable(master: Claim, { head, mayBeOlder }: Claim): boolean {
   return !mayBeOlder || head.head.number >= master.head.head.number
 }
 
 /** Returns the key of the head that belongs to the position, or undefined while it is undecided. */
 function decide(
   view: Claims,
-  { byVoter, byMaster }: Said,
+  { byVoter, byMaster }: Tally,
   at: { readonly position: number; readonly voters: ReadonlySet<string>; readonly nowMs: number },
 ): string | undefined {
   const { position, voters, nowMs } = at
@@ -250,12 +250,14 @@ function isReached({ groups }: Claims, position: number): boolean {
  */
 function isContradicted({ groups }: Claims, name: string): boolean {
   const own = groups.get(name)?.claims ?? []
-  const masters = [...groups.values()].filter(({ role, owes }) => role === 'master' && owes === 0)
+  const masters = [...groups.values()].filter(
+    ({ role, agreementsNeeded }) => role === 'master' && agreementsNeeded === 0,
+  )
   let newest = -1
   let isConfirmed = true
   for (const [position, claim] of own) {
-    const words = masters.flatMap(({ claims }) => claims.get(position) ?? [])
-    const about = words.filter((word) => speaksOf(word, claim))
+    const masterClaims = masters.flatMap(({ claims }) => claims.get(position) ?? [])
+    const about = masterClaims.filter((masterClaim) => isComparable(masterClaim, claim))
     if (position < newest || about.length === 0) continue
     newest = position
     isConfirmed = about.some(({ key }) => key === claim.key)
@@ -270,8 +272,8 @@ function isBehind({ groups }: Claims, name: string, nowMs: number): boolean {
   const newest = groups.get(name)?.newest ?? -1
   for (const other of groups.values()) {
     if (other.newest <= newest) continue
-    for (const [position, { saidMs }] of other.claims)
-      if (position > newest && nowMs >= saidMs + WORD_WITHIN_MS) return true
+    for (const [position, { claimedMs }] of other.claims)
+      if (position > newest && nowMs >= claimedMs + CLAIM_TIMEOUT_MS) return true
   }
   return false
 }
@@ -282,13 +284,13 @@ function judge({ groups }: Claims, position: number, decision: Claim, effects: C
   for (const [name, group] of groups) {
     const claim = group.claims.get(position)
     if (claim === undefined || claim.judgedBy === key) continue
-    if (group.role === 'master' && !speaksOf(claim, decision)) continue
+    if (group.role === 'master' && !isComparable(claim, decision)) continue
     claim.judgedBy = key
-    const wasTrusted = group.owes === 0
+    const wasTrusted = group.agreementsNeeded === 0
     group.hasAgreed ||= claim.key === key
     if (claim.key !== key) {
-      group.owes = AGREEMENTS_TO_RETURN
+      group.agreementsNeeded = AGREEMENTS_TO_RETURN
       if (wasTrusted) effects.push({ kind: 'distrust', group: name, position })
-    } else if (!wasTrusted && --group.owes === 0) effects.push({ kind: 'trust', group: name })
+    } else if (!wasTrusted && --group.agreementsNeeded === 0) effects.push({ kind: 'trust', group: name })
   }
 }

@@ -1,18 +1,18 @@
 import { test } from 'node:test'
-import { createFlip, stepFlip } from './flip.ts'
-import { headIn, printHead, replay, type Talk } from './testing/conversation.ts'
+import { createHeadSwitch, stepHeadSwitch } from './flip.ts'
+import { headIn, printHead, replay, type ScriptStep } from './testing/conversation.ts'
 
 test('stepHeadSwitch matches the scripts in testdata/flip.txt', () => replay('flip', start))
 
-function start(): Talk {
-  const view = createFlip()
+function start(): ScriptStep {
+  const view = createHeadSwitch()
   return (line) => {
     const [kind, value = ''] = line.split(' ')
     if (kind === 'served') return [view.served === undefined ? 'not now' : printHead(view.served)]
     const effects =
       kind === 'end'
-        ? stepFlip(view, { kind: 'endApplied', position: Number(value) })
-        : stepFlip(view, { kind: 'propose', head: headIn(value) })
+        ? stepHeadSwitch(view, { kind: 'endApplied', position: Number(value) })
+        : stepHeadSwitch(view, { kind: 'propose', head: headIn(value) })
     return effects.map((effect) => `${effect.kind} ${printHead(effect.head)}`)
   }
 }

@@ -9,28 +9,28 @@
  */
 import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
 
-export interface Flip {
+export interface HeadSwitch {
   /** The first position that may be served; undefined until the feed's end is known and applied. */
   from: number | undefined
   /** Undefined until a head can be served. Requests wait until then. */
   served: DecidedHead | undefined
 }
 
-export type FlipInput =
+export type HeadSwitchInput =
   /** A replica has applied the feed up to its end, and its head was decided at this position. */
   | { readonly kind: 'endApplied'; readonly position: number }
   | { readonly kind: 'propose'; readonly head: DecidedHead }
 
-export interface FlipEffect {
+export interface HeadSwitchEffect {
   readonly kind: 'serve'
   readonly head: DecidedHead
 }
 
-export function createFlip(): Flip {
+export function createHeadSwitch(): HeadSwitch {
   return { from: undefined, served: undefined }
 }
 
-export function stepFlip(view: Flip, input: FlipInput): readonly FlipEffect[] {
+export function stepHeadSwitch(view: HeadSwitch, input: HeadSwitchInput): readonly HeadSwitchEffect[] {
   if (input.kind === 'endApplied') {
     view.from ??= input.position
     return []
@@ -44,7 +44,7 @@ export function stepFlip(view: Flip, input: FlipInput): readonly FlipEffect[] {
  * Returns whether a head may be served next. A different head at the served position is a correction: the
  * majority has overruled an earlier minority claim.
  */
-function mayFollow({ from, served }: Flip, head: DecidedHead): boolean {
+function mayFollow({ from, served }: HeadSwitch, head: DecidedHead): boolean {
   if (from === undefined || head.position < from) return false
   if (served === undefined) return true
   if (head.finalized.number < served.finalized.number) return false

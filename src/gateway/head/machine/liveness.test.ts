@@ -1,10 +1,10 @@
 import { test } from 'node:test'
 import { createLiveness, isAlive, type LivenessInput, livenessTickMs, stepLiveness } from './liveness.ts'
-import { numberIn, replay, type Talk } from './testing/conversation.ts'
+import { numberIn, replay, type ScriptStep } from './testing/conversation.ts'
 
 test('stepLiveness matches the scripts in testdata/liveness.txt', () => replay('liveness', start))
 
-function start(): Talk {
+function start(): ScriptStep {
   const view = createLiveness()
   return (line) => {
     const [kind, id = ''] = line.split(' ')

@@ -15,7 +15,7 @@ const SUSPECT_MS = 1
 
 export interface Liveness {
   /** Time of the last status from each live replica. */
-  readonly heardMs: Map<string, number>
+  readonly lastSeenMs: Map<string, number>
   readonly suspects: Set<string>
 }
 
@@ -26,33 +26,33 @@ export type LivenessInput =
   | { readonly kind: 'tick'; readonly nowMs: number }
 
 export function createLiveness(): Liveness {
-  return { heardMs: new Map(), suspects: new Set() }
+  return { lastSeenMs: new Map(), suspects: new Set() }
 }
 
 /** Applies one input, and returns the replicas that were just declared silent. */
 export function stepLiveness(view: Liveness, input: LivenessInput): readonly string[] {
   if (input.kind === 'tick') return findSilent(view, input.nowMs)
   view.suspects.delete(input.id)
-  if (input.kind === 'heard') view.heardMs.set(input.id, input.nowMs)
-  else view.heardMs.delete(input.id)
+  if (input.kind === 'heard') view.lastSeenMs.set(input.id, input.nowMs)
+  else view.lastSeenMs.delete(input.id)
   return []
 }
 
 export function isAlive(view: Liveness, id: string): boolean {
-  return view.heardMs.has(id)
+  return view.lastSeenMs.has(id)
 }
 
 /** Returns when the next tick is needed, or Infinity if no replica is alive. */
-export function livenessTickMs({ heardMs }: Liveness, nowMs: number): number {
-  return Math.max(Math.min(...heardMs.values()) + SILENT_MS, nowMs + SUSPECT_MS)
+export function livenessTickMs({ lastSeenMs }: Liveness, nowMs: number): number {
+  return Math.max(Math.min(...lastSeenMs.values()) + SILENT_MS, nowMs + SUSPECT_MS)
 }
 
-function findSilent({ heardMs, suspects }: Liveness, nowMs: number): readonly string[] {
-  const overdue = [...heardMs].filter(([, ms]) => nowMs >= ms + SILENT_MS).map(([id]) => id)
+function findSilent({ lastSeenMs, suspects }: Liveness, nowMs: number): readonly string[] {
+  const overdue = [...lastSeenMs].filter(([, ms]) => nowMs >= ms + SILENT_MS).map(([id]) => id)
   const silent = overdue.filter((id) => suspects.has(id))
   for (const id of overdue) suspects.add(id)
   for (const id of silent) {
-    heardMs.delete(id)
+    lastSeenMs.delete(id)
     suspects.delete(id)
   }
   return silent

@@ -3,10 +3,10 @@
  * the block time, which is estimated from the served heads.
  */
 
-const PATIENCE_BLOCK_TIMES = 0.25
-export const PATIENCE_MS_MIN = 25
+const QUORUM_TIMEOUT_BLOCK_TIMES = 0.25
+export const QUORUM_TIMEOUT_MS_MIN = 25
 /** The upper bound, which also applies until the block time is known. */
-export const PATIENCE_MS_MAX = 100
+export const QUORUM_TIMEOUT_MS_MAX = 100
 /**
  * The block time is the median of the kept intervals. A minimum number is required, because a burst after a
  * stall is not typical.
@@ -14,27 +14,30 @@ export const PATIENCE_MS_MAX = 100
 const INTERVALS_KEPT = 16
 const INTERVALS_MIN = 4
 
-export interface Pace {
+export interface BlockTimeEstimate {
   /** The highest served block number, and when it was first served. */
   highest: { readonly number: number; readonly ms: number } | undefined
   /** Intervals between the newest blocks, in milliseconds. */
   readonly intervals: number[]
 }
 
-export function createPace(): Pace {
+export function createBlockTimeEstimate(): BlockTimeEstimate {
   return { highest: undefined, intervals: [] }
 }
 
-export function learnPace(pace: Pace, number: number, nowMs: number): void {
-  const { highest, intervals } = pace
+export function observeBlock(estimate: BlockTimeEstimate, number: number, nowMs: number): void {
+  const { highest, intervals } = estimate
   if (highest !== undefined && number <= highest.number) return
-  pace.highest = { number, ms: nowMs }
+  estimate.highest = { number, ms: nowMs }
   if (highest !== undefined) intervals.push((nowMs - highest.ms) / (number - highest.number))
   if (intervals.length > INTERVALS_KEPT) intervals.shift()
 }
 
-export function patienceMs({ intervals }: Pace): number {
-  if (intervals.length < INTERVALS_MIN) return PATIENCE_MS_MAX
+export function quorumTimeoutMs({ intervals }: BlockTimeEstimate): number {
+  if (intervals.length < INTERVALS_MIN) return QUORUM_TIMEOUT_MS_MAX
   const blockMs = intervals.toSorted((a, b) => a - b)[intervals.length >> 1] as number
-  return Math.min(Math.max(PATIENCE_BLOCK_TIMES * blockMs, PATIENCE_MS_MIN), PATIENCE_MS_MAX)
+  return Math.min(
+    Math.max(QUORUM_TIMEOUT_BLOCK_TIMES * blockMs, QUORUM_TIMEOUT_MS_MIN),
+    QUORUM_TIMEOUT_MS_MAX,
+  )
 }

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
 import { SILENT_MS } from './liveness.ts'
-import { PATIENCE_MS_MAX, PATIENCE_MS_MIN } from './patience.ts'
+import { QUORUM_TIMEOUT_MS_MAX, QUORUM_TIMEOUT_MS_MIN } from './patience.ts'
 import {
   createServedHead,
   type HeadEffect,
@@ -13,14 +13,14 @@ import {
   servedHead,
   step,
 } from './served-head.ts'
-import { block, headIn, numberIn, printHead, replay, type Talk } from './testing/conversation.ts'
+import { block, headIn, numberIn, printHead, replay, type ScriptStep } from './testing/conversation.ts'
 
 const NONCE = 7
 
 test('the served-head machine matches the scripts in testdata/served-head.txt', () =>
   replay('served-head', start))
 
-function start(): Talk {
+function start(): ScriptStep {
   const view = createServedHead(NONCE)
   return (line) =>
     line === 'holders' ? [holders(view).join(' ') || 'none'] : step(view, parse(line)).map(print)
@@ -120,7 +120,7 @@ test('the served head is monotonic and only its holders are routable, under any 
       feedArbitrary,
       fc.array(actionArbitrary, { minLength: 20, maxLength: 120 }),
       (feed, actions) => {
-        served += new Play(feed, 'all honest').run(actions)
+        served += new Simulation(feed, 'all honest').run(actions)
       },
     ),
     { numRuns: 150 },
@@ -135,7 +135,7 @@ test('with a master connected, the head of one wrong replica out of three is nev
       feedArbitrary,
       fc.array(actionArbitrary, { minLength: 20, maxLength: 120 }),
       (feed, actions) => {
-        served += new Play(feed, 'replica 0 is wrong').run(actions)
+        served += new Simulation(feed, 'replica 0 is wrong').run(actions)
       },
     ),
     { numRuns: 150 },
@@ -146,11 +146,11 @@ test('with a master connected, the head of one wrong replica out of three is nev
 /**
  * Simulates four streams of three replicas with punctual timers, and checks the invariants after each input.
  */
-class Play {
+class Simulation {
   readonly #feed: readonly DecidedHead[]
   readonly #isOneWrong: boolean
   readonly #applied = [0, 0, 0, 0]
-  readonly #heardMs = this.#applied.map(() => Number.NEGATIVE_INFINITY)
+  readonly #lastSeenMs = this.#applied.map(() => Number.NEGATIVE_INFINITY)
   #view: ServedHead = createServedHead(NONCE)
   #life = 0
   #nowMs = 0
@@ -198,7 +198,7 @@ class Play {
       return
     }
     if (what === 'lose') {
-      this.#heardMs[replica] = Number.NEGATIVE_INFINITY
+      this.#lastSeenMs[replica] = Number.NEGATIVE_INFINITY
       applied[replica] = Math.max(0, at - by) // it restarts from an older store
       return this.#input({ kind: 'lost', id: `${replica}`, nowMs })
     }
@@ -206,11 +206,11 @@ class Play {
     if (head === undefined) return
     if (this.#isOneWrong) this.#input(status('m', head, nowMs))
     const isWrong = this.#isOneWrong && replica === 0
-    const said = isWrong ? { ...head, head: block(head.head.number, 15) } : head
-    this.#heardMs[replica] = nowMs
+    const claimed = isWrong ? { ...head, head: block(head.head.number, 15) } : head
+    this.#lastSeenMs[replica] = nowMs
     // Streams 0 and 3 are threads of one replica, unless it is the wrong one.
     const group = `${this.#isOneWrong ? Math.min(replica, 2) : replica % 3}`
-    this.#input({ ...status(`${replica}`, said, nowMs), group, routable: what !== 'catchUp' })
+    this.#input({ ...status(`${replica}`, claimed, nowMs), group, routable: what !== 'catchUp' })
   }
 
   #input(input: HeadInput): void {
@@ -224,7 +224,7 @@ class Play {
     }
     const served = servedHead(this.#view)
     for (const id of holders(this.#view)) {
-      assert(this.#nowMs <= (this.#heardMs[Number(id)] ?? 0) + SILENT_MS + 1, 'no silent replica is asked')
+      assert(this.#nowMs <= (this.#lastSeenMs[Number(id)] ?? 0) + SILENT_MS + 1, 'no silent replica is asked')
       assert(
         (this.#applied[Number(id)] ?? 0) > (served?.position ?? 0),
         'a replica that is asked holds the head',
@@ -245,29 +245,29 @@ class Play {
 }
 
 test('the quorum timeout follows the block time, within its bounds', () => {
-  for (const [blockMs, patienceMs] of [
-    [50, PATIENCE_MS_MIN],
+  for (const [blockMs, timeoutMs] of [
+    [50, QUORUM_TIMEOUT_MS_MIN],
     [250, 62.5],
-    [2_000, PATIENCE_MS_MAX],
-    [12_000, PATIENCE_MS_MAX],
+    [2_000, QUORUM_TIMEOUT_MS_MAX],
+    [12_000, QUORUM_TIMEOUT_MS_MAX],
   ] as const) {
     const view = createServedHead(NONCE)
     let nowMs = 0
-    const hear = (id: string, number: number): HeadEffect[] =>
+    const report = (id: string, number: number): HeadEffect[] =>
       step(view, status(id, headIn(`${number}:${number}:0`), nowMs))
     const isServed = (effects: readonly HeadEffect[]): boolean => effects.some(({ kind }) => kind === 'serve')
-    for (const id of ['a', 'b', 'c', 'm']) hear(id, 1)
+    for (const id of ['a', 'b', 'c', 'm']) report(id, 1)
     step(view, { kind: 'feedEnd', nonce: NONCE, next: 1, nowMs })
     for (let number = 2; number < 8; number++) {
       nowMs += blockMs
-      for (const id of ['a', 'b', 'c']) hear(id, number)
+      for (const id of ['a', 'b', 'c']) report(id, number)
     }
     nowMs += blockMs
-    for (const id of ['b', 'c']) hear(id, 7) // alive, but not advancing
-    hear('m', 8)
-    assert.ok(!isServed(hear('a', 8)), 'one of three')
+    for (const id of ['b', 'c']) report(id, 7) // alive, but not advancing
+    report('m', 8)
+    assert.ok(!isServed(report('a', 8)), 'one of three')
     const tick = (atMs: number): HeadEffect[] => step(view, { kind: 'tick', nowMs: atMs })
-    assert.ok(!isServed(tick(nowMs + patienceMs - 1)), `${blockMs} ms: too early`)
-    assert.ok(isServed(tick(nowMs + patienceMs)), `${blockMs} ms: too late`)
+    assert.ok(!isServed(tick(nowMs + timeoutMs - 1)), `${blockMs} ms: too early`)
+    assert.ok(isServed(tick(nowMs + timeoutMs)), `${blockMs} ms: too late`)
   }
 })

@@ -9,27 +9,27 @@
  * that head, the replica responds that it does not have it, and another replica is tried.
  */
 import { covers } from '#chain/part.ts'
-import { type ClaimsEffect, stepClaims, WORD_WITHIN_MS } from './claims.ts'
+import { type ClaimsEffect, stepClaims, CLAIM_TIMEOUT_MS } from './claims.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
-import { createFlip, type Flip, stepFlip } from './flip.ts'
+import { createHeadSwitch, type HeadSwitch, stepHeadSwitch } from './flip.ts'
 import { livenessTickMs, stepLiveness } from './liveness.ts'
-import { createPace, learnPace, type Pace, patienceMs } from './patience.ts'
+import { createBlockTimeEstimate, observeBlock, type BlockTimeEstimate, quorumTimeoutMs } from './patience.ts'
 import {
-  askable,
+  routableStreams,
   createStreams,
   groupsOf,
   holdersOf,
-  loseStream,
+  removeStream,
   partOf,
   type Status,
   type Streams,
   streamsOf,
-  takeStatus,
+  recordStatus,
   votersAt,
 } from './streams.ts'
 
 /** Retry interval for requesting the end of the feed. */
-export const ASK_AGAIN_MS = 500
+export const FEED_END_RETRY_MS = 500
 
 export type HeadInput =
   | ({ readonly kind: 'status' } & Status)
@@ -54,7 +54,7 @@ export type HeadEffect =
     }
   | { readonly kind: 'trust'; readonly group: string }
   /** The head is stalled: a later head exists but cannot be served. `released` follows when it can. */
-  | { readonly kind: 'held'; readonly position: number; readonly why: HeldWhy }
+  | { readonly kind: 'held'; readonly position: number; readonly why: StallReason }
   | { readonly kind: 'released' }
   | { readonly kind: 'arm'; readonly atMs: number }
 
@@ -64,15 +64,15 @@ export type HeadEffect =
  * - `unconfirmed`: too few members claim the head.
  * - `refused`: its finalized block is below the served one, or no trusted replica has it.
  */
-export type HeldWhy = 'disputed' | 'unconfirmed' | 'refused'
+export type StallReason = 'disputed' | 'unconfirmed' | 'refused'
 
 export interface ServedHead extends Streams {
   nonce: number
-  readonly flip: Flip
-  readonly pace: Pace
+  readonly headSwitch: HeadSwitch
+  readonly blockTime: BlockTimeEstimate
   /** The end of the feed at startup. Nothing is served until it is known. */
   startEnd: number | undefined
-  askedMs: number
+  requestedMs: number
   movedMs: number
   isHeld: boolean
   armedMs: number
@@ -87,10 +87,10 @@ export function createServedHead(nonce: number): ServedHead {
   return {
     ...createStreams(),
     nonce,
-    flip: createFlip(),
-    pace: createPace(),
+    headSwitch: createHeadSwitch(),
+    blockTime: createBlockTimeEstimate(),
     startEnd: undefined,
-    askedMs: Number.NEGATIVE_INFINITY,
+    requestedMs: Number.NEGATIVE_INFINITY,
     movedMs: Number.NEGATIVE_INFINITY,
     isHeld: false,
     armedMs: Number.POSITIVE_INFINITY,
@@ -99,11 +99,11 @@ export function createServedHead(nonce: number): ServedHead {
 
 /** Returns the head that requests are bound to, or undefined if they must wait. */
 export function servedHead(view: ServedHead): DecidedHead | undefined {
-  return view.flip.served
+  return view.headSwitch.served
 }
 
 /** True if the served head is at or after every head that a replica had when the feed's end was requested. */
-export function hasReachedEnd({ flip: { from, served } }: ServedHead): boolean {
+export function hasReachedEnd({ headSwitch: { from, served } }: ServedHead): boolean {
   return from !== undefined && served !== undefined && served.position >= from
 }
 
@@ -126,37 +126,37 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
   const { nowMs } = input
   switch (input.kind) {
     case 'status':
-      if (!takeStatus(view, input)) return effects // ticks handle whatever changes with time alone
+      if (!recordStatus(view, input)) return effects // ticks handle whatever changes with time alone
       break
     case 'lost':
-      loseStream(view, input.id)
+      removeStream(view, input.id)
       break
     case 'feedEnd':
       if (input.nonce === view.nonce) view.startEnd ??= input.next
       break
     case 'readEnd':
-      Object.assign(view, { nonce: input.nonce, startEnd: undefined, askedMs: Number.NEGATIVE_INFINITY })
-      view.flip.from = undefined
+      Object.assign(view, { nonce: input.nonce, startEnd: undefined, requestedMs: Number.NEGATIVE_INFINITY })
+      view.headSwitch.from = undefined
       break
     case 'tick':
       view.armedMs = Number.POSITIVE_INFINITY
       for (const id of stepLiveness(view.liveness, input)) effects.push({ kind: 'evict', id })
       break
   }
-  askForEnd(view, nowMs, effects)
+  requestFeedEnd(view, nowMs, effects)
   const heads = countClaims(view, nowMs, effects)
   propose(view, heads, nowMs, effects)
-  judgeHold(view, heads, nowMs, effects)
+  detectStall(view, heads, nowMs, effects)
   arm(view, heads, nowMs, effects)
   return effects
 }
 
-function askForEnd(view: ServedHead, nowMs: number, effects: HeadEffect[]): void {
-  if (view.startEnd !== undefined || nowMs < view.askedMs + ASK_AGAIN_MS) return
+function requestFeedEnd(view: ServedHead, nowMs: number, effects: HeadEffect[]): void {
+  if (view.startEnd !== undefined || nowMs < view.requestedMs + FEED_END_RETRY_MS) return
   for (const [id, { role }] of view.streams) {
     if (role === 'master') continue
     effects.push({ kind: 'askFeedEnd', id, nonce: view.nonce })
-    view.askedMs = nowMs
+    view.requestedMs = nowMs
   }
 }
 
@@ -177,24 +177,25 @@ function countClaims(view: ServedHead, nowMs: number, effects: HeadEffect[]): re
 
 /** Proposes the newest head that may be served and that enough replicas have. */
 function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
-  const able = askable(view)
+  const able = routableStreams(view)
   const end = view.startEnd
-  if (end !== undefined && view.flip.from === undefined) {
+  if (end !== undefined && view.headSwitch.from === undefined) {
     const positions = able.flatMap(([, { applied, head }]) => (applied >= end ? [head.position] : []))
-    if (positions.length > 0) stepFlip(view.flip, { kind: 'endApplied', position: Math.min(...positions) })
+    if (positions.length > 0)
+      stepHeadSwitch(view.headSwitch, { kind: 'endApplied', position: Math.min(...positions) })
   }
   const weight = groupsOf(able).size
   for (const one of heads.toReversed()) {
     if (one.kind === 'undecided') continue
     const held = groupsOf(holdersOf(view, one.head)).size
-    const isEnough = 2 * held >= weight || nowMs >= one.sinceMs + patienceMs(view.pace)
+    const isEnough = 2 * held >= weight || nowMs >= one.sinceMs + quorumTimeoutMs(view.blockTime)
     if (held === 0 || !isEnough) continue
-    if (nowMs < one.sinceMs + WORD_WITHIN_MS && losesPart(view, one.head)) continue
-    const served = stepFlip(view.flip, { kind: 'propose', head: one.head })
+    if (nowMs < one.sinceMs + CLAIM_TIMEOUT_MS && losesPart(view, one.head)) continue
+    const served = stepHeadSwitch(view.headSwitch, { kind: 'propose', head: one.head })
     if (served.length === 0) continue
     effects.push(...served)
     view.movedMs = nowMs
-    learnPace(view.pace, one.head.head.number, nowMs)
+    observeBlock(view.blockTime, one.head.head.number, nowMs)
     return
   }
 }
@@ -209,16 +210,16 @@ function losesPart(view: ServedHead, next: DecidedHead): boolean {
 }
 
 /** Reports a stall when a later head has been waiting for longer than members need to agree. */
-function judgeHold(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
-  const waiting = view.flip.from === undefined ? [] : waitingHeads(view, heads)
-  const late = waiting.find(({ sinceMs }) => nowMs >= Math.max(sinceMs, view.movedMs) + WORD_WITHIN_MS)
+function detectStall(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
+  const waiting = view.headSwitch.from === undefined ? [] : waitingHeads(view, heads)
+  const late = waiting.find(({ sinceMs }) => nowMs >= Math.max(sinceMs, view.movedMs) + CLAIM_TIMEOUT_MS)
   if (view.isHeld === (late !== undefined)) return
   view.isHeld = late !== undefined
   if (late === undefined) effects.push({ kind: 'released' })
-  else effects.push({ kind: 'held', position: late.position, why: whyHeld(late) })
+  else effects.push({ kind: 'held', position: late.position, why: stallReason(late) })
 }
 
-function whyHeld(head: Head): HeldWhy {
+function stallReason(head: Head): StallReason {
   if (head.kind === 'decided') return 'refused'
   return head.disputed ? 'disputed' : 'unconfirmed'
 }
@@ -233,11 +234,11 @@ function arm(view: ServedHead, heads: readonly Head[], nowMs: number, effects: H
   const deadlines = [livenessTickMs(view.liveness, nowMs)]
   for (const { sinceMs } of waitingHeads(view, heads))
     deadlines.push(
-      sinceMs + patienceMs(view.pace),
-      sinceMs + WORD_WITHIN_MS,
-      Math.max(sinceMs, view.movedMs) + WORD_WITHIN_MS,
+      sinceMs + quorumTimeoutMs(view.blockTime),
+      sinceMs + CLAIM_TIMEOUT_MS,
+      Math.max(sinceMs, view.movedMs) + CLAIM_TIMEOUT_MS,
     )
-  if (view.startEnd === undefined) deadlines.push(view.askedMs + ASK_AGAIN_MS)
+  if (view.startEnd === undefined) deadlines.push(view.requestedMs + FEED_END_RETRY_MS)
   const atMs = Math.min(...deadlines.filter((deadline) => deadline > nowMs))
   if (atMs >= view.armedMs) return // the armed timer fires first and re-arms
   view.armedMs = atMs

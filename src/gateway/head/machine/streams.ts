@@ -61,7 +61,7 @@ export function createStreams(): Streams {
 }
 
 /** Records a status, and returns whether it contains anything new. Most statuses are only heartbeats. */
-export function takeStatus(view: Streams, status: Status): boolean {
+export function recordStatus(view: Streams, status: Status): boolean {
   const { id, group, role, servesProven = false, applied, head, passed = [], routable, nowMs } = status
   const isVoter = routable && role === 'replica'
   const before = view.streams.get(id)
@@ -90,7 +90,7 @@ export function takeStatus(view: Streams, status: Status): boolean {
  * Removes a stream. A member's claims are dropped with its last stream, so a restarted replica starts with a
  * clean record.
  */
-export function loseStream(view: Streams, id: string): void {
+export function removeStream(view: Streams, id: string): void {
   const group = view.streams.get(id)?.group
   view.streams.delete(id)
   stepLiveness(view.liveness, { kind: 'left', id })
@@ -103,7 +103,7 @@ export function votersAt({ streams }: Streams, nowMs: number): ReadonlySet<strin
 }
 
 /** Returns the streams of live, trusted replicas. */
-export function askable({ streams, liveness, claims }: Streams): readonly Entry[] {
+export function routableStreams({ streams, liveness, claims }: Streams): readonly Entry[] {
   return [...streams].filter(([id, { group }]) => isAlive(liveness, id) && isTrusted(claims, group))
 }
 

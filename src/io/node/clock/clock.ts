@@ -10,8 +10,8 @@ export function createClock(): Clock {
   return {
     wallMs: () => Date.now(),
     nowMs: () => performance.now(),
-    after(delayMs, fire) {
-      const timer = setTimeout(fire, Math.min(Math.max(0, delayMs), DELAY_MS_MAX))
+    after(delayMs, callback) {
+      const timer = setTimeout(callback, Math.min(Math.max(0, delayMs), DELAY_MS_MAX))
       return { cancel: () => clearTimeout(timer) }
     },
     sleep(delayMs, signal) {

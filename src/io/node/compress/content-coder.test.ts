@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
-import { compressAnswers } from '#io/net/content-coding.ts'
+import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpListener, HttpResponse } from '#io/net/http.ts'
-import { converse } from '#io/testing/raw-http.ts'
+import { connectRaw } from '#io/testing/raw-http.ts'
 import { createContentCoder } from './content-coder.ts'
 
 const BYTES_MIN = 1_000
@@ -15,21 +15,21 @@ const LONG = JSON.stringify(Array.from({ length: 30_000 }, (_, i) => ({ number: 
 const JSON_TYPE = { 'content-type': 'application/json' }
 
 /** Responses by request target. */
-let answers: Record<string, () => HttpResponse | Promise<HttpResponse>> = {}
+let responses: Record<string, () => HttpResponse | Promise<HttpResponse>> = {}
 let listener: HttpListener
 const broken: unknown[] = []
 
 before(async () => {
-  const compressing = { coder: createContentCoder(), bytesMin: BYTES_MIN, wholeMax: WHOLE_MAX }
+  const compressing = { coder: createContentCoder(), bytesMin: BYTES_MIN, concurrencyMax: WHOLE_MAX }
   listener = await createOwnHttpServer().listen(
     { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000, onBroken: (cause) => broken.push(cause) },
-    compressAnswers(({ target }) => answers[target.slice(1)]?.() ?? assert.fail(target), compressing),
+    compressResponses(({ target }) => responses[target.slice(1)]?.() ?? assert.fail(target), compressing),
   )
 })
 after(() => listener.close({ graceMs: 0 }))
 
 async function get(target: string, accepts = 'gzip', method = 'GET') {
-  const client = converse(listener.port, { bodiless: method === 'HEAD' })
+  const client = connectRaw(listener.port, { bodiless: method === 'HEAD' })
   client.send(
     `${method} /${target} HTTP/1.1\r\nHost: x\r\nAccept-Encoding: ${accepts}\r\nConnection: close\r\n\r\n`,
   )
@@ -38,7 +38,7 @@ async function get(target: string, accepts = 'gzip', method = 'GET') {
   return { ...response, bytes: Buffer.from(response.body, 'latin1') }
 }
 
-function streamOf(pieces: readonly (Parts | Error)[], more: Partial<ByteStream> = {}): ByteStream {
+function streamOf(pieces: readonly (Deps | Error)[], more: Partial<ByteStream> = {}): ByteStream {
   const left = [...pieces]
   return {
     async next() {
@@ -53,7 +53,7 @@ function streamOf(pieces: readonly (Parts | Error)[], more: Partial<ByteStream> 
 
 test('a large response is compressed with an accepted coding and has a Content-Length', async () => {
   let taken = 0
-  answers = {
+  responses = {
     text: () => ({ status: 200, headers: JSON_TYPE, body: LONG }),
     parts: () => ({
       ...{ status: 200, headers: JSON_TYPE, taken: () => taken++ },
@@ -81,7 +81,7 @@ test('a large response is compressed with an accepted coding and has a Content-L
 
 test('sent is called for a compressed response', async () => {
   const sent = Promise.withResolvers<void>()
-  answers = { text: () => ({ status: 200, headers: JSON_TYPE, body: LONG, sent: sent.resolve }) }
+  responses = { text: () => ({ status: 200, headers: JSON_TYPE, body: LONG, sent: sent.resolve }) }
   assert.equal((await get('text')).headers['content-encoding'], 'gzip')
   await sent.promise
 })
@@ -90,7 +90,7 @@ test('responses are sent uncompressed at the concurrency limit', async () => {
   const CLIENTS = 8
   const together = Promise.withResolvers<void>()
   let asked = 0
-  answers = {
+  responses = {
     async text() {
       if (++asked === CLIENTS) together.resolve()
       await together.promise
@@ -103,7 +103,7 @@ test('responses are sent uncompressed at the concurrency limit', async () => {
 })
 
 test('short bodies, images, event streams and HEAD responses are not compressed', async () => {
-  answers = {
+  responses = {
     short: () => ({ status: 503, headers: JSON_TYPE, body: 'x'.repeat(BYTES_MIN - 1) }),
     image: () => ({ status: 200, headers: { 'content-type': 'image/png' }, body: 'x'.repeat(5_000) }),
     events: () => ({
@@ -119,9 +119,9 @@ test('short bodies, images, event streams and HEAD responses are not compressed'
 })
 
 test('a compressed stream is flushed when its source pauses', async () => {
-  const paused = Promise.withResolvers<Parts>()
+  const paused = Promise.withResolvers<Deps>()
   let asked = 0
-  answers = {
+  responses = {
     stream: () => ({
       ...{ status: 200, headers: JSON_TYPE },
       body: streamOf([], {
@@ -141,12 +141,12 @@ test('a compressed stream is flushed when its source pauses', async () => {
 })
 
 test('a failed stream becomes a 500 before its first bytes and a truncated response after them', async () => {
-  answers = {
+  responses = {
     early: () => ({ status: 200, headers: JSON_TYPE, body: streamOf([new Error('early')]) }),
     late: () => ({ status: 200, headers: JSON_TYPE, body: streamOf([[LONG], new Error('late')]) }),
   }
   assert.equal((await get('early')).status, 500)
-  const client = converse(listener.port)
+  const client = connectRaw(listener.port)
   client.send('GET /late HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\n\r\n')
   const text = await client.text()
   assert.match(text, /content-encoding: gzip/)
@@ -158,7 +158,7 @@ test('a compressed stream applies backpressure and is cancelled on disconnect', 
   const cancelled = Promise.withResolvers<void>()
   let made = 0
   const piece = new Uint8Array(256 * 1024)
-  answers = {
+  responses = {
     endless: () => ({
       ...{ status: 200, headers: JSON_TYPE },
       body: {
@@ -170,7 +170,7 @@ test('a compressed stream applies backpressure and is cancelled on disconnect', 
       },
     }),
   }
-  const client = converse(listener.port)
+  const client = connectRaw(listener.port)
   client.socket.pause()
   client.send('GET /endless HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\n\r\n')
   let seen = -1

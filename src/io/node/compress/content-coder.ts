@@ -5,8 +5,8 @@
  */
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
-import { piecesOf } from '#io/node/net/direct/pieces.ts'
+import type { Deps } from '#lib/bytes.ts'
+import { coalesceParts } from '#io/node/net/direct/pieces.ts'
 import type { ContentCoder } from '#io/net/content-coding.ts'
 
 /** Output bytes per chunk. Each chunk takes one turn of the event loop. */
@@ -31,7 +31,7 @@ class CodedStream implements ByteStream {
   readonly #coder: Coder
   readonly #source: ByteStream
   readonly #output: AsyncIterator<Buffer>
-  #isSourceOver = false
+  #isSourceDone = false
 
   constructor(coder: Coder, source: ByteStream) {
     this.#coder = coder
@@ -41,33 +41,33 @@ class CodedStream implements ByteStream {
     void this.#feed()
   }
 
-  async next(): Promise<Parts | undefined> {
+  async next(): Promise<Deps | undefined> {
     const { done, value } = await this.#output.next()
     return done === true ? undefined : [new Uint8Array(value.buffer, value.byteOffset, value.length)]
   }
 
   cancel(): void {
-    if (!this.#isSourceOver) this.#source.cancel()
-    this.#isSourceOver = true
+    if (!this.#isSourceDone) this.#source.cancel()
+    this.#isSourceDone = true
     this.#coder.destroy()
   }
 
   async #feed(): Promise<void> {
     try {
-      let isWaiting = false // true once the coder may hold unflushed output
-      while (!this.#isSourceOver) {
+      let needsFlush = false // true once the coder may hold unflushed output
+      while (!this.#isSourceDone) {
         const next = this.#source.next()
         const [parts] =
-          next instanceof Promise && isWaiting ? await Promise.all([next, this.#flushed()]) : [await next]
+          next instanceof Promise && needsFlush ? await Promise.all([next, this.#flushed()]) : [await next]
         if (parts === undefined) break
-        for (const piece of piecesOf(parts)) await this.#written(piece)
-        isWaiting = true
+        for (const piece of coalesceParts(parts)) await this.#written(piece)
+        needsFlush = true
       }
-      this.#isSourceOver = true
+      this.#isSourceDone = true
       this.#coder.end()
-    } catch (thrown) {
-      this.#isSourceOver = true
-      this.#coder.destroy(thrown as Error)
+    } catch (error) {
+      this.#isSourceDone = true
+      this.#coder.destroy(error as Error)
     }
   }
 

@@ -1,19 +1,19 @@
 /** Frame compression with Node's built-in zstd at level 1. Frames shrink by a factor of 2.9, at 150 MB/s. */
 import { constants, zstdCompressSync, zstdDecompressSync, type ZstdOptions } from 'node:zlib'
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 
 const LEVEL_1 = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
 
 /** Creates a synchronous zstd compressor. It also reads `stored` (uncompressed) sections. */
-export function createZstd(): Compress {
+export function createZstd(): Compressor {
   return {
     codec: 'zstd',
     compress: (raw) => bytes(zstdCompressSync(raw, LEVEL_1)),
-    expand(codec, packed, rawLength) {
+    decompress(codec, packed, rawLength) {
       let raw: Uint8Array
       try {
-        raw = codec === 'stored' ? packed : bytes(zstdDecompressSync(packed, roomFor(rawLength)))
+        raw = codec === 'stored' ? packed : bytes(zstdDecompressSync(packed, outputLimits(rawLength)))
       } catch (cause) {
         throw new Fault(
           'compress/damaged',
@@ -38,7 +38,7 @@ export function createZstd(): Compress {
  * Allows one byte more than expected, which detects an oversized result without decompressing all of it. A
  * single chunk holds the whole output, so Node does not have to concatenate.
  */
-function roomFor(rawLength: number): ZstdOptions {
+function outputLimits(rawLength: number): ZstdOptions {
   return { maxOutputLength: rawLength + 1, chunkSize: Math.max(CHUNK_BYTES_MIN, rawLength + 1) }
 }
 /** Node's minimum for `chunkSize`. */

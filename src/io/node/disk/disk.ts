@@ -14,8 +14,8 @@ import { readFully } from './read-fully.ts'
 export function createDisk(dir: string): Disk {
   try {
     mkdirSync(dir, { recursive: true })
-  } catch (thrown) {
-    throw explain(thrown, dir)
+  } catch (error) {
+    throw toDiskFault(error, dir)
   }
   const syncDirectory = (): Promise<void> =>
     guard(dir, async () => {
@@ -48,20 +48,20 @@ export function createDisk(dir: string): Disk {
     async readAll(name) {
       try {
         return new Uint8Array(await readFile(join(dir, name)))
-      } catch (thrown) {
-        if (codeOf(thrown) === 'ENOENT') return undefined
-        throw explain(thrown, join(dir, name))
+      } catch (error) {
+        if (codeOf(error) === 'ENOENT') return undefined
+        throw toDiskFault(error, join(dir, name))
       }
     },
-    syncNames: syncDirectory,
+    syncDirectory,
   }
 }
 
 async function openOrCreate(path: string): Promise<FileHandle> {
   try {
     return await open(path, 'r+')
-  } catch (thrown) {
-    if (codeOf(thrown) !== 'ENOENT') throw thrown
+  } catch (error) {
+    if (codeOf(error) !== 'ENOENT') throw error
     return open(path, 'w+')
   }
 }
@@ -77,7 +77,7 @@ function createFile(handle: FileHandle, path: string): DiskFile {
         for (let at = offset; rest.length > 0; ) {
           const { bytesWritten } = await handle.writev(rest, at)
           at += bytesWritten
-          rest = after(rest, bytesWritten)
+          rest = skipBytes(rest, bytesWritten)
         }
       }),
     sync: () => guard(path, () => handle.datasync()),
@@ -86,7 +86,7 @@ function createFile(handle: FileHandle, path: string): DiskFile {
   }
 }
 
-function after(parts: readonly Uint8Array[], written: number): Uint8Array[] {
+function skipBytes(parts: readonly Uint8Array[], written: number): Uint8Array[] {
   let skip = written
   return parts.flatMap((part) => {
     const taken = Math.min(skip, part.length)
@@ -98,36 +98,36 @@ function after(parts: readonly Uint8Array[], written: number): Uint8Array[] {
 async function guard<T>(path: string, act: () => Promise<T>): Promise<T> {
   try {
     return await act()
-  } catch (thrown) {
-    throw explain(thrown, path)
+  } catch (error) {
+    throw toDiskFault(error, path)
   }
 }
 
-function codeOf(thrown: unknown): string | undefined {
-  return (thrown as NodeJS.ErrnoException).code
+function codeOf(error: unknown): string | undefined {
+  return (error as NodeJS.ErrnoException).code
 }
 
-function explain(thrown: unknown, path: string): Fault {
-  const code = codeOf(thrown)
+function toDiskFault(error: unknown, path: string): Fault {
+  const code = codeOf(error)
   if (code === 'ENOSPC' || code === 'EDQUOT')
     return new Fault(
       'disk/full',
       `no space left for ${path}: free disk space, and writing resumes automatically`,
       { path },
-      { cause: thrown },
+      { cause: error },
     )
   if (code === 'EACCES' || code === 'EPERM' || code === 'EROFS' || code === 'ENOTDIR' || code === 'EEXIST') {
     return new Fault(
       'disk/not-writable',
-      `${path} cannot be written: ${messageOf(thrown)}`,
+      `${path} cannot be written: ${messageOf(error)}`,
       { path },
-      { cause: thrown },
+      { cause: error },
     )
   }
   return new Fault(
     'disk/failed',
-    `disk I/O failed on ${path}: ${messageOf(thrown)}`,
+    `disk I/O failed on ${path}: ${messageOf(error)}`,
     { path },
-    { cause: thrown },
+    { cause: error },
   )
 }

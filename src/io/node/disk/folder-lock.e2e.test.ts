@@ -15,7 +15,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after } from 'node:test'
 import { scaled } from '#test/support/wait.ts'
-import { lockFolder } from './folder-lock.ts'
+import { lockDirectory } from './folder-lock.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-lock-'))
 after(() => rmSync(dir, { recursive: true, force: true }))
@@ -45,7 +45,7 @@ const skip = ((): string | false => {
  * Starts a process in its own PID namespace that tries to lock the directory, prints the result, and blocks
  * forever.
  */
-async function lockIn(folder: string): Promise<{ readonly child: ChildProcess; readonly said: string }> {
+async function lockIn(folder: string): Promise<{ readonly child: ChildProcess; readonly output: string }> {
   const module = new URL('./directory-lock.ts', import.meta.url).href
   const script = `
     const { lockDirectory } = await import(${JSON.stringify(module)})
@@ -55,8 +55,8 @@ async function lockIn(folder: string): Promise<{ readonly child: ChildProcess; r
   // Not `--input-type`: the thread that probes the holder would inherit it and fail, which counts as alive.
   const [command, ...args] = [...container, process.execPath, '-e', script]
   const child = spawn(command as string, args, { stdio: ['ignore', 'pipe', 'inherit'] })
-  const [said] = (await once(child.stdout as NodeJS.ReadableStream, 'data')) as [Buffer]
-  return { child, said: String(said).trim() }
+  const [output] = (await once(child.stdout as NodeJS.ReadableStream, 'data')) as [Buffer]
+  return { child, output: String(output).trim() }
 }
 
 /** The holder dies a moment after `unshare`, and only then its pipe closes. */
@@ -71,17 +71,17 @@ test('lockDirectory respects a stalled holder in another container, and takes ov
   timeout: scaled(400_000),
 }, async () => {
   const folder = folderOf('held there')
-  const { child, said } = await lockIn(folder)
+  const { child, output } = await lockIn(folder)
   try {
-    assert.equal(said, 'locked')
-    assert.throws(() => lockFolder(folder, FEED), {
+    assert.equal(output, 'locked')
+    assert.throws(() => lockDirectory(folder, FEED), {
       code: 'feed/locked',
       message: /stop that container first/,
     })
   } finally {
     await kill(child)
   }
-  lockFolder(folder, FEED)()
+  lockDirectory(folder, FEED)()
   assert.deepEqual(readdirSync(folder), [], 'neither lock nor socket is left')
 })
 
@@ -90,10 +90,10 @@ test('lockDirectory in a container respects a live holder outside it', {
   timeout: scaled(400_000),
 }, async () => {
   const folder = folderOf('held here')
-  const release = lockFolder(folder, FEED)
-  const { child, said } = await lockIn(folder)
+  const release = lockDirectory(folder, FEED)
+  const { child, output } = await lockIn(folder)
   await kill(child)
-  assert.match(said, /has locked the feed .* stop that container first/)
+  assert.match(output, /has locked the feed .* stop that container first/)
   release()
 })
 
@@ -101,14 +101,14 @@ test("lockDirectory leaves another container's lock to the operator if the volum
   const folder = folderOf('no sockets')
   const lock = join(folder, 'writer.lock')
   writeFileSync(lock, JSON.stringify({ pid: 7, started: '1', pids: 'pid:[1]' }))
-  assert.throws(() => lockFolder(folder, FEED), {
+  assert.throws(() => lockDirectory(folder, FEED), {
     message: /Make sure that its container has stopped, then remove/,
   })
   assert.ok(existsSync(lock))
   rmSync(lock)
-  const release = lockFolder(folder, FEED)
+  const release = lockDirectory(folder, FEED)
   assert.equal((JSON.parse(readFileSync(lock, 'utf8')) as { pid: number }).pid, process.pid)
-  assert.throws(() => lockFolder(folder, FEED), { message: new RegExp(`pid ${process.pid}\\).*stop it`) })
+  assert.throws(() => lockDirectory(folder, FEED), { message: new RegExp(`pid ${process.pid}\\).*stop it`) })
   release()
 })
 
@@ -118,9 +118,9 @@ test('lockDirectory lets one of several racing processes take over from a dead h
   let releases: (() => void)[] = []
   const tryLock = (): void => {
     try {
-      releases.push(lockFolder(folder, FEED))
-    } catch (thrown) {
-      assert.match(String(thrown), /another process/)
+      releases.push(lockDirectory(folder, FEED))
+    } catch (error) {
+      assert.match(String(error), /another process/)
     }
   }
   /** After these steps of the first process, another one runs. */

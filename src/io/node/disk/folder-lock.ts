@@ -9,10 +9,10 @@
 import { linkSync, readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { Fault } from '#lib/fault.ts'
-import { isSocketAlive, openLifeSocket } from './life-socket.ts'
+import { isSocketAlive, openLivenessSocket } from './life-socket.ts'
 
 const ATTEMPTS_MAX = 5
-const ownPids = findOwnPids()
+const ownPidNamespace = readPidNamespace()
 
 interface Holder {
   readonly pid: number
@@ -25,14 +25,14 @@ interface Holder {
 }
 
 /** Describes the error to throw if the directory is already locked. */
-export interface Held {
+export interface LockConflict {
   readonly code: 'store/locked' | 'control/locked' | 'feed/locked' | 'dev/locked'
   /** What the directory contains, for the message: a store, a feed, a dev cluster. */
   readonly what: string
 }
 
 /** The lock is held by a live process, or by a process in another container that cannot be probed. */
-export class LockTaken extends Error {
+export class LockHeldError extends Error {
   readonly pid: number | undefined
   readonly where: 'here' | 'another container' | 'another container, without a socket'
 
@@ -40,7 +40,7 @@ export class LockTaken extends Error {
     super(`${path} is held by process ${holder?.pid ?? 'unknown'}`)
     this.pid = holder?.pid
     this.where =
-      holder === undefined || isOfThesePids(holder)
+      holder === undefined || isInOwnPidNamespace(holder)
         ? 'here'
         : holder.socket === undefined
           ? 'another container, without a socket'
@@ -54,28 +54,28 @@ export class LockTaken extends Error {
  * @returns a function that releases the lock
  * @throws Fault store/locked, control/locked, feed/locked or dev/locked if another process holds the lock
  */
-export function lockFolder(directory: string, { code, what }: Held): () => void {
+export function lockDirectory(directory: string, { code, what }: LockConflict): () => void {
   const path = join(directory, 'writer.lock')
   try {
     return lockFile(path)
   } catch (cause) {
-    if (!(cause instanceof LockTaken)) throw cause
+    if (!(cause instanceof LockHeldError)) throw cause
     const { pid = 'unknown', where } = cause
-    const todo = {
+    const remedy = {
       here: 'stop it, or use a different directory',
       'another container': 'stop that container first, or use a different directory',
       'another container, without a socket': `this volume does not support sockets, so the process cannot be probed. Make sure that its container has stopped, then remove ${path}`,
     }[where]
     const process_ = where === 'here' ? `pid ${pid}` : `pid ${pid} of another container`
-    const message = `another process (${process_}) has locked the ${what} in ${directory}: ${todo}`
+    const message = `another process (${process_}) has locked the ${what} in ${directory}: ${remedy}`
     throw new Fault(code, message, { directory, pid: cause.pid })
   }
 }
 
 /** Returns the PID of the lock's holder, if it is running in this PID namespace and can be signalled. */
-export function holderOf(path: string): number | undefined {
+export function lockHolderPid(path: string): number | undefined {
   const holder = readHolder(path)
-  return holder !== undefined && isOfThesePids(holder) && isRunning(holder) ? holder.pid : undefined
+  return holder !== undefined && isInOwnPidNamespace(holder) && isRunning(holder) ? holder.pid : undefined
 }
 
 /**
@@ -89,9 +89,9 @@ export function lockFile(path: string): () => void {
   const folder = dirname(path)
   // Listen before the lock becomes visible, so that a live holder's lock never lacks its socket.
   const socket = `${basename(own)}.socket`
-  const closeSocket = ownPids === undefined ? undefined : openLifeSocket(folder, socket)
+  const closeSocket = ownPidNamespace === undefined ? undefined : openLivenessSocket(folder, socket)
   const holder: Holder = {
-    ...{ pid: process.pid, started: startOf('self') ?? '', pids: ownPids },
+    ...{ pid: process.pid, started: startTimeOf('self') ?? '', pids: ownPidNamespace },
     socket: closeSocket && socket,
   }
   try {
@@ -121,8 +121,8 @@ function takeLock(path: string, own: string): void {
     if (tryLink(own, path)) return
     const text = readLock(path)
     if (text === undefined) continue // released meanwhile
-    const holder = holderIn(text)
-    if (holder !== undefined && isAlive(holder, path)) throw new LockTaken(path, holder)
+    const holder = parseHolder(text)
+    if (holder !== undefined && isAlive(holder, path)) throw new LockHeldError(path, holder)
     const next = `${path}.after-${holder?.pid ?? 0}-${holder?.started ?? ''}`
     takeLock(next, own)
     if (readLock(path) !== text) {
@@ -133,7 +133,7 @@ function takeLock(path: string, own: string): void {
     if (holder?.socket !== undefined) rmSync(join(dirname(path), basename(holder.socket)), { force: true })
     return
   }
-  throw new LockTaken(path, readHolder(path))
+  throw new LockHeldError(path, readHolder(path))
 }
 
 /** Creating a hard link is atomic, unlike creating a file and then writing it. */
@@ -148,7 +148,7 @@ function tryLink(own: string, path: string): boolean {
 }
 
 function readHolder(path: string): Holder | undefined {
-  return holderIn(readLock(path) ?? '')
+  return parseHolder(readLock(path) ?? '')
 }
 
 /** Returns the content of the lock file, or undefined if it does not exist. */
@@ -162,7 +162,7 @@ function readLock(path: string): string | undefined {
 }
 
 /** Parses a lock file. Returns undefined if it is corrupt: a power loss may leave it empty. */
-function holderIn(text: string): Holder | undefined {
+function parseHolder(text: string): Holder | undefined {
   try {
     const { pid, started, pids, socket } = (JSON.parse(text) ?? {}) as Partial<Holder>
     return typeof pid === 'number' && typeof started === 'string' ? { pid, started, pids, socket } : undefined
@@ -178,12 +178,12 @@ function holderIn(text: string): Holder | undefined {
  * @param path the lock file; the holder's socket is in the same directory
  */
 function isAlive(holder: Holder, path: string): boolean {
-  if (isOfThesePids(holder)) return isRunning(holder)
+  if (isInOwnPidNamespace(holder)) return isRunning(holder)
   return holder.socket === undefined || isSocketAlive(dirname(path), basename(holder.socket))
 }
 
-function isOfThesePids({ pids }: Holder): boolean {
-  return pids === undefined || ownPids === undefined || pids === ownPids
+function isInOwnPidNamespace({ pids }: Holder): boolean {
+  return pids === undefined || ownPidNamespace === undefined || pids === ownPidNamespace
 }
 
 function isRunning(holder: Holder): boolean {
@@ -192,10 +192,10 @@ function isRunning(holder: Holder): boolean {
   } catch (cause) {
     return (cause as NodeJS.ErrnoException).code === 'EPERM'
   }
-  return holder.started === '' || holder.started === (startOf(holder.pid) ?? holder.started)
+  return holder.started === '' || holder.started === (startTimeOf(holder.pid) ?? holder.started)
 }
 
-function findOwnPids(): string | undefined {
+function readPidNamespace(): string | undefined {
   try {
     return readlinkSync('/proc/self/ns/pid')
   } catch {
@@ -207,7 +207,7 @@ function findOwnPids(): string | undefined {
  * Returns a process's start time: field 22 of /proc/PID/stat, counted from after the name, which may contain
  * spaces.
  */
-function startOf(process_: number | 'self'): string | undefined {
+function startTimeOf(process_: number | 'self'): string | undefined {
   try {
     const stat = readFileSync(`/proc/${process_}/stat`, 'utf8')
     return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]

@@ -13,15 +13,15 @@ import { Worker } from 'node:worker_threads'
 /** Timeout of a probe. The worker starts within tens of milliseconds, or longer on a loaded machine. */
 const PROBE_MS = 10_000
 
-export const PROBE_ANSWERS = { none: 0, gone: 1, alive: 2 } as const
+export const PROBE_RESULTS = { none: 0, dead: 1, alive: 2 } as const
 
 export interface ProbeData {
   readonly path: string
-  readonly answer: Int32Array
+  readonly result: Int32Array
 }
 
 /** Returns a function that closes the socket, or undefined if the volume does not support sockets. */
-export function openLifeSocket(folder: string, name: string): (() => void) | undefined {
+export function openLivenessSocket(folder: string, name: string): (() => void) | undefined {
   const opened = openSync(folder, 'r')
   const server = createServer((socket) => socket.destroy())
   server.on('error', () => {}) // checked through `listening` below
@@ -43,14 +43,14 @@ export function openLifeSocket(folder: string, name: string): (() => void) | und
  */
 export function isSocketAlive(folder: string, name: string): boolean {
   const opened = openSync(folder, 'r')
-  const answer = new Int32Array(new SharedArrayBuffer(4))
-  const workerData: ProbeData = { path: pathThrough(opened, name), answer }
+  const result = new Int32Array(new SharedArrayBuffer(4))
+  const workerData: ProbeData = { path: pathThrough(opened, name), result }
   const probe = new Worker(new URL('./life-probe.ts', import.meta.url), { workerData })
   probe.unref()
   probe.on('error', () => {}) // no result counts as alive
-  Atomics.wait(answer, 0, PROBE_ANSWERS.none, PROBE_MS)
+  Atomics.wait(result, 0, PROBE_RESULTS.none, PROBE_MS)
   closeSync(opened)
-  return answer[0] !== PROBE_ANSWERS.gone
+  return result[0] !== PROBE_RESULTS.dead
 }
 
 function pathThrough(folder: number, name: string): string {

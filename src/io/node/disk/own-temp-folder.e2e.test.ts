@@ -3,15 +3,15 @@ import { chownSync, mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { ownTempFolder } from './own-temp-folder.ts'
+import { privateTempDir } from './own-temp-folder.ts'
 
 const OTHER_USER = 12_345
 const skip = process.geteuid?.() !== 0 && 'needs root'
 
-test('ownTempFolder rejects a directory that another user owns', { skip }, () => {
+test('privateTempDir rejects a directory that another user owns', { skip }, () => {
   using parent = mkdtempDisposableSync(join(tmpdir(), 'drover-own-'))
-  const path = ownTempFolder('cache', parent.path)
+  const path = privateTempDir('cache', parent.path)
   assert.ok(path !== undefined)
   chownSync(path, OTHER_USER, OTHER_USER)
-  assert.equal(ownTempFolder('cache', parent.path), undefined)
+  assert.equal(privateTempDir('cache', parent.path), undefined)
 })

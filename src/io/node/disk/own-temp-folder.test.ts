@@ -3,29 +3,29 @@ import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
-import { ownTempFolder } from './own-temp-folder.ts'
+import { privateTempDir } from './own-temp-folder.ts'
 
 function made(t: TestContext): { parent: string; path: string } {
   const parent = mkdtempSync(join(tmpdir(), 'drover-own-'))
   t.after(() => rmSync(parent, { recursive: true }))
-  const path = ownTempFolder('cache', parent)
+  const path = privateTempDir('cache', parent)
   assert.ok(path !== undefined)
   return { parent, path }
 }
 
 test('privateTempDir reuses a private directory but not one that others can write to', (t) => {
   const { parent, path } = made(t)
-  assert.equal(ownTempFolder('cache', parent), path)
+  assert.equal(privateTempDir('cache', parent), path)
   chmodSync(path, 0o770)
-  assert.equal(ownTempFolder('cache', parent), undefined)
+  assert.equal(privateTempDir('cache', parent), undefined)
 })
 
 test('privateTempDir rejects a symlink or a file at its path', (t) => {
   const { parent, path } = made(t)
   rmSync(path, { recursive: true })
   symlinkSync(parent, path)
-  assert.equal(ownTempFolder('cache', parent), undefined)
+  assert.equal(privateTempDir('cache', parent), undefined)
   rmSync(path)
   writeFileSync(path, '', { mode: 0o600 })
-  assert.equal(ownTempFolder('cache', parent), undefined)
+  assert.equal(privateTempDir('cache', parent), undefined)
 })

@@ -5,15 +5,15 @@ import { lstatSync, mkdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const OWNER_ALONE = 0o700
+const OWNER_ONLY = 0o700
 const GROUP_OR_OTHERS = 0o077
 
 /**
  * Returns the directory for Node's compile cache, or undefined if no private one is available. It holds code
  * that Drover runs, so no other user may write to it.
  */
-export function codeCacheFolder(): string | undefined {
-  return ownTempFolder('code-of-drover')
+export function compileCacheDir(): string | undefined {
+  return privateTempDir('code-of-drover')
 }
 
 /**
@@ -21,11 +21,11 @@ export function codeCacheFolder(): string | undefined {
  *
  * @returns its path, or undefined if it cannot be created or the path is anything but a private directory
  */
-export function ownTempFolder(name: string, parent = tmpdir()): string | undefined {
+export function privateTempDir(name: string, parent = tmpdir()): string | undefined {
   const user = process.geteuid?.()
   const path = join(parent, `${name}-${user ?? 'own'}`)
   try {
-    mkdirSync(path, { mode: OWNER_ALONE, recursive: true })
+    mkdirSync(path, { mode: OWNER_ONLY, recursive: true })
     const found = lstatSync(path)
     // Windows has no such owners and modes, but each user has a separate temporary directory.
     const isPrivate = user === undefined || (found.uid === user && (found.mode & GROUP_OR_OTHERS) === 0)

@@ -26,38 +26,38 @@ export interface SpoolLimits {
 
 /** Creates a Spools implementation that keeps its files in `dir`. */
 export function createSpools(
-  folder: string,
+  dir: string,
   { bytesMax, clientBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
 ): Spools {
-  const drop = (name: string): void => rmSync(join(folder, name), { force: true })
+  const drop = (name: string): void => rmSync(join(dir, name), { force: true })
   /** Deletes expired files and returns the bytes that this spool may still use. */
   const sweep = (own: string): number => {
-    let [all, ofClient] = [bytesMax, clientBytesMax]
-    for (const name of readdirSync(folder)) {
-      const stat = statSync(join(folder, name), { throwIfNoEntry: false })
+    let [all, ofCaller] = [bytesMax, clientBytesMax]
+    for (const name of readdirSync(dir)) {
+      const stat = statSync(join(dir, name), { throwIfNoEntry: false })
       if (stat === undefined || Date.now() - stat.mtimeMs > ageMaxMs) {
         drop(name)
         continue
       }
       all -= stat.size
-      if (extname(name) === extname(own)) ofClient -= stat.size
+      if (extname(name) === extname(own)) ofCaller -= stat.size
     }
-    return Math.min(all, ofClient)
+    return Math.min(all, ofCaller)
   }
   return {
     drop,
     create(client) {
-      mkdirSync(folder, { recursive: true })
+      mkdirSync(dir, { recursive: true })
       return `${randomUUID()}.${client ?? 'own'}`
     },
     append(name, bytes) {
       if (bytes.length > sweep(name)) return false
-      const { bavail, bsize } = statfsSync(folder)
+      const { bavail, bsize } = statfsSync(dir)
       if (bavail * bsize - bytes.length < freeBytesMin) return false
-      appendFileSync(join(folder, name), bytes)
+      appendFileSync(join(dir, name), bytes)
       return true
     },
-    read: (name) => streamOf(join(folder, name), () => drop(name)),
+    read: (name) => streamOf(join(dir, name), () => drop(name)),
   }
 }
 

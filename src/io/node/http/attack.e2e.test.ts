@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import { after, before, suite, test } from 'node:test'
 import type { HttpHandler, HttpListener } from '#io/net/http.ts'
-import { converse } from '#io/testing/raw-http.ts'
+import { connectRaw } from '#io/testing/raw-http.ts'
 import { createNodeHttpServer } from './testing/node-server.ts'
 import { createOwnHttpServer } from './own-server.ts'
 
@@ -17,7 +17,7 @@ const CHUNKED = `${POST}Transfer-Encoding: chunked\r\n\r\n`
 const PROBE = 'GET /probe HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n'
 const LIMITS = { headersMax: 64 }
 /** Only for requests that never end. On a busy machine, others may take this long too. */
-const HASTY = { ...LIMITS, headTimeMaxMs: 1_000, requestTimeMaxMs: 1_000 }
+const SHORT_TIMEOUTS = { ...LIMITS, headTimeMaxMs: 1_000, requestTimeMaxMs: 1_000 }
 const LATE = '408 closed'
 
 /**
@@ -147,8 +147,8 @@ const echo: HttpHandler = ({ target, body }) => ({
 const servers = {
   own: createOwnHttpServer(LIMITS),
   node: createNodeHttpServer(LIMITS),
-  hastyOwn: createOwnHttpServer(HASTY),
-  hastyNode: createNodeHttpServer(HASTY),
+  hastyOwn: createOwnHttpServer(SHORT_TIMEOUTS),
+  hastyNode: createNodeHttpServer(SHORT_TIMEOUTS),
 }
 const listeners = new Map<string, HttpListener>()
 before(async () => {
@@ -161,14 +161,14 @@ after(async () => {
 
 for (const [name, bytes, own, node = own] of cases) {
   if (own === LATE) continue
-  test(`own: ${name}`, () => meets('own', bytes, own))
-  if (node !== 'not asked') test(`node:http: ${name}`, () => meets('node', bytes, node))
+  test(`own: ${name}`, () => assertOutcome('own', bytes, own))
+  if (node !== 'not asked') test(`node:http: ${name}`, () => assertOutcome('node', bytes, node))
 }
 
 suite('incomplete requests time out', { concurrency: true }, () => {
   for (const [name, bytes] of cases.filter(([, , own]) => own === LATE)) {
-    test(`own: ${name}`, () => meets('hastyOwn', bytes, LATE))
-    test(`node:http: ${name}`, () => meets('hastyNode', bytes, LATE))
+    test(`own: ${name}`, () => assertOutcome('hastyOwn', bytes, LATE))
+    test(`node:http: ${name}`, () => assertOutcome('hastyNode', bytes, LATE))
   }
 })
 
@@ -177,20 +177,20 @@ test('own: each case has the same outcome when sent byte by byte', async () => {
   await Promise.all(
     cases.map(async ([name, bytes, own]) => {
       if (slow.includes(own)) return
-      await meets('own', bytes, own, 'byte by byte').catch((thrown: unknown) => {
-        throw new Error(`${name}, byte by byte`, { cause: thrown })
+      await assertOutcome('own', bytes, own, 'byte by byte').catch((error: unknown) => {
+        throw new Error(`${name}, byte by byte`, { cause: error })
       })
     }),
   )
 })
 
-async function meets(
+async function assertOutcome(
   server: keyof typeof servers,
   bytes: string,
   expected: Outcome,
   how: 'whole' | 'byte by byte' = 'whole',
 ): Promise<void> {
-  const client = converse((listeners.get(server) as HttpListener).port)
+  const client = connectRaw((listeners.get(server) as HttpListener).port)
   try {
     if (how === 'whole') client.send(bytes)
     else for (const byte of Buffer.from(bytes, 'latin1')) await sent(client.socket, byte)

@@ -6,7 +6,7 @@
 import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { withoutSecrets } from '#lib/shown-url.ts'
+import { redactUrl } from '#lib/shown-url.ts'
 import type { HttpClient } from '#io/net/http.ts'
 
 /** Maximum open sockets per origin. Further requests queue, and the wait counts towards their timeout. */
@@ -44,14 +44,14 @@ function exchange(url: string, options: RequestOptions, agent: PlainAgent): Prom
     headers['content-length'] = typeof body === 'string' ? Buffer.byteLength(body) : body.length
 
   const open = url.startsWith('https:') ? secureRequest : plainRequest
-  const shown = withoutSecrets(url)
+  const redactedUrl = redactUrl(url)
   const request = open(url, { method: options.method, headers, agent })
   const fail = (fault: unknown): void => {
     reject(fault)
     request.destroy()
   }
   const deadline = setTimeout(
-    () => fail(new Fault('net/timeout', `${shown} did not respond within ${options.timeoutMs} ms`)),
+    () => fail(new Fault('net/timeout', `${redactedUrl} did not respond within ${options.timeoutMs} ms`)),
     options.timeoutMs,
   )
   const aborted = (): void => fail(options.signal?.reason)
@@ -59,9 +59,9 @@ function exchange(url: string, options: RequestOptions, agent: PlainAgent): Prom
 
   request.on(
     'response',
-    (response) => void collect(response, shown, options.responseBytesMax).then(resolve, fail),
+    (response) => void collect(response, redactedUrl, options.responseBytesMax).then(resolve, fail),
   )
-  request.on('error', (cause) => reject(unreachable(shown, cause)))
+  request.on('error', (cause) => reject(unreachable(redactedUrl, cause)))
   request.end(body)
   if (options.signal?.aborted === true) aborted()
   return promise.finally(() => {
@@ -80,8 +80,8 @@ async function collect(response: IncomingMessage, url: string, bytesMax: number)
         throw new Fault('net/response-too-large', `response from ${url} exceeds ${bytesMax} bytes`, { url })
       chunks.push(chunk)
     }
-  } catch (thrown) {
-    throw thrown instanceof Fault ? thrown : unreachable(url, thrown)
+  } catch (error) {
+    throw error instanceof Fault ? error : unreachable(url, error)
   }
   const headers: Record<string, string> = {}
   for (const [name, value] of Object.entries(response.headers))

@@ -3,16 +3,16 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { createChunkedBody } from './message/request-body.ts'
 import { compareHeads } from './testing/compare-heads.ts'
-import { readByLlhttp } from './testing/llhttp.ts'
+import { parseWithLlhttp } from './testing/llhttp.ts'
 
 /** `npm run fuzz:http -- 300000` is the full size. */
 const HEADS = 20_000
 
 test('the head parser accepts no mutated head that llhttp rejects or frames differently', () => {
   for (const seed of [12_345, Date.now() & 0xffff_ffff]) {
-    const { acceptedByBoth, refusedByBoth, differences } = compareHeads(HEADS / 2, seed)
+    const { acceptedByBoth, rejectedByBoth, differences } = compareHeads(HEADS / 2, seed)
     assert.deepEqual(differences, [])
-    assert.ok(acceptedByBoth > HEADS / 20 && refusedByBoth > HEADS / 20, 'the mutations hit both sides')
+    assert.ok(acceptedByBoth > HEADS / 20 && rejectedByBoth > HEADS / 20, 'the mutations hit both sides')
   }
 })
 
@@ -62,8 +62,8 @@ test('the chunked parser agrees with llhttp on the content and end of every body
       const ours = readChunked(text, [])
       if (ours.state !== 'whole' || BLANK_AFTER_SIZE.test(text)) return
       whole++
-      const theirs = readByLlhttp(Buffer.from(HEAD + text.slice(0, ours.used), 'latin1'))
-      assert.equal(theirs.refused, false)
+      const theirs = parseWithLlhttp(Buffer.from(HEAD + text.slice(0, ours.used), 'latin1'))
+      assert.equal(theirs.rejected, false)
       assert.equal(theirs.messages, 1)
       assert.equal(theirs.body, ours.body)
     }),

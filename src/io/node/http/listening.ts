@@ -5,7 +5,7 @@ import { Fault } from '#lib/fault.ts'
 /** Length of the kernel's accept queue. */
 const BACKLOG = 4_096
 
-export interface ListenPlace {
+export interface ListenAddress {
   readonly host: string
   readonly port: number
   readonly shared?: 'reusePort'
@@ -16,9 +16,9 @@ export interface ListenPlace {
  *
  * @throws Fault net/port-in-use, net/listen-failed
  */
-export async function listenAt(server: Server, { host, port, shared }: ListenPlace): Promise<number> {
+export async function listenAt(server: Server, { host, port, shared }: ListenAddress): Promise<number> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
-  const failed = (error: NodeJS.ErrnoException): void => reject(explain(error, host, port))
+  const failed = (error: NodeJS.ErrnoException): void => reject(toListenFault(error, host, port))
   server.once('error', failed)
   const backlog = BACKLOG
   server.listen({ host, port, backlog, reusePort: shared === 'reusePort' }, resolve)
@@ -28,7 +28,7 @@ export async function listenAt(server: Server, { host, port, shared }: ListenPla
   return typeof address === 'object' && address !== null ? address.port : port
 }
 
-function explain(error: NodeJS.ErrnoException, host: string, port: number): Fault {
+function toListenFault(error: NodeJS.ErrnoException, host: string, port: number): Fault {
   const where = { host, port }
   if (error.code === 'EADDRINUSE') {
     const message = `${host}:${port} is already in use: stop the process there or choose another port with --port`

@@ -4,10 +4,10 @@ import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { fromUtf8, type Parts } from '#lib/bytes.ts'
+import { fromUtf8, type Deps } from '#lib/bytes.ts'
 import type { HttpGate, HttpHandler, HttpListener, HttpResponse, HttpUpgrade } from '#io/net/http.ts'
 import type { SocketOwner } from '#io/net/upgraded-socket.ts'
-import { converse, type RawConversation } from '#io/testing/raw-http.ts'
+import { connectRaw, type RawConnection } from '#io/testing/raw-http.ts'
 import { runFor } from '#io/testing/running-time.ts'
 import type { HttpLimits } from './limits.ts'
 import { createOwnHttpServer } from './own-server.ts'
@@ -20,8 +20,8 @@ async function using(
   run: (listener: HttpListener) => Promise<void>,
   gate?: HttpGate,
 ): Promise<void> {
-  const place = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, ...(gate && { gate }) }
-  const listener = await createOwnHttpServer(limits).listen(place, handler)
+  const listenOptions = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, ...(gate && { gate }) }
+  const listener = await createOwnHttpServer(limits).listen(listenOptions, handler)
   try {
     await run(listener)
   } finally {
@@ -42,7 +42,7 @@ test('a client that does not read a large response is disconnected at the total 
     { unreadBytesMax: 1_000_000 },
     () => ({ status: 200, headers: {}, body }),
     async ({ port }) => {
-      const client = converse(port)
+      const client = connectRaw(port)
       client.socket.pause()
       client.send(`${POST}\r\n`)
       await left.promise
@@ -58,13 +58,13 @@ for (const [kind, head, bytes] of [
 ] as const)
   test(`${kind} share one memory limit: above it the largest holder is asked to retry`, () =>
     using({ heldBytesMax: 1.4 * bytes }, small, async ({ port }) => {
-      const clients = [converse(port), converse(port)]
+      const clients = [connectRaw(port), connectRaw(port)]
       for (const client of clients) client.send(head + 'x'.repeat(bytes))
       const [refused] = await Promise.race(clients.map((client) => client.ended()))
       assert.equal(refused?.status, 503)
       for (const client of clients) client.close()
       // The memory of the rejected connection is free again.
-      const next = converse(port)
+      const next = connectRaw(port)
       next.send(`${POST}Content-Length: 10\r\n\r\n0123456789`)
       assert.equal((await next.responses(1))[0]?.status, 200)
       next.close()
@@ -79,7 +79,7 @@ test('at the memory limit, a pending request still gets its response, with Conne
     return { status: 200, headers: {}, body: 'x' }
   }
   await using({ heldBytesMax: 10_000 }, handler, async ({ port }) => {
-    const client = converse(port)
+    const client = connectRaw(port)
     client.send(`${POST}\r\n`)
     await reached.promise
     client.send(`${POST}\r\n`.repeat(1_000))
@@ -95,23 +95,23 @@ test('at the memory limit, a pending request still gets its response, with Conne
 
 test('a body with too many chunks is rejected, however small they are', () =>
   using({ chunksMax: 100 }, small, async ({ port }) => {
-    const client = converse(port)
+    const client = connectRaw(port)
     client.send(`${POST}Transfer-Encoding: chunked\r\n\r\n${'1\r\nx\r\n'.repeat(200)}`)
     assert.equal((await client.ended())[0]?.status, 413)
   }))
 
 test('a connection without a request is closed without a response', () =>
   using({ idleTimeMaxMs: 200 }, small, async ({ port }) => {
-    const client = converse(port)
+    const client = connectRaw(port)
     client.send(`${POST}\r\n`)
     assert.equal((await client.ended()).length, 1)
   }))
 
 test('a client that holds all connections loses its longest-idle one to a new client', () =>
   using({ connectionsMax: 4 }, small, async ({ port }) => {
-    const greedy: RawConversation[] = []
+    const greedy: RawConnection[] = []
     for (let i = 0; i < 4; i++) {
-      const client = converse(port)
+      const client = connectRaw(port)
       client.send(`${POST}\r\n`)
       await client.responses(1)
       greedy.push(client)
@@ -119,12 +119,12 @@ test('a client that holds all connections loses its longest-idle one to a new cl
     }
     greedy[0]?.send(`${POST}\r\n`)
     await greedy[0]?.responses(2)
-    const other = converse(port, { from: '127.0.0.2' })
+    const other = connectRaw(port, { from: '127.0.0.2' })
     other.send(`${POST}\r\n`)
     assert.equal((await other.responses(1))[0]?.status, 200)
     await greedy[1]?.ended()
     // A new connection of the greedy client evicts one of its own, never one of the other client.
-    const next = converse(port)
+    const next = connectRaw(port)
     next.send(`${POST}\r\n`)
     await next.responses(1)
     await greedy[2]?.ended()
@@ -137,10 +137,10 @@ test('a client that holds all connections loses its longest-idle one to a new cl
 
 test('connections without a request evict each other, never one that has sent a request', () =>
   using({ newConnectionsMax: 2, headTimeMaxMs: 600_000 }, small, async ({ port }) => {
-    const user = converse(port)
+    const user = connectRaw(port)
     user.send(`${POST}\r\n`)
     await user.responses(1)
-    const silent = Array.from({ length: 3 }, () => converse(port))
+    const silent = Array.from({ length: 3 }, () => connectRaw(port))
     await Promise.race(silent.map((one) => one.ended()))
     user.send(`${POST}\r\n`)
     assert.equal((await user.responses(2)).length, 2)
@@ -152,14 +152,14 @@ test('a silent client is throttled until a request arrives from its address, eve
     { silentConnectionsMax: 2, silentOpeningsMax: 1, headTimeMaxMs: 600_000 },
     small,
     async ({ port }) => {
-      const opened = (length: number) => Array.from({ length }, () => converse(port))
+      const opened = (length: number) => Array.from({ length }, () => connectRaw(port))
       const clients = opened(2)
       for (let i = 0; i < 3; i++) await sweep()
       clients.push(...opened(8))
       await Promise.race(clients.map((one) => one.ended()))
       for (let i = 0; i < 2; i++) await sweep()
       for (let i = 0; i < 8; i++) {
-        const user = converse(port)
+        const user = connectRaw(port)
         user.send(`${POST}Connection: close\r\n\r\n`)
         assert.equal((await user.responses(1))[0]?.status, 200)
         await user.ended()
@@ -172,11 +172,11 @@ test('a silent client is throttled until a request arrives from its address, eve
 
 test('a client that trickles its heads byte by byte is throttled like a silent one', () =>
   using({ silentConnectionsMax: 1, silentOpeningsMax: 0 }, small, async ({ port }) => {
-    const loris = converse(port)
+    const loris = connectRaw(port)
     loris.send('POST / HTTP/1.1\r\nX-Slow: ')
     const drip = setInterval(() => loris.send('x'), 20)
     for (let i = 0; i < 3; i++) await sweep()
-    const next = converse(port)
+    const next = connectRaw(port)
     next.send(`${POST}Connection: close\r\n\r\n`)
     const answers = await next.ended()
     clearInterval(drip)
@@ -185,27 +185,27 @@ test('a client that trickles its heads byte by byte is throttled like a silent o
   }))
 
 test('a read on an upgraded connection keeps no other bytes alive', async () => {
-  const heard = Promise.withResolvers<Uint8Array>()
-  const owner: SocketOwner = { onBytes: heard.resolve, onRoom() {}, onDraining() {}, onClosed() {} }
+  const received = Promise.withResolvers<Uint8Array>()
+  const owner: SocketOwner = { onBytes: received.resolve, onWritable() {}, onDraining() {}, onClosed() {} }
   const upgrade = () => ({ status: 101, headers: {}, protocol: 'x', upgrade: () => owner }) as const
   await using({}, upgrade, async ({ port }) => {
-    const client = converse(port)
+    const client = connectRaw(port)
     client.send('GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n')
     await once(client.socket, 'data')
     client.send('abc')
-    assert.equal((await heard.promise).buffer.byteLength, 3)
+    assert.equal((await received.promise).buffer.byteLength, 3)
     client.close()
   })
 })
 
 test('a connection flood from one client does not lock out others', () =>
   using({ connectionsMax: 50 }, small, async ({ port }) => {
-    const flood = Array.from({ length: 400 }, () => converse(port))
+    const flood = Array.from({ length: 400 }, () => connectRaw(port))
     for (let i = 0; i < 20; i++) {
-      const other = converse(port, { from: '127.0.0.2' })
+      const other = connectRaw(port, { from: '127.0.0.2' })
       other.send(`${POST}Connection: close\r\n\r\n`)
       assert.equal((await other.ended())[0]?.status, 200)
-      flood.push(...Array.from({ length: 20 }, () => converse(port)))
+      flood.push(...Array.from({ length: 20 }, () => connectRaw(port)))
     }
     for (const client of flood) client.close()
   }))
@@ -219,10 +219,10 @@ test('a connection with a request in progress is not evicted for a new one', asy
     return { status: 200, headers: {}, body: 'x' }
   }
   await using({ connectionsMax: 1 }, handler, async ({ port }) => {
-    const first = converse(port)
+    const first = connectRaw(port)
     first.send(`${POST}\r\n`)
     await reached.promise
-    assert.deepEqual(await converse(port).ended(), [])
+    assert.deepEqual(await connectRaw(port).ended(), [])
     release.resolve()
     assert.equal((await first.responses(1))[0]?.status, 200)
     first.close()
@@ -238,12 +238,12 @@ test('read-ahead for a pipelining client stays within the limit', async () => {
     return { status: 200, headers: {}, body: 'x' }
   }
   await using({ pipelinedBytesMax: 1_000 }, handler, async ({ port }) => {
-    const client = converse(port)
+    const client = connectRaw(port)
     // 20 MB: more than the buffers of two sockets hold.
     client.send(`${POST}X-Padding: ${'x'.repeat(10_000)}\r\n\r\n`.repeat(2_000))
     await reached.promise
     // Serve another client a hundred times. A server that kept reading would have read everything by then.
-    const other = converse(port)
+    const other = connectRaw(port)
     for (let i = 1; i <= 100; i++) {
       other.send(`GET /other HTTP/1.1\r\nHost: x\r\n\r\n`)
       await other.responses(i)
@@ -270,7 +270,7 @@ test('a connection that waits for its response buffers at most two reads', async
     const request = `${POST}Content-Length: 100\r\n\r\n${'x'.repeat(100)}`
     const flood = Buffer.from(request.repeat(10_000))
     const before = buffersBytes()
-    const clients = Array.from({ length: CONNECTIONS }, () => converse(port))
+    const clients = Array.from({ length: CONNECTIONS }, () => connectRaw(port))
     for (const client of clients) client.send(flood)
     await reached.promise
     await sweep()
@@ -283,7 +283,7 @@ test('a connection that waits for its response buffers at most two reads', async
 
 test('requests pipelined behind a streamed response wait until it ends', () =>
   using({}, streaming, async ({ port }) => {
-    const client = converse(port)
+    const client = connectRaw(port)
     client.send(
       'GET /stream HTTP/1.1\r\nHost: x\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n',
     )
@@ -296,12 +296,12 @@ test('requests pipelined behind a streamed response wait until it ends', () =>
 
 test('an HTTP/1.0 stream ends with a close on success and a reset on failure', () =>
   using({}, streaming, async ({ port }) => {
-    const whole = converse(port)
+    const whole = connectRaw(port)
     whole.send('GET /stream HTTP/1.0\r\nConnection: keep-alive\r\n\r\n')
     const text = await whole.text()
     assert.match(text, /\r\n\r\nonetwo$/)
     assert.doesNotMatch(text, /transfer-encoding|keep-alive/)
-    const broken = converse(port)
+    const broken = connectRaw(port)
     const reset = Promise.withResolvers<Error>()
     broken.socket.on('error', reset.resolve)
     broken.send('GET /broken HTTP/1.0\r\n\r\n')
@@ -315,7 +315,7 @@ test('a client that does not read a stream is disconnected after the idle timeou
     { idleTimeMaxMs: 200 },
     () => ({ status: 200, headers: {}, body }),
     async ({ port }) => {
-      const client = converse(port)
+      const client = connectRaw(port)
       client.socket.pause()
       client.send(`${POST}\r\n`)
       await cancelled.promise
@@ -326,12 +326,12 @@ test('a client that does not read a stream is disconnected after the idle timeou
 
 test('the idle timeout does not apply to a slow stream or the owner of an upgraded connection', () => {
   const parts = [new Uint8Array(100_000), new Uint8Array(1)].values()
-  const next = async (): Promise<Parts | undefined> => {
+  const next = async (): Promise<Deps | undefined> => {
     const { value } = parts.next()
     if (value?.length === 1) await sweep().then(sweep)
     return value && [value]
   }
-  const owner: SocketOwner = { onBytes() {}, onRoom() {}, onDraining() {}, onClosed() {} }
+  const owner: SocketOwner = { onBytes() {}, onWritable() {}, onDraining() {}, onClosed() {} }
   const handler: HttpHandler<HttpResponse | HttpUpgrade> = ({ target }) =>
     target === '/stream'
       ? { status: 200, headers: {}, body: { next, cancel() {} } }
@@ -346,7 +346,7 @@ test('the idle timeout does not apply to a slow stream or the owner of an upgrad
           },
         }
   return using({ idleTimeMaxMs: 100 }, handler, async ({ port }) => {
-    const clients = [converse(port), converse(port)]
+    const clients = [connectRaw(port), connectRaw(port)]
     clients[0]?.send('GET /stream HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n')
     clients[1]?.send('GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: late\r\n\r\n')
     const [streamed, upgraded] = await Promise.all(clients.map((client) => client.text()))
@@ -356,7 +356,7 @@ test('the idle timeout does not apply to a slow stream or the owner of an upgrad
 })
 
 test('an upgraded connection receives early bytes, counts for its client, and has left the gate', async () => {
-  const heard: string[] = []
+  const received: string[] = []
   const left = Promise.withResolvers<void>()
   const gate: HttpGate = { enter: () => undefined, left: () => left.resolve() }
   const closed = Promise.withResolvers<void>()
@@ -364,10 +364,10 @@ test('an upgraded connection receives early bytes, counts for its client, and ha
     ...{ status: 101, headers: {}, protocol: 'echo' },
     upgrade: (socket) => ({
       onBytes(bytes) {
-        heard.push(fromUtf8(bytes))
+        received.push(fromUtf8(bytes))
         socket.write([bytes])
       },
-      onRoom() {},
+      onWritable() {},
       onDraining() {},
       onClosed: closed.resolve,
     }),
@@ -376,12 +376,12 @@ test('an upgraded connection receives early bytes, counts for its client, and ha
     { connectionsMax: 1 },
     handler,
     async ({ port }) => {
-      const client = converse(port)
+      const client = connectRaw(port)
       client.send(`${POST}Connection: upgrade\r\nUpgrade: echo\r\n\r\nearly`)
       await left.promise
-      while (heard.length === 0) await sweep()
-      assert.deepEqual(heard, ['early'])
-      const other = converse(port, { from: '127.0.0.2' })
+      while (received.length === 0) await sweep()
+      assert.deepEqual(received, ['early'])
+      const other = connectRaw(port, { from: '127.0.0.2' })
       await closed.promise
       assert.match(
         await client.text(),
@@ -397,7 +397,7 @@ test('an upgraded connection receives early bytes, counts for its client, and ha
 const streaming: HttpHandler = ({ target }) => {
   if (target === '/') return { status: 200, headers: {}, body: 'x' }
   const parts = ['one', 'two'].values()
-  const next = async (): Promise<Parts | undefined> => {
+  const next = async (): Promise<Deps | undefined> => {
     const { value } = parts.next()
     if (value === 'two' && target === '/broken') throw new Error('disk failure')
     return value === undefined ? undefined : [value]

@@ -6,7 +6,7 @@
 import { constants } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
 import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
-import { Turns } from './message/turns.ts'
+import { RequestBatcher } from './message/turns.ts'
 import type { HttpListener, HttpServer, ServerCertificate } from '#io/net/http.ts'
 import type { ConnectionHost } from './connection/host.ts'
 import { HttpConnection } from './connection/connection.ts'
@@ -33,13 +33,13 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
   return {
     async listen({ host, port, bodyBytesMax, shared, gate, certificate, onBroken }, handler) {
       const connections = new Connections(all.connectionsMax)
-      const newcomers = new Connections(all.newConnectionsMax)
+      const newConnections = new Connections(all.newConnectionsMax)
       let unreadBytes = 0
       let heldBytes = 0
-      const shares: ConnectionHost = {
+      const sharedState: ConnectionHost = {
         handler,
         gate,
-        turns: new Turns(all),
+        batcher: new RequestBatcher(all),
         limits: { ...all, bodyBytesMax },
         readHead: createHeadReader(all),
         writeHead: createResponseHeadWriter(),
@@ -50,40 +50,40 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         onBroken: onBroken ?? (() => {}),
         onHeld(changeBytes) {
           heldBytes += changeBytes
-          if (changeBytes > 0 && heldBytes > all.heldBytesMax) greediest(connections, 'heldBytes')?.drop()
+          if (changeBytes > 0 && heldBytes > all.heldBytesMax) largestHolder(connections, 'heldBytes')?.drop()
         },
         onUnread(changeBytes) {
           unreadBytes += changeBytes
           if (changeBytes > 0 && unreadBytes > all.unreadBytesMax)
-            greediest(connections, 'unreadBytes')?.cut()
+            largestHolder(connections, 'unreadBytes')?.cut()
         },
       }
-      const blockList = new SilentClients(connections, newcomers, all)
+      const blockList = new SilentClients(connections, newConnections, all)
       const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
       let context = certificate && contextOf(certificate)
       const server = createServer(options, (plain) => {
-        const socket = context ? secured(plain, context) : plain
-        const connection: HttpConnection = new HttpConnection(socket, shares, () => {
-          blockList.asked(connection.remote)
-          newcomers.delete(connection)
+        const socket = context ? wrapInTls(plain, context) : plain
+        const connection: HttpConnection = new HttpConnection(socket, sharedState, () => {
+          blockList.onFirstRequest(connection.remote)
+          newConnections.delete(connection)
         })
-        socket.on('close', () => [newcomers, connections].forEach((each) => each.delete(connection)))
-        newcomers.add(connection)
+        socket.on('close', () => [newConnections, connections].forEach((each) => each.delete(connection)))
+        newConnections.add(connection)
         connections.add(connection)
       })
       // One more than the limit: the listener accepts a new connection and then chooses one to evict.
       server.maxConnections = all.connectionsMax + 1
-      const place = { host, port, ...(shared !== undefined && { shared }) }
-      const bound = await listenAt(server, place)
+      const address = { host, port, ...(shared !== undefined && { shared }) }
+      const bound = await listenAt(server, address)
       const sweepAll = createSweeper(connections, (connection) => connection.sweep())
       const sweep = setInterval(() => {
-        shares.nowMs = performance.now()
-        shares.dateSeconds = Math.floor(Date.now() / 1_000)
-        shares.droppableBytes = Math.min(
+        sharedState.nowMs = performance.now()
+        sharedState.dateSeconds = Math.floor(Date.now() / 1_000)
+        sharedState.droppableBytes = Math.min(
           all.droppedBytesMax,
-          Math.max(0, shares.droppableBytes) + all.droppedBytesMax / REFILL_SWEEPS,
+          Math.max(0, sharedState.droppableBytes) + all.droppedBytesMax / REFILL_SWEEPS,
         )
-        blockList.sweep(shares.nowMs)
+        blockList.sweep(sharedState.nowMs)
         sweepAll()
       }, SWEEP_MS).unref()
 
@@ -94,7 +94,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         async close({ graceMs, idleGraceMs = 0 }) {
           const closed = Promise.withResolvers<void>()
           server.close(() => closed.resolve())
-          shares.draining = true
+          sharedState.draining = true
           for (const connection of connections) connection.drain()
           const endIdle = (): void => {
             for (const connection of connections) if (connection.idle) connection.end()
@@ -119,7 +119,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
  * Wraps a socket in TLS. Unlike with `tls.createServer`, a handshake counts as a connection of its client and
  * has the same timeout as a request head.
  */
-function secured(socket: Socket, secureContext: SecureContext): TLSSocket {
+function wrapInTls(socket: Socket, secureContext: SecureContext): TLSSocket {
   const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX }
   return new TLSSocket(socket, options)
 }
@@ -128,7 +128,7 @@ function contextOf(certificate: ServerCertificate): SecureContext {
   return createSecureContext({ ...certificate, secureOptions: constants.SSL_OP_NO_RENEGOTIATION })
 }
 
-function greediest(
+function largestHolder(
   connections: Iterable<HttpConnection>,
   of: 'heldBytes' | 'unreadBytes',
 ): HttpConnection | undefined {

@@ -6,9 +6,9 @@
  * lifts the throttle for a minute, even if its connection closes.
  */
 import { BlockList } from 'node:net'
-import { clientOf } from '#lib/fairness/client-of.ts'
+import { callerAddress } from '#lib/fairness/client-of.ts'
 import type { HttpLimits } from './limits.ts'
-import { withoutMapping } from './connection/connection.ts'
+import { unmapAddress } from './connection/connection.ts'
 import type { Connections } from './connection/connections.ts'
 
 /**
@@ -16,52 +16,52 @@ import type { Connections } from './connection/connections.ts'
  * sends them.
  */
 const SILENT_MS = 750
-const EXCUSED_MS = 60_000
+const EXEMPT_MS = 60_000
 
 type Counts = Pick<Connections, 'countOf' | 'openedMs'>
 type Limits = Pick<HttpLimits, 'silentConnectionsMax' | 'silentOpeningsMax'>
 
 export class SilentClients extends BlockList {
   readonly #all: Counts
-  readonly #newcomers: Counts
+  readonly #newConnections: Counts
   readonly #limits: Limits
   /** New connections per silent client since the last sweep. */
   readonly #openings = new Map<string, number>()
   /** Holds only clients with many silent connections, so it stays small. */
-  readonly #excusedUntilMs = new Map<string, number>()
+  readonly #exemptUntilMs = new Map<string, number>()
   #nowMs = performance.now()
 
   /** @param newConnections the connections that have not sent a request yet */
-  constructor(all: Counts, newcomers: Counts, limits: Limits) {
+  constructor(all: Counts, newConnections: Counts, limits: Limits) {
     super()
     this.#all = all
-    this.#newcomers = newcomers
+    this.#newConnections = newConnections
     this.#limits = limits
   }
 
   /** True if a new connection from this address must be closed. */
   override check(address: unknown): boolean {
-    const client = clientOf(withoutMapping(String(address)))
-    const silent = this.#newcomers.countOf(client)
+    const client = callerAddress(unmapAddress(String(address)))
+    const silent = this.#newConnections.countOf(client)
     if (silent < this.#limits.silentConnectionsMax || silent < this.#all.countOf(client)) return false
-    if (this.#excusedUntilMs.has(client)) return false
-    if (this.#nowMs - this.#newcomers.openedMs(client) < SILENT_MS) return false
+    if (this.#exemptUntilMs.has(client)) return false
+    if (this.#nowMs - this.#newConnections.openedMs(client) < SILENT_MS) return false
     const openings = (this.#openings.get(client) ?? 0) + 1
     this.#openings.set(client, openings)
     return openings > this.#limits.silentOpeningsMax
   }
 
   /** Records the first request of a connection. */
-  asked(remote: string): void {
-    const client = clientOf(remote)
-    if (this.#newcomers.countOf(client) >= this.#limits.silentConnectionsMax)
-      this.#excusedUntilMs.set(client, this.#nowMs + EXCUSED_MS)
+  onFirstRequest(remote: string): void {
+    const client = callerAddress(remote)
+    if (this.#newConnections.countOf(client) >= this.#limits.silentConnectionsMax)
+      this.#exemptUntilMs.set(client, this.#nowMs + EXEMPT_MS)
   }
 
   sweep(nowMs: number): void {
     this.#nowMs = nowMs
     this.#openings.clear()
-    for (const [client, untilMs] of this.#excusedUntilMs)
-      if (untilMs <= nowMs) this.#excusedUntilMs.delete(client)
+    for (const [client, untilMs] of this.#exemptUntilMs)
+      if (untilMs <= nowMs) this.#exemptUntilMs.delete(client)
   }
 }

@@ -7,15 +7,15 @@ import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import type { MemoryUse } from '#io/memory.ts'
 
-type Group = () => MemoryUse | undefined
+type CgroupReader = () => MemoryUse | undefined
 
 /**
  * Finds the cgroups that can have a limit, in no particular order. They are found once and read often.
  *
  * @param root `/` except in tests
  */
-export function findGroups(root: string): readonly Group[] {
-  const lines = (text(join(root, 'proc/self/cgroup')) ?? '').split('\n')
+export function findCgroups(root: string): readonly CgroupReader[] {
+  const lines = (tryReadText(join(root, 'proc/self/cgroup')) ?? '').split('\n')
   const second = lines.find((line) => line.startsWith('0::'))?.slice(3)
   const first = lines.find((line) => line.split(':')[1]?.split(',').includes('memory'))?.split(':')[2]
   const groups = [
@@ -39,12 +39,12 @@ function chain(mount: string, path: string, limitFile: string): string[] {
   }
 }
 
-function version2(dir: string): Group {
+function version2(dir: string): CgroupReader {
   return () => {
-    const limitBytes = number(text(join(dir, 'memory.max')))
-    const usedBytes = number(text(join(dir, 'memory.current')))
+    const limitBytes = number(tryReadText(join(dir, 'memory.max')))
+    const usedBytes = number(tryReadText(join(dir, 'memory.current')))
     if (limitBytes === undefined || usedBytes === undefined) return undefined // "max", or the group was removed
-    const stat = fields(text(join(dir, 'memory.stat')))
+    const stat = numericFields(tryReadText(join(dir, 'memory.stat')))
     const free = stat('active_file') + stat('inactive_file') + stat('slab_reclaimable')
     const unwritten = stat('file_dirty') + stat('file_writeback')
     return { source: 'cgroup v2', limitBytes, usedBytes: held(usedBytes, free, unwritten) }
@@ -54,12 +54,12 @@ function version2(dir: string): Group {
 /** cgroup v1 reports "no limit" as a huge number of pages. */
 const UNLIMITED_BYTES = 2 ** 62
 
-function version1(dir: string): Group {
+function version1(dir: string): CgroupReader {
   return () => {
-    const limitBytes = number(text(join(dir, 'memory.limit_in_bytes')))
-    const usedBytes = number(text(join(dir, 'memory.usage_in_bytes')))
+    const limitBytes = number(tryReadText(join(dir, 'memory.limit_in_bytes')))
+    const usedBytes = number(tryReadText(join(dir, 'memory.usage_in_bytes')))
     if (limitBytes === undefined || usedBytes === undefined || limitBytes > UNLIMITED_BYTES) return undefined
-    const stat = fields(text(join(dir, 'memory.stat')))
+    const stat = numericFields(tryReadText(join(dir, 'memory.stat')))
     const free = stat('total_active_file') + stat('total_inactive_file')
     const unwritten = stat('total_dirty') + stat('total_writeback')
     return { source: 'cgroup v1', limitBytes, usedBytes: held(usedBytes, free, unwritten) }
@@ -71,7 +71,7 @@ function held(usedBytes: number, freeBytes: number, unwrittenBytes: number): num
 }
 
 /** Reads numbers from lines of the form `name number`. A missing name is 0. */
-export function fields(lines: string | undefined): (name: string) => number {
+export function numericFields(lines: string | undefined): (name: string) => number {
   // Not split into lines: this runs ten times a second, and needs two or three of fifty lines.
   return (name) => Number(new RegExp(`^${name}[: \\t]+(\\d+)`, 'm').exec(lines ?? '')?.[1] ?? 0)
 }
@@ -82,7 +82,7 @@ function number(written: string | undefined): number | undefined {
 }
 
 /** Reads a text file. Returns undefined if that fails, for example because the file no longer exists. */
-export function text(path: string): string | undefined {
+export function tryReadText(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8')
   } catch {

@@ -6,13 +6,13 @@
 import { getHeapStatistics } from 'node:v8'
 import type { Clock } from '#io/clock.ts'
 
-const LOOK_EVERY_MS = 250
+const CHECK_EVERY_MS = 250
 /** A thread is idle if it was busy for less than this share of the time between two checks. */
 const IDLE_SHARE = 0.1
 /** Well above the size of an EVM's full code cache. */
 const GROWN_BYTES_MIN = 128 * 1024 * 1024
 
-export interface ThreadUse {
+export interface ThreadUsage {
   /** Heap size, including buffers and WebAssembly memories. */
   readonly bytes: number
   /** Event loop busy time since the thread started. */
@@ -20,7 +20,7 @@ export interface ThreadUse {
 }
 
 /** Measures the memory use and busy time of the current thread. */
-export function threadUse(): ThreadUse {
+export function threadUsage(): ThreadUsage {
   const { used_heap_size, external_memory } = getHeapStatistics()
   return { bytes: used_heap_size + external_memory, busyMs: performance.eventLoopUtilization().active }
 }
@@ -36,14 +36,14 @@ export async function releaseWhenIdle(
     use,
     release,
     clock,
-  }: { readonly use: () => ThreadUse; readonly release: () => void; readonly clock: Pick<Clock, 'sleep'> },
+  }: { readonly use: () => ThreadUsage; readonly release: () => void; readonly clock: Pick<Clock, 'sleep'> },
   signal: AbortSignal,
 ): Promise<void> {
   let { bytes: leastBytes, busyMs } = use()
   for (;;) {
-    await clock.sleep(LOOK_EVERY_MS, signal)
+    await clock.sleep(CHECK_EVERY_MS, signal)
     const now = use()
-    const isIdle = now.busyMs - busyMs < IDLE_SHARE * LOOK_EVERY_MS
+    const isIdle = now.busyMs - busyMs < IDLE_SHARE * CHECK_EVERY_MS
     busyMs = now.busyMs
     leastBytes = Math.min(leastBytes, now.bytes)
     if (!isIdle || now.bytes < leastBytes + GROWN_BYTES_MIN) continue

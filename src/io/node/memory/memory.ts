@@ -8,7 +8,7 @@ import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Memory, MemoryUse } from '#io/memory.ts'
 import { freeBytes } from '#io/memory-guard.ts'
-import { fields, findGroups, text } from './cgroup.ts'
+import { numericFields, findCgroups, tryReadText } from './cgroup.ts'
 
 /** Has no `reclaim`, because garbage is collected per thread. */
 export type ProcessMemory = Pick<Memory, 'read'>
@@ -24,7 +24,7 @@ export function createProcessMemory(
   options: { readonly maxBytes: number | undefined },
   root = '/',
 ): ProcessMemory {
-  const groups = findGroups(root)
+  const groups = findCgroups(root)
   return {
     read() {
       const own: MemoryUse[] =
@@ -59,7 +59,7 @@ export function joinMemories(heap: Memory, process: ProcessMemory): Memory {
 }
 
 function systemUse(root: string): MemoryUse {
-  const kilobytes = fields(text(join(root, 'proc/meminfo')))
+  const kilobytes = numericFields(tryReadText(join(root, 'proc/meminfo')))
   const limitBytes = kilobytes('MemTotal') * 1_024
   return limitBytes === 0
     ? { source: 'process', usedBytes: process.memoryUsage.rss(), limitBytes: totalmem() }
@@ -68,7 +68,7 @@ function systemUse(root: string): MemoryUse {
 
 /** Excludes file pages if the system reports them separately. */
 function processBytes(root: string): number {
-  const kilobytes = fields(text(join(root, 'proc/self/status')))
+  const kilobytes = numericFields(tryReadText(join(root, 'proc/self/status')))
   const bytes = (kilobytes('RssAnon') + kilobytes('RssShmem')) * 1_024
   return bytes === 0 ? process.memoryUsage.rss() : bytes
 }
@@ -77,7 +77,7 @@ function processBytes(root: string): number {
 const AMPLE_BYTES = 1024 * 1024 * 1024
 
 /** Returns true if at least 1 GiB is free beyond the memory guard's reserve. */
-export function isAmple(memory: ProcessMemory): boolean {
+export function hasAmpleMemory(memory: ProcessMemory): boolean {
   return freeBytes(memory.read()) >= AMPLE_BYTES
 }
 
@@ -90,7 +90,7 @@ export function isAmple(memory: ProcessMemory): boolean {
  */
 export function collectLessOften(memory: ProcessMemory): void {
   // V8 reads this number after each collection, so it may change while V8 runs. Most flags may not.
-  if (isAmple(memory)) setFlagsFromString('--heap-growing-percent=200')
+  if (hasAmpleMemory(memory)) setFlagsFromString('--heap-growing-percent=200')
 }
 
 /**
@@ -138,7 +138,7 @@ export function collectGarbage(): void {
  * take a third of the startup CPU time. Near `--max-memory`, the memory guard collects instead.
  */
 export function collectAfterLoading(): void {
-  if (!isAmple(createProcessMemory({ maxBytes: undefined }))) collectGarbage()
+  if (!hasAmpleMemory(createProcessMemory({ maxBytes: undefined }))) collectGarbage()
 }
 
 function collector(): Collector {

@@ -1,7 +1,7 @@
 /** The Connection implementation: length-prefixed messages over one TCP, Unix or TLS socket. */
 import type { Socket } from 'node:net'
 import { Fault } from '#lib/fault.ts'
-import { type Connection, losing, MESSAGE_BYTES_MAX, tooLong } from '#io/net/transport.ts'
+import { type Connection, guardHandler, MESSAGE_BYTES_MAX, messageTooLong } from '#io/net/transport.ts'
 import { MessageOutbox } from './message-outbox.ts'
 import { MessageStream } from './message-stream.ts'
 
@@ -12,10 +12,10 @@ export const CLOSE_TIMEOUT_MS = 5_000
 const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
 
 /** Wraps a socket that a server has accepted. */
-export function accepted(socket: Socket): Connection {
+export function wrapAccepted(socket: Socket): Connection {
   const peer = peerOf(socket)
   const stream = new MessageStream()
-  socket.on('data', (bytes: Buffer) => void refuse(stream.take(bytes), { stream, socket, peer }))
+  socket.on('data', (bytes: Buffer) => void rejectOversized(stream.push(bytes), { stream, socket, peer }))
   return createConnection(socket, peer, stream)
 }
 
@@ -29,16 +29,16 @@ export function peerOf(socket: Socket): string {
  * @param length the announced length, or undefined if all messages were within the limit
  * @returns true if reading may continue
  */
-export function refuse(
+export function rejectOversized(
   length: number | undefined,
   from: { readonly stream: MessageStream; readonly socket: Socket; readonly peer: string },
 ): boolean {
-  if (length !== undefined) from.socket.destroy(explainLength(length, from.peer, from.stream.bytesMax))
+  if (length !== undefined) from.socket.destroy(lengthFault(length, from.peer, from.stream.bytesMax))
   return length === undefined
 }
 
-function explainLength(length: number, peer: string, bytesMax: number): Fault {
-  if (!TLS_RECORDS.includes(length & 0xffff)) return tooLong(peer, length, bytesMax)
+function lengthFault(length: number, peer: string, bytesMax: number): Fault {
+  if (!TLS_RECORDS.includes(length & 0xffff)) return messageTooLong(peer, length, bytesMax)
   const message = `${peer} uses TLS, but this process does not: set --tls-cert, --tls-key and --tls-ca on all processes of the cluster, or on none`
   return new Fault('handshake/tls', message, { peer })
 }
@@ -76,7 +76,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
       return new Promise((resolve) => (isLost ? resolve() : socket.write(NOTHING, () => resolve())))
     },
     onMessage(handler, bytes, bytesMax = MESSAGE_BYTES_MAX) {
-      const guarded = losing(handler, (fault) => socket.destroy(fault))
+      const guarded = guardHandler(handler, (fault) => socket.destroy(fault))
       stream.deliverTo(guarded, bytes, bytesMax)
       socket.resume()
     },

@@ -5,12 +5,12 @@
 import type { Socket } from 'node:net'
 import type { Connection } from '#io/net/transport.ts'
 
-export interface EarlyConnection {
+export interface PendingConnection {
   readonly connection: Connection
   /** Forwards all queued and future calls to the established connection. */
-  become(real: Connection): void
+  establish(real: Connection): void
   /** Reports the connection as lost. Only the first cause is kept. */
-  lose(cause: unknown): void
+  fail(cause: unknown): void
 }
 
 /**
@@ -18,12 +18,12 @@ export interface EarlyConnection {
  *
  * @param socket destroyed if the connection is closed before it is established
  */
-export function createEarlyConnection(wire: Socket, peer: string): EarlyConnection {
+export function createPendingConnection(socket: Socket, peer: string): PendingConnection {
   let real: Connection | undefined
   let loss: { readonly cause: unknown } | undefined
   let onLost: (cause: unknown) => void = () => {}
   let queuedBytes = 0
-  const waiting: ((real: Connection) => void)[] = []
+  const queuedCalls: ((real: Connection) => void)[] = []
   const settled = Promise.withResolvers<void>()
   return {
     connection: {
@@ -31,26 +31,26 @@ export function createEarlyConnection(wire: Socket, peer: string): EarlyConnecti
       send(...parts) {
         if (real !== undefined) return real.send(...parts)
         for (const part of parts) queuedBytes += part.length
-        waiting.push((one) => one.send(...parts))
+        queuedCalls.push((one) => one.send(...parts))
       },
       queuedBytes: () => real?.queuedBytes() ?? queuedBytes,
       drained: () => settled.promise.then(() => real?.drained()),
       onMessage(...handler) {
         if (real !== undefined) return real.onMessage(...handler)
-        waiting.push((one) => one.onMessage(...handler))
+        queuedCalls.push((one) => one.onMessage(...handler))
       },
       onLost(next) {
         onLost = next
         if (loss !== undefined) queueMicrotask(() => next(loss?.cause))
       },
-      close: (how) => (real === undefined ? wire.destroy() : real.close(how)),
+      close: (how) => (real === undefined ? socket.destroy() : real.close(how)),
     },
-    become(next) {
+    establish(next) {
       real = next
-      for (const act of waiting.splice(0)) act(next)
+      for (const call of queuedCalls.splice(0)) call(next)
       settled.resolve()
     },
-    lose(cause) {
+    fail(cause) {
       if (loss !== undefined) return
       loss = { cause }
       settled.resolve()

@@ -67,8 +67,8 @@ export class MessageOutbox {
     const out = this.#socket.writableLength > 0 ? Buffer.allocUnsafe(bytes) : this.#scratch
     let at = 0
     for (const part of queued) at = copy(part, out, at)
-    const taken = this.#direct.write(out, 0, bytes)
-    if (taken < bytes) this.#socket.write(out.subarray(taken, bytes))
+    const written = this.#direct.write(out, 0, bytes)
+    if (written < bytes) this.#socket.write(out.subarray(written, bytes))
   }
 
   #writeEach(queued: readonly (Uint8Array | number)[]): void {

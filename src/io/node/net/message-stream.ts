@@ -8,7 +8,7 @@ export const LENGTH_BYTES = 4
 /** Holds several pieces of a large response. Pages that are never read into cost no memory. */
 const READ_BYTES = 256 * 1024
 /** With less free space than this, a read is not worthwhile and the buffer is compacted. */
-const ROOM_BYTES_MIN = 64 * 1024
+const FREE_BYTES_MIN = 64 * 1024
 
 export class MessageStream {
   #deliver: (message: Uint8Array) => void = () => {}
@@ -38,7 +38,7 @@ export class MessageStream {
   }
 
   /** Returns the buffer for the next read. It is never empty. */
-  room(): Uint8Array {
+  freeSpace(): Uint8Array {
     if (this.#long !== undefined) return this.#long.subarray(this.#longFilled)
     return this.#end === 0 ? this.#buffer : this.#buffer.subarray(this.#end)
   }
@@ -47,16 +47,16 @@ export class MessageStream {
    * Processes `count` bytes that were read into `freeSpace()`. Returns the length of an oversized message, if
    * one is announced.
    */
-  took(count: number): number | undefined {
+  commit(count: number): number | undefined {
     this.isDelivering = true
-    const tooLong = this.#deliverWhole(count)
+    const tooLong = this.#deliverComplete(count)
     this.isDelivering = false
     this.onDelivered()
     return tooLong
   }
 
-  #deliverWhole(count: number): number | undefined {
-    if (this.#long !== undefined) return this.#tookLong(this.#long, count)
+  #deliverComplete(count: number): number | undefined {
+    if (this.#long !== undefined) return this.#commitLong(this.#long, count)
     this.#end += count
     while (this.#end - this.#start >= LENGTH_BYTES) {
       const length = lengthAt(this.#buffer, this.#start)
@@ -70,17 +70,17 @@ export class MessageStream {
       this.#start = to
       this.#deliver(this.#lends ? this.#buffer.subarray(from, to) : this.#buffer.slice(from, to))
     }
-    this.#makeRoom()
+    this.#compact()
     return undefined
   }
 
   /** Like `commit`, for bytes that the socket has read into its own buffer. */
-  take(bytes: Uint8Array): number | undefined {
+  push(bytes: Uint8Array): number | undefined {
     for (let at = 0; at < bytes.length; ) {
-      const room = this.room()
-      const count = Math.min(room.length, bytes.length - at)
-      room.set(count === bytes.length ? bytes : bytes.subarray(at, at + count))
-      const tooLong = this.took(count)
+      const space = this.freeSpace()
+      const count = Math.min(space.length, bytes.length - at)
+      space.set(count === bytes.length ? bytes : bytes.subarray(at, at + count))
+      const tooLong = this.commit(count)
       if (tooLong !== undefined) return tooLong
       at += count
     }
@@ -94,7 +94,7 @@ export class MessageStream {
     this.#start = this.#end
   }
 
-  #tookLong(message: Uint8Array, count: number): undefined {
+  #commitLong(message: Uint8Array, count: number): undefined {
     this.#longFilled += count
     if (this.#longFilled < message.length) return
     this.#long = undefined
@@ -106,11 +106,11 @@ export class MessageStream {
   }
 
   /** Moves the undelivered bytes to the start of the buffer if little free space follows them. */
-  #makeRoom(): void {
+  #compact(): void {
     if (this.#start === this.#end) {
       this.#start = 0
       this.#end = 0
-    } else if (READ_BYTES - this.#end < ROOM_BYTES_MIN) {
+    } else if (READ_BYTES - this.#end < FREE_BYTES_MIN) {
       this.#buffer.copyWithin(0, this.#start, this.#end)
       this.#end -= this.#start
       this.#start = 0

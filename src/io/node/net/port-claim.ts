@@ -6,7 +6,7 @@
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { LockTaken, lockFile } from '#io/node/disk/folder-lock.ts'
+import { LockHeldError, lockFile } from '#io/node/disk/folder-lock.ts'
 import { Fault } from '#lib/fault.ts'
 
 export interface PortClaim {
@@ -43,7 +43,7 @@ function lockPort(host: string, port: number): () => void {
   try {
     return lockFile(join(tmpdir(), name))
   } catch (cause) {
-    if (!(cause instanceof LockTaken)) throw cause
+    if (!(cause instanceof LockHeldError)) throw cause
     throw inUse(host, port, cause)
   }
 }
@@ -52,9 +52,9 @@ async function canShare(host: string, port: number): Promise<boolean> {
   try {
     await tryListen(host, port, true)
     return true
-  } catch (thrown) {
-    if (thrown instanceof Fault && thrown.code === 'net/listen-failed') return false
-    throw thrown
+  } catch (error) {
+    if (error instanceof Fault && error.code === 'net/listen-failed') return false
+    throw error
   }
 }
 

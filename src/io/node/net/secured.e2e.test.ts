@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tls from 'node:tls'
 import test, { after, type TestContext } from 'node:test'
-import { greetHost } from '#net/handshake.ts'
-import { listenAtDoor } from '#net/listen.ts'
+import { initiateHandshake } from '#net/handshake.ts'
+import { listenForServices } from '#net/listen.ts'
 import { messageOf } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createRandom } from '#io/node/random/random.ts'
@@ -78,13 +78,13 @@ function testAll(): void {
     readonly name: string
     readonly ends: readonly [host: TlsIdentity | undefined, caller: TlsIdentity | undefined]
     /** What each end logs. */
-    readonly says: readonly [host: RegExp, caller: RegExp]
+    readonly messages: readonly [host: RegExp, caller: RegExp]
     readonly code?: string
   }[] = [
     {
       name: 'an expired certificate of a caller',
       ends: [host, expired],
-      says: [
+      messages: [
         /rejected the certificate of \S+: it has expired\. Replace --tls-cert on that process/,
         /rejected the certificate of this process: it has expired\. Replace --tls-cert on this process/,
       ],
@@ -92,7 +92,7 @@ function testAll(): void {
     {
       name: 'an expired certificate of a host',
       ends: [expired, caller],
-      says: [
+      messages: [
         /rejected the certificate of this process: it has expired\. Replace --tls-cert on this process/,
         /rejected the certificate of \S+: it has expired\. Replace --tls-cert on that process/,
       ],
@@ -100,7 +100,7 @@ function testAll(): void {
     {
       name: 'a certificate of another CA',
       ends: [host, { ...foreign, ca: caller.ca }],
-      says: [
+      messages: [
         /rejected the certificate of \S+: the CA of the cluster \(--tls-ca\) has not signed it/,
         /rejected the certificate of this process: the CA of the cluster \(--tls-ca\) has not signed it/,
       ],
@@ -108,12 +108,12 @@ function testAll(): void {
     {
       name: 'two clusters with a CA each',
       ends: [host, foreign],
-      says: [/the CA of the cluster .* has not signed it/, /the CA of the cluster .* has not signed it/],
+      messages: [/the CA of the cluster .* has not signed it/, /the CA of the cluster .* has not signed it/],
     },
     {
       name: 'a caller without TLS',
       ends: [host, undefined],
-      says: [
+      messages: [
         /connected without TLS: set --tls-cert, --tls-key and --tls-ca on that process/,
         /uses TLS, but this process does not: set --tls-cert/,
       ],
@@ -122,23 +122,23 @@ function testAll(): void {
       name: 'a host without TLS',
       ends: [undefined, caller],
       code: 'net/unreachable',
-      says: [
+      messages: [
         /uses TLS, but this process does not: set --tls-cert/,
         /TLS handshake with \S+ failed: .*Do both ends have --tls-cert, --tls-key and --tls-ca\?/,
       ],
     },
   ]
-  for (const { name, ends, says, code = 'handshake/tls' } of cases)
+  for (const { name, ends, messages, code = 'handshake/tls' } of cases)
     test(`${name} produces one clear Fault at each end`, async (t) => {
       const logged: string[] = []
       const refused = Promise.withResolvers<void>()
-      const parts = { clock: createClock(), random: createRandom() }
+      const deps = { clock: createClock(), random: createRandom() }
       const versions = { from: 1, to: 1 }
-      const listener = await listenAtDoor(
+      const listener = await listenForServices(
         '127.0.0.1:0',
-        { name: 'h', doors: { feed: { versions, secret: undefined } }, about: () => new Uint8Array() },
+        { name: 'h', services: { feed: { versions, secret: undefined } }, about: () => new Uint8Array() },
         {
-          ...parts,
+          ...deps,
           transport: createTransport(ends[0]),
           logger: {
             ...silent,
@@ -151,22 +151,22 @@ function testAll(): void {
         },
       )
       t.after(() => listener.close())
-      const call = { role: 'replica', name: 'c', door: 'feed', versions, secret: undefined } as const
-      const greet = async (): Promise<void> => {
+      const call = { role: 'replica', name: 'c', service: 'feed', versions, secret: undefined } as const
+      const handshake = async (): Promise<void> => {
         const connection = await createTransport(ends[1]).connect(listener.address, { timeoutMs: 5_000 })
-        await greetHost(connection, call, { ...parts, take: () => assert.fail('nobody gets in') })
+        await initiateHandshake(connection, call, { ...deps, take: () => assert.fail('nobody gets in') })
       }
-      await assert.rejects(greet, (thrown) => {
-        assert.match(messageOf(thrown), says[1])
-        assert.equal((thrown as { code?: string }).code, code)
+      await assert.rejects(handshake, (error) => {
+        assert.match(messageOf(error), messages[1])
+        assert.equal((error as { code?: string }).code, code)
         return true
       })
       await refused.promise
       assert.equal(logged.length, 1)
-      assert.match(logged[0] as string, says[0])
+      assert.match(logged[0] as string, messages[0])
     })
 
-  const mishaps: Record<string, (socket: net.Socket) => void> = {
+  const failures: Record<string, (socket: net.Socket) => void> = {
     'is frozen': () => {},
     'resets the connection': (socket) => socket.once('data', () => socket.resetAndDestroy()),
     'closes the connection': (socket) => socket.once('data', () => socket.end()),
@@ -174,11 +174,11 @@ function testAll(): void {
       tls.createServer(host, (secured) => secured.end()).emit('connection', socket),
     'freezes before its verdict': (socket) => tls.createServer(host).emit('connection', socket),
   }
-  for (const [name, mishap] of Object.entries(mishaps))
+  for (const [name, failure] of Object.entries(failures))
     test(`connect fails with the retryable net/unreachable if the server ${name} in the TLS handshake`, async (t) => {
       const server = net.createServer((socket) => {
         t.after(() => socket.destroy())
-        mishap(socket.on('error', () => {}))
+        failure(socket.on('error', () => {}))
       })
       t.after(() => server.close())
       await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -11,8 +11,8 @@ import type { Socket } from 'node:net'
 import tls from 'node:tls'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Connection } from '#io/net/transport.ts'
-import { accepted, peerOf } from './connection.ts'
-import { createEarlyConnection } from './early-connection.ts'
+import { wrapAccepted, peerOf } from './connection.ts'
+import { createPendingConnection } from './early-connection.ts'
 
 /** A process's TLS credentials, all in PEM. */
 export interface TlsIdentity {
@@ -24,13 +24,13 @@ export interface TlsIdentity {
 
 /** Time for an incoming connection to complete its TLS handshake. */
 export const TLS_HANDSHAKE_TIMEOUT_MS = 4_000
-const WORD_BYTES_MAX = 100
-const TAKEN = new Uint8Array()
+const VERDICT_BYTES_MAX = 100
+const ACCEPTED = new Uint8Array()
 /** Node rejects no certificate itself: `awaitVerdict` does, and reports the reason to the peer. */
-const TERMS = { minVersion: 'TLSv1.3', rejectUnauthorized: false } as const
+const TLS_OPTIONS = { minVersion: 'TLSv1.3', rejectUnauthorized: false } as const
 /** A `protocol_version` alert (RFC 8446 §6.2). It lets a client without TLS detect the mismatch. */
 const ALERT = Uint8Array.of(0x15, 3, 3, 0, 2, 2, 70)
-const PLAIN: readonly unknown[] = ['ERR_SSL_WRONG_VERSION_NUMBER', 'ERR_SSL_HTTP_REQUEST']
+const PLAINTEXT_ERRORS: readonly unknown[] = ['ERR_SSL_WRONG_VERSION_NUMBER', 'ERR_SSL_HTTP_REQUEST']
 
 const REASONS: ReadonlyMap<string, string> = new Map([
   ['CERT_HAS_EXPIRED', 'it has expired'],
@@ -39,8 +39,8 @@ const REASONS: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Opens the client's TLS socket. The handshake is still pending when this returns. */
-export function callSecured(place: tls.ConnectionOptions, identity: TlsIdentity): tls.TLSSocket {
-  return tls.connect({ ...place, ...identity, ...TERMS, checkServerIdentity: () => undefined })
+export function connectTls(options: tls.ConnectionOptions, identity: TlsIdentity): tls.TLSSocket {
+  return tls.connect({ ...options, ...identity, ...TLS_OPTIONS, checkServerIdentity: () => undefined })
 }
 
 /**
@@ -48,15 +48,17 @@ export function callSecured(place: tls.ConnectionOptions, identity: TlsIdentity)
  *
  * @throws Fault handshake/tls, net/unreachable
  */
-export function takeHost(connection: Connection, socket: tls.TLSSocket): Promise<void> {
+export function verifyServer(connection: Connection, socket: tls.TLSSocket): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
-  const taken = (): void => {
-    connection.send(TAKEN)
+  const onAccepted = (): void => {
+    connection.send(ACCEPTED)
     resolve()
   }
   const lost = (cause: unknown): void =>
-    reject(cause instanceof Fault ? cause : failedCall(connection.peer, cause ?? 'the connection was closed'))
-  hearWord(connection, socket, { taken, lost })
+    reject(
+      cause instanceof Fault ? cause : tlsConnectFault(connection.peer, cause ?? 'the connection was closed'),
+    )
+  awaitVerdict(connection, socket, { onAccepted, lost })
   return promise
 }
 
@@ -64,47 +66,51 @@ export function takeHost(connection: Connection, socket: tls.TLSSocket): Promise
  * Starts the server side of TLS on an accepted socket. The connection is returned before the handshake
  * completes, so that it counts towards the listener's limit of unauthenticated connections.
  */
-export function acceptSecured(wire: Socket, identity: TlsIdentity): Connection {
-  const peer = peerOf(wire)
-  const { connection: early, lose, become } = createEarlyConnection(wire, peer)
+export function acceptTls(rawSocket: Socket, identity: TlsIdentity): Connection {
+  const peer = peerOf(rawSocket)
+  const { connection: early, fail, establish } = createPendingConnection(rawSocket, peer)
   const timer = setTimeout(() => {
-    lose(noTls(peer, `no handshake within ${TLS_HANDSHAKE_TIMEOUT_MS} ms`))
-    wire.destroy()
+    fail(handshakeFault(peer, `no handshake within ${TLS_HANDSHAKE_TIMEOUT_MS} ms`))
+    rawSocket.destroy()
   }, TLS_HANDSHAKE_TIMEOUT_MS)
-  wire.once('close', () => clearTimeout(timer))
-  wire.on('error', () => {}) // from writing the alert below; the TLS server reports all others
+  rawSocket.once('close', () => clearTimeout(timer))
+  rawSocket.on('error', () => {}) // from writing the alert below; the TLS server reports all others
   // One server per connection, because Node does not report which connection a failed handshake belongs to.
-  const server = tls.createServer({ ...identity, ...TERMS, requestCert: true }, (socket) => {
-    const connection = accepted(socket)
-    const taken = (): void => {
+  const server = tls.createServer({ ...identity, ...TLS_OPTIONS, requestCert: true }, (socket) => {
+    const connection = wrapAccepted(socket)
+    const onAccepted = (): void => {
       clearTimeout(timer)
-      become(connection)
+      establish(connection)
     }
-    hearWord(connection, socket, { taken, lost: lose })
-    if (socket.authorized) connection.send(TAKEN)
+    awaitVerdict(connection, socket, { onAccepted, lost: fail })
+    if (socket.authorized) connection.send(ACCEPTED)
   })
   server.once('tlsClientError', (cause: NodeJS.ErrnoException) => {
-    if (!PLAIN.includes(cause.code)) return lose(noTls(peer, cause))
-    wire.write(ALERT)
-    lose(
+    if (!PLAINTEXT_ERRORS.includes(cause.code)) return fail(handshakeFault(peer, cause))
+    rawSocket.write(ALERT)
+    fail(
       tlsFault(peer, `${peer} connected without TLS: set --tls-cert, --tls-key and --tls-ca on that process`),
     )
   })
-  server.emit('connection', wire)
+  server.emit('connection', rawSocket)
   return early
 }
 
-interface Verdict {
+interface VerdictHandlers {
   /**
    * Called when both ends have accepted each other's certificate. It must set the handler for further
    * messages.
    */
-  readonly taken: () => void
+  readonly onAccepted: () => void
   readonly lost: (cause: unknown) => void
 }
 
 /** Rejects the peer's certificate if it is invalid, and otherwise waits for the peer's verdict. */
-function hearWord(connection: Connection, socket: tls.TLSSocket, { taken, lost }: Verdict): void {
+function awaitVerdict(
+  connection: Connection,
+  socket: tls.TLSSocket,
+  { onAccepted, lost }: VerdictHandlers,
+): void {
   const { peer } = connection
   connection.onLost(lost)
   // Node would first write what is queued, and with TLS it may wait for that forever after a reset.
@@ -118,19 +124,19 @@ function hearWord(connection: Connection, socket: tls.TLSSocket, { taken, lost }
         `rejected the certificate of ${peer}: ${reasonOf(code)}. Replace --tls-cert on that process`,
       ),
     )
-    connection.onMessage(() => {}, undefined, WORD_BYTES_MAX)
+    connection.onMessage(() => {}, undefined, VERDICT_BYTES_MAX)
     connection.send(Buffer.from(code))
     return connection.close()
   }
-  const take = (word: Uint8Array): void => {
-    if (word.length === 0) return taken()
-    const reason = reasonOf(Buffer.from(word).toString())
+  const onVerdict = (verdict: Uint8Array): void => {
+    if (verdict.length === 0) return onAccepted()
+    const reason = reasonOf(Buffer.from(verdict).toString())
     throw tlsFault(
       peer,
       `${peer} rejected the certificate of this process: ${reason}. Replace --tls-cert on this process`,
     )
   }
-  connection.onMessage(take, undefined, WORD_BYTES_MAX)
+  connection.onMessage(onVerdict, undefined, VERDICT_BYTES_MAX)
 }
 
 function reasonOf(code: string): string {
@@ -142,8 +148,8 @@ function reasonOf(code: string): string {
  * overloaded server causes a timeout, reset or close, so these are retryable. A server without TLS also
  * closes the connection, so the message keeps its hint.
  */
-export function failedCall(address: string, cause: unknown): Fault {
-  const fault = noTls(address, cause)
+export function tlsConnectFault(address: string, cause: unknown): Fault {
+  const fault = handshakeFault(address, cause)
   if (protocolErrorOf(cause) !== undefined) return fault
   return new Fault('net/unreachable', fault.message, { address }, { cause })
 }
@@ -153,7 +159,7 @@ function protocolErrorOf(cause: unknown): string | undefined {
   return typeof code === 'string' && code.startsWith('ERR_SSL') ? code : undefined
 }
 
-function noTls(peer: string, cause: unknown): Fault {
+function handshakeFault(peer: string, cause: unknown): Fault {
   const why = protocolErrorOf(cause) ?? messageOf(cause)
   const message = `TLS handshake with ${peer} failed: ${why}. Do both ends have --tls-cert, --tls-key and --tls-ca?`
   return new Fault('handshake/tls', message, { peer }, { cause })

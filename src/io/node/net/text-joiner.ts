@@ -4,14 +4,14 @@
  * skipped and replaced by geth's "response too large" error, so other calls on the connection are not
  * affected.
  */
-export interface TextJoiner {
+export interface MessageAssembler {
   /** Adds the next fragment. Returns false if the message is oversized and is not the response to a call. */
   add(piece: Buffer): boolean
   /** Completes the current message. */
   end(): void
 }
 
-export function createTextJoiner(bytesMax: number, onText: (text: string) => void): TextJoiner {
+export function createMessageAssembler(bytesMax: number, onText: (text: string) => void): MessageAssembler {
   let pieces: Buffer[] = []
   let length = 0
   let isSkipping = false

@@ -4,16 +4,16 @@ import { createServer, type Server, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { createTextSocketClient } from './text-socket.ts'
+import { createIpcClient } from './text-socket.ts'
 
-const client = createTextSocketClient()
+const client = createIpcClient()
 const limits = { timeoutMs: 60_000, messageBytesMax: 4_000_000 }
 let folder: string
 let server: Server
 let url: string
 
 /** Responds to a message with the behaviour that the message names. */
-function answer(socket: Socket, text: string): void {
+function respond(socket: Socket, text: string): void {
   if (text === 'two') socket.write('first\nsecond\n')
   else if (text === 'large')
     socket.write(`{"jsonrpc":"2.0","id":7,"result":"${'x'.repeat(limits.messageBytesMax)}"}\nnext\n`)
@@ -29,7 +29,7 @@ before(async () => {
     socket.write('wel')
     setTimeout(() => socket.write('come\n'), 5)
     socket.on('data', (data) => {
-      for (const line of String(data).split('\n').filter(Boolean)) answer(socket, line)
+      for (const line of String(data).split('\n').filter(Boolean)) respond(socket, line)
     })
   })
   await new Promise<void>((listening) => server.listen(join(folder, 'geth.ipc'), listening))

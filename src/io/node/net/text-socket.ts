@@ -5,12 +5,12 @@
 import { connect, type Socket } from 'node:net'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
-import { createTextJoiner } from './text-joiner.ts'
+import { createMessageAssembler } from './text-joiner.ts'
 
 const LINE_END = 10
 
 /** Creates a client for addresses of the form `ipc:PATH`. */
-export function createTextSocketClient(): WebSocketClient {
+export function createIpcClient(): WebSocketClient {
   return {
     async connect(url, { timeoutMs, messageBytesMax }) {
       const path = url.replace(/^ipc:/, '')
@@ -39,8 +39,8 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
   let cause: unknown
   let lost = false
   let onLost: ((cause: unknown) => void) | undefined
-  socket.on('error', (thrown) => {
-    cause = thrown // always followed by close
+  socket.on('error', (error) => {
+    cause = error // always followed by close
   })
   socket.on('close', () => {
     lost = true
@@ -71,7 +71,7 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
  * response to a call.
  */
 function lineReader(bytesMax: number, onLine: (line: string) => void): (piece: Buffer) => boolean {
-  const line = createTextJoiner(bytesMax, onLine)
+  const line = createMessageAssembler(bytesMax, onLine)
   return (piece) => {
     let from = 0
     for (let end = piece.indexOf(LINE_END); end >= 0; end = piece.indexOf(LINE_END, from)) {
@@ -84,11 +84,11 @@ function lineReader(bytesMax: number, onLine: (line: string) => void): (piece: B
 }
 
 function unreachable(path: string, cause: NodeJS.ErrnoException): Fault {
-  const why = WHY[cause.code ?? ''] ?? messageOf(cause)
+  const why = REASONS[cause.code ?? ''] ?? messageOf(cause)
   return new Fault('net/unreachable', `the socket ${path} cannot be opened: ${why}`, { path }, { cause })
 }
 
-const WHY: Readonly<Record<string, string>> = {
+const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'no such file. Start the execution client and use the path that it logs ("IPC endpoint opened")',
   EACCES:
     "permission denied. Run this process as the execution client's user, because geth creates its socket with mode 0600",

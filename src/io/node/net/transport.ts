@@ -6,9 +6,9 @@ import { lstatSync, unlinkSync } from 'node:fs'
 import net from 'node:net'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Listener, Transport } from '#io/net/transport.ts'
-import { accepted, createConnection, refuse } from './connection.ts'
+import { wrapAccepted, createConnection, rejectOversized } from './connection.ts'
 import { MessageStream } from './message-stream.ts'
-import { acceptSecured, callSecured, failedCall, takeHost, type TlsIdentity } from './secured.ts'
+import { acceptTls, connectTls, tlsConnectFault, verifyServer, type TlsIdentity } from './secured.ts'
 
 /** A Unix socket counts as alive if probing it takes longer than this. */
 const STALE_PROBE_MS = 500
@@ -32,11 +32,11 @@ export function createTransport(identity?: TlsIdentity): Transport {
         socket.setKeepAlive(true, KEEP_ALIVE_MS)
         sockets.add(socket)
         socket.on('close', () => sockets.delete(socket))
-        onConnection(own === undefined ? accepted(socket) : acceptSecured(socket, own))
+        onConnection(own === undefined ? wrapAccepted(socket) : acceptTls(socket, own))
       })
       const { promise, resolve, reject } = Promise.withResolvers<void>()
-      server.once('error', (error: NodeJS.ErrnoException) => reject(explainListen(error, address)))
-      server.listen(endpoint(address), resolve)
+      server.once('error', (error: NodeJS.ErrnoException) => reject(toListenFault(error, address)))
+      server.listen(parseSocketAddress(address), resolve)
       await promise
       return {
         address: listeningAt(server, address),
@@ -55,16 +55,17 @@ export function createTransport(identity?: TlsIdentity): Transport {
       const own = identityAt(address)
       const { promise, resolve, reject } = Promise.withResolvers<void>()
       const stream = new MessageStream()
-      const place = {
-        ...endpoint(address),
+      const connectOptions = {
+        ...parseSocketAddress(address),
         // Otherwise Node would allocate 64 KB for each read.
         onread: {
-          buffer: () => stream.room(),
-          callback: (count: number) => refuse(stream.took(count), { stream, socket, peer: address }),
+          buffer: () => stream.freeSpace(),
+          callback: (count: number) =>
+            rejectOversized(stream.commit(count), { stream, socket, peer: address }),
         },
       }
-      const secured = own === undefined ? undefined : callSecured(place, own)
-      const socket: net.Socket = secured ?? net.connect(place)
+      const secured = own === undefined ? undefined : connectTls(connectOptions, own)
+      const socket: net.Socket = secured ?? net.connect(connectOptions)
       socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
       const timer = setTimeout(
         () => socket.destroy(new Error(`no response within ${timeoutMs} ms`)),
@@ -73,11 +74,11 @@ export function createTransport(identity?: TlsIdentity): Transport {
       let isReached = false
       socket.once('connect', () => (isReached = true))
       socket.once(secured === undefined ? 'connect' : 'secureConnect', () => resolve())
-      socket.once('error', (cause) => reject((isReached ? failedCall : unreachable)(address, cause)))
+      socket.once('error', (cause) => reject((isReached ? tlsConnectFault : unreachable)(address, cause)))
       try {
         await promise
         const connection = createConnection(socket, address, stream)
-        if (secured !== undefined) await takeHost(connection, secured)
+        if (secured !== undefined) await verifyServer(connection, secured)
         return connection
       } finally {
         clearTimeout(timer)
@@ -91,7 +92,7 @@ function unreachable(address: string, cause: unknown): Fault {
   return new Fault('net/unreachable', message, { address }, { cause })
 }
 
-const PLACE = /^(?:\[([\da-f:.]+)\]|([^\s\p{Cc}[\]]+)):(\d{1,5})$/iu
+const HOST_PORT = /^(?:\[([\da-f:.]+)\]|([^\s\p{Cc}[\]]+)):(\d{1,5})$/iu
 
 /**
  * Parses `HOST:PORT` or `unix:PATH` into Node's socket options. An IPv6 address is written in brackets, as in
@@ -99,10 +100,10 @@ const PLACE = /^(?:\[([\da-f:.]+)\]|([^\s\p{Cc}[\]]+)):(\d{1,5})$/iu
  *
  * @throws Fault net/bad-address
  */
-export function endpoint(address: string): net.ListenOptions & net.NetConnectOpts {
+export function parseSocketAddress(address: string): net.ListenOptions & net.NetConnectOpts {
   const path = /^unix:([^\p{Cc}]+)$/u.exec(address)?.[1]
   if (path !== undefined) return { path }
-  const [, ipv6, name, port] = PLACE.exec(address) ?? []
+  const [, ipv6, name, port] = HOST_PORT.exec(address) ?? []
   const host = ipv6 ?? name
   if (host !== undefined && Number(port) <= 65_535) return { host, port: Number(port) }
   throw new Fault('net/bad-address', `invalid address "${address}": expected HOST:PORT or unix:PATH`, {
@@ -135,7 +136,7 @@ async function removeStaleSocket(address: string): Promise<void> {
   if (found === 'stale' && lstatSync(path).isSocket()) unlinkSync(path)
 }
 
-function explainListen(error: NodeJS.ErrnoException, address: string): Fault {
+function toListenFault(error: NodeJS.ErrnoException, address: string): Fault {
   if (error.code === 'EADDRINUSE')
     return new Fault(
       'net/port-in-use',

@@ -4,7 +4,7 @@
  */
 import { readdirSync, readlinkSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { text } from '#io/node/memory/cgroup.ts'
+import { tryReadText } from '#io/node/memory/cgroup.ts'
 
 /** State of a listening socket in /proc/net/tcp. */
 const TCP_LISTEN = '0A'
@@ -15,9 +15,9 @@ const LOCAL = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/
  *
  * @param url `ipc:PATH`, or a WebSocket or HTTP URL
  */
-export function listenerAt(url: string): number | undefined {
+export function findListenerPid(url: string): number | undefined {
   const inodes = url.startsWith('ipc:') ? socketsAt(resolve(url.slice('ipc:'.length))) : portsAt(url)
-  return inodes.size === 0 ? undefined : holderOf(inodes)
+  return inodes.size === 0 ? undefined : findSocketOwner(inodes)
 }
 
 function socketsAt(path: string): ReadonlySet<string> {
@@ -39,21 +39,23 @@ function portsAt(url: string): ReadonlySet<string> {
 }
 
 function rowsOf(file: string): readonly (readonly string[])[] {
-  return (text(file) ?? '').split('\n').map((line) => line.trim().split(/\s+/))
+  return (tryReadText(file) ?? '').split('\n').map((line) => line.trim().split(/\s+/))
 }
 
-function holderOf(inodes: ReadonlySet<string>): number | undefined {
+function findSocketOwner(inodes: ReadonlySet<string>): number | undefined {
   const names = [...inodes].map((inode) => `socket:[${inode}]`)
-  return listed('/proc')
+  return tryReadDir('/proc')
     .filter((name) => /^\d+$/.test(name))
     .map(Number)
-    .find((pid) => listed(`/proc/${pid}/fd`).some((fd) => names.includes(linkOf(`/proc/${pid}/fd/${fd}`))))
+    .find((pid) =>
+      tryReadDir(`/proc/${pid}/fd`).some((fd) => names.includes(linkOf(`/proc/${pid}/fd/${fd}`))),
+    )
 }
 
 /** Lists a directory. The result is empty if the process has exited or belongs to another user. */
-function listed(folder: string): readonly string[] {
+function tryReadDir(dir: string): readonly string[] {
   try {
-    return readdirSync(folder)
+    return readdirSync(dir)
   } catch {
     return []
   }

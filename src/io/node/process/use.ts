@@ -1,9 +1,9 @@
 /** Measures the resource usage of a process: CPU time, memory and disk space. */
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { fields, text } from '#io/node/memory/cgroup.ts'
+import { numericFields, tryReadText } from '#io/node/memory/cgroup.ts'
 
-export interface ProcessUse {
+export interface ProcessUsage {
   /** CPU time of all threads since the process started. */
   readonly cpuSeconds: number
   /** Resident memory without file pages, which the OS can reclaim. */
@@ -17,30 +17,30 @@ const USER_TICKS = 11
 const SYSTEM_TICKS = 12
 
 /** Returns the usage of this process. Works on every platform. */
-export function ownUse(): ProcessUse {
+export function ownUsage(): ProcessUsage {
   const { user, system } = process.cpuUsage()
   const memoryBytes = memoryOf('self') ?? process.memoryUsage.rss()
   return { cpuSeconds: (user + system) / 1_000_000, memoryBytes }
 }
 
 /** Returns the usage of another process, or undefined if it has exited or the system has no /proc. */
-export function useOf(pid: number): ProcessUse | undefined {
-  const told = text(`/proc/${pid}/stat`)
+export function processUsage(pid: number): ProcessUsage | undefined {
+  const statLine = tryReadText(`/proc/${pid}/stat`)
   const memoryBytes = memoryOf(pid)
-  if (told === undefined || memoryBytes === undefined) return undefined
+  if (statLine === undefined || memoryBytes === undefined) return undefined
   // The name may itself contain spaces and parentheses.
-  const words = told.slice(told.lastIndexOf(')') + 2).split(' ')
-  const ticks = Number(words[USER_TICKS]) + Number(words[SYSTEM_TICKS])
+  const columns = statLine.slice(statLine.lastIndexOf(')') + 2).split(' ')
+  const ticks = Number(columns[USER_TICKS]) + Number(columns[SYSTEM_TICKS])
   return { cpuSeconds: ticks / TICKS_PER_SECOND, memoryBytes }
 }
 
 /** Returns this process's limit on open files and sockets, or Infinity if the system does not report it. */
 export function openFilesMax(): number {
-  return Number(/^Max open files +(\d+)/m.exec(text('/proc/self/limits') ?? '')?.[1] ?? Infinity)
+  return Number(/^Max open files +(\d+)/m.exec(tryReadText('/proc/self/limits') ?? '')?.[1] ?? Infinity)
 }
 
 function memoryOf(pid: number | 'self'): number | undefined {
-  const kilobytes = fields(text(`/proc/${pid}/status`))
+  const kilobytes = numericFields(tryReadText(`/proc/${pid}/status`))
   const bytes = (kilobytes('RssAnon') + kilobytes('RssShmem')) * 1_024
   return bytes === 0 ? undefined : bytes
 }
@@ -49,11 +49,11 @@ function memoryOf(pid: number | 'self'): number | undefined {
  * Returns the disk space that the files under a directory occupy. Holes in sparse files, and files that are
  * removed meanwhile, count as zero.
  */
-export async function folderBytes(folder: string): Promise<number> {
-  const names = await readdir(folder, { recursive: true }).catch(() => [])
+export async function directoryBytes(dir: string): Promise<number> {
+  const names = await readdir(dir, { recursive: true }).catch(() => [])
   let sum = 0
   for (const name of names) {
-    const found = await stat(join(folder, name)).catch(() => undefined)
+    const found = await stat(join(dir, name)).catch(() => undefined)
     if (found?.isFile() === true) sum += found.blocks * BLOCK_BYTES
   }
   return sum

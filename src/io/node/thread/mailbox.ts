@@ -9,7 +9,7 @@ interface PortLike {
 /** Wraps a message port as a Mailbox: one end of a MessageChannel, a Worker, or a worker's `parentPort`. */
 export function createMailbox<Out, In>(port: PortLike): Mailbox<Out, In> {
   return {
-    post: (message, handedOver) => port.postMessage(message, handedOver),
+    post: (message, transfer) => port.postMessage(message, transfer),
     onMessage: (handler) => void port.on('message', (message) => handler(message as In)),
   }
 }

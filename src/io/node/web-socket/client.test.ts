@@ -24,7 +24,7 @@ before(async () => {
       } else if (String(data) === 'pieces') {
         socket.send('one ', { fin: false })
         socket.ping('there?')
-        socket.once('pong', (said) => socket.send(`text, ${String(said)} ${'é'.repeat(200)}`))
+        socket.once('pong', (payload) => socket.send(`text, ${String(payload)} ${'é'.repeat(200)}`))
       } else socket.send(`echo ${String(data)}`)
     })
   })
@@ -105,8 +105,8 @@ test('the client pings a silent peer and disconnects a minute after its last byt
   await once(mute, 'listening')
   const accepted = once(mute, 'connection')
   const connection = await client.connect(`ws://127.0.0.1:${(mute.address() as AddressInfo).port}`, limits)
-  const [heard, lost] = [Promise.withResolvers<string>(), Promise.withResolvers<unknown>()]
-  connection.onMessage(heard.resolve)
+  const [received, lost] = [Promise.withResolvers<string>(), Promise.withResolvers<unknown>()]
+  connection.onMessage(received.resolve)
   connection.onLost(lost.resolve)
   const [peer] = (await accepted) as [WebSocket]
   const pinged = (afterMs: number): Promise<unknown> => {
@@ -115,7 +115,7 @@ test('the client pings a silent peer and disconnects a minute after its last byt
   }
   await pinged(45_000)
   peer.send('here')
-  await heard.promise
+  await received.promise
   await pinged(60_000)
   t.mock.timers.tick(15_000)
   assert.match(String(await lost.promise), /no data or pong/)

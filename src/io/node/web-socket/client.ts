@@ -7,7 +7,7 @@ import type { Socket } from 'node:net'
 import { urlToHttpOptions } from 'node:url'
 import type { WebSocket } from 'ws'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { withoutSecrets } from '#lib/shown-url.ts'
+import { redactUrl } from '#lib/shown-url.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
 
 /**
@@ -45,12 +45,7 @@ export function createWebSocketClient(): WebSocketClient {
       } catch (cause) {
         webSocket?.terminate()
         const reason = timeout.aborted ? `no response within ${timeoutMs} ms` : messageOf(cause)
-        throw new Fault(
-          'net/unreachable',
-          `${withoutSecrets(url)} cannot be reached: ${reason}`,
-          {},
-          { cause },
-        )
+        throw new Fault('net/unreachable', `${redactUrl(url)} cannot be reached: ${reason}`, {}, { cause })
       }
     },
   }

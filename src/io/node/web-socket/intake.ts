@@ -15,11 +15,11 @@ const SECOND_MS = 1_000
 const SLICE_BYTES_FIRST = 256
 const BACKLOG_PAUSE_MS = 1
 
-export class Intake {
+export class ReadThrottle {
   readonly #socket: Pick<UpgradedSocket, 'pause' | 'resume'>
-  readonly #give: (bytes: Uint8Array) => boolean
-  readonly #waiting: Uint8Array[] = []
-  #resting: NodeJS.Timeout | undefined
+  readonly #deliver: (bytes: Uint8Array) => boolean
+  readonly #backlog: Uint8Array[] = []
+  #pauseTimer: NodeJS.Timeout | undefined
   #controlFrames = 0
   #countedSinceMs = 0
 
@@ -27,20 +27,20 @@ export class Intake {
    * @param deliver returns false if the parser's buffer is full; the parser then calls `resume` when it needs
    *   more
    */
-  constructor(socket: Pick<UpgradedSocket, 'pause' | 'resume'>, give: (bytes: Uint8Array) => boolean) {
+  constructor(socket: Pick<UpgradedSocket, 'pause' | 'resume'>, deliver: (bytes: Uint8Array) => boolean) {
     this.#socket = socket
-    this.#give = give
+    this.#deliver = deliver
   }
 
-  take(bytes: Uint8Array): void {
+  push(bytes: Uint8Array): void {
     let at = 0
-    for (let length = SLICE_BYTES_FIRST; at < bytes.length && this.#resting === undefined; length *= 2)
-      if (!this.#give(bytes.subarray(at, (at += length)))) this.#socket.pause()
-    if (at < bytes.length) this.#waiting.push(bytes.subarray(at))
+    for (let length = SLICE_BYTES_FIRST; at < bytes.length && this.#pauseTimer === undefined; length *= 2)
+      if (!this.#deliver(bytes.subarray(at, (at += length)))) this.#socket.pause()
+    if (at < bytes.length) this.#backlog.push(bytes.subarray(at))
   }
 
-  wanted(): void {
-    if (this.#resting === undefined) this.#socket.resume()
+  resume(): void {
+    if (this.#pauseTimer === undefined) this.#socket.resume()
   }
 
   /**
@@ -48,29 +48,29 @@ export class Intake {
    */
   controlFrame(nowMs: number): void {
     if (nowMs - this.#countedSinceMs > SECOND_MS) [this.#controlFrames, this.#countedSinceMs] = [0, nowMs]
-    if (++this.#controlFrames > CONTROL_FRAMES_MAX) this.rest(SECOND_MS * (1 + Math.random()))
+    if (++this.#controlFrames > CONTROL_FRAMES_MAX) this.pauseFor(SECOND_MS * (1 + Math.random()))
   }
 
-  rest(delayMs: number): void {
+  pauseFor(delayMs: number): void {
     this.#socket.pause()
-    clearTimeout(this.#resting)
-    this.#resting = setTimeout(() => this.#giveBacklog(), delayMs).unref()
+    clearTimeout(this.#pauseTimer)
+    this.#pauseTimer = setTimeout(() => this.#deliverBacklog(), delayMs).unref()
   }
 
   close(): void {
-    clearTimeout(this.#resting)
-    this.#waiting.length = 0
+    clearTimeout(this.#pauseTimer)
+    this.#backlog.length = 0
   }
 
-  #giveBacklog(): void {
-    const bytes = this.#waiting.shift()
+  #deliverBacklog(): void {
+    const bytes = this.#backlog.shift()
     if (bytes === undefined) {
-      this.#resting = undefined
-      return this.wanted()
+      this.#pauseTimer = undefined
+      return this.resume()
     }
-    if (bytes.length > SLICE_BYTES_FIRST) this.#waiting.unshift(bytes.subarray(SLICE_BYTES_FIRST))
+    if (bytes.length > SLICE_BYTES_FIRST) this.#backlog.unshift(bytes.subarray(SLICE_BYTES_FIRST))
     // Schedule the short pause first, because the slice may trigger a longer one.
-    this.rest(BACKLOG_PAUSE_MS)
-    this.#give(bytes.subarray(0, SLICE_BYTES_FIRST))
+    this.pauseFor(BACKLOG_PAUSE_MS)
+    this.#deliver(bytes.subarray(0, SLICE_BYTES_FIRST))
   }
 }

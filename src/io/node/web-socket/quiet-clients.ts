@@ -1,9 +1,9 @@
 /** Detects dead WebSocket clients. An idle client gets a ping, and is disconnected if it stays silent. */
 import { webSocketLimits } from './limits.ts'
 
-const QUIET_MS_MAX = webSocketLimits.webSocketIdleTimeoutMs.value
+const IDLE_MS_MAX = webSocketLimits.webSocketIdleTimeoutMs.value
 
-export interface QuietClient {
+export interface MonitoredClient {
   readonly ping: () => void
   readonly cut: () => void
   /**
@@ -12,26 +12,26 @@ export interface QuietClient {
    */
   readonly unreadBytes: () => number
   /** The time of the last activity, or of the last ping. */
-  heardMs: number
-  isAsked: boolean
+  lastActiveMs: number
+  isPinged: boolean
   unreadBefore: number
 }
 
 /**
  * Pings an idle client, or disconnects it if the previous ping got no reaction. Call it about once a second.
  */
-export function checkQuiet(client: QuietClient, nowMs: number): void {
+export function checkIdle(client: MonitoredClient, nowMs: number): void {
   const unread = client.unreadBytes()
-  if (unread < client.unreadBefore) hear(client, nowMs)
+  if (unread < client.unreadBefore) markActive(client, nowMs)
   client.unreadBefore = unread
-  if (nowMs < client.heardMs + QUIET_MS_MAX) return
-  if (client.isAsked) return client.cut()
-  client.isAsked = true
-  client.heardMs = nowMs
+  if (nowMs < client.lastActiveMs + IDLE_MS_MAX) return
+  if (client.isPinged) return client.cut()
+  client.isPinged = true
+  client.lastActiveMs = nowMs
   client.ping()
 }
 
-export function hear(client: QuietClient, nowMs: number): void {
-  client.heardMs = nowMs
-  client.isAsked = false
+export function markActive(client: MonitoredClient, nowMs: number): void {
+  client.lastActiveMs = nowMs
+  client.isPinged = false
 }

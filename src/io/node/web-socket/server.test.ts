@@ -90,7 +90,7 @@ test('the connection with the most incomplete message data is closed at the memo
   assert.equal(await greedy.read().catch(() => undefined), undefined)
   other.send(part(20_000))
   assert.match(Buffer.from((await other.read()) ?? []).toString('latin1'), /whole/)
-  other.leave()
+  other.disconnect()
   await own.close({ graceMs: 0 })
 })
 
@@ -134,7 +134,7 @@ test('accept selects WebSocket among several offered protocols', async () => {
   assert.equal(exchange.headers['sec-websocket-accept'], 's3pPLMBiTxaQ9kYGzzhZRbK+xOo=') // RFC 6455 §1.3
   exchange.send(Uint8Array.of(0x81, 0x82, 0, 0, 0, 0, 104, 105)) // a masked text: "hi"
   assert.deepEqual(Buffer.from((await exchange.read()) ?? []).toString('latin1'), '\x81\x07echo hi')
-  exchange.leave()
+  exchange.disconnect()
 })
 
 test('only the last of several simultaneous pings gets a pong', async () => {
@@ -143,7 +143,7 @@ test('only the last of several simultaneous pings gets a pong', async () => {
     exchange.send(Uint8Array.from(payloads.flatMap((payload) => [0x89, 0x81, 0, 0, 0, 0, payload])))
     assert.deepEqual([...((await exchange.read()) ?? [])], [0x8a, 1, payloads.at(-1)])
   }
-  exchange.leave()
+  exchange.disconnect()
 })
 
 test('accept rejects a non-WebSocket request and names the supported version', async () => {

@@ -7,24 +7,24 @@ import { createHash } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
 import { WebSocket, WebSocketServer as Framing } from 'ws'
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 import { createSweeper } from '#io/node/clock/sweeper.ts'
 import { keepHeapSmall } from '#io/node/memory/memory.ts'
-import { type ManySender, writeTogether } from '#io/node/net/direct/short-writes.ts'
-import { type HttpResponse, offersUpgrade, type WholeBody } from '#io/net/http.ts'
+import { type BatchSender, batchShortWrites } from '#io/node/net/direct/short-writes.ts'
+import { type HttpResponse, offersUpgrade, type BufferedBody } from '#io/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#io/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
-import { Intake } from './intake.ts'
-import { checkQuiet, hear, type QuietClient } from './quiet-clients.ts'
+import { ReadThrottle } from './intake.ts'
+import { checkIdle, markActive, type MonitoredClient } from './quiet-clients.ts'
 
 /** Partly received messages of all WebSockets; above it the one that holds the most is closed. */
 const PARTIAL_MESSAGES_BYTES_MAX = 128 * 1024 * 1024
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
-const GOING_AWAY = 1001
+const CLOSE_GOING_AWAY = 1001
 const SWEEP_MS = 1_000
 /** With this many WebSockets or more, they take up most of the heap. */
-const CROWD = 2_000
+const MANY_SOCKETS = 2_000
 /** The size of an empty client frame. */
 const FRAME_BYTES = 6
 /**
@@ -40,7 +40,7 @@ const PIECE_BYTES = 256
 export function createWebSocketServer(options: {
   readonly messageBytesMax: number
   /** Without it, messages to many clients are written one by one. */
-  readonly sender?: ManySender | undefined
+  readonly sender?: BatchSender | undefined
   /** Overrides the default limit, for tests. */
   readonly unfinishedBytesMax?: number
 }): WebSocketServer {
@@ -52,26 +52,26 @@ export function createWebSocketServer(options: {
     perMessageDeflate: false,
     autoPong: false,
   })
-  const open = new Set<Watched>()
-  const sweep = createSweeper(open, (one) => checkQuiet(one, performance.now()))
+  const open = new Set<TrackedSocket>()
+  const sweep = createSweeper(open, (one) => checkIdle(one, performance.now()))
   setInterval(sweep, SWEEP_MS).unref()
   let unfinishedBytes = 0
-  const hold = (one: Watched, changeBytes: number): void => {
+  const hold = (one: TrackedSocket, changeBytes: number): void => {
     one.unfinishedBytes += changeBytes
     unfinishedBytes += changeBytes
-    if (changeBytes > 0 && unfinishedBytes > unfinishedBytesMax) greediest(open)?.framed.terminate()
+    if (changeBytes > 0 && unfinishedBytes > unfinishedBytesMax) largestHolder(open)?.framed.terminate()
   }
   return {
-    together: (run) => (sender === undefined ? run() : writeTogether(sender, run)),
+    batchWrites: (run) => (sender === undefined ? run() : batchShortWrites(sender, run)),
     accept(head, onConnection) {
       const key = head.headers['sec-websocket-key']
       if (!offersUpgrade(head, 'websocket') || head.headers['sec-websocket-version'] !== '13')
-        return refusal(426, 'WebSocket version 13 is required', {
+        return errorResponse(426, 'WebSocket version 13 is required', {
           upgrade: 'websocket',
           'sec-websocket-version': '13',
         })
       if (head.method !== 'GET' || key === undefined || !/^[+/0-9A-Za-z]{22}==$/.test(key))
-        return refusal(400, 'a WebSocket handshake requires GET and a 16-byte key')
+        return errorResponse(400, 'a WebSocket handshake requires GET and a 16-byte key')
       const accepted = createHash('sha1')
         .update(key + ACCEPT_SUFFIX)
         .digest('base64')
@@ -91,34 +91,34 @@ export function createWebSocketServer(options: {
   ): SocketOwner {
     /** Received bytes that belong to no complete message or control frame yet. */
     let unframedBytes = 0
-    const intake = new Intake(socket, (bytes) => {
+    const throttle = new ReadThrottle(socket, (bytes) => {
       if (watched !== undefined) {
-        hear(watched, performance.now())
+        markActive(watched, performance.now())
         unframedBytes += bytes.length
         hold(watched, PIECE_BYTES + bytes.length)
       }
       return stream.push(bytes)
     })
-    const stream: Duplex = streamOver(socket, intake)
+    const stream: Duplex = streamOver(socket, throttle)
     // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
     // is never reported to the client.
     const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
     const request = { method: 'GET', headers } as unknown as IncomingMessage
-    let leave = (): void => framed?.close(GOING_AWAY)
+    let leave = (): void => framed?.close(CLOSE_GOING_AWAY)
     let framed: WebSocket | undefined
-    let watched: Watched | undefined
+    let watched: TrackedSocket | undefined
     framing.handleUpgrade(request, stream, Buffer.alloc(0), (made) => {
       framed = made
-      const one: Watched = {
+      const one: TrackedSocket = {
         framed: made,
         ping: () => made.readyState === WebSocket.OPEN && made.ping(),
         cut: () => made.terminate(),
         unreadBytes: socket.unreadBytes,
-        ...{ heardMs: performance.now(), isAsked: false, unreadBefore: 0, unfinishedBytes: 0 },
+        ...{ lastActiveMs: performance.now(), isPinged: false, unreadBefore: 0, unfinishedBytes: 0 },
       }
       watched = one
       open.add(one)
-      if (open.size === CROWD) keepHeapSmall()
+      if (open.size === MANY_SOCKETS) keepHeapSmall()
       const release = (): void => {
         unframedBytes = 0
         hold(one, -one.unfinishedBytes)
@@ -129,19 +129,19 @@ export function createWebSocketServer(options: {
         unframedBytes -= FRAME_BYTES + length
         if (unframedBytes > 0) hold(one, -FRAME_BYTES - length)
         else release()
-        intake.controlFrame(one.heardMs)
+        throttle.controlFrame(one.lastActiveMs)
       }
       made.on('ping', onControl).on('pong', onControl)
-      answerPings(made)
+      replyToPings(made)
       const served = servedSocket(made, socket, (handler) => (leave = handler))
-      onConnection({ ...served, rest: (delayMs) => intake.rest(delayMs) })
+      onConnection({ ...served, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
     })
     return {
-      onBytes: (bytes) => intake.take(bytes),
-      onRoom() {},
+      onBytes: (bytes) => throttle.push(bytes),
+      onWritable() {},
       onDraining: () => leave(),
       onClosed() {
-        intake.close()
+        throttle.close()
         if (watched !== undefined) {
           hold(watched, -watched.unfinishedBytes)
           open.delete(watched)
@@ -154,7 +154,7 @@ export function createWebSocketServer(options: {
 }
 
 /** Of the pings that arrive together, only the last one gets a pong (RFC 6455 §5.5.3). */
-function answerPings(framed: WebSocket): void {
+function replyToPings(framed: WebSocket): void {
   let last: Buffer | undefined
   framed.on('ping', (data) => {
     if (last === undefined)
@@ -166,14 +166,14 @@ function answerPings(framed: WebSocket): void {
   })
 }
 
-interface Watched extends QuietClient {
+interface TrackedSocket extends MonitoredClient {
   readonly framed: WebSocket
   /** The memory used by data received since the last complete message. */
   unfinishedBytes: number
 }
 
-function greediest(open: Iterable<Watched>): Watched | undefined {
-  let found: Watched | undefined
+function largestHolder(open: Iterable<TrackedSocket>): TrackedSocket | undefined {
+  let found: TrackedSocket | undefined
   for (const one of open) if (one.unfinishedBytes > (found?.unfinishedBytes ?? 0)) found = one
   return found
 }
@@ -188,7 +188,7 @@ function servedSocket(
     send(...messages) {
       if (framed.readyState !== WebSocket.OPEN) return
       // In one write, so that no control frame of `ws` comes between the parts of a message.
-      const frames: Parts[number][] = []
+      const frames: Deps[number][] = []
       for (const message of messages) {
         frames.push(frameHead(message))
         for (const part of message) frames.push(part)
@@ -206,7 +206,7 @@ function servedSocket(
 }
 
 /** Encodes the header of an unmasked text frame (RFC 6455 §5.2). */
-function frameHead(message: Parts): Uint8Array {
+function frameHead(message: Deps): Uint8Array {
   const length = message.reduce(
     (sum, part) => sum + (typeof part === 'string' ? Buffer.byteLength(part) : part.length),
     0,
@@ -222,10 +222,10 @@ function frameHead(message: Parts): Uint8Array {
  * Adapts the socket to a Duplex for `ws`. Writes complete immediately: the HTTP server counts unread bytes,
  * and closes a connection that has too many.
  */
-function streamOver(socket: UpgradedSocket, intake: Intake): Duplex {
+function streamOver(socket: UpgradedSocket, throttle: ReadThrottle): Duplex {
   let begun = false
   return new Duplex({
-    read: () => intake.wanted(),
+    read: () => throttle.resume(),
     write(bytes: Uint8Array, _encoding, done) {
       // The first write of `ws` is the 101 response head, which the client has already received.
       if (begun) socket.write([bytes])
@@ -247,10 +247,10 @@ function streamOver(socket: UpgradedSocket, intake: Intake): Duplex {
   })
 }
 
-function refusal(
+function errorResponse(
   status: number,
   body: string,
   headers: Readonly<Record<string, string>> = {},
-): HttpResponse<WholeBody> {
+): HttpResponse<BufferedBody> {
   return { status, headers: { 'content-type': 'text/plain', ...headers }, body }
 }

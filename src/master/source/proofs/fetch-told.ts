@@ -6,10 +6,10 @@ import { jsonBigint, jsonBytes } from '#chain/codec/json-fields.ts'
 import type { StateKeys } from '#chain/proof/state-keys.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import type { Told } from '#evm/stateless/derive-by-word.ts'
+import type { UnprovenState } from '#evm/stateless/derive-by-word.ts'
 import { bigintTo, type Hex, toHex } from '#lib/bytes.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { decoded } from '#master/client/fetch-proofs.ts'
+import { decodeState } from '#master/client/fetch-proofs.ts'
 
 const BALANCE_AT = 8
 const CODE_HASH_AT = 40
@@ -20,22 +20,22 @@ const CODE_HASH_AT = 40
  * @param known accounts that need not be fetched again
  * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
-export async function fetchTold(
+export async function fetchUnprovenState(
   client: ExecutionClient,
-  { keys, known }: { readonly keys: StateKeys; readonly known: Told['accounts'] },
+  { keys, known }: { readonly keys: StateKeys; readonly known: UnprovenState['accounts'] },
   blockHash: BlockHash,
-): Promise<Omit<Told, 'blockHashes'>> {
+): Promise<Omit<UnprovenState, 'blockHashes'>> {
   const at = { blockHash }
   const codes: Uint8Array[] = []
   const accounts = new Map(known)
   const slots = new Map<Hex, Map<Hex, Uint8Array>>()
   for (const [address, wanted] of keys) {
-    const ask = async (method: string, ...more: Hex[]): Promise<unknown> =>
+    const query = async (method: string, ...more: Hex[]): Promise<unknown> =>
       client.call(method, [address, ...more, at])
     if (!accounts.has(address)) {
-      const [nonce, balance] = [await ask('eth_getTransactionCount'), await ask('eth_getBalance')]
-      const code = await ask('eth_getCode')
-      decoded(address, () => {
+      const [nonce, balance] = [await query('eth_getTransactionCount'), await query('eth_getBalance')]
+      const code = await query('eth_getCode')
+      decodeState(address, () => {
         const bytes = jsonBytes(code, 'code')
         codes.push(bytes)
         accounts.set(address, accountOf(jsonBigint(nonce, 'nonce'), jsonBigint(balance, 'balance'), bytes))
@@ -43,10 +43,10 @@ export async function fetchTold(
     }
     const words = new Map<Hex, Uint8Array>()
     for (const slot of wanted) {
-      const value = hasCode(accounts.get(address)) ? await ask('eth_getStorageAt', slot) : 0
+      const value = hasCode(accounts.get(address)) ? await query('eth_getStorageAt', slot) : 0
       words.set(
         slot,
-        decoded(address, () => bigintTo(jsonBigint(value, 'a slot'), 32)),
+        decodeState(address, () => bigintTo(jsonBigint(value, 'a slot'), 32)),
       )
     }
     slots.set(address, words)

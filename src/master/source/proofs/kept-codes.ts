@@ -9,23 +9,23 @@ import { type Hex, toHex } from '#lib/bytes.ts'
 /** Size of the LRU cache of contract code. */
 const BYTES_MAX = 64 * 1024 * 1024
 
-export interface KeptCodes {
+export interface CodeCache {
   has(codeHash: Hex): boolean
-  keep(codes: readonly Uint8Array[]): void
+  add(codes: readonly Uint8Array[]): void
   /** Returns the cached code for these hashes and marks it as recently used. */
-  of(codeHashes: readonly Hex[]): readonly Uint8Array[]
+  getMany(codeHashes: readonly Hex[]): readonly Uint8Array[]
 }
 
-export function createKeptCodes(bytesMax = BYTES_MAX): KeptCodes {
+export function createCodeCache(bytesMax = BYTES_MAX): CodeCache {
   const byHash = new LRUCache<Hex, Uint8Array>({
     maxSize: bytesMax,
     sizeCalculation: (code) => Math.max(1, code.length),
   })
   return {
     has: (codeHash) => byHash.has(codeHash),
-    keep(codes) {
+    add(codes) {
       for (const code of codes) byHash.set(toHex(keccak256(code)), code)
     },
-    of: (codeHashes) => [...new Set(codeHashes)].flatMap((hash) => byHash.get(hash) ?? []),
+    getMany: (codeHashes) => [...new Set(codeHashes)].flatMap((hash) => byHash.get(hash) ?? []),
   }
 }

@@ -8,12 +8,12 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { fetchListedKeys } from './listed-keys.ts'
+import { fetchAccessListKeys } from './listed-keys.ts'
 
 const WHO: Hex = `0x${'11'.repeat(20)}`
 const slot = (n: number): Hex => `0x${n.toString(16).padStart(64, '0')}`
 const KEYS = new KeySet()
-KEYS.want(WHO, [slot(7), slot(0)])
+KEYS.add(WHO, [slot(7), slot(0)])
 
 /** An access list with one account, whose slot 7 was written and slot 0 was read. */
 const RLP = encodeRlp([
@@ -37,12 +37,15 @@ const JSON_LIST = [
 const header = (list: Uint8Array | undefined): Header =>
   ({ hash: slot(1), ...(list && { blockAccessListHash: keccak256(list) }) }) as unknown as Header
 
-function keysFrom(answers: Record<string, unknown>, of: Header = header(RLP)) {
+function keysFrom(responses: Record<string, unknown>, of: Header = header(RLP)) {
   const ask = async (method: string): Promise<RpcOutcome> =>
-    method in answers
-      ? { result: answers[method] }
+    method in responses
+      ? { result: responses[method] }
       : { error: { code: -32601, message: `the method ${method} does not exist` } }
-  return fetchListedKeys({ client: { request: ask } as unknown as ExecutionClient, engine: { ask } }, of)
+  return fetchAccessListKeys(
+    { client: { request: ask } as unknown as ExecutionClient, engine: { request: ask } },
+    of,
+  )
 }
 
 test("fetchAccessListKeys reads a block's keys through either the eth or the Engine API method", async () => {

@@ -14,7 +14,7 @@ import { Fault } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 
-export interface ListingClient {
+export interface AccessListSource {
   readonly client: ExecutionClient
   /** The client's Engine API, if the master may use it. */
   readonly engine?: EngineClient | undefined
@@ -26,16 +26,16 @@ export interface ListingClient {
  *
  * @throws the errors of ExecutionClient.request and EngineClient.request
  */
-export async function fetchListedKeys(
-  { client, engine }: ListingClient,
+export async function fetchAccessListKeys(
+  { client, engine }: AccessListSource,
   { hash, blockAccessListHash }: Header,
 ): Promise<KeySet | undefined> {
   if (blockAccessListHash === undefined) return undefined
-  const outcome = await client.ask('eth_getBlockAccessList', [hash])
-  if ('result' in outcome) return decoded(() => keysInJson(outcome.result))
-  const bodies = await engine?.ask('engine_getPayloadBodiesByHashV2', [[hash]])
+  const outcome = await client.request('eth_getBlockAccessList', [hash])
+  if ('result' in outcome) return tryDecode(() => keysInJson(outcome.result))
+  const bodies = await engine?.request('engine_getPayloadBodiesByHashV2', [[hash]])
   if (bodies === undefined || 'error' in bodies) return undefined
-  return decoded(() => {
+  return tryDecode(() => {
     const [body] = jsonList(bodies.result, 'payload bodies')
     const list = jsonBytes(jsonObject(body, 'a payload body')['blockAccessList'], 'blockAccessList')
     return equalBytes(keccak256(list), blockAccessListHash) ? keysInRlp(list) : undefined
@@ -43,11 +43,11 @@ export async function fetchListedKeys(
 }
 
 /** Ignores a malformed list, because the list is only an optimisation. */
-function decoded(decode: () => KeySet | undefined): KeySet | undefined {
+function tryDecode(decode: () => KeySet | undefined): KeySet | undefined {
   try {
     return decode()
-  } catch (thrown) {
-    if (!(thrown instanceof Fault)) throw thrown
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
     return undefined
   }
 }
@@ -59,7 +59,7 @@ function keysInJson(list: unknown): KeySet {
     const changed = jsonList(storageChanges ?? [], 'storageChanges')
     const read = jsonList(storageReads ?? [], 'storageReads')
     const slots = [...changed.map((change) => jsonObject(change, 'a change')['key']), ...read]
-    keys.want(
+    keys.add(
       toHex(jsonFixed(address, 20, 'an address')),
       slots.map((slot) => slotOf(jsonBigint(slot, 'a slot'))),
     )
@@ -79,7 +79,7 @@ function keysInRlp(list: Uint8Array): KeySet {
       ...rlpList(changed, 'storage changes').map((change) => rlpList(change, 'a change')[0]),
       ...rlpList(read, 'storage reads'),
     ]
-    keys.want(
+    keys.add(
       toHex(rlpFixed(address, 20, 'an address')),
       slots.map((slot) => slotOf(rlpBigint(slot, 'a slot'))),
     )

@@ -22,19 +22,19 @@ const QUEUES = [
 const COUNTERS = [0, 1, 2, 3]
 
 /** Returns the keys that appear in a block or that its system calls access. */
-export function namedKeys({ header, transactions, senders, withdrawals = [] }: Block): KeySet {
+export function staticKeys({ header, transactions, senders, withdrawals = [] }: Block): KeySet {
   const keys = new KeySet()
-  keys.want(toHex(header.beneficiary))
+  keys.add(toHex(header.beneficiary))
   const second = header.timestamp % RING_SLOTS
-  keys.want(BEACON_ROOTS, [second, second + RING_SLOTS].map(slotAt))
-  keys.want(BLOCK_HASHES, [slotAt((header.number - 1) % RING_SLOTS)])
-  for (const queue of QUEUES) keys.want(queue, COUNTERS.map(slotAt))
-  for (const sender of senders) keys.want(toHex(sender))
-  for (const { address } of withdrawals) keys.want(toHex(address))
+  keys.add(BEACON_ROOTS, [second, second + RING_SLOTS].map(slotAt))
+  keys.add(BLOCK_HASHES, [slotAt((header.number - 1) % RING_SLOTS)])
+  for (const queue of QUEUES) keys.add(queue, COUNTERS.map(slotAt))
+  for (const sender of senders) keys.add(toHex(sender))
+  for (const { address } of withdrawals) keys.add(toHex(address))
   for (const transaction of transactions) {
-    if (transaction.to !== undefined) keys.want(toHex(transaction.to))
+    if (transaction.to !== undefined) keys.add(toHex(transaction.to))
     for (const { address, storageKeys } of 'accessList' in transaction ? transaction.accessList : [])
-      keys.want(
+      keys.add(
         toHex(address),
         storageKeys.map((key) => toHex(key)),
       )
@@ -61,21 +61,21 @@ export function accessListCalls({ header, transactions, senders }: Block): (read
  * Adds the keys from an `eth_createAccessList` result. A malformed result is ignored, because the list is
  * only an optimisation.
  */
-export function addListed(keys: KeySet, answer: unknown): void {
-  if (answer === undefined) return
+export function addAccessListKeys(keys: KeySet, result: unknown): void {
+  if (result === undefined) return
   try {
-    for (const entry of jsonList(jsonObject(answer, 'an access list')['accessList'] ?? [], 'accessList')) {
+    for (const entry of jsonList(jsonObject(result, 'an access list')['accessList'] ?? [], 'accessList')) {
       const { address, storageKeys } = jsonObject(entry, 'an entry')
-      keys.want(
+      keys.add(
         toHex(jsonFixed(address, 20, 'an address')),
         jsonList(storageKeys ?? [], 'storageKeys').map((key) => jsonHash(key, 'a storage key')),
       )
     }
-  } catch (thrown) {
-    if (!(thrown instanceof Fault)) throw thrown
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
   }
 }
 
-function slotAt(place: number): Hex {
-  return `0x${place.toString(16).padStart(64, '0')}`
+function slotAt(index: number): Hex {
+  return `0x${index.toString(16).padStart(64, '0')}`
 }

@@ -13,25 +13,25 @@ import { KeySet } from '#chain/proof/state-keys.ts'
 import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
 import type { MissingState } from '#evm/stateless/guessed-state.ts'
 import { assert } from '#lib/assert.ts'
-import type { BriefCalls } from '#master/client/brief-calls.ts'
+import type { BestEffortCalls } from '#master/client/brief-calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import { fetchBlock, fetchHeader, fetchHeaderAt } from '#master/client/fetch.ts'
-import { fetchCodes, fetchProofs, inTurns } from '#master/client/fetch-proofs.ts'
+import { fetchCodes, fetchProofs, mapInBatches } from '#master/client/fetch-proofs.ts'
 import { orGap } from '#master/source/kept-states.ts'
-import type { Way } from '#master/source/source.ts'
-import { createKeptCodes, type KeptCodes } from './kept-codes.ts'
-import { fetchListedKeys } from './listed-keys.ts'
-import { inRounds, type RoundParts } from './rounds.ts'
-import { accessListCalls, addListed, namedKeys } from './named-keys.ts'
+import type { StateStrategy } from '#master/source/source.ts'
+import { createCodeCache, type CodeCache } from './kept-codes.ts'
+import { fetchAccessListKeys } from './listed-keys.ts'
+import { executeInRounds, type RoundDeps } from './rounds.ts'
+import { accessListCalls, addAccessListKeys, staticKeys } from './named-keys.ts'
 
 /** Time for all access lists of a block; the block is then proven without the rest. */
 const ACCESS_LISTS_TIMEOUT_MS = 1_000
 const ZERO_HASH = `0x${'00'.repeat(32)}`
 
-export interface ProofParts extends Omit<RoundParts, 'executor'> {
+export interface ProofDeps extends Omit<RoundDeps, 'executor'> {
   /** For `eth_createAccessList`, which never completes for some transactions. */
-  readonly brief: BriefCalls
+  readonly bestEffortCalls: BestEffortCalls
   /** The client's Engine API, for block access lists. */
   readonly engine?: EngineClient | undefined
 }
@@ -41,42 +41,50 @@ export interface ProofParts extends Omit<RoundParts, 'executor'> {
  *
  * @param source `bal` if the client serves access lists for its newest blocks
  */
-export function proofsWay(
+export function proofsStrategy(
   client: ExecutionClient,
   source: 'bal' | 'proofs',
-  { brief, engine, ...parts }: ProofParts,
-): Way {
-  const codes = createKeptCodes()
+  { bestEffortCalls, engine, ...deps }: ProofDeps,
+): StateStrategy {
+  const codes = createCodeCache()
   return {
     source,
     async fetch(hash) {
       const block = await fetchBlock(client, hash)
       const parent = block && (await fetchHeader(client, block.header.parentHash))
       if (block === undefined || parent === undefined) return undefined
-      const listed = await fetchListedKeys({ client, engine }, block.header)
-      const first = { keys: listed ?? (await keysOf(block, brief)), codes: [], removed: new KeySet() }
+      const listed = await fetchAccessListKeys({ client, engine }, block.header)
+      const first = {
+        keys: listed ?? (await estimateKeys(block, bestEffortCalls)),
+        codes: [],
+        removed: new KeySet(),
+      }
       const nothing = { state: [], codes: [], headers: [parent.rlp] }
       return orGap(block.header.number, client, async () => ({
         block,
-        witness: await more(nothing, first, { client, block, codes }),
+        witness: await fetchMissing(nothing, first, { client, block, codes }),
         source: listed === undefined ? 'proofs' : 'bal',
       }))
     },
     execute: (fetched, executor) =>
       orGap(fetched.block.header.number, client, () =>
-        inRounds(fetched, { ...parts, executor }, async ({ block, witness, ...asked }, missing) => {
+        executeInRounds(fetched, { ...deps, executor }, async ({ block, witness, ...asked }, missing) => {
           assert(witness !== undefined, 'a block comes with its first proofs')
-          return { ...asked, block, witness: await more(witness, missing, { client, block, codes }) }
+          return { ...asked, block, witness: await fetchMissing(witness, missing, { client, block, codes }) }
         }),
       ),
   }
 }
 
 /** Estimates the keys that a block without an access list reads. */
-async function keysOf(block: Block, brief: BriefCalls): Promise<KeySet> {
-  const keys = namedKeys(block)
-  for (const list of await brief.ask('eth_createAccessList', accessListCalls(block), ACCESS_LISTS_TIMEOUT_MS))
-    addListed(keys, list)
+async function estimateKeys(block: Block, bestEffortCalls: BestEffortCalls): Promise<KeySet> {
+  const keys = staticKeys(block)
+  for (const list of await bestEffortCalls.request(
+    'eth_createAccessList',
+    accessListCalls(block),
+    ACCESS_LISTS_TIMEOUT_MS,
+  ))
+    addAccessListKeys(keys, list)
   return keys
 }
 
@@ -85,14 +93,14 @@ async function keysOf(block: Block, brief: BriefCalls): Promise<KeySet> {
  *
  * @throws the errors of ExecutionClient.call
  */
-async function more(
+async function fetchMissing(
   known: Proofs,
   missing: MissingState,
   {
     client,
     block,
     codes,
-  }: { readonly client: ExecutionClient; readonly block: Block; readonly codes: KeptCodes },
+  }: { readonly client: ExecutionClient; readonly block: Block; readonly codes: CodeCache },
 ): Promise<Proofs> {
   const { number, parentHash, hash } = block.header
   const [before, after, headers] = await Promise.all([
@@ -101,13 +109,13 @@ async function more(
     fetchHeaders(client, missing.blockHash, number),
   ])
   const owners = [...before.codeHashes].filter(([, code]) => code !== EMPTY_CODE_HASH && code !== ZERO_HASH)
-  const kept = codes.of(owners.map(([, code]) => code))
+  const cached = codes.getMany(owners.map(([, code]) => code))
   const unknown = owners.filter(([, code]) => !codes.has(code)).map(([owner]) => owner)
   const fetched = await fetchCodes(client, [...unknown, ...missing.codes], parentHash)
-  codes.keep(fetched)
+  codes.add(fetched)
   return {
     state: [...known.state, ...before.nodes],
-    codes: [...known.codes, ...kept, ...fetched],
+    codes: [...known.codes, ...cached, ...fetched],
     headers: [...known.headers, ...headers],
     ...(after && { after: after.nodes }),
   }
@@ -124,6 +132,6 @@ async function fetchHeaders(
 ): Promise<readonly Uint8Array[]> {
   if (oldest === undefined) return []
   const numbers = Array.from({ length: Math.max(0, number - 2 - oldest) }, (_, i) => oldest + 1 + i)
-  const headers = await inTurns(numbers, (one) => fetchHeaderAt(client, one))
+  const headers = await mapInBatches(numbers, (one) => fetchHeaderAt(client, one))
   return headers.flatMap((header) => header?.rlp ?? [])
 }

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { privateKeyToAccount } from 'viem/accounts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { serveExchange } from '#net/exchange.ts'
-import { listenAtDoor } from '#net/listen.ts'
+import { listenForServices } from '#net/listen.ts'
 import type { Prestate } from '#evm/stateless/prestate.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
@@ -12,53 +12,56 @@ import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
-import { answeringState } from '#link/codec/state-sync.ts'
+import { createStateResponder } from '#link/codec/state-sync.ts'
 import { STATE_VERSIONS } from '#net/versions.ts'
-import { type AskReplicas, askingReplicas, fillingGaps } from './replica-state.ts'
+import { type FetchReplicaState, createReplicaStateFetcher, withReplicaFallback } from './replica-state.ts'
 
 const WAIT_MS = 60_000
-const WHOLE: Prestate = [{ key: new Uint8Array(20), value: new Uint8Array(0) }]
-const COPYING: Prestate = []
+const FULL_STATE: Prestate = [{ key: new Uint8Array(20), value: new Uint8Array(0) }]
+const SYNCING: Prestate = []
 const chain = createChainBuilder()
 const [first, second] = [{ block: chain.next().block }, { block: chain.next().block }]
 /** Delivers messages immediately, regardless of the members' virtual time. */
 const NETWORK = {
   ...createVirtualClock(),
-  after: (_: number, fire: () => void) => (setImmediate(fire), { cancel() {} }),
+  after: (_: number, callback: () => void) => (setImmediate(callback), { cancel() {} }),
 }
 
-async function beside(...replicas: readonly (Prestate | 'away')[]) {
-  const parts = {
+async function withReplicas(...replicas: readonly (Prestate | 'away')[]) {
+  const deps = {
     clock: createVirtualClock(),
     random: createPrng(1),
     transport: createMemoryTransport(NETWORK),
   }
-  const doors = { state: { versions: STATE_VERSIONS, secret: undefined } }
+  const services = { state: { versions: STATE_VERSIONS, secret: undefined } }
   const stateFrom = replicas.map((_, i) => `unix:r${i}`)
   for (const [i, rows] of replicas.entries()) {
     if (rows === 'away') continue
-    const answer = answeringState({ prestate: () => ({ rows }) })
-    const house = { name: `r${i}`, doors, about: () => new Uint8Array(0) }
-    await listenAtDoor(`unix:r${i}`, house, {
-      ...parts,
+    const answer = createStateResponder({ prestate: () => ({ rows }) })
+    const identity = { name: `r${i}`, services, about: () => new Uint8Array(0) }
+    await listenForServices(`unix:r${i}`, identity, {
+      ...deps,
       logger: silent,
       take: (line) => serveExchange(line, answer),
     })
   }
   const options = { id: 'm1', secret: undefined, stateFrom, stateWaitMs: WAIT_MS }
-  return { ...parts, ask: askingReplicas(options, parts, new AbortController().signal) as AskReplicas }
+  return {
+    ...deps,
+    ask: createReplicaStateFetcher(options, deps, new AbortController().signal) as FetchReplicaState,
+  }
 }
 
 test('one replica with the full state is enough to fill a gap', async () => {
-  assert.equal((await (await beside('away', COPYING, WHOLE)).ask(first, 0))?.accounts.size, 1)
+  assert.equal((await (await withReplicas('away', SYNCING, FULL_STATE)).ask(first, 0))?.accounts.size, 1)
 })
 
 test('a master does not wait for replicas in state sync, whose client has pruned that state too', async () => {
-  assert.equal(await (await beside(COPYING, COPYING)).ask(first, 0), undefined)
+  assert.equal(await (await withReplicas(SYNCING, SYNCING)).ask(first, 0), undefined)
 })
 
 test('each block waits a limited time for an unreachable replica', async () => {
-  const { ask, clock } = await beside(COPYING, 'away')
+  const { ask, clock } = await withReplicas(SYNCING, 'away')
   await assert.rejects(ask(first, 0), { code: 'master/no-replica' })
   await clock.advance(WAIT_MS)
   assert.equal(await ask(first, 0), undefined)
@@ -69,18 +72,23 @@ test('withReplicaFallback recovers the senders from signatures instead of trusti
   const signer = privateKeyToAccount(`0x${'11'.repeat(32)}`)
   const signed = decodeTransaction(fromHex(await signer.signTransaction({ chainId: 1, type: 'eip1559' })))
   const block = { ...first.block, transactions: [signed], senders: [new Uint8Array(20)] }
-  const way = fillingGaps(
+  const strategy = withReplicaFallback(
     { source: 'witness', fetch: assert.fail, execute: async () => 'gap' },
-    { client: undefined as never, askReplicas: (await beside(WHOLE)).ask, revision: () => 0, log: silent },
+    {
+      client: undefined as never,
+      fetchReplicaState: (await withReplicas(FULL_STATE)).ask,
+      revision: () => 0,
+      log: silent,
+    },
   )
   const echo = { request: async (_: string, asked: object) => asked } as never
-  assert.partialDeepStrictEqual(await way.execute({ block }, echo), {
+  assert.partialDeepStrictEqual(await strategy.execute({ block }, echo), {
     block: { senders: [fromHex(signer.address)] },
   })
 })
 
 test('a master discovers replicas through gossip only without --state-from', async () => {
-  const parts = await beside(COPYING, WHOLE)
+  const deps = await withReplicas(SYNCING, FULL_STATE)
   const options = {
     id: 'm1',
     secret: undefined,
@@ -88,7 +96,7 @@ test('a master discovers replicas through gossip only without --state-from', asy
     findStateServers: async () => ['unix:r1'],
   }
   const ask = (...stateFrom: string[]) =>
-    askingReplicas({ ...options, stateFrom }, parts, new AbortController().signal)?.(first, 0)
+    createReplicaStateFetcher({ ...options, stateFrom }, deps, new AbortController().signal)?.(first, 0)
   assert.equal((await ask())?.accounts.size, 1)
   assert.equal(await ask('unix:r0'), undefined)
 })

@@ -8,19 +8,19 @@ import { encodeBlock } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { openExchange } from '#net/exchange.ts'
-import type { Told } from '#evm/stateless/derive-by-word.ts'
-import { toldOf } from '#evm/stateless/prestate.ts'
+import type { UnprovenState } from '#evm/stateless/derive-by-word.ts'
+import { decodePrestate } from '#evm/stateless/prestate.ts'
 import { Fault } from '#lib/fault.ts'
-import { firstOf } from '#lib/abort.ts'
+import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
-import { type Logger, logTrouble } from '#io/logger.ts'
+import { type Logger, createProblemLog } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
-import type { ToExecute } from '#master/execute/messages.ts'
-import { askingState } from '#link/codec/state-sync.ts'
-import type { Way } from '#master/source/source.ts'
+import type { ExecutionInput } from '#master/execute/messages.ts'
+import { createStateRequester } from '#link/codec/state-sync.ts'
+import type { StateStrategy } from '#master/source/source.ts'
 
 /**
  * Fetches the state that a block reads from a replica. Resolves with undefined if no replica has the full
@@ -28,41 +28,52 @@ import type { Way } from '#master/source/source.ts'
  *
  * @throws Fault master/no-replica while an unreachable replica may still come back
  */
-export type AskReplicas = (asked: ToExecute, revision: number) => Promise<Told | undefined>
+export type FetchReplicaState = (
+  input: ExecutionInput,
+  revision: number,
+) => Promise<UnprovenState | undefined>
 
-export interface GapParts {
+export interface ReplicaFallbackDeps {
   readonly client: ExecutionClient
-  readonly askReplicas: AskReplicas
+  readonly fetchReplicaState: FetchReplicaState
   /** Returns the feed's revision, as far as this master has read it. */
   readonly revision: () => number
   readonly log: Logger
 }
 
 /** Wraps a state strategy so that it falls back to a replica's state at a gap. */
-export function fillingGaps(way: Way, { client, askReplicas, revision, log }: GapParts): Way {
-  const gap = logTrouble(log, {
-    says: "execution client has pruned the state for the next blocks; executing them on a replica's state",
-    over: "executing blocks on execution client's state again",
+export function withReplicaFallback(
+  strategy: StateStrategy,
+  { client, fetchReplicaState, revision, log }: ReplicaFallbackDeps,
+): StateStrategy {
+  const gap = createProblemLog(log, {
+    message: "execution client has pruned the state for the next blocks; executing them on a replica's state",
+    resolved: "executing blocks on execution client's state again",
   })
   return {
-    source: way.source,
+    source: strategy.source,
     async fetch(hash) {
-      const fetched = await way.fetch(hash)
+      const fetched = await strategy.fetch(hash)
       if (fetched !== 'gap') return fetched
       const block = await fetchBlock(client, hash)
       return block === undefined ? 'gap' : { block, source: 'execute' }
     },
     async execute(fetched, executor) {
-      const usual = fetched.source === 'execute' ? 'gap' : await way.execute(fetched, executor)
-      if (usual !== 'gap') {
-        gap.over()
-        return usual
+      const result = fetched.source === 'execute' ? 'gap' : await strategy.execute(fetched, executor)
+      if (result !== 'gap') {
+        gap.resolved()
+        return result
       }
-      const block = withSigners(fetched.block)
-      const told = await askReplicas({ ...fetched, block }, revision())
-      if (told === undefined) return 'gap'
-      gap.met({ block: fetched.block.header.number })
-      const outcome = await executor.ask('execute', { ...fetched, block, told, source: 'execute' })
+      const block = withRecoveredSenders(fetched.block)
+      const unprovenState = await fetchReplicaState({ ...fetched, block }, revision())
+      if (unprovenState === undefined) return 'gap'
+      gap.report({ block: fetched.block.header.number })
+      const outcome = await executor.request('execute', {
+        ...fetched,
+        block,
+        unprovenState,
+        source: 'execute',
+      })
       if (!('missing' in outcome)) return outcome
       throw new Fault(
         'master/no-replica',
@@ -78,7 +89,7 @@ export function fillingGaps(way: Way, { client, askReplicas, revision, log }: Ga
  *
  * @throws Fault master/client-bad-response
  */
-function withSigners(block: Block): Block {
+function withRecoveredSenders(block: Block): Block {
   const senders = block.transactions.flatMap((transaction) => recoverSender(transaction) ?? [])
   if (senders.length === block.transactions.length) return { ...block, senders }
   throw new Fault(
@@ -92,7 +103,7 @@ export interface ReplicasOptions {
   readonly secret: string | undefined
   readonly stateFrom: readonly string[]
   /** Discovers the link addresses of replicas through gossip. Used if `stateFrom` is empty. */
-  readonly findGivers?: (() => Promise<readonly string[]>) | undefined
+  readonly findStateServers?: (() => Promise<readonly string[]>) | undefined
   readonly stateWaitMs: number
 }
 
@@ -100,12 +111,12 @@ export interface ReplicasOptions {
  * Creates a function that fetches a block's prestate from the first replica that has it. Returns undefined if
  * there is no source of replica addresses. Aborting the signal cancels requests in flight.
  */
-export function askingReplicas(
-  { id: name, secret, stateFrom, findGivers, stateWaitMs }: ReplicasOptions,
-  parts: { readonly transport: Transport; readonly clock: Clock; readonly random: Random },
+export function createReplicaStateFetcher(
+  { id: name, secret, stateFrom, findStateServers, stateWaitMs }: ReplicasOptions,
+  deps: { readonly transport: Transport; readonly clock: Clock; readonly random: Random },
   signal: AbortSignal,
-): AskReplicas | undefined {
-  const find = stateFrom.length > 0 ? async () => stateFrom : findGivers
+): FetchReplicaState | undefined {
+  const find = stateFrom.length > 0 ? async () => stateFrom : findStateServers
   if (find === undefined) return undefined
   /** The replica that responded last is tried first, because it has the preceding blocks. */
   let last: string | undefined
@@ -115,12 +126,12 @@ export function askingReplicas(
     for (const address of (await find()).toSorted((a, b) => Number(b === last) - Number(a === last))) {
       const done = new AbortController()
       try {
-        const line = await openExchange(
+        const exchange = await openExchange(
           { address, role: 'master', name, secret },
-          parts,
-          firstOf(signal, done.signal),
+          deps,
+          anySignal(signal, done.signal),
         )
-        const { rows } = await askingState(line)('prestate', {
+        const { rows } = await createStateRequester(exchange)('prestate', {
           rlp: encodeBlock(block),
           senders: block.senders,
           chainConfig,
@@ -128,17 +139,17 @@ export function askingReplicas(
         })
         if (rows.length === 0) continue
         last = address
-        return toldOf(rows)
-      } catch (thrown) {
-        if (!(thrown instanceof Fault)) throw thrown
-        reasons.push(thrown.message)
+        return decodePrestate(rows)
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
+        reasons.push(error.message)
       } finally {
         done.abort()
       }
     }
     const { number } = block.header
-    if (waiting?.number !== number) waiting = { number, untilMs: parts.clock.nowMs() + stateWaitMs }
-    if (reasons.length === 0 || parts.clock.nowMs() >= waiting.untilMs) return undefined
+    if (waiting?.number !== number) waiting = { number, untilMs: deps.clock.nowMs() + stateWaitMs }
+    if (reasons.length === 0 || deps.clock.nowMs() >= waiting.untilMs) return undefined
     throw new Fault(
       'master/no-replica',
       `block ${number} is waiting for state from a replica (--state-timeout): ${reasons.join('; ')}`,

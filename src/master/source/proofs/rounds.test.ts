@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { KeySet } from '#chain/proof/state-keys.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { inRounds } from './rounds.ts'
+import { executeInRounds } from './rounds.ts'
 
 const PROVEN = { frame: 'proven' }
 
@@ -13,11 +13,11 @@ function lacking(slots: number[]) {
     const slot = slots.shift()
     if (slot === undefined) return PROVEN
     const keys = new KeySet()
-    keys.want('0x01', [`0x${slot}`])
+    keys.add('0x01', [`0x${slot}`])
     return { missing: { keys, codes: [], removed: new KeySet() } }
   }
-  const parts = { executor: { request: ask } as never, clock: createVirtualClock(), log: silent }
-  return inRounds({ block: { header: { number: 1 } } } as never, parts, async (asked) => asked)
+  const deps = { executor: { request: ask } as never, clock: createVirtualClock(), log: silent }
+  return executeInRounds({ block: { header: { number: 1 } } } as never, deps, async (asked) => asked)
 }
 
 test('executeInRounds completes a block that follows a linked list of 100 slots', async () => {

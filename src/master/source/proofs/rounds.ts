@@ -7,15 +7,15 @@ import type { MissingState } from '#evm/stateless/guessed-state.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Executed, ExecutorDoor, ToExecute } from '#master/execute/messages.ts'
+import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
 
 /** Repeated requests for the same proofs before the block is restarted. */
 const PROOF_RETRIES_MAX = 16
 /** Time to prove one block, after which it is retried from the start. */
 const PROOF_TIMEOUT_MS = 30_000
 
-export interface RoundParts {
-  readonly executor: ExecutorDoor
+export interface RoundDeps {
+  readonly executor: ExecutorClient
   readonly clock: Clock
   readonly log: Logger
 }
@@ -25,25 +25,25 @@ export interface RoundParts {
  *
  * @throws Fault master/client-timeout, and the errors of `fetchMissing`
  */
-export async function inRounds(
-  fetched: ToExecute,
-  { executor, clock, log }: RoundParts,
-  more: (asked: ToExecute, missing: MissingState) => Promise<ToExecute>,
-): Promise<Executed> {
+export async function executeInRounds(
+  fetched: ExecutionInput,
+  { executor, clock, log }: RoundDeps,
+  fetchMissing: (input: ExecutionInput, missing: MissingState) => Promise<ExecutionInput>,
+): Promise<ExecutionResult> {
   const { number } = fetched.block.header
   const endMs = clock.nowMs() + PROOF_TIMEOUT_MS
-  let asked = fetched
-  let lacked = ''
-  for (let round = 1, vain = 0; vain < PROOF_RETRIES_MAX && clock.nowMs() < endMs; round++) {
-    const outcome = await executor.ask('execute', asked)
+  let input = fetched
+  let previousMissing = ''
+  for (let round = 1, stalled = 0; stalled < PROOF_RETRIES_MAX && clock.nowMs() < endMs; round++) {
+    const outcome = await executor.request('execute', input)
     if (!('missing' in outcome)) {
       log.debug('fetched all state for block', { block: number, rounds: round })
       return outcome
     }
-    const lacks = textOf(outcome.missing)
-    if (lacks === lacked) vain++
-    lacked = lacks
-    asked = await more(asked, outcome.missing)
+    const missingText = textOf(outcome.missing)
+    if (missingText === previousMissing) stalled++
+    previousMissing = missingText
+    input = await fetchMissing(input, outcome.missing)
   }
   throw new Fault(
     'master/client-timeout',

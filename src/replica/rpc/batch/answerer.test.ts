@@ -10,39 +10,39 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Answer } from '#rpc/answer.ts'
+import type { RpcResponse } from '#rpc/answer.ts'
 import { openStore } from '#store/open-store.ts'
 import type { StoreWriter } from '#store/store.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { keepRemoved } from '#store/progress/removed-blocks.ts'
+import { retainRemoved } from '#store/progress/removed-blocks.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import type { RequestContext } from './answer-body.ts'
-import { type Answered, type AnswererOptions, createAnswerer, WAIT_MS_MAX } from './answerer.ts'
+import { type RpcHandlerResult, type RpcHandlerOptions, createRpcHandler, WAIT_MS_MAX } from './answerer.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { LONG_BODIES_MAX } from './body-runner.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 
 const ALICE = makeAddress(0xa11ce)
 const alice = toHex(ALICE)
 
-type Item = Answer['items'][number]
+type Item = RpcResponse['items'][number]
 
 /** An RPC handler over an in-memory store. Alice's balance at block n is n. */
 function replica({
   clock = createVirtualClock(),
   ...more
-}: { clock?: Clock } & Partial<AnswererOptions> = {}) {
+}: { clock?: Clock } & Partial<RpcHandlerOptions> = {}) {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setReady()
-  board.setSequence(1)
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
+  sharedStatus.setSequence(1)
   const meter = createMeterRegistry()
   const wakes = new Set<() => void>()
-  const answerer = createAnswerer(
+  const handler = createRpcHandler(
     {
       clientVersion: 'drover/test',
       serve: 'eager',
@@ -53,12 +53,12 @@ function replica({
     },
     {
       store,
-      board,
+      sharedStatus,
       config: chain.genesis.config,
       clock,
       log: silent,
       meter,
-      onceMoved(wake) {
+      onceChanged(wake) {
         wakes.add(wake)
         return () => wakes.delete(wake)
       },
@@ -77,12 +77,12 @@ function replica({
   }
   /** Like the applier, updates the shared status before it commits. */
   const write = (change: (writer: StoreWriter) => void): void => {
-    board.setSequence(board.sequence() + 1)
+    sharedStatus.setSequence(sharedStatus.sequence() + 1)
     store.commit(change)
   }
   const commit = (...frames: Frame[]): void => {
     write((writer) => frames.forEach((frame) => writer.apply(frame)))
-    board.announce(top())
+    sharedStatus.announce(top())
     const woken = [...wakes]
     wakes.clear()
     for (const wake of woken) wake()
@@ -92,14 +92,14 @@ function replica({
     commit(frame)
     return frame
   }
-  const ask = async (body: unknown, request: Partial<RequestContext> = {}): Promise<Answered> =>
-    answerer.answer(utf8(JSON.stringify(body)), { signal: new AbortController().signal, ...request })
+  const ask = async (body: unknown, request: Partial<RequestContext> = {}): Promise<RpcHandlerResult> =>
+    handler.handle(utf8(JSON.stringify(body)), { signal: new AbortController().signal, ...request })
   const items = async (body: unknown, request: Partial<RequestContext> = {}): Promise<readonly Item[]> => {
     const answer = await ask(body, request)
     assert.ok('items' in answer, 'the head is held')
     return answer.items
   }
-  return { chain, board, meter, answerer, wakes, grow, write, commit, add, ask, items }
+  return { chain, sharedStatus, meter, handler, wakes, grow, write, commit, add, ask, items }
 }
 
 function call(method: string, ...params: unknown[]): Record<string, unknown> {
@@ -134,8 +134,8 @@ test('RpcHandler reads state at the block selected by tag, number or hash', asyn
   add()
   const second = add()
   add()
-  const places = ['latest', '0x1', '0x2', second.block.header.hash, { blockNumber: '0x3' }]
-  const answers = await items(places.map((place) => call('eth_getBalance', alice, place)))
+  const selectors = ['latest', '0x1', '0x2', second.block.header.hash, { blockNumber: '0x3' }]
+  const answers = await items(selectors.map((selector) => call('eth_getBalance', alice, selector)))
   assert.deepEqual(answers.map(result), ['0x3', '0x1', '0x2', '0x2', '0x3'])
 })
 
@@ -144,7 +144,7 @@ test('a response reports the block it was read at and the verified block', async
   const first = add()
   const second = add()
   const [verified, head] = [first, second].map((frame) => refOf(frame.block.header))
-  write((writer) => writer.setMarks({ safe: verified!, finalized: verified!, verified: verified! }))
+  write((writer) => writer.setFinality({ safe: verified!, finalized: verified!, verified: verified! }))
   assert.deepEqual(await ask(call('eth_blockNumber')), {
     batch: false,
     items: [{ kind: 'answered', json: '{"jsonrpc":"2.0","id":1,"result":"0x2"}' }],
@@ -157,7 +157,7 @@ test('`serve: verified` caps the head at the verified block', async () => {
   const { add, items, write } = replica({ serve: 'verified' })
   const [first] = [add(), add()]
   const verified = refOf(first.block.header)
-  write((writer) => writer.setMarks({ safe: verified, finalized: verified, verified }))
+  write((writer) => writer.setFinality({ safe: verified, finalized: verified, verified }))
   const answers = await items([call('eth_blockNumber'), call('eth_getBalance', alice)])
   assert.deepEqual(answers.map(result), ['0x1', '0x1'])
 })
@@ -283,9 +283,9 @@ test("a block above the announced head fails immediately with geth's errors", as
 })
 
 test('a request for an announced block waits for it, then reruns the whole batch', async () => {
-  const { add, board, items } = replica()
+  const { add, sharedStatus, items } = replica()
   add()
-  board.announce(2)
+  sharedStatus.announce(2)
   const answers = items([call('eth_blockNumber'), call('eth_getBalance', alice, '0x2')])
   await settled()
   add()
@@ -294,9 +294,9 @@ test('a request for an announced block waits for it, then reruns the whole batch
 
 test('a call whose block arrives too late gets a retryable error while the rest of its batch succeeds', async () => {
   const clock: VirtualClock = createVirtualClock()
-  const { add, board, items } = replica({ clock })
+  const { add, sharedStatus, items } = replica({ clock })
   add()
-  board.announce(2)
+  sharedStatus.announce(2)
   const answers = items([call('eth_getBalance', alice, '0x2'), call('eth_getBalance', alice, '0x1')])
   await clock.advance(501)
   const [late, early] = await answers
@@ -310,9 +310,9 @@ test('a call whose block arrives too late gets a retryable error while the rest 
 
 test('requests that time out waiting for a block leak nothing', async () => {
   const clock = createVirtualClock()
-  const { add, board, items, wakes } = replica({ clock })
+  const { add, sharedStatus, items, wakes } = replica({ clock })
   add()
-  board.announce(2)
+  sharedStatus.announce(2)
   const waiting = Array.from({ length: 10 }, () => items([call('eth_getBalance', alice, '0x2')]))
   await clock.advance(WAIT_MS_MAX)
   for (const [item] of await Promise.all(waiting)) assert.equal(item?.kind, 'retry')
@@ -337,23 +337,23 @@ test('X-Min-Block waits like an announced block', async () => {
 
 test('requests fail as not ready until the replica reaches the end of the feed', async () => {
   const chain = createChainBuilder()
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setApplied(7)
-  board.setFeedEnd(9)
-  const answerer = createAnswerer(
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setApplied(7)
+  sharedStatus.setFeedEnd(9)
+  const handler = createRpcHandler(
     { clientVersion: '', serve: 'eager', callGasMax: 1, callTimeMaxMs: 1, cacheBytes: 0 },
     {
       store: openStore(memoryKeyValue(), { compress: stored }),
-      board,
+      sharedStatus,
       config: chain.genesis.config,
       clock: createVirtualClock(),
       log: silent,
       meter: createMeterRegistry(),
-      onceMoved: () => () => {},
+      onceChanged: () => () => {},
     },
   )
   const body = utf8(JSON.stringify([call('eth_blockNumber'), 5]))
-  const answer = await answerer.answer(body, { signal: new AbortController().signal })
+  const answer = await handler.handle(body, { signal: new AbortController().signal })
   assert.ok('items' in answer)
   const message = 'not ready: catching up, at feed position 7 of 9'
   assert.deepEqual(error(answer.items[0]), { code: -32005, message })
@@ -370,16 +370,18 @@ test('calls that need an execution client are forwarded with a fallback response
   const expected: [Record<string, unknown>, unknown, Record<string, unknown>?][] = [
     [call('eth_getTransactionByHash', unknown), { result: null }],
     [call('eth_getRawTransactionByHash', unknown), { result: '0x' }],
-    [call('eth_getTransactionCount', alice, 'pending'), said('pending state is not available')],
-    [call('eth_getBlockByNumber', 'pending', false), said('pending block is not available')],
+    [call('eth_getTransactionCount', alice, 'pending'), serverError('pending state is not available')],
+    [call('eth_getBlockByNumber', 'pending', false), serverError('pending block is not available')],
     [
       call('eth_getBalance', alice, '0x2'),
-      said('historical state of block 2 is not available: this replica holds the state of blocks 3 to 5'),
+      serverError(
+        'historical state of block 2 is not available: this replica holds the state of blocks 3 to 5',
+      ),
       { ...call('eth_getBalance', alice, { blockHash }), held: true },
     ],
     [
       call('eth_sendRawTransaction', '0x00'),
-      said('this request needs an execution client, and none is reachable'),
+      serverError('this request needs an execution client, and none is reachable'),
     ],
   ]
   const answers = await items(expected.map(([question]) => question))
@@ -389,7 +391,7 @@ test('calls that need an execution client are forwarded with a fallback response
     assert.deepEqual(JSON.parse(item.request), asked)
     assert.deepEqual(JSON.parse(item.otherwise), { jsonrpc: '2.0', id: 1, ...(otherwise as object) })
   }
-  function said(message: string) {
+  function serverError(message: string) {
     return { error: { code: -32000, message } }
   }
 })
@@ -518,14 +520,14 @@ test('a batch rejects its remaining calls once the response size limit is reache
 })
 
 /** More batches than can run and queue together. */
-const CROWD = 80
+const FLOOD_SIZE = 80
 
 test('long batches run up to a limit, then queue, then get a retryable error', async () => {
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
   const body = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
-  const crowd = Array.from({ length: CROWD }, () => items(body))
+  const crowd = Array.from({ length: FLOOD_SIZE }, () => items(body))
   await clock.advance(1_000)
   const outcomes = (await Promise.all(crowd)).map((answers) => {
     const kinds = new Set(answers.map(({ kind }) => kind))
@@ -534,7 +536,7 @@ test('long batches run up to a limit, then queue, then get a retryable error', a
   })
   const admitted = LONG_BODIES_MAX + replicaRpcLimits.longBatchesQueuedMax.value * 0.8 // one caller's share
   assert.equal(outcomes.filter((kind) => kind === 'encoded').length, admitted)
-  assert.equal(outcomes.filter((kind) => kind === 'retry').length, CROWD - admitted)
+  assert.equal(outcomes.filter((kind) => kind === 'retry').length, FLOOD_SIZE - admitted)
   const later = items(body)
   await clock.advance(100)
   assert.ok(
@@ -555,7 +557,7 @@ test('light batches queue behind long ones, and stop queueing once those finish'
   const waiting = Array.from({ length: 10 }, () => isServed().finally(() => answered++))
   await settled()
   assert.equal(answered, 0)
-  const later = longOnes.then(() => Promise.all(Array.from({ length: CROWD }, isServed)))
+  const later = longOnes.then(() => Promise.all(Array.from({ length: FLOOD_SIZE }, isServed)))
   await clock.advance(1_000)
   assert.ok([...(await Promise.all(waiting)), ...(await later)].every(Boolean))
 })
@@ -570,27 +572,27 @@ test('a long batch from a gateway holds its permit until the response is sent', 
   const frame = add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
   const body = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
   const head = at(frame)
-  const places: (() => void)[] = []
+  const releases: (() => void)[] = []
   const answered: number[] = []
   const crowd = Array.from({ length: LONG_BODIES_MAX + 1 }, async (_, i) => {
-    const answers = await items(body, { head, keepPlace: (leave) => void places.push(leave) })
+    const answers = await items(body, { head, holdPermit: (leave) => void releases.push(leave) })
     assert.ok(answers.every(({ kind }) => kind === 'encoded'))
     answered.push(i)
   })
   await clock.advance(1_000)
   assert.equal(answered.length, LONG_BODIES_MAX)
-  places.shift()?.()
+  releases.shift()?.()
   await clock.advance(1_000)
   await Promise.all(crowd)
-  for (const leave of places) leave()
+  for (const leave of releases) leave()
 })
 
 test('a reorged block is served by hash, with its own state', async () => {
   const { add, grow, write, commit, items } = replica()
   add()
   const leaves = add()
-  const gone = add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(1) }]] })
-  const { hash } = gone.block.header
+  const reorged = add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(1) }]] })
+  const { hash } = reorged.block.header
   write((writer) => {
     const undone = writer.undo()
     writer.putSide(fromHex(hash), encodeFrame(undone, stored))
@@ -629,7 +631,7 @@ test('a reorged block is served by hash, with its own state', async () => {
   const [raw] = await items(call('debug_getRawHeader', { blockHash: hash, requireCanonical: true }))
   assert.equal(
     result(raw as Item),
-    toHex(gone.block.header.rlp),
+    toHex(reorged.block.header.rlp),
     'geth ignores requireCanonical for this method',
   )
 })
@@ -641,7 +643,7 @@ test('logs of a removed block above a shorter chain are served, unless the block
   const [first, second] = [add(), add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(1) }]] })]
   write((writer) => {
     for (const { block } of [second, first])
-      keepRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
+      retainRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
   })
   const logs = async () =>
     textOf((await items(call('eth_getLogs', { blockHash: second.block.header.hash })))[0] as Item)
@@ -653,27 +655,27 @@ test('logs of a removed block above a shorter chain are served, unless the block
 test('safe and finalized behave as in geth while no block is finalized', async () => {
   const { add, items } = replica()
   add()
-  const said = async (method: string, ...more: unknown[]): Promise<unknown[]> =>
+  const responsesOf = async (method: string, ...more: unknown[]): Promise<unknown[]> =>
     (await items(['safe', 'finalized'].map((tag) => call(method, tag, ...more)))).map((item) => {
       const { result, error } = JSON.parse(textOf(item)) as { result?: unknown; error?: { message: string } }
       return error?.message ?? result
     })
-  assert.deepEqual(await said('eth_getHeaderByNumber'), [null, null])
-  assert.deepEqual(await said('eth_getRawTransactionByBlockNumberAndIndex', '0x0'), ['0x', '0x'])
+  assert.deepEqual(await responsesOf('eth_getHeaderByNumber'), [null, null])
+  assert.deepEqual(await responsesOf('eth_getRawTransactionByBlockNumberAndIndex', '0x0'), ['0x', '0x'])
   const notFound = ['safe block not found', 'finalized block not found']
-  assert.deepEqual(await said('eth_getBlockByNumber', false), notFound)
-  assert.deepEqual(await said('eth_getTransactionByBlockNumberAndIndex', '0x0'), notFound)
+  assert.deepEqual(await responsesOf('eth_getBlockByNumber', false), notFound)
+  assert.deepEqual(await responsesOf('eth_getTransactionByBlockNumberAndIndex', '0x0'), notFound)
 })
 
 test('drover_getBlockDelta serves blocks within the state history, including reorged ones', async () => {
   const { add, write, grow, commit, items } = replica()
   const leaves = add()
   const slot = { address: ALICE, key: new Uint8Array(32), value: new Uint8Array(32).fill(7) }
-  const gone = add({ slots: [slot] })
-  write((writer) => writer.putSide(fromHex(gone.block.header.hash), encodeFrame(writer.undo(), stored)))
+  const reorged = add({ slots: [slot] })
+  write((writer) => writer.putSide(fromHex(reorged.block.header.hash), encodeFrame(writer.undo(), stored)))
   commit(grow({ parent: leaves, extra: 'instead', accounts: [] }))
-  const { number, hash } = gone.block.header
-  const calls = [hash, '0x2', '0x0', '0x9'].map((place) => call('drover_getBlockDelta', place))
+  const { number, hash } = reorged.block.header
+  const calls = [hash, '0x2', '0x0', '0x9'].map((selector) => call('drover_getBlockDelta', selector))
   const [side, empty, first, none] = await items(calls)
   const zero = `0x${'00'.repeat(32)}`
   assert.deepEqual(result(side), {

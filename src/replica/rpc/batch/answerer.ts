@@ -7,16 +7,16 @@
  * reads of finalized blocks are served.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Answer, AnswerItem } from '#rpc/answer.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/answer.ts'
 import { type Body, readBody } from '#rpc/envelope.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import { type BodyParts, type InView, notServedYet, type RequestContext } from './answer-body.ts'
-import { type BodyOptions, type BodyRunner, createBodyRunner } from './body-runner.ts'
+import { type BatchDeps, type BatchOutcome, notYetServedMessage, type RequestContext } from './answer-body.ts'
+import { type BatchOptions, type BatchExecutor, createBatchExecutor } from './body-runner.ts'
 import { retryLater } from '#replica/rpc/call/answer-call.ts'
 import { createServedHeads } from '#replica/rpc/view/answer-heads.ts'
-import { finalHeadFor } from './final-reads.ts'
+import { finalizedHeadFor } from './final-reads.ts'
 import { inSnapshot } from '#store/store.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 /** How long a request waits for a block that is announced but not served yet. */
@@ -26,52 +26,52 @@ const REORG_RESTARTS_MAX = 5
 
 type Calls = Extract<Body, { kind: 'calls' }>
 
-export interface AnswererOptions extends BodyOptions {
+export interface RpcHandlerOptions extends BatchOptions {
   readonly serve: 'eager' | 'verified'
 }
 
-export interface AnswererParts extends Omit<BodyParts, 'served'> {
+export interface RpcHandlerDeps extends Omit<BatchDeps, 'served'> {
   /**
    * Registers a one-shot callback for the next change of the shared status or store. Returns its canceller.
    */
-  readonly onceMoved: (wake: () => void) => () => void
+  readonly onceChanged: (wake: () => void) => () => void
   /** True once the store is readable. If absent, nothing is served until the replica is ready. */
   readonly isOpen?: () => boolean
 }
 
-export interface Answerer {
+export interface RpcHandler {
   /**
    * Handles a JSON-RPC request body. Returns synchronously if there is nothing to wait for.
    *
    * @throws the signal's reason if a long batch is aborted
    */
-  answer(body: Uint8Array, request: RequestContext): Answered | Promise<Answered>
+  handle(body: Uint8Array, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult>
   /** Returns the heads to serve from a snapshot, with the feed position that decided them. */
   served(snapshot: Snapshot): HeadContext
   /** Releases the idle store snapshot. Call it before closing the store. */
-  rest(): void
+  releaseIdleSnapshot(): void
 }
 
 /** `notHeld` and `overloaded` are returned only to gateways, which then try another replica. */
-export type Answered = Answer | { readonly kind: 'notHeld' | 'overloaded' }
+export type RpcHandlerResult = RpcResponse | { readonly kind: 'notHeld' | 'overloaded' }
 
-const OVERLOADED: Answered = { kind: 'overloaded' }
+const OVERLOADED: RpcHandlerResult = { kind: 'overloaded' }
 
 /** Creates the JSON-RPC handler of one RPC thread. */
-export function createAnswerer(options: AnswererOptions, parts: AnswererParts): Answerer {
+export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDeps): RpcHandler {
   const served = createServedHeads(options.serve)
-  const runner = createBodyRunner(options, { ...parts, served })
-  const { board } = parts
+  const runner = createBatchExecutor(options, { ...deps, served })
+  const { sharedStatus } = deps
   return {
     served,
-    rest: runner.rest,
-    answer(bytes, request) {
+    releaseIdleSnapshot: runner.releaseIdleSnapshot,
+    handle(bytes, request) {
       const body = readBody(bytes)
       if (body.kind === 'refused') return { batch: false, items: [{ kind: 'answered', json: body.json }] }
-      if (!board.isReady()) return answerEarly(body, request, { runner, served, parts })
+      if (!sharedStatus.isReady()) return handleDuringCatchUp(body, request, { runner, served, deps })
       const first = runner.run(body, request, request.head === undefined)
       if (!(first instanceof Promise) && first.kind === 'answered') return first.answer
-      return answerLater(body, request, { first, runner, parts })
+      return handleAsync(body, request, { first, runner, deps })
     },
   }
 }
@@ -79,79 +79,79 @@ export function createAnswerer(options: AnswererOptions, parts: AnswererParts): 
 /**
  * Serves finalized reads during catch-up. The response reports no head, because the store's head is stale.
  */
-function answerEarly(
+function handleDuringCatchUp(
   body: Calls,
   request: RequestContext,
   {
     runner,
     served,
-    parts,
-  }: Pick<Answerer, 'served'> & { readonly runner: BodyRunner; readonly parts: AnswererParts },
-): Answer | Promise<Answer> {
+    deps,
+  }: Pick<RpcHandler, 'served'> & { readonly runner: BatchExecutor; readonly deps: RpcHandlerDeps },
+): RpcResponse | Promise<RpcResponse> {
   const head =
-    request.head === undefined && parts.isOpen?.() === true
-      ? inSnapshot(parts.store, (snapshot) => finalHeadFor(body, snapshot, served(snapshot).position))
+    request.head === undefined && deps.isOpen?.() === true
+      ? inSnapshot(deps.store, (snapshot) => finalizedHeadFor(body, snapshot, served(snapshot).position))
       : undefined
-  const refusal = allLater(body, catchingUp(parts.board))
-  if (head === undefined) return refusal
+  const rejection = retryAll(body, catchingUp(deps.sharedStatus))
+  if (head === undefined) return rejection
   const { signal, minBlock, client } = request
   const pinned = { head, signal, minBlock: minBlock ?? 0, ...(client !== undefined && { client }) }
   return Promise.resolve(runner.run(body, pinned, false)).then((outcome) => {
-    if (outcome.kind !== 'answered') return refusal
+    if (outcome.kind !== 'answered') return rejection
     const { block: _block, verifiedNumber: _verified, ...answer } = outcome.answer
     const items = answer.items.map((item, i) => {
       // Later pages need the head of the first page, which the next catch-up batch drops.
       if (item.kind === 'streamed') item.stream.cancel()
       // Data that is missing now may still arrive, such as the snapshot's older blocks.
       else if (item.kind !== 'forward') return item
-      return refusal.items[i] as AnswerItem
+      return rejection.items[i] as ResponseItem
     })
     return { ...answer, items }
   })
 }
 
 /** Slow path: handles a batch that needs several time slices or waits for an announced block. */
-async function answerLater(
+async function handleAsync(
   body: Calls,
   request: RequestContext,
   {
     first,
     runner,
-    parts,
+    deps,
   }: {
-    readonly first: InView | Promise<InView>
-    readonly runner: BodyRunner
-    readonly parts: AnswererParts
+    readonly first: BatchOutcome | Promise<BatchOutcome>
+    readonly runner: BatchExecutor
+    readonly deps: RpcHandlerDeps
   },
-): Promise<Answered> {
-  const { clock } = parts
+): Promise<RpcHandlerResult> {
+  const { clock } = deps
   const untilMs = clock.nowMs() + WAIT_MS_MAX
   // Waiting helps only if a later head may be used, and a gateway has fixed the head.
   let mayWait = request.head === undefined
   let outcome = await first
-  let moved: Promise<void> | undefined
-  for (let beginnings = 1; ; ) {
+  let changed: Promise<void> | undefined
+  for (let attempts = 1; ; ) {
     if (outcome.kind === 'answered') return outcome.answer
     if (outcome.kind === 'busy')
       // A gateway can try other replicas. Retry items would make it query this one again at the next head.
-      return request.head === undefined ? allLater(body, 'too many long requests, try again') : OVERLOADED
+      return request.head === undefined ? retryAll(body, 'too many long requests, try again') : OVERLOADED
     const leftMs = untilMs - clock.nowMs()
     if (outcome.kind === 'notHeld') {
       if (request.head !== undefined) return outcome
-      if (beginnings++ === REORG_RESTARTS_MAX) return allLater(body, 'chain reorg in progress, try again')
-    } else if (!mayWait) return allLater(body, whyNotYet(outcome))
-    else if (moved === undefined)
-      moved = nextMove(parts, leftMs) // check once more: the head may have changed before we subscribed
+      if (attempts++ === REORG_RESTARTS_MAX) return retryAll(body, 'chain reorg in progress, try again')
+    } else if (!mayWait) return retryAll(body, notReadyMessage(outcome))
+    else if (changed === undefined)
+      changed = waitForChange(deps, leftMs) // check once more: the head may have changed before we subscribed
     else {
-      await moved
-      moved = undefined
+      await changed
+      changed = undefined
     }
     mayWait = request.head === undefined && untilMs > clock.nowMs() && !request.signal.aborted
     outcome = await runner.run(body, request, mayWait)
   }
 }
 
-function allLater({ batch, items }: Calls, message: string): Answer {
+function retryAll({ batch, items }: Calls, message: string): RpcResponse {
   return {
     batch,
     items: items.map((item) =>
@@ -160,23 +160,23 @@ function allLater({ batch, items }: Calls, message: string): Answer {
   }
 }
 
-function whyNotYet(outcome: Extract<InView, { kind: 'tooLow' | 'switching' }>): string {
+function notReadyMessage(outcome: Extract<BatchOutcome, { kind: 'tooLow' | 'switching' }>): string {
   return outcome.kind === 'tooLow'
-    ? notServedYet(outcome.number)
+    ? notYetServedMessage(outcome.number)
     : 'not ready: applying a large reorg, try again'
 }
 
-function catchingUp(board: Board): string {
-  return `not ready: catching up, at feed position ${board.applied()} of ${board.feedEnd()}`
+function catchingUp(sharedStatus: SharedStatus): string {
+  return `not ready: catching up, at feed position ${sharedStatus.applied()} of ${sharedStatus.feedEnd()}`
 }
 
-function nextMove({ onceMoved, clock }: AnswererParts, withinMs: number): Promise<void> {
+function waitForChange({ onceChanged, clock }: RpcHandlerDeps, withinMs: number): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
   const timer = clock.after(withinMs, () => {
-    forget()
+    unsubscribe()
     resolve()
   })
-  const forget = onceMoved(() => {
+  const unsubscribe = onceChanged(() => {
     timer.cancel()
     resolve()
   })

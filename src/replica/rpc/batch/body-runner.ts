@@ -3,82 +3,82 @@
  * snapshots, the result cache and the long-request limiter.
  */
 import type { CallOptions } from '#replica/rpc/call/answer-call.ts'
-import { declareAnswerMetrics } from '#replica/rpc/call/answer-metrics.ts'
+import { declareCallMetrics } from '#replica/rpc/call/answer-metrics.ts'
 import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import { emptiedWhenStale } from '#replica/rpc/view/frame-trust.ts'
+import { withInvalidation } from '#replica/rpc/view/frame-trust.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 import {
-  type BodyParts,
+  type BatchDeps,
   type Calls,
-  type InView,
+  type BatchOutcome,
   type RequestContext,
-  Run,
-  type RunParts,
+  BatchExecution,
+  type ExecutionDeps,
 } from './answer-body.ts'
-import { createLane } from './lane.ts'
+import { createLongRequestLimiter } from './lane.ts'
 
 /** Long-running bodies that proceed concurrently. A light request waits for one time slice of each. */
 export const LONG_BODIES_MAX = 2
 
-export interface BodyOptions extends CallOptions {
+export interface BatchOptions extends CallOptions {
   /** Size of the cache of encoded blocks and receipts. */
   readonly cacheBytes: number
 }
 
-export interface BodyRunner {
+export interface BatchExecutor {
   /**
    * Executes a batch. Returns synchronously if it fits in one time slice.
    *
    * @param mayWait stop at the first call whose block is not served yet
    */
-  run(body: Calls, request: RequestContext, mayWait: boolean): InView | Promise<InView>
+  run(body: Calls, request: RequestContext, mayWait: boolean): BatchOutcome | Promise<BatchOutcome>
   /** Releases the idle store snapshot. */
-  rest(): void
+  releaseIdleSnapshot(): void
 }
 
-export function createBodyRunner(options: BodyOptions, parts: BodyParts): BodyRunner {
-  const snapshots = createSharedSnapshots(parts.store, parts)
-  const shared: RunParts = {
-    ...parts,
+export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): BatchExecutor {
+  const snapshots = createSharedSnapshots(deps.store, deps)
+  const shared: ExecutionDeps = {
+    ...deps,
     snapshots,
-    methods: parts.methods ?? createMethods(options.clientVersion),
-    metrics: declareAnswerMetrics(parts.meter),
-    cacheAt: emptiedWhenStale(createResultCache(options.cacheBytes, parts.meter), parts.board),
+    methods: deps.methods ?? createMethods(options.clientVersion),
+    metrics: declareCallMetrics(deps.meter),
+    cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), deps.sharedStatus),
     gasMax: BigInt(options.callGasMax),
     timeMaxMs: options.callTimeMaxMs,
-    lane: createLane({
+    limiter: createLongRequestLimiter({
       runningMax: LONG_BODIES_MAX,
       waitingMax: replicaRpcLimits.longBatchesQueuedMax.value,
     }),
   }
   return {
-    rest: snapshots.rest,
+    releaseIdleSnapshot: snapshots.releaseIdle,
     run(body, request, mayWait) {
-      const { lane } = shared
-      if (body.items.length > CONTENDED_BATCH_CALLS_MAX && lane.isBusy() && lane.isFull(request.client))
+      const { limiter } = shared
+      if (body.items.length > CONTENDED_BATCH_CALLS_MAX && limiter.isBusy() && limiter.isFull(request.client))
         return { kind: 'busy' }
-      const snapshot = snapshots.bind()
-      let ran: InView | Promise<InView> | undefined
-      let run: Run | undefined
+      const snapshot = snapshots.acquire()
+      let outcome: BatchOutcome | Promise<BatchOutcome> | undefined
+      let run: BatchExecution | undefined
       try {
-        const head = request.head ?? parts.served(snapshot)
-        run = new Run(snapshot, head, shared, request, mayWait)
-        ran = run.begin(body)
+        const head = request.head ?? deps.served(snapshot)
+        run = new BatchExecution(snapshot, head, shared, request, mayWait)
+        outcome = run.start(body)
       } finally {
-        if (!(ran instanceof Promise)) (run ?? snapshot).release()
+        if (!(outcome instanceof Promise)) (run ?? snapshot).release()
       }
-      return ran instanceof Promise ? releasing(ran, run as Run) : ran
+      return outcome instanceof Promise ? releaseWhenDone(outcome, run as BatchExecution) : outcome
     },
   }
 }
 
-async function releasing(ran: Promise<InView>, run: Run): Promise<InView> {
+async function releaseWhenDone(outcome: Promise<BatchOutcome>, run: BatchExecution): Promise<BatchOutcome> {
   try {
-    const view = await ran
-    if (view.kind === 'answered') run.handOver()
-    return view
+    const result = await outcome
+    if (result.kind === 'answered') run.transferPermit()
+    return result
   } finally {
     run.release()
   }

@@ -6,18 +6,18 @@ import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { Answer } from '#rpc/answer.ts'
+import type { RpcResponse } from '#rpc/answer.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import type { ColdKeys } from '#replica/rpc/state-fetch/cold-keys.ts'
-import { createAnswerer } from './answerer.ts'
+import type { MissingKeys } from '#replica/rpc/state-fetch/cold-keys.ts'
+import { createRpcHandler } from './answerer.ts'
 
 const FIRST = 100
 const PAID = makeAddress(1)
-const COLD = toHex(makeAddress(2))
+const MISSING = toHex(makeAddress(2))
 
 /**
  * A partial-state store that starts at block 100. Block 101 pays one account, and an empty block may follow.
@@ -39,11 +39,11 @@ function replica({ isFurther = false, first = FIRST } = {}) {
   const unchanged = { exists: nothing, nonces: nothing, balances: nothing, codeHashes: nothing }
   if (isFurther)
     store.commit((writer) => writer.apply({ ...further, before: { ...unchanged, slotValues: nothing } }))
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setReady()
-  board.setSequence(isFurther ? 3 : 2)
-  const missed: ColdKeys[] = []
-  const answerer = createAnswerer(
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
+  sharedStatus.setSequence(isFurther ? 3 : 2)
+  const missed: MissingKeys[] = []
+  const handler = createRpcHandler(
     {
       clientVersion: 'drover/test',
       serve: 'eager',
@@ -52,17 +52,17 @@ function replica({ isFurther = false, first = FIRST } = {}) {
       cacheBytes: 0,
     },
     {
-      ...{ store, board, config: chain.genesis.config, clock: createVirtualClock() },
-      ...{ log: silent, meter: createMeterRegistry(), onceMoved: () => () => {} },
+      ...{ store, sharedStatus, config: chain.genesis.config, clock: createVirtualClock() },
+      ...{ log: silent, meter: createMeterRegistry(), onceChanged: () => () => {} },
       missed: (cold) => missed.push(cold),
     },
   )
   const ask = async (method: string, ...params: unknown[]) => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
-    const { items } = (await answerer.answer(body, {
+    const { items } = (await handler.handle(body, {
       minBlock: 0,
       signal: new AbortController().signal,
-    })) as Answer
+    })) as RpcResponse
     const [item] = items
     if (item?.kind === 'answered') return JSON.parse(item.json)
     assert.equal(item?.kind, 'forward', JSON.stringify(item))
@@ -74,17 +74,17 @@ function replica({ isFurther = false, first = FIRST } = {}) {
 test('state written since the start block is served locally, and other state is forwarded at the same block', async () => {
   const { ask, head } = replica()
   assert.equal((await ask('eth_getBalance', toHex(PAID), 'latest')).result, '0x5')
-  const { asked, otherwise } = await ask('eth_getBalance', COLD, 'latest')
-  assert.deepEqual(asked, [COLD, { blockHash: head }])
+  const { asked, otherwise } = await ask('eth_getBalance', MISSING, 'latest')
+  assert.deepEqual(asked, [MISSING, { blockHash: head }])
   assert.equal(otherwise.error.code, -32005)
   const questions: [string, ...unknown[]][] = [
-    ['eth_getTransactionCount', COLD],
-    ['eth_getCode', COLD],
+    ['eth_getTransactionCount', MISSING],
+    ['eth_getCode', MISSING],
     ['eth_getStorageAt', toHex(PAID), '0x0'],
-    ['eth_getStorageValues', { [COLD]: [`0x${'00'.repeat(32)}`] }],
-    ['eth_call', { to: COLD }],
-    ['eth_estimateGas', { from: COLD, to: toHex(PAID) }],
-    ['eth_createAccessList', { to: COLD }],
+    ['eth_getStorageValues', { [MISSING]: [`0x${'00'.repeat(32)}`] }],
+    ['eth_call', { to: MISSING }],
+    ['eth_estimateGas', { from: MISSING, to: toHex(PAID) }],
+    ['eth_createAccessList', { to: MISSING }],
     ['eth_simulateV1', { blockStateCalls: [{}] }],
   ]
   for (const question of questions) {
@@ -95,12 +95,12 @@ test('state written since the start block is served locally, and other state is 
 
 test('a JavaScript tracer is rejected instead of being forwarded', async () => {
   const { ask } = replica()
-  const known = await ask('debug_traceCall', { to: COLD }, 'latest', { tracer: 'callTracer' })
+  const known = await ask('debug_traceCall', { to: MISSING }, 'latest', { tracer: 'callTracer' })
   assert.equal(known.otherwise.error.code, -32005, 'an execution client has the state')
   for (const config of [{ tracer: '{}' }, { tracer: 'muxTracer', tracerConfig: { '{}': {} } }]) {
     const questions: [string, ...unknown[]][] = [
       ['debug_traceBlockByNumber', '0x65', config],
-      ['debug_traceCall', { to: COLD }, 'latest', config],
+      ['debug_traceCall', { to: MISSING }, 'latest', config],
     ]
     for (const question of questions)
       assert.match((await ask(...question)).error?.message, /JavaScript are not supported/)
@@ -111,10 +111,10 @@ test('a JavaScript tracer is rejected instead of being forwarded', async () => {
 
 test('state missing at an old block is fetched at the head, which execution clients have not pruned', async () => {
   const { ask, missed, head } = replica({ isFurther: true })
-  await ask('eth_getBalance', COLD, '0x65')
+  await ask('eth_getBalance', MISSING, '0x65')
   assert.deepEqual(
     missed.map(({ block, keys }) => ({ block, keys })),
-    [{ block: head, keys: [{ kind: 'account', address: COLD }] }],
+    [{ block: head, keys: [{ kind: 'account', address: MISSING }] }],
   )
 })
 
@@ -122,12 +122,12 @@ test('data older than the store falls back to a retryable error, not to pruned o
   const { ask } = replica()
   const { asked, otherwise } = await ask('eth_getBlockByNumber', 'finalized', false)
   assert.deepEqual([asked, otherwise.error.code], [['0x64', false], -32005])
-  for (const place of ['0x64', '0x1'])
-    assert.equal((await ask('eth_getBlockByNumber', place, false)).otherwise.error.code, -32005)
+  for (const selector of ['0x64', '0x1'])
+    assert.equal((await ask('eth_getBlockByNumber', selector, false)).otherwise.error.code, -32005)
   const unknown = `0x${'55'.repeat(32)}`
   assert.equal((await ask('eth_getBlockByHash', unknown, false)).otherwise.error.code, -32005)
   assert.equal((await ask('eth_getTransactionReceipt', unknown)).otherwise.error.code, -32005)
-  assert.equal((await ask('eth_getProof', COLD, [])).otherwise.error.code, -32005)
+  assert.equal((await ask('eth_getProof', MISSING, [])).otherwise.error.code, -32005)
 })
 
 test('data older than the store is forwarded, including unknown hashes', async () => {
@@ -135,8 +135,8 @@ test('data older than the store is forwarded, including unknown hashes', async (
   const unknown = `0x${'55'.repeat(32)}`
   assert.deepEqual((await ask('eth_getBlockByNumber', 'earliest', false)).asked, ['earliest', false])
   assert.deepEqual((await ask('eth_getBlockByNumber', '0x64', false)).asked, ['0x64', false])
-  const { asked } = await ask('eth_getBalance', COLD, { blockHash: unknown })
-  assert.deepEqual(asked, [COLD, { blockHash: unknown }])
+  const { asked } = await ask('eth_getBalance', MISSING, { blockHash: unknown })
+  assert.deepEqual(asked, [MISSING, { blockHash: unknown }])
   assert.deepEqual((await ask('eth_getLogs', { fromBlock: '0x1' })).asked, [
     { fromBlock: '0x1', toBlock: '0x65' },
   ])

@@ -7,7 +7,7 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { logFilter } from '#rpc/decode/filter.ts'
-import { type BlockPlace, blockPlace } from '#rpc/decode/params.ts'
+import { type BlockSelector, blockSelector } from '#rpc/decode/params.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { RpcFailure } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -21,7 +21,7 @@ const BLOCK_FIRST =
 /**
  * Returns the finalized head at which to serve the batch, or undefined if the replica must be ready first.
  */
-export function finalHeadFor(
+export function finalizedHeadFor(
   { items }: Calls,
   snapshot: Snapshot,
   position: number,
@@ -31,31 +31,32 @@ export function finalHeadFor(
   // A published snapshot's block is finalized, but it carries the older safe and finalized heads from when it
   // was read. The response reports no head, so it cannot flag a block as unverified.
   const number = Math.min(Math.max(heads.finalized.number, historyFrom), heads.verified.number)
-  const isFinal = (place: BlockPlace | undefined): boolean => {
-    if (place === undefined || place.kind === 'tag') return false
-    const named = place.kind === 'number' ? place.number : snapshot.numberOf(place.hash)
+  const isFinalized = (selector: BlockSelector | undefined): boolean => {
+    if (selector === undefined || selector.kind === 'tag') return false
+    const named = selector.kind === 'number' ? selector.number : snapshot.numberOf(selector.hash)
     return named !== undefined && named <= number
   }
-  if (!items.every((item) => item.kind !== 'call' || placesIn(item.call).every(isFinal))) return undefined
+  if (!items.every((item) => item.kind !== 'call' || selectorsIn(item.call).every(isFinalized)))
+    return undefined
   const hash = snapshot.hashAt(number)
   const head = hash && { number, hash }
   return head && { position, head, safe: head, finalized: head }
 }
 
 /** Lists the blocks that a call selects. Undefined stands for an implicit head or unparsable parameters. */
-function placesIn({ method, params }: Call): readonly (BlockPlace | undefined)[] {
+function selectorsIn({ method, params }: Call): readonly (BlockSelector | undefined)[] {
   const known = methodOf(method)
   const index = BLOCK_FIRST.test(method) ? 0 : known?.block?.index
   const value: unknown = index !== undefined && Array.isArray(params) ? params[index] : undefined
   // A trace may wait for state, and would take a CPU from the applier.
-  if (value == null || known?.lane === 'compute') return [undefined]
+  if (value == null || known?.costClass === 'compute') return [undefined]
   try {
-    if (known?.block?.by !== 'range') return [blockPlace(value, 0)]
+    if (known?.block?.by !== 'range') return [blockSelector(value, 0)]
     const { where } = logFilter(value, 0)
     if (where.kind === 'range') return [where.from, where.to]
     return [{ kind: 'hash', hash: where.hash, requireCanonical: true }]
-  } catch (thrown) {
-    if (thrown instanceof RpcFailure) return [undefined]
-    throw thrown
+  } catch (error) {
+    if (error instanceof RpcFailure) return [undefined]
+    throw error
   }
 }

@@ -1,52 +1,52 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createLane } from './lane.ts'
+import { createLongRequestLimiter } from './lane.ts'
 
-const patient = new AbortController().signal
+const neverAborted = new AbortController().signal
 
 test('the limiter admits up to runningMax, queues up to waitingMax, and rejects the rest', async () => {
-  const lane = createLane({ runningMax: 2, waitingMax: 1 })
-  assert.equal(lane.enter(patient), true)
-  assert.equal(lane.enter(patient), true)
-  const third = lane.enter(patient)
+  const lane = createLongRequestLimiter({ runningMax: 2, waitingMax: 1 })
+  assert.equal(lane.acquire(neverAborted), true)
+  assert.equal(lane.acquire(neverAborted), true)
+  const third = lane.acquire(neverAborted)
   assert.ok(third instanceof Promise)
-  assert.equal(lane.enter(patient), false)
-  lane.leave()
+  assert.equal(lane.acquire(neverAborted), false)
+  lane.release()
   assert.equal(await third, true)
-  assert.ok(lane.enter(patient) instanceof Promise, 'the permit passed to the waiter')
+  assert.ok(lane.acquire(neverAborted) instanceof Promise, 'the permit passed to the waiter')
 })
 
 test('one caller cannot fill the whole wait queue', () => {
-  const lane = createLane({ runningMax: 1, waitingMax: 10 })
-  while (lane.enter(patient, 1) !== false);
+  const lane = createLongRequestLimiter({ runningMax: 1, waitingMax: 10 })
+  while (lane.acquire(neverAborted, 1) !== false);
   assert.deepEqual([lane.isFull(1), lane.isFull(2)], [true, false])
 })
 
 test('waiters are admitted in FIFO order', async () => {
-  const lane = createLane({ runningMax: 1, waitingMax: 4 })
-  lane.enter(patient)
+  const lane = createLongRequestLimiter({ runningMax: 1, waitingMax: 4 })
+  lane.acquire(neverAborted)
   const order: number[] = []
   const all = [1, 2, 3].map(async (name) => {
-    await lane.enter(patient)
+    await lane.acquire(neverAborted)
     order.push(name)
-    lane.leave()
+    lane.release()
   })
-  lane.leave()
+  lane.release()
   await Promise.all(all)
   assert.deepEqual(order, [1, 2, 3])
-  assert.equal(lane.enter(patient), true, 'all permits are free again')
+  assert.equal(lane.acquire(neverAborted), true, 'all permits are free again')
 })
 
 test('an aborted waiter frees its queue slot and takes no permit', async () => {
-  const lane = createLane({ runningMax: 1, waitingMax: 1 })
-  lane.enter(patient)
-  const gone = new AbortController()
-  const waited = lane.enter(gone.signal)
-  gone.abort()
+  const lane = createLongRequestLimiter({ runningMax: 1, waitingMax: 1 })
+  lane.acquire(neverAborted)
+  const controller = new AbortController()
+  const waited = lane.acquire(controller.signal)
+  controller.abort()
   assert.equal(await waited, false)
-  const next = lane.enter(patient)
+  const next = lane.acquire(neverAborted)
   assert.ok(next instanceof Promise)
-  lane.leave()
+  lane.release()
   assert.equal(await next, true)
-  assert.equal(lane.enter(gone.signal), false)
+  assert.equal(lane.acquire(controller.signal), false)
 })

@@ -5,17 +5,17 @@
  * Without it, many long requests would each advance a little while holding their partial results, and none
  * would finish. A small request would wait for one time slice of each.
  */
-import { type ClientKey, Room } from '#lib/fairness/room.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
 
-export interface Lane {
+export interface LongRequestLimiter {
   /**
    * Acquires a permit, which must then be returned with `release`. Yields false immediately if the queue is
    * full, or later if the signal is aborted.
    */
-  enter(signal: AbortSignal, client?: ClientKey): Promise<boolean> | boolean
-  leave(): void
+  acquire(signal: AbortSignal, client?: CallerKey): Promise<boolean> | boolean
+  release(): void
   /** Counts a request as long-running until the returned function is called. */
-  countLong(): () => void
+  trackLong(): () => void
   /**
    * True if long requests use all permits, in which case a new batch gets no first time slice. Batches that
    * queue only for that reason do not count. Otherwise, after one pause of the thread, they would keep each
@@ -23,43 +23,46 @@ export interface Lane {
    */
   isBusy(): boolean
   /** True if this caller's next request would be rejected instead of queued. */
-  isFull(client: ClientKey): boolean
+  isFull(client: CallerKey): boolean
 }
 
-export function createLane(limits: { readonly runningMax: number; readonly waitingMax: number }): Lane {
+export function createLongRequestLimiter(limits: {
+  readonly runningMax: number
+  readonly waitingMax: number
+}): LongRequestLimiter {
   const waiting = new Set<(entered: boolean) => void>()
-  const room = new Room(limits.waitingMax)
+  const quota = new FairShareQuota(limits.waitingMax)
   let running = 0
   let long = 0
   return {
-    countLong() {
+    trackLong() {
       long++
       return () => void long--
     },
     isBusy: () => long >= limits.runningMax,
-    isFull: (client) => !room.admits(client),
-    enter(signal, client) {
+    isFull: (client) => !quota.admits(client),
+    acquire(signal, client) {
       if (running < limits.runningMax) {
         running++
         return true
       }
-      if (!room.admits(client) || signal.aborted) return false
+      if (!quota.admits(client) || signal.aborted) return false
       const { promise, resolve } = Promise.withResolvers<boolean>()
-      const gone = (): void => {
+      const onAbort = (): void => {
         waiting.delete(settle)
         settle(false)
       }
       const settle = (entered: boolean): void => {
-        signal.removeEventListener('abort', gone)
-        room.leave(client)
+        signal.removeEventListener('abort', onAbort)
+        quota.release(client)
         resolve(entered)
       }
-      room.enter(client)
+      quota.acquire(client)
       waiting.add(settle)
-      signal.addEventListener('abort', gone, { once: true })
+      signal.addEventListener('abort', onAbort, { once: true })
       return promise
     },
-    leave() {
+    release() {
       const [next] = waiting
       if (next === undefined) {
         running--

@@ -10,12 +10,12 @@ const BY_METHOD: ReadonlyMap<string, { readonly method: string }> = new Map(
   Object.keys(METHODS).map((method) => [method, { method }]),
 )
 
-export interface AnswerMetrics {
+export interface CallMetrics {
   /** Records one completed call. `errorCode` is set if it failed. */
   count(method: string, seconds: number, errorCode: number | undefined): void
 }
 
-export function declareAnswerMetrics(meter: Meter): AnswerMetrics {
+export function declareCallMetrics(meter: Meter): CallMetrics {
   const methods = [...BY_METHOD.keys(), OTHER.method]
   const calls = meter.counter('drover_replica_calls_total', 'JSON-RPC calls, by method.', {
     method: methods,

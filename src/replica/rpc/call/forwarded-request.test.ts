@@ -16,7 +16,7 @@ const snapshot = {
 } as Snapshot
 const AT = { number: '0x14', hash: ref(20).hash }
 
-const asked = (method: string, ...params: unknown[]): unknown => {
+const forwarded = (method: string, ...params: unknown[]): unknown => {
   const request = { jsonrpc: '2.0', id: 7, method, params, at: null, held: 'says the user' }
   const call = { idText: '7', method, params, requestText: JSON.stringify(request), notification: false }
   const { jsonrpc: _, id, method: same, ...rest } = JSON.parse(forwardedRequest(call, { head, snapshot }))
@@ -26,39 +26,41 @@ const asked = (method: string, ...params: unknown[]): unknown => {
 
 test('forwardedRequest replaces a tag or number with the local block hash', () => {
   const block = (number: number) => ({ params: ['0xaa', { blockHash: ref(number).hash }], held: true })
-  assert.deepEqual(asked('eth_getBalance', '0xaa'), block(20))
-  assert.deepEqual(asked('eth_getBalance', '0xaa', 'latest'), block(20))
-  assert.deepEqual(asked('eth_getBalance', '0xaa', 'safe'), block(15))
-  assert.deepEqual(asked('eth_call', {}, 'finalized', {}), {
+  assert.deepEqual(forwarded('eth_getBalance', '0xaa'), block(20))
+  assert.deepEqual(forwarded('eth_getBalance', '0xaa', 'latest'), block(20))
+  assert.deepEqual(forwarded('eth_getBalance', '0xaa', 'safe'), block(15))
+  assert.deepEqual(forwarded('eth_call', {}, 'finalized', {}), {
     params: [{}, { blockHash: ref(10).hash }, {}],
     held: true,
   })
-  assert.deepEqual(asked('eth_getProof', '0xaa', [], '0x9'), {
+  assert.deepEqual(forwarded('eth_getProof', '0xaa', [], '0x9'), {
     params: ['0xaa', [], { blockHash: ref(9).hash }],
     held: true,
   })
 })
 
 test('forwardedRequest keeps the number of a block without a known hash, and pins the served head', () => {
-  assert.deepEqual(asked('eth_getBalance', '0xaa', '0x7'), { params: ['0xaa', '0x7'], at: AT })
+  assert.deepEqual(forwarded('eth_getBalance', '0xaa', '0x7'), { params: ['0xaa', '0x7'], at: AT })
 })
 
 test('forwardedRequest leaves pending, earliest and block hashes unchanged', () => {
-  for (const place of ['pending', 'earliest', { blockHash: ref(3).hash }])
-    assert.deepEqual(asked('eth_getBalance', '0xaa', place), { params: ['0xaa', place] })
+  for (const selector of ['pending', 'earliest', { blockHash: ref(3).hash }])
+    assert.deepEqual(forwarded('eth_getBalance', '0xaa', selector), { params: ['0xaa', selector] })
   const here = { blockHash: ref(9).hash, requireCanonical: true }
-  assert.deepEqual(asked('eth_getBalance', '0xaa', here), { params: ['0xaa', here], held: true })
-  assert.deepEqual(asked('eth_getTransactionByHash', '0x01'), { params: ['0x01'] })
+  assert.deepEqual(forwarded('eth_getBalance', '0xaa', here), { params: ['0xaa', here], held: true })
+  assert.deepEqual(forwarded('eth_getTransactionByHash', '0x01'), { params: ['0x01'] })
 })
 
 test('forwardedRequest pins the served head for methods that take only numbers', () => {
-  assert.deepEqual(asked('eth_getBlockByNumber', 'latest', false), { params: ['0x14', false], at: AT })
-  assert.deepEqual(asked('eth_feeHistory', 5, 'safe', []), { params: [5, '0xf', []], at: AT })
-  assert.deepEqual(asked('eth_getLogs', { fromBlock: 'earliest' }), {
+  assert.deepEqual(forwarded('eth_getBlockByNumber', 'latest', false), { params: ['0x14', false], at: AT })
+  assert.deepEqual(forwarded('eth_feeHistory', 5, 'safe', []), { params: [5, '0xf', []], at: AT })
+  assert.deepEqual(forwarded('eth_getLogs', { fromBlock: 'earliest' }), {
     params: [{ fromBlock: 'earliest', toBlock: '0x14' }],
     at: AT,
   })
-  assert.deepEqual(asked('eth_getLogs', { blockHash: ref(3).hash }), { params: [{ blockHash: ref(3).hash }] })
+  assert.deepEqual(forwarded('eth_getLogs', { blockHash: ref(3).hash }), {
+    params: [{ blockHash: ref(3).hash }],
+  })
 })
 
 test('forwardedRequest pins a log range in every spelling that geth accepts', () => {

@@ -10,13 +10,13 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Call } from '#rpc/envelope.ts'
-import { writtenFilter } from '#rpc/decode/filter.ts'
-import { blockPlace, LATEST, type Tag } from '#rpc/decode/params.ts'
+import { rawFilter } from '#rpc/decode/filter.ts'
+import { blockSelector, LATEST, type Tag } from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
-import type { AnswerContext } from '#replica/rpc/view/answer-context.ts'
+import type { RpcContext } from '#replica/rpc/view/answer-context.ts'
 
-type View = Pick<AnswerContext, 'head' | 'snapshot'>
+type View = Pick<RpcContext, 'head' | 'snapshot'>
 
 /**
  * Serializes a call without pinning it. The caller's own text is not reused, as it could contain `at` or
@@ -32,34 +32,34 @@ export function forwardedRequest(call: Call, view: View): string {
   const block = methodOf(method)?.block
   if (block === undefined || (params !== undefined && !Array.isArray(params))) return plainRequest(call)
   const given = (params ?? []) as unknown[]
-  const place = pinned(given[block.index], block, view)
+  const pinnedBlock = pinned(given[block.index], block, view)
   const called = { jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method }
-  if (place === undefined)
+  if (pinnedBlock === undefined)
     return isHeld(given[block.index], block, view)
       ? JSON.stringify({ ...called, params: given, held: true })
       : plainRequest(call)
-  const withPlace = Array.from({ length: Math.max(given.length, block.index + 1) }, (_, i) =>
-    i === block.index ? place : given[i],
+  const pinnedParams = Array.from({ length: Math.max(given.length, block.index + 1) }, (_, i) =>
+    i === block.index ? pinnedBlock : given[i],
   )
   const { head } = view.head
-  const isByHash = block.by === 'hash' && typeof place === 'object'
+  const isByHash = block.by === 'hash' && typeof pinnedBlock === 'object'
   const pin = isByHash ? { held: true } : { at: { number: quantityText(head.number), hash: head.hash } }
-  return JSON.stringify({ ...called, params: withPlace, ...pin })
+  return JSON.stringify({ ...called, params: pinnedParams, ...pin })
 }
 
 /** True if the caller selected a canonical block by hash. */
 function isHeld(value: unknown, { index, by }: NonNullable<Method['block']>, { snapshot }: View): boolean {
   if (by !== 'hash' || value === undefined || value === null) return false
-  const place = blockPlace(value, index)
-  return place.kind === 'hash' && snapshot.numberOf(place.hash) !== undefined
+  const selector = blockSelector(value, index)
+  return selector.kind === 'hash' && snapshot.numberOf(selector.hash) !== undefined
 }
 
 /** Returns the pinned block parameter, or undefined if the caller's value is forwarded unchanged. */
 function pinned(value: unknown, { index, by }: NonNullable<Method['block']>, view: View): unknown {
   if (by === 'range') return pinnedRange(value, view.head)
-  const place = value === undefined || value === null ? LATEST : blockPlace(value, index)
-  if (place.kind === 'hash') return undefined
-  const number = place.kind === 'number' ? place.number : marked(view.head, place.tag)?.number
+  const selector = value === undefined || value === null ? LATEST : blockSelector(value, index)
+  if (selector.kind === 'hash') return undefined
+  const number = selector.kind === 'number' ? selector.number : resolveTag(view.head, selector.tag)?.number
   if (number === undefined) return undefined
   const hash = by === 'hash' ? view.snapshot.hashAt(number) : undefined
   return hash === undefined ? quantityText(number) : { blockHash: hash }
@@ -68,10 +68,10 @@ function pinned(value: unknown, { index, by }: NonNullable<Method['block']>, vie
 /** Replaces the moving tags in a filter's range with block numbers. */
 function pinnedRange(filter: unknown, head: HeadContext): unknown {
   if (typeof filter !== 'object' || filter === null) return undefined
-  const { blockHash, fromBlock, toBlock, ...criteria } = writtenFilter(filter)
+  const { blockHash, fromBlock, toBlock, ...criteria } = rawFilter(filter)
   if (blockHash !== undefined && blockHash !== null) return undefined
   const end = (value: unknown): unknown => {
-    const block = marked(head, (value ?? 'latest') as Tag)
+    const block = resolveTag(head, (value ?? 'latest') as Tag)
     return block === undefined ? value : quantityText(block.number)
   }
   return { ...criteria, fromBlock: end(fromBlock), toBlock: end(toBlock) }
@@ -80,6 +80,6 @@ function pinnedRange(filter: unknown, head: HeadContext): unknown {
 /**
  * Resolves a tag. Returns undefined for `earliest` and `pending`, which the execution client resolves itself.
  */
-function marked({ head, safe, finalized }: HeadContext, tag: Tag): BlockRef | undefined {
+function resolveTag({ head, safe, finalized }: HeadContext, tag: Tag): BlockRef | undefined {
   return { latest: head, safe, finalized, earliest: undefined, pending: undefined }[tag]
 }

@@ -2,7 +2,7 @@
 import type { EncodedResult } from '#rpc/answer.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import type { Method } from '#rpc/method-table.ts'
-import type { AnswerContext } from '#replica/rpc/view/answer-context.ts'
+import type { RpcContext } from '#replica/rpc/view/answer-context.ts'
 import type { ResultPage } from '#replica/rpc/view/result-page.ts'
 import type { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 
@@ -13,9 +13,12 @@ import type { SpooledResult } from '#replica/rpc/view/trace-output.ts'
  */
 export type Handler = (
   params: unknown,
-  context: AnswerContext,
+  context: RpcContext,
 ) => Json | EncodedResult | ResultPage | SpooledResult
 export type Handlers = Readonly<Record<string, Handler>>
 
 /** The methods that a replica serves, by name: the handler, and where the method table schedules it. */
-export type Methods = ReadonlyMap<string, { readonly handler: Handler; readonly lane: Method['lane'] }>
+export type Methods = ReadonlyMap<
+  string,
+  { readonly handler: Handler; readonly costClass: Method['costClass'] }
+>

@@ -3,9 +3,9 @@
  * leaves traces to an execution client, which may be ahead of the served head. The call must therefore not
  * select a block or transaction above that head.
  */
-import { type AnswerContext, Beside, findNumber } from '#replica/rpc/view/answer-context.ts'
-import { writtenFilter } from '#rpc/decode/filter.ts'
-import { blockPlace, hash32 } from '#rpc/decode/params.ts'
+import { type RpcContext, NonCanonicalBlock, findNumber } from '#replica/rpc/view/answer-context.ts'
+import { rawFilter } from '#rpc/decode/filter.ts'
+import { blockSelector, hash32 } from '#rpc/decode/params.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { failed } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -18,23 +18,23 @@ const BY_BLOCK_HASH = /^debug_(traceBlockByHash|intermediateRoots)$/
  *
  * @throws RpcFailure, BlockNotYetServed, ForwardRequired
  */
-export function refuseUnserved({ method, params }: Call, context: AnswerContext): void {
+export function precheckTrace({ method, params }: Call, context: RpcContext): void {
   const given: readonly unknown[] = Array.isArray(params) ? params : []
-  if (BY_TRANSACTION.test(method)) return refuseUnknownTransaction(hash32(given[0], 0), context)
+  if (BY_TRANSACTION.test(method)) return rejectUnknownTransaction(hash32(given[0], 0), context)
   const block = BY_BLOCK_HASH.test(method) ? { index: 0, by: 'hash' } : methodOf(method)?.block
   const value = block && given[block.index]
   if (block === undefined || value == null) return
-  const range = block.by === 'range' && typeof value === 'object' ? writtenFilter(value) : undefined
+  const range = block.by === 'range' && typeof value === 'object' ? rawFilter(value) : undefined
   for (const named of range ? [range['fromBlock'], range['toBlock']] : [value])
     try {
-      if (named != null && findNumber(context, blockPlace(named, block.index)) === undefined)
+      if (named != null && findNumber(context, blockSelector(named, block.index)) === undefined)
         throw failed('server', 'header not found')
-    } catch (thrown) {
-      if (!(thrown instanceof Beside)) throw thrown
+    } catch (error) {
+      if (!(error instanceof NonCanonicalBlock)) throw error
     }
 }
 
-function refuseUnknownTransaction(hash: Uint8Array, { snapshot, head }: AnswerContext): void {
+function rejectUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext): void {
   if (snapshot.holds === 'state')
     throw failed('limit', 'no replica with --serve index has responded, try again')
   const number = snapshot.transaction(hash)?.number

@@ -3,20 +3,25 @@
  * head of its request, so that it reads the same block wherever it runs.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Call } from '#rpc/envelope.ts'
-import type { Need, Supplied } from '#replica/rpc/state-fetch/need.ts'
+import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/need.ts'
 import type { Cursor, Paging } from '#replica/rpc/view/result-page.ts'
 
 /** An offloaded call. If `paging` is set, its result may be split into pages. */
 export type HeavyCall = Call & { readonly paging?: Paging }
 
 /** The outcome of an offloaded call. */
-export type AsideOutcome =
+export type OffloadOutcome =
   /** If `next` is set, the item is a page and more follow. If `spool` is set, the result is in that file. */
-  | { readonly kind: 'answered'; readonly item: AnswerItem; readonly next?: Cursor; readonly spool?: string }
+  | {
+      readonly kind: 'answered'
+      readonly item: ResponseItem
+      readonly next?: Cursor
+      readonly spool?: string
+    }
   /** The call needs this block, which is announced but not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
   /** A reorg has removed the call's head. */
@@ -33,7 +38,7 @@ const LONG_TEXT_CHARACTERS = 16_384
  * Encodes a long response to bytes, so that it reaches the caller without another copy or work on the RPC
  * thread.
  */
-export function withLongBytes(item: AnswerItem): AnswerItem {
+export function encodeIfLong(item: ResponseItem): ResponseItem {
   return item.kind === 'answered' && item.json.length >= LONG_TEXT_CHARACTERS
     ? { kind: 'encoded', parts: [utf8(item.json)] }
     : item
@@ -43,42 +48,42 @@ export function withLongBytes(item: AnswerItem): AnswerItem {
  * Lists the buffers of an outcome for zero-copy transfer to another thread. This thread must own them
  * exclusively.
  */
-export function buffersOf(outcome: AsideOutcome): readonly ArrayBuffer[] {
+export function buffersOf(outcome: OffloadOutcome): readonly ArrayBuffer[] {
   if (outcome.kind !== 'answered' || outcome.item.kind !== 'encoded') return []
   const arrays = outcome.item.parts.filter((part) => typeof part !== 'string')
   return [...new Set(arrays.map(({ buffer }) => buffer as ArrayBuffer))]
 }
 
 /** From an RPC thread to the queue. Ids are local to that thread. */
-export type ComputeAsk =
+export type ComputeRequest =
   | {
       readonly kind: 'run'
       readonly id: number
       readonly call: HeavyCall
       readonly head: HeadContext
-      readonly client: ClientKey
+      readonly client: CallerKey
     }
   /** The caller has aborted the request. */
   | { readonly kind: 'cancel'; readonly id: number }
 export interface ComputeReply {
   readonly id: number
-  readonly outcome: AsideOutcome
+  readonly outcome: OffloadOutcome
 }
 
 /** From the queue to a compute worker, one at a time. The queue assigns the job numbers. */
-export interface ComputeOrder {
+export interface ComputeJob {
   readonly job: number
   readonly call: HeavyCall
   readonly head: HeadContext
-  readonly client?: ClientKey
+  readonly client?: CallerKey
   /** Present if missing state can be fetched for the call. */
-  readonly supplied?: Supplied | undefined
+  readonly supplied?: SuppliedState | undefined
 }
-export interface ComputeNews {
+export interface ComputeJobResult {
   readonly job: number
-  readonly outcome: Extract<AsideOutcome, { kind: 'answered' | 'tooLow' | 'notHeld' }>
+  readonly outcome: Extract<OffloadOutcome, { kind: 'answered' | 'tooLow' | 'notHeld' }>
   /** Missing state to fetch before a rerun. The outcome is used only if that fails. */
-  readonly need?: Need
+  readonly need?: StateNeed
 }
 
 /**
@@ -87,7 +92,7 @@ export interface ComputeNews {
  */
 export const CANCELLED_BYTES = 4
 
-export interface Cancelled {
+export interface CancelFlag {
   is(job: number): boolean
   set(job: number): void
 }
@@ -96,7 +101,7 @@ export interface Cancelled {
  * Wraps a shared buffer of `CANCELLED_BYTES` bytes as the flag with which the queue cancels a worker's
  * running job.
  */
-export function createCancelled(buffer: SharedArrayBuffer): Cancelled {
+export function createCancelFlag(buffer: SharedArrayBuffer): CancelFlag {
   const cell = new Int32Array(buffer)
   return { is: (job) => Atomics.load(cell, 0) === job, set: (job) => void Atomics.store(cell, 0, job) }
 }

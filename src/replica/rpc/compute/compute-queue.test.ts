@@ -7,14 +7,14 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Call } from '#rpc/envelope.ts'
-import { createAside } from './aside.ts'
+import { createOffload } from './aside.ts'
 import {
   CANCELLED_BYTES,
-  type ComputeAsk,
-  type ComputeNews,
-  type ComputeOrder,
+  type ComputeRequest,
+  type ComputeJobResult,
+  type ComputeJob,
   type ComputeReply,
-  createCancelled,
+  createCancelFlag,
 } from './compute-messages.ts'
 import { createComputeQueue, OVERRUN_MAX_MS } from './compute-queue.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
@@ -41,15 +41,15 @@ function world() {
   const clock = createVirtualClock()
   const meter = createMeterRegistry()
   const queue = createComputeQueue({ callTimeMaxMs: CALL_TIME_MS }, { clock, log: silent, meter })
-  const answerer = () => {
-    const [ours, theirs] = pair<ComputeReply, ComputeAsk>()
-    return { remove: queue.addAnswerer(ours), aside: createAside(theirs) }
+  const rpcThread = () => {
+    const [ours, theirs] = pair<ComputeReply, ComputeRequest>()
+    return { remove: queue.addRpcThread(ours), aside: createOffload(theirs) }
   }
   const computer = () => {
-    const [ours, theirs] = pair<ComputeOrder, ComputeNews>()
-    const orders: ComputeOrder[] = []
+    const [ours, theirs] = pair<ComputeJob, ComputeJobResult>()
+    const orders: ComputeJob[] = []
     theirs.onMessage((order) => orders.push(order))
-    const cancelled = createCancelled(new SharedArrayBuffer(CANCELLED_BYTES))
+    const cancelled = createCancelFlag(new SharedArrayBuffer(CANCELLED_BYTES))
     const one = {
       orders,
       cancelled,
@@ -58,24 +58,24 @@ function world() {
       remove: () => {},
       /** Finishes the most recent job. */
       finish(json = 'done') {
-        const { job } = orders.at(-1) as ComputeOrder
+        const { job } = orders.at(-1) as ComputeJob
         theirs.post({ job, outcome: { kind: 'answered', item: { kind: 'answered', json } } })
       },
     }
-    one.remove = queue.addComputer({ box: ours, cancelled, kill: () => one.killed++ })
+    one.remove = queue.addWorker({ box: ours, cancelled, kill: () => one.killed++ })
     return one
   }
-  return { clock, meter, answerer, computer }
+  return { clock, meter, rpcThread, computer }
 }
 
-const forEver = new AbortController()
+const neverAborted = new AbortController()
 
 test('the compute queue runs calls in FIFO order, one at a time per worker', async () => {
-  const { answerer, computer } = world()
-  const [a, b, c] = [answerer(), answerer(), computer()]
-  const first = a.aside(call(1), HEAD, forEver)
-  const second = b.aside(call(2), HEAD, forEver)
-  const third = a.aside(call(3), HEAD, forEver)
+  const { rpcThread, computer } = world()
+  const [a, b, c] = [rpcThread(), rpcThread(), computer()]
+  const first = a.aside(call(1), HEAD, neverAborted)
+  const second = b.aside(call(2), HEAD, neverAborted)
+  const third = a.aside(call(3), HEAD, neverAborted)
   assert.deepEqual(c.ids(), ['1'])
   assert.deepEqual(c.orders[0]?.head, HEAD)
   for (const json of ['one', 'two', 'three']) c.finish(json)
@@ -88,21 +88,21 @@ test('the compute queue runs calls in FIFO order, one at a time per worker', asy
 })
 
 test('a full compute queue rejects immediately, and accepts again once it has capacity', async () => {
-  const { answerer, computer } = world()
-  const [a, c] = [answerer(), computer()]
+  const { rpcThread, computer } = world()
+  const [a, c] = [rpcThread(), computer()]
   const max = replicaRpcLimits.computeQueueMax.value * 0.8 // one caller's share
-  const taken = Array.from({ length: max + 1 }, (_, i) => a.aside(call(i), HEAD, forEver))
-  assert.deepEqual(await a.aside(call(999), HEAD, forEver), { kind: 'full' })
+  const taken = Array.from({ length: max + 1 }, (_, i) => a.aside(call(i), HEAD, neverAborted))
+  assert.deepEqual(await a.aside(call(999), HEAD, neverAborted), { kind: 'full' })
   c.finish()
-  const late = a.aside(call(1_000), HEAD, forEver)
+  const late = a.aside(call(1_000), HEAD, neverAborted)
   for (let i = 0; i < max + 1; i++) c.finish()
   for (const one of [...taken, late]) assert.equal((await one).kind, 'answered')
 })
 
 test('a caller that floods the queue leaves another caller a slot and every second turn', () => {
-  const { answerer, computer } = world()
-  const [a, c] = [answerer(), computer()]
-  const { signal } = forEver
+  const { rpcThread, computer } = world()
+  const [a, c] = [rpcThread(), computer()]
+  const { signal } = neverAborted
   for (let i = 1; i <= 200; i++) void a.aside(call(i), HEAD, { signal, client: 1 })
   for (const id of [901, 902]) void a.aside(call(id), HEAD, { signal, client: 2 })
   for (let i = 0; i < 5; i++) c.finish()
@@ -110,20 +110,20 @@ test('a caller that floods the queue leaves another caller a slot and every seco
 })
 
 test('methods are scheduled round-robin, so a flood of one does not starve the others', () => {
-  const { answerer, computer } = world()
-  const [a, c] = [answerer(), computer()]
-  for (let i = 1; i <= 4; i++) void a.aside(call(i), HEAD, forEver)
-  for (const id of [5, 6]) void a.aside(call(id, 'eth_feeHistory'), HEAD, forEver)
-  void a.aside(call(7, 'eth_getLogs'), HEAD, forEver)
+  const { rpcThread, computer } = world()
+  const [a, c] = [rpcThread(), computer()]
+  for (let i = 1; i <= 4; i++) void a.aside(call(i), HEAD, neverAborted)
+  for (const id of [5, 6]) void a.aside(call(id, 'eth_feeHistory'), HEAD, neverAborted)
+  void a.aside(call(7, 'eth_getLogs'), HEAD, neverAborted)
   for (let i = 1; i < 7; i++) c.finish()
   assert.deepEqual(c.ids(), ['1', '5', '7', '2', '6', '3', '4'])
 })
 
 test('a call may queue for longer than the call timeout, up to a limit', async () => {
-  const { clock, answerer, computer } = world()
-  const [a, c] = [answerer(), computer()]
-  const running = a.aside(call(1), HEAD, forEver)
-  const waiting = a.aside(call(2), HEAD, forEver)
+  const { clock, rpcThread, computer } = world()
+  const [a, c] = [rpcThread(), computer()]
+  const running = a.aside(call(1), HEAD, neverAborted)
+  const waiting = a.aside(call(2), HEAD, neverAborted)
   await clock.advance(CALL_TIME_MS + 1)
   assert.equal(await Promise.race([waiting, Promise.resolve('it waits')]), 'it waits')
   await clock.advance(replicaRpcLimits.computeQueueTimeoutMs.value)
@@ -134,8 +134,8 @@ test('a call may queue for longer than the call timeout, up to a limit', async (
 })
 
 test('an aborted call is dequeued, or cancelled if it is running', async () => {
-  const { answerer, computer } = world()
-  const [a, c] = [answerer(), computer()]
+  const { rpcThread, computer } = world()
+  const [a, c] = [rpcThread(), computer()]
   const [one, two] = [new AbortController(), new AbortController()]
   const running = a.aside(call(1), HEAD, one)
   const waiting = a.aside(call(2), HEAD, two)
@@ -148,11 +148,11 @@ test('an aborted call is dequeued, or cancelled if it is running', async () => {
 })
 
 test('removing an RPC thread cancels its calls and no others', async () => {
-  const { answerer, computer } = world()
-  const [a, b, c] = [answerer(), answerer(), computer()]
-  void a.aside(call(1), HEAD, forEver)
-  void a.aside(call(2), HEAD, forEver)
-  const other = b.aside(call(3), HEAD, forEver)
+  const { rpcThread, computer } = world()
+  const [a, b, c] = [rpcThread(), rpcThread(), computer()]
+  void a.aside(call(1), HEAD, neverAborted)
+  void a.aside(call(2), HEAD, neverAborted)
+  const other = b.aside(call(3), HEAD, neverAborted)
   a.remove()
   assert.ok(c.cancelled.is(c.orders[0]?.job as number))
   c.finish()
@@ -162,16 +162,16 @@ test('removing an RPC thread cancels its calls and no others', async () => {
 })
 
 test('a call whose worker exits is retried once, then fails', async () => {
-  const { answerer, computer } = world()
-  const a = answerer()
+  const { rpcThread, computer } = world()
+  const a = rpcThread()
   const lost = computer()
-  const once = a.aside(call(1), HEAD, forEver)
+  const once = a.aside(call(1), HEAD, neverAborted)
   lost.remove()
   const second = computer()
   assert.deepEqual(second.ids(), ['1'])
   second.finish()
   assert.equal((await once).kind, 'answered')
-  const twice = a.aside(call(2), HEAD, forEver)
+  const twice = a.aside(call(2), HEAD, neverAborted)
   second.remove()
   const third = computer()
   third.remove()
@@ -179,9 +179,9 @@ test('a call whose worker exits is retried once, then fails', async () => {
 })
 
 test('an unresponsive compute worker is killed', async () => {
-  const { clock, answerer, computer } = world()
-  const [a, c] = [answerer(), computer()]
-  const stuck = a.aside(call(1), HEAD, forEver)
+  const { clock, rpcThread, computer } = world()
+  const [a, c] = [rpcThread(), computer()]
+  const stuck = a.aside(call(1), HEAD, neverAborted)
   await clock.advance(CALL_TIME_MS + OVERRUN_MAX_MS - 1)
   assert.equal(c.killed, 0)
   await clock.advance(2)
@@ -193,10 +193,10 @@ test('an unresponsive compute worker is killed', async () => {
 })
 
 test('a full queue still accepts the next page of a started response', async () => {
-  const { answerer, computer } = world()
-  const [a, c] = [answerer(), computer()]
-  for (let i = 0; i < replicaRpcLimits.computeQueueMax.value; i++) void a.aside(call(i), HEAD, forEver)
-  const page = a.aside({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, forEver)
+  const { rpcThread, computer } = world()
+  const [a, c] = [rpcThread(), computer()]
+  for (let i = 0; i < replicaRpcLimits.computeQueueMax.value; i++) void a.aside(call(i), HEAD, neverAborted)
+  const page = a.aside({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, neverAborted)
   c.finish()
   c.finish()
   assert.equal((await page).kind, 'answered')

@@ -7,23 +7,23 @@
  * retried once. A cancelled call is dequeued or signalled to stop, and a worker that overruns its deadline is
  * killed. A trace that misses state keeps its queue slot while the state is fetched, then runs again.
  */
-import { type ClientKey, Room } from '#lib/fairness/room.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { Meter } from '#io/meter.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import {
-  type AsideOutcome,
+  type OffloadOutcome,
   buffersOf,
-  type Cancelled,
-  type ComputeAsk,
-  type ComputeNews,
-  type ComputeOrder,
+  type CancelFlag,
+  type ComputeRequest,
+  type ComputeJobResult,
+  type ComputeJob,
   type ComputeReply,
   type HeavyCall,
 } from './compute-messages.ts'
-import type { Need, Supplied, Supply } from '#replica/rpc/state-fetch/need.ts'
+import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const WAITING_MAX = replicaRpcLimits.computeQueueMax.value
@@ -36,14 +36,14 @@ const JOBS = 2 ** 31
 
 export interface ComputeQueue {
   /** Registers an RPC thread. Returns a function that removes it and cancels its pending calls. */
-  addAnswerer(answerer: Mailbox<ComputeReply, ComputeAsk>): () => void
+  addRpcThread(rpcThread: Mailbox<ComputeReply, ComputeRequest>): () => void
   /** Registers a compute worker. Returns a function to call after the worker has exited. */
-  addComputer(computer: Computing): () => void
+  addWorker(worker: ComputeWorkerHandle): () => void
 }
 
-export interface Computing {
-  readonly box: Mailbox<ComputeOrder, ComputeNews>
-  readonly cancelled: Cancelled
+export interface ComputeWorkerHandle {
+  readonly box: Mailbox<ComputeJob, ComputeJobResult>
+  readonly cancelled: CancelFlag
   /** Terminates the worker thread. */
   kill(): void
 }
@@ -52,21 +52,21 @@ interface Job {
   readonly number: number
   readonly call: HeavyCall
   readonly head: HeadContext
-  readonly client: ClientKey
-  readonly settle: (outcome: AsideOutcome) => void
-  readonly isOf: (answerer: object, id?: number) => boolean
+  readonly client: CallerKey
+  readonly settle: (outcome: OffloadOutcome) => void
+  readonly isOf: (rpcThread: object, id?: number) => boolean
   runs: number
-  supply?: Supply | undefined
-  supplied?: Supplied
+  supply?: StateSupplier | undefined
+  supplied?: SuppliedState
   timer: Timer | undefined
 }
 
-export interface ComputeQueueParts {
+export interface ComputeQueueDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
   /** Creates the state supplier for one call. Undefined if this replica cannot fetch missing state. */
-  readonly supply?: (() => Supply) | undefined
+  readonly supply?: (() => StateSupplier) | undefined
 }
 
 /**
@@ -75,31 +75,31 @@ export interface ComputeQueueParts {
  */
 export function createComputeQueue(
   options: { readonly callTimeMaxMs: number },
-  { clock, log, meter, supply }: ComputeQueueParts,
+  { clock, log, meter, supply }: ComputeQueueDeps,
 ): ComputeQueue {
   const metrics = declareMetrics(meter)
   /** The caller of the first job has the next turn. */
   let waiting: Job[] = []
-  const room = new Room(WAITING_MAX)
-  const running = new Map<Computing, Job>()
+  const quota = new FairShareQuota(WAITING_MAX)
+  const running = new Map<ComputeWorkerHandle, Job>()
   const fetching = new Map<Job, AbortController>()
-  const idle = new Set<Computing>()
+  const idle = new Set<ComputeWorkerHandle>()
   /** When each method had its last turn. */
   const turns = new Map<string, number>()
   let lastTurn = 0
   let lastJob = 0
 
-  const end = (job: Job, outcome: AsideOutcome): void => {
+  const end = (job: Job, outcome: OffloadOutcome): void => {
     job.timer?.cancel()
     metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
     job.settle(outcome)
   }
   const dequeue = (job: Job): void => {
     waiting.splice(waiting.indexOf(job), 1)
-    room.leave(job.client)
+    quota.release(job.client)
   }
   const enqueue = (job: Job): void => {
-    room.enter(job.client)
+    quota.acquire(job.client)
     waiting.push(job)
     job.timer = clock.after(WAIT_MS_MAX, () => {
       dequeue(job)
@@ -119,87 +119,87 @@ export function createComputeQueue(
     return next
   }
   const dispatch = (): void => {
-    for (const computer of idle) {
+    for (const worker of idle) {
       const job = takeNext()
       if (job === undefined) break
-      idle.delete(computer)
-      running.set(computer, job)
+      idle.delete(worker)
+      running.set(worker, job)
       job.runs++
       job.timer?.cancel()
       job.timer = clock.after(options.callTimeMaxMs + OVERRUN_MAX_MS, () => {
         log.warn('heavy call overran its timeout, terminating compute worker', { method: job.call.method })
-        computer.kill()
+        worker.kill()
       })
       const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
-      computer.box.post({ job: job.number, call: job.call, head: job.head, client: job.client, supplied })
+      worker.box.post({ job: job.number, call: job.call, head: job.head, client: job.client, supplied })
     }
     metrics.queued.set(waiting.length)
   }
-  const runSupplied = async (job: Job, need: Need, otherwise: AsideOutcome): Promise<void> => {
-    const user = new AbortController()
+  const fetchAndRequeue = async (job: Job, need: StateNeed, fallback: OffloadOutcome): Promise<void> => {
+    const controller = new AbortController()
     job.timer?.cancel()
     job.supply ??= supply?.()
-    fetching.set(job, user)
-    room.enter(job.client)
-    const supplied = await job.supply?.(need, user.signal)
-    room.leave(job.client)
+    fetching.set(job, controller)
+    quota.acquire(job.client)
+    const supplied = await job.supply?.(need, controller.signal)
+    quota.release(job.client)
     fetching.delete(job)
-    if (supplied === undefined || user.signal.aborted) return end(job, otherwise)
+    if (supplied === undefined || controller.signal.aborted) return end(job, fallback)
     job.supplied = supplied
     job.runs--
     enqueue(job)
   }
   const cancel = (which: (job: Job) => boolean): void => {
-    for (const [job, user] of fetching) if (which(job)) user.abort()
+    for (const [job, controller] of fetching) if (which(job)) controller.abort()
     for (const job of waiting.filter(which)) {
       dequeue(job)
       job.timer?.cancel()
       metrics.calls.add(1, { outcome: 'cancelled' })
     }
     // A running job stops by itself once it sees its number in the flag.
-    for (const [computer, job] of running) if (which(job)) computer.cancelled.set(job.number)
+    for (const [worker, job] of running) if (which(job)) worker.cancelled.set(job.number)
     metrics.queued.set(waiting.length)
   }
 
   return {
-    addAnswerer(answerer) {
-      answerer.onMessage((ask) => {
-        const { id } = ask
-        if (ask.kind === 'cancel') return cancel((job) => job.isOf(answerer, id))
-        const settle = (outcome: AsideOutcome): void => answerer.post({ id, outcome }, buffersOf(outcome))
+    addRpcThread(rpcThread) {
+      rpcThread.onMessage((request) => {
+        const { id } = request
+        if (request.kind === 'cancel') return cancel((job) => job.isOf(rpcThread, id))
+        const settle = (outcome: OffloadOutcome): void => rpcThread.post({ id, outcome }, buffersOf(outcome))
         // Rejecting a later page would truncate a response that has already started.
-        if (ask.call.paging?.from === undefined && !room.admits(ask.client)) {
+        if (request.call.paging?.from === undefined && !quota.admits(request.client)) {
           metrics.calls.add(1, OUTCOME_LABELS.full)
           return settle({ kind: 'full' })
         }
         lastJob = (lastJob + 1) % JOBS
         enqueue({
-          ...{ number: lastJob, call: ask.call, head: ask.head, settle, runs: 0, timer: undefined },
-          client: ask.client,
-          isOf: (whom, which = id) => whom === answerer && which === id,
+          ...{ number: lastJob, call: request.call, head: request.head, settle, runs: 0, timer: undefined },
+          client: request.client,
+          isOf: (thread, which = id) => thread === rpcThread && which === id,
         })
       })
-      return () => cancel((job) => job.isOf(answerer))
+      return () => cancel((job) => job.isOf(rpcThread))
     },
-    addComputer(computer) {
-      computer.box.onMessage(({ job: number, outcome, need }) => {
-        const job = running.get(computer)
+    addWorker(worker) {
+      worker.box.onMessage(({ job: number, outcome, need }) => {
+        const job = running.get(worker)
         if (job?.number !== number) return
-        running.delete(computer)
-        idle.add(computer)
-        if (need === undefined || computer.cancelled.is(number)) end(job, outcome)
-        else void runSupplied(job, need, outcome)
+        running.delete(worker)
+        idle.add(worker)
+        if (need === undefined || worker.cancelled.is(number)) end(job, outcome)
+        else void fetchAndRequeue(job, need, outcome)
         dispatch()
       })
-      idle.add(computer)
+      idle.add(worker)
       dispatch()
       return () => {
-        const job = running.get(computer)
-        running.delete(computer)
-        idle.delete(computer)
+        const job = running.get(worker)
+        running.delete(worker)
+        idle.delete(worker)
         if (job === undefined) return
         job.timer?.cancel()
-        if (job.runs < RUNS_MAX && !computer.cancelled.is(job.number)) enqueue(job)
+        if (job.runs < RUNS_MAX && !worker.cancelled.is(job.number)) enqueue(job)
         else end(job, { kind: 'failed' })
       }
     },

@@ -12,27 +12,27 @@ import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import { type CallOptions, runCall } from '#replica/rpc/call/answer-call.ts'
 import {
-  type AnswerContext,
-  HeadGone,
-  NotHereYet,
-  TimeOver,
-  TooHeavy,
+  type RpcContext,
+  HeadUnavailable,
+  BlockNotYetServed,
+  DeadlineExceeded,
+  OffloadRequired,
 } from '#replica/rpc/view/answer-context.ts'
-import { declareAnswerMetrics } from '#replica/rpc/call/answer-metrics.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import { declareCallMetrics } from '#replica/rpc/call/answer-metrics.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
 import {
   buffersOf,
-  type Cancelled,
-  type ComputeNews,
-  type ComputeOrder,
-  withLongBytes,
+  type CancelFlag,
+  type ComputeJobResult,
+  type ComputeJob,
+  encodeIfLong,
 } from './compute-messages.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
-import { bindRenewed } from '#replica/rpc/view/renewed-snapshot.ts'
+import { openRenewingSnapshot } from '#replica/rpc/view/renewed-snapshot.ts'
 import { assert } from '#lib/assert.ts'
-import { emptiedWhenStale } from '#replica/rpc/view/frame-trust.ts'
+import { withInvalidation } from '#replica/rpc/view/frame-trust.ts'
 
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
 const RESULT_CACHE_BYTES = 16_000_000
@@ -43,22 +43,22 @@ const RESULT_CACHE_BYTES = 16_000_000
  */
 const TURN_MS = 0.5
 
-export interface ComputerParts {
+export interface ComputeWorkerDeps {
   /** Called on the first job. Jobs arrive only once the store exists. */
   readonly openStore: () => Store
-  readonly board: Board
+  readonly sharedStatus: SharedStatus
   /** See `RpcServiceDeps`. */
   readonly config: ChainConfig | undefined
   /** See `RpcContext`. */
-  readonly missed?: AnswerContext['missed']
-  readonly spools?: AnswerContext['spools']
+  readonly missed?: RpcContext['missed']
+  readonly spools?: RpcContext['spools']
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
-  readonly cancelled: Cancelled
-  readonly queue: Mailbox<ComputeNews, ComputeOrder>
+  readonly cancelled: CancelFlag
+  readonly queue: Mailbox<ComputeJobResult, ComputeJob>
   /** Briefly yields the CPU to other threads. */
-  readonly giveWay?: () => void
+  readonly yieldCpu?: () => void
   /** Overrides the handlers of the method table. */
   readonly methods?: Methods
 }
@@ -67,68 +67,68 @@ export interface ComputerParts {
  * Starts processing jobs from the compute queue on the current thread. Each job runs synchronously, and its
  * outcome is posted back to the queue.
  */
-export function startComputer(options: CallOptions, parts: ComputerParts): void {
-  const { board, clock, cancelled, log, queue } = parts
-  const config = storedConfig(parts.config, () => store, board)
-  const methods = parts.methods ?? createMethods(options.clientVersion)
-  const metrics = declareAnswerMetrics(parts.meter)
-  const cacheAt = emptiedWhenStale(createResultCache(RESULT_CACHE_BYTES, parts.meter), board)
+export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps): void {
+  const { sharedStatus, clock, cancelled, log, queue } = deps
+  const config = storedConfig(deps.config, () => store, sharedStatus)
+  const methods = deps.methods ?? createMethods(options.clientVersion)
+  const metrics = declareCallMetrics(deps.meter)
+  const cacheAt = withInvalidation(createResultCache(RESULT_CACHE_BYTES, deps.meter), sharedStatus)
   const gasMax = BigInt(options.callGasMax)
   const timeMaxMs = options.callTimeMaxMs
   let store: Store | undefined
 
-  const run = ({ job, call, head, client, supplied }: ComputeOrder): void => {
-    const post = (outcome: ComputeNews['outcome'], handedOver?: readonly ArrayBuffer[]): void =>
-      queue.post({ job, outcome }, handedOver)
-    store ??= parts.openStore()
+  const run = ({ job, call, head, client, supplied }: ComputeJob): void => {
+    const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
+      queue.post({ job, outcome }, transfer)
+    store ??= deps.openStore()
     const startMs = clock.nowMs()
     const untilMs = startMs + timeMaxMs
     let turnEndsMs = startMs + TURN_MS
-    const view = bindRenewed(store, head.head, clock)
+    const view = openRenewingSnapshot(store, head.head, clock)
     try {
-      const context: AnswerContext = {
-        ...{ snapshot: view.snapshot, head, announcedNumber: board.announcedNumber(), config },
-        ...{ cache: cacheAt(view.snapshot), gasMax, timeMaxMs, supplied, missed: parts.missed },
-        ...{ paging: call.notification ? undefined : call.paging, spools: parts.spools, client },
+      const context: RpcContext = {
+        ...{ snapshot: view.snapshot, head, announcedNumber: sharedStatus.announcedNumber(), config },
+        ...{ cache: cacheAt(view.snapshot), gasMax, timeMaxMs, supplied, missed: deps.missed },
+        ...{ paging: call.notification ? undefined : call.paging, spools: deps.spools, client },
         nowMs: clock.nowMs,
         pace() {
           const nowMs = clock.nowMs()
-          if (nowMs > untilMs || cancelled.is(job)) throw new TimeOver()
+          if (nowMs > untilMs || cancelled.is(job)) throw new DeadlineExceeded()
           if (nowMs > turnEndsMs) {
-            parts.giveWay?.()
+            deps.yieldCpu?.()
             turnEndsMs = clock.nowMs() + TURN_MS
           }
           view.pace()
         },
       }
-      const ran = runCall(call, context, methods, log)
-      assert(!(ran instanceof TooHeavy), 'a call on a compute worker is never offloaded again')
-      if (ran instanceof NotHereYet) return post({ kind: 'tooLow', number: ran.number })
+      const attempt = runCall(call, context, methods, log)
+      assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
+      if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
       // A call that started on an RPC thread found its state there, so that state was pruned in the meantime.
-      const hasState = !view.snapshot.hasHoles
-      if (hasState && ran.isBelowHorizon && methods.get(call.method)?.lane !== 'compute')
-        throw new HeadGone(head.head)
-      if (ran.need !== undefined)
-        return queue.post({ job, outcome: { kind: 'answered', item: ran.item }, need: ran.need })
-      metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, ran.errorCode)
-      const item = withLongBytes(ran.item)
+      const hasState = !view.snapshot.hasPartialState
+      if (hasState && attempt.isStatePruned && methods.get(call.method)?.costClass !== 'compute')
+        throw new HeadUnavailable(head.head)
+      if (attempt.need !== undefined)
+        return queue.post({ job, outcome: { kind: 'answered', item: attempt.item }, need: attempt.need })
+      metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
+      const item = encodeIfLong(attempt.item)
       const outcome = {
         kind: 'answered',
         item,
-        ...(ran.next && { next: ran.next }),
-        ...(ran.spool && { spool: ran.spool }),
+        ...(attempt.next && { next: attempt.next }),
+        ...(attempt.spool && { spool: attempt.spool }),
       } as const
-      post(outcome, ran.isOwn || item !== ran.item ? buffersOf(outcome) : undefined)
+      post(outcome, attempt.isOwn || item !== attempt.item ? buffersOf(outcome) : undefined)
     } finally {
       view.release()
     }
   }
-  queue.onMessage((order) => {
+  queue.onMessage((message) => {
     try {
-      run(order)
-    } catch (thrown) {
-      if (!(thrown instanceof HeadGone)) throw thrown
-      queue.post({ job: order.job, outcome: { kind: 'notHeld' } })
+      run(message)
+    } catch (error) {
+      if (!(error instanceof HeadUnavailable)) throw error
+      queue.post({ job: message.job, outcome: { kind: 'notHeld' } })
     }
   })
 }

@@ -16,25 +16,25 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import type { StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
-import { type Aside, createAside } from './aside.ts'
-import { createAnswerer } from '#replica/rpc/batch/answerer.ts'
+import { type Offload, createOffload } from './aside.ts'
+import { createRpcHandler } from '#replica/rpc/batch/answerer.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { BelowHorizon, findNumber, NO_CLIENT, onlyClient } from '#replica/rpc/view/answer-context.ts'
+import { StatePruned, findNumber, NO_CLIENT, needsExecutionClient } from '#replica/rpc/view/answer-context.ts'
 import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
 import { ResultPage } from '#replica/rpc/view/result-page.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import {
-  type AsideOutcome,
+  type OffloadOutcome,
   CANCELLED_BYTES,
-  type ComputeAsk,
-  type ComputeNews,
-  type ComputeOrder,
+  type ComputeRequest,
+  type ComputeJobResult,
+  type ComputeJob,
   type ComputeReply,
-  createCancelled,
+  createCancelFlag,
 } from './compute-messages.ts'
 import { createComputeQueue } from './compute-queue.ts'
-import { startComputer } from './computer.ts'
+import { startComputeWorker } from './computer.ts'
 
 const OPTIONS = {
   clientVersion: 'test',
@@ -68,42 +68,60 @@ function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
  * A replica whose offloaded calls go to a compute worker, or to the test's stub. `traces` is a compute-only
  * method.
  */
-function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => null, isShort = () => false) {
+function replica(
+  wrapOffload?: (real: Offload) => Offload,
+  traces: Handler = () => null,
+  isShort = () => false,
+) {
   const methods: Methods = new Map([
     ...createMethods('test'),
-    ['test_trace', { handler: traces, lane: 'compute' }],
+    ['test_trace', { handler: traces, costClass: 'compute' }],
     [
       'test_leaves',
-      { handler: (params, context) => (context.leave?.(), traces(params, context)), lane: 'light' },
+      { handler: (params, context) => (context.offloadNow?.(), traces(params, context)), costClass: 'light' },
     ],
   ])
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setReady()
-  board.setSequence(1)
-  const parts = { board, config: chain.genesis.config, clock: ticking(), log: silent, methods }
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
+  sharedStatus.setSequence(1)
+  const deps = { sharedStatus, config: chain.genesis.config, clock: ticking(), log: silent, methods }
   const meter = createMeterRegistry()
   const queue = createComputeQueue(OPTIONS, { clock: createVirtualClock(), log: silent, meter })
-  const [queueEnd, computerEnd] = pair<ComputeOrder, ComputeNews>()
-  const cancelled = createCancelled(new SharedArrayBuffer(CANCELLED_BYTES))
-  queue.addComputer({ box: queueEnd, cancelled, kill: () => assert.fail('a computer is not ended') })
-  const gaveWay = { times: 0 }
-  const giveWay = (): void => void gaveWay.times++
-  startComputer(OPTIONS, { ...parts, giveWay, meter, openStore: () => store, cancelled, queue: computerEnd })
-  const [ours, theirs] = pair<ComputeReply, ComputeAsk>()
-  queue.addAnswerer(ours)
-  const real = createAside(theirs)
-  const aside = answerAside?.(real) ?? real
+  const [queueEnd, computerEnd] = pair<ComputeJob, ComputeJobResult>()
+  const cancelled = createCancelFlag(new SharedArrayBuffer(CANCELLED_BYTES))
+  queue.addWorker({ box: queueEnd, cancelled, kill: () => assert.fail('a computer is not ended') })
+  const yields = { times: 0 }
+  const giveWay = (): void => void yields.times++
+  startComputeWorker(OPTIONS, {
+    ...deps,
+    yieldCpu: giveWay,
+    meter,
+    openStore: () => store,
+    cancelled,
+    queue: computerEnd,
+  })
+  const [ours, theirs] = pair<ComputeReply, ComputeRequest>()
+  queue.addRpcThread(ours)
+  const real = createOffload(theirs)
+  const offload = wrapOffload?.(real) ?? real
   const wakes = new Set<() => void>()
   const onceMoved = (wake: () => void) => {
     wakes.add(wake)
     return () => wakes.delete(wake)
   }
-  const answerer = createAnswerer(OPTIONS, { ...parts, store, meter, onceMoved, aside, isShort })
+  const handler = createRpcHandler(OPTIONS, {
+    ...deps,
+    store,
+    meter,
+    onceChanged: onceMoved,
+    offload,
+    isShort,
+  })
   const write = (change: (writer: StoreWriter) => void): void => {
-    board.setSequence(board.sequence() + 1)
+    sharedStatus.setSequence(sharedStatus.sequence() + 1)
     store.commit(change)
     for (const wake of wakes) wake()
   }
@@ -117,7 +135,7 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
       id,
       ...('method' in call ? call : { method: 'eth_call', params: [call, 'latest'] }),
     }))
-    const answer = await answerer.answer(utf8(JSON.stringify(body)), { signal: new AbortController().signal })
+    const answer = await handler.handle(utf8(JSON.stringify(body)), { signal: new AbortController().signal })
     assert.ok('items' in answer)
     const texts = answer.items.map((item) =>
       'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : '{}',
@@ -126,24 +144,24 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
     return { ...answer, answers, numbers: answers.map(({ result }) => Number(result)) }
   }
   /** Sends a single call outside a batch, so that its result may be paged. */
-  const askOne = async (method: string) => {
+  const sendOne = async (method: string) => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [] }))
-    const answer = await answerer.answer(body, { signal: new AbortController().signal })
+    const answer = await handler.handle(body, { signal: new AbortController().signal })
     assert.ok('items' in answer)
     return answer.items[0]
   }
-  return { add, ask, askOne, answerer, board, meter, chain, write, gaveWay }
+  return { add, ask, askOne: sendOne, handler, sharedStatus, meter, chain, write, gaveWay: yields }
 }
 
 test('a batch stops collecting large results under memory pressure', async () => {
   let traced = 0
-  const { answerer } = replica(
+  const { handler } = replica(
     undefined,
     () => 'f'.repeat(++traced * 300_000),
     () => traced > 0,
   )
   const calls = [1, 2, 3].map((id) => ({ jsonrpc: '2.0', id, method: 'test_trace' }))
-  const answer = await answerer.answer(utf8(JSON.stringify(calls)), new AbortController())
+  const answer = await handler.handle(utf8(JSON.stringify(calls)), new AbortController())
   assert.ok('items' in answer)
   assert.deepEqual([answer.items.map(({ kind }) => kind), traced], [['retry', 'retry', 'retry'], 1])
 })
@@ -209,8 +227,8 @@ test('a batch restarts at the new head if a reorg removes its head during an off
 })
 
 test('an offloaded call gets a retryable error if the queue is full, and an internal error if it failed twice', async () => {
-  const outcomes: AsideOutcome[] = [{ kind: 'full' }, { kind: 'failed' }]
-  const { add, ask } = replica(() => async () => outcomes.shift() as AsideOutcome)
+  const outcomes: OffloadOutcome[] = [{ kind: 'full' }, { kind: 'failed' }]
+  const { add, ask } = replica(() => async () => outcomes.shift() as OffloadOutcome)
   add()
   const { items, answers } = await ask(LIGHT, HEAVY, HEAVY)
   assert.deepEqual(
@@ -226,7 +244,7 @@ test('an offloaded call gets a retryable error if the queue is full, and an inte
 test('a compute-only method is offloaded without running on the RPC thread', async () => {
   let runs = 0
   let asides = 0
-  const count = (real: Aside): Aside => {
+  const count = (real: Offload): Offload => {
     return (call, head, signal) => {
       asides++
       assert.equal(runs, 0)
@@ -257,12 +275,12 @@ test('offloaded results count towards the batch response limit', async () => {
 })
 
 test('a compute-only method waits for an announced block, and is forwarded if it needs an execution client', async () => {
-  const { add, ask, board } = replica(undefined, (params, context) => {
-    const place = params === 'pending' ? ({ kind: 'tag', tag: params } as const) : TWO
-    return findNumber(context, place) ?? null
+  const { add, ask, sharedStatus } = replica(undefined, (params, context) => {
+    const selector = params === 'pending' ? ({ kind: 'tag', tag: params } as const) : TWO
+    return findNumber(context, selector) ?? null
   })
   add()
-  board.announce(2)
+  sharedStatus.announce(2)
   const waiting = ask({ method: 'test_trace', params: 2 })
   await new Promise(setImmediate)
   add()
@@ -278,8 +296,8 @@ test('an offloaded call may be forwarded, unless its state was pruned in the mea
     }).ask({ method: 'test_leaves', params: [] })
     return answers[0]?.error?.code ?? items[0]?.kind
   }
-  assert.equal(await outcomeOf(onlyClient('the next base fee')), 'forward')
-  assert.equal(await outcomeOf(new BelowHorizon({ error: NO_CLIENT })), -32005)
+  assert.equal(await outcomeOf(needsExecutionClient('the next base fee')), 'forward')
+  assert.equal(await outcomeOf(new StatePruned({ error: NO_CLIENT })), -32005)
 })
 
 const TWO = { kind: 'number', number: 2 } as const

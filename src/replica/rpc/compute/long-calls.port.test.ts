@@ -15,7 +15,7 @@ import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
+import type { ResponseItem } from '#rpc/answer.ts'
 import { readBody } from '#rpc/envelope.ts'
 import { openStore } from '#store/open-store.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -30,15 +30,20 @@ import {
   type World,
   worldBuilder,
 } from '#store/testing/trie-world.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { CANCELLED_BYTES, type ComputeNews, type ComputeOrder, createCancelled } from './compute-messages.ts'
-import { startComputer } from './computer.ts'
+import {
+  CANCELLED_BYTES,
+  type ComputeJobResult,
+  type ComputeJob,
+  createCancelFlag,
+} from './compute-messages.ts'
+import { startComputeWorker } from './computer.ts'
 
 const BLOCKS = 30
 const WHO = 8
 /** Clock readings between two renewals of the snapshot. */
-const LOOKS_PER_SNAPSHOT = 7
+const READS_PER_SNAPSHOT = 7
 const SNAPSHOT_MS = 500
 
 /** An on-disk store with some blocks, and a compute worker whose clock the test controls. */
@@ -75,9 +80,9 @@ function compute() {
   let looks = 0
   let stepMs = 0
   const clock: Clock = { ...createVirtualClock(), nowMs: () => ++looks * stepMs }
-  const orders: ((order: ComputeOrder) => void)[] = []
-  const said: ComputeNews[] = []
-  startComputer(
+  const orders: ((order: ComputeJob) => void)[] = []
+  const results: ComputeJobResult[] = []
+  startComputeWorker(
     { clientVersion: 'test', callGasMax: 50_000_000, callTimeMaxMs: 300_000 },
     {
       openStore: () => ({
@@ -87,11 +92,11 @@ function compute() {
           return store.snapshot()
         },
       }),
-      board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+      sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
       config: builder.genesis.config,
       ...{ clock, log: silent, meter: createMeterRegistry() },
-      cancelled: createCancelled(new SharedArrayBuffer(CANCELLED_BYTES)),
-      queue: { post: (news) => void said.push(news), onMessage: (take) => void orders.push(take) },
+      cancelled: createCancelFlag(new SharedArrayBuffer(CANCELLED_BYTES)),
+      queue: { post: (result) => void results.push(result), onMessage: (take) => void orders.push(take) },
     },
   )
   /** @param steps how far the clock advances on each read */
@@ -101,12 +106,12 @@ function compute() {
     const body = readBody(utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })))
     assert.ok(body.kind === 'calls' && body.items[0]?.kind === 'call')
     const order = {
-      job: said.length + 1,
+      job: results.length + 1,
       call: body.items[0].call,
       head: { position: 1, head, safe: head, finalized: head },
     }
     orders[0]?.(order)
-    const outcome = said.at(-1)?.outcome
+    const outcome = results.at(-1)?.outcome
     assert.ok(outcome?.kind === 'answered', outcome?.kind)
     return { text: textOf(outcome.item), bound }
   }
@@ -117,7 +122,7 @@ function compute() {
   return { add, run, close }
 }
 
-function textOf(item: AnswerItem): string {
+function textOf(item: ResponseItem): string {
   if (item.kind === 'encoded') return fromUtf8(joinParts(item.parts))
   return 'json' in item ? item.json : assert.fail(item.kind)
 }
@@ -142,7 +147,7 @@ test('a call returns the same result when its snapshot is renewed while blocks a
     assert.doesNotMatch(quick.text, /"error"/, method)
     assert.equal(quick.bound, 1)
     moving.add()
-    const slow = moving.run(method, params, SNAPSHOT_MS / LOOKS_PER_SNAPSHOT)
+    const slow = moving.run(method, params, SNAPSHOT_MS / READS_PER_SNAPSHOT)
     assert.equal(slow.text, quick.text, method)
     if (!method.endsWith('Receipts')) assert.ok(slow.bound > 1, `${method} has bound its snapshot anew`)
   }

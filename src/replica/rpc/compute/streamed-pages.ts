@@ -4,9 +4,9 @@
  * first one. If the store can no longer serve that head, the response is aborted.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { type Parts, release } from '#lib/bytes.ts'
+import { type Deps, release } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { AsideOutcome } from './compute-messages.ts'
+import type { OffloadOutcome } from './compute-messages.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
 
 /**
@@ -15,12 +15,12 @@ import type { Cursor } from '#replica/rpc/view/result-page.ts'
  * @param more produces the page that starts at the cursor
  */
 export function streamPages(
-  first: { readonly parts: Parts; readonly next: Cursor },
-  more: (from: Cursor, signal: AbortSignal) => Promise<AsideOutcome>,
+  first: { readonly parts: Deps; readonly next: Cursor },
+  more: (from: Cursor, signal: AbortSignal) => Promise<OffloadOutcome>,
 ): ByteStream {
   const reader = new AbortController()
   let next: Cursor | undefined = first.next
-  let page: Parts | undefined
+  let page: Deps | undefined
   return {
     async next() {
       if (page === undefined) return (page = first.parts)
@@ -30,7 +30,10 @@ export function streamPages(
       if (next === undefined) return undefined
       const outcome = await more(next, reader.signal)
       if (outcome.kind !== 'answered' || outcome.item.kind !== 'encoded')
-        throw new Fault('replica/response-aborted', `cannot finish streamed response: ${WHY[outcome.kind]}`)
+        throw new Fault(
+          'replica/response-aborted',
+          `cannot finish streamed response: ${REASONS[outcome.kind]}`,
+        )
       next = outcome.next
       return (page = outcome.item.parts)
     },
@@ -38,10 +41,10 @@ export function streamPages(
   }
 }
 
-const WHY = {
+const REASONS = {
   answered: 'its next page failed',
   tooLow: 'its block is no longer served',
   notHeld: 'its block was removed by a reorg',
   full: 'too many heavy calls are queued',
   failed: 'its next page failed',
-} as const satisfies Record<AsideOutcome['kind'], string>
+} as const satisfies Record<OffloadOutcome['kind'], string>

@@ -9,24 +9,28 @@ import { toHex } from '#lib/bytes.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
 import type { StateOverrides } from '#chain/call-input.ts'
 import { stateOverrides } from '#rpc/decode/overrides.ts'
-import { type BlockPlace, blockPlace, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
+import {
+  type BlockSelector,
+  blockSelector,
+  LATEST,
+  optional,
+  readParams,
+  required,
+} from '#rpc/decode/params.ts'
 import { accessListJson, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
-import { type AnswerContext, missingState, stateAt } from '#replica/rpc/view/answer-context.ts'
-import { callFailure, paceOfCode } from './call-context.ts'
+import { type RpcContext, missingState, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { callFailure, evmPace } from './call-context.ts'
 
-const NOBODY = new Uint8Array(20)
+const ZERO_ADDRESS = new Uint8Array(20)
 
-export function createAccessList(
-  caller: CallRunner,
-  suggestedTip: (context: AnswerContext) => bigint,
-): Handler {
+export function createAccessList(runner: CallRunner, suggestedTip: (context: RpcContext) => bigint): Handler {
   return (params, context) => {
     const [call, where, state] = readParams(
       params,
       required(callObject),
-      optional<BlockPlace>(blockPlace, LATEST),
+      optional<BlockSelector>(blockSelector, LATEST),
       optional<StateOverrides>(stateOverrides, new Map()),
     )
     const { view: own, header, rules } = stateAt(context, where)
@@ -35,17 +39,18 @@ export function createAccessList(
     if ('kind' in overridden) throw callFailure(overridden, context)
     const { view } = overridden
     // If no fee is set, the sender needs no funds for gas.
-    const priced = namesFee(call)
+    const priced = hasFeeField(call)
       ? fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
       : call
     if ('kind' in priced) throw failed('server', priced.reason)
-    const nonce = call.nonce ?? nonceOf(call.from ?? NOBODY, view)
+    const nonce = call.nonce ?? nonceOf(call.from ?? ZERO_ADDRESS, view)
     if (typeof nonce !== 'bigint') throw missingState(context)
     const input = { ...priced, nonce }
-    const at = { view, header, rules, gasMax: context.gasMax, pace: paceOfCode(context) }
-    const { accessList, outcome } = findAccessList(caller, input, at)
+    const at = { view, header, rules, gasMax: context.gasMax, pace: evmPace(context) }
+    const { accessList, outcome } = findAccessList(runner, input, at)
     if (outcome.kind === 'missing') throw missingState(context)
-    if (outcome.kind === 'refused') throw failed('server', refusalText(outcome, { ...input, accessList }, at))
+    if (outcome.kind === 'refused')
+      throw failed('server', rejectionMessage(outcome, { ...input, accessList }, at))
     return {
       accessList: accessListJson(accessList),
       ...(outcome.kind === 'reverted' && { error: 'execution reverted' }),
@@ -55,12 +60,12 @@ export function createAccessList(
   }
 }
 
-function namesFee({ gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobGas }: CallInput): boolean {
+function hasFeeField({ gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobGas }: CallInput): boolean {
   return [gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobGas].some((fee) => fee !== undefined)
 }
 
 /** Formats geth's error message, which includes the hash of the transaction that the call would become. */
-function refusalText(
+function rejectionMessage(
   { reason, suppliedGas: gas }: Extract<CallOutcome, { kind: 'refused' }>,
   call: CallInput & { readonly nonce: bigint },
   { header, rules: { chainId } }: CallContext,

@@ -4,7 +4,7 @@
  * stored bytes, because decoding the transactions costs ten times as much.
  */
 import { tipOf } from '#rpc/encode/transaction-bytes.ts'
-import { type AnswerContext, headerAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, headerAt } from '#replica/rpc/view/answer-context.ts'
 
 /** Wei per gas; a bigint if it is not a safe integer. */
 export type Tip = number | bigint
@@ -13,7 +13,7 @@ export interface BlockTips {
   /** The tips of all transactions, in ascending order. */
   readonly tips: readonly Tip[]
   /** Cumulative gas used, in the order of `tips`. */
-  readonly gasUpTo: readonly number[]
+  readonly cumulativeGas: readonly number[]
   /** The lowest meaningful tips, as geth's oracle samples them. */
   readonly samples: readonly Tip[]
   readonly heldBytes: number
@@ -24,7 +24,7 @@ const SAMPLES = 3
 const SAMPLED_FROM = 2
 const BYTES_PER_TRANSACTION = 16
 
-export function tipsAt(context: AnswerContext, number: number): BlockTips {
+export function tipsAt(context: RpcContext, number: number): BlockTips {
   const { cache, snapshot } = context
   return cache.get(`tips ${snapshot.hashAt(number)}`, () => readTips(context, number)) as BlockTips
 }
@@ -35,7 +35,7 @@ interface Paid {
   readonly isOwn: boolean
 }
 
-function readTips(context: AnswerContext, number: number): BlockTips {
+function readTips(context: RpcContext, number: number): BlockTips {
   const { baseFeePerGas = 0n, beneficiary } = headerAt(context, number)
   const gasUsed = context.snapshot.gasUsed(number)
   const paid: Paid[] = []
@@ -47,7 +47,7 @@ function readTips(context: AnswerContext, number: number): BlockTips {
   let sum = 0
   return {
     tips: paid.map(({ tip }) => tip),
-    gasUpTo: paid.map(({ gas }) => (sum += gas)),
+    cumulativeGas: paid.map(({ gas }) => (sum += gas)),
     samples: samplesOf(paid),
     heldBytes: BYTES_PER_TRANSACTION * paid.length,
   }

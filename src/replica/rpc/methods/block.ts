@@ -8,23 +8,28 @@ import { headerJson, type Json, ommerJson, quantityText } from '#rpc/encode/enco
 import { failed } from '#rpc/errors.ts'
 import {
   blockHash,
-  type BlockPlace,
-  blockPlace,
+  type BlockSelector,
+  blockSelector,
   boolean,
   hexUint,
-  numberPlace,
+  numberSelector,
   readParams,
   required,
 } from '#rpc/decode/params.ts'
 import { encodedJson, type JsonBytes, jsonBytes } from '#rpc/encode/json-bytes.ts'
-import { type ReceiptPlace, receiptPlace, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
+import { type ReceiptContext, createReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
-import { type AnswerContext, findNumber, headerAt, isUnmarked } from '#replica/rpc/view/answer-context.ts'
+import {
+  type RpcContext,
+  findNumber,
+  headerAt,
+  isUnsetFinalityTag,
+} from '#replica/rpc/view/answer-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
 
-export const NUMBER = required<BlockPlace>(numberPlace)
-export const HASH = required<BlockPlace>((value, index) => ({
+export const NUMBER = required<BlockSelector>(numberSelector)
+export const HASH = required<BlockSelector>((value, index) => ({
   kind: 'hash',
   hash: blockHash(value, index),
   requireCanonical: false,
@@ -32,11 +37,11 @@ export const HASH = required<BlockPlace>((value, index) => ({
 const FULL = required(boolean)
 
 export const blockMethods = {
-  eth_getBlockByNumber: (params, context) => wholeBlock(context, ...readParams(params, NUMBER, FULL)),
-  eth_getBlockByHash: (params, context) => wholeBlock(context, ...readParams(params, HASH, FULL)),
+  eth_getBlockByNumber: (params, context) => blockResult(context, ...readParams(params, NUMBER, FULL)),
+  eth_getBlockByHash: (params, context) => blockResult(context, ...readParams(params, HASH, FULL)),
   eth_getHeaderByNumber: (params, context) => {
-    const [place] = readParams(params, NUMBER)
-    return isUnmarked(context, place) ? null : headerOf(context, place)
+    const [selector] = readParams(params, NUMBER)
+    return isUnsetFinalityTag(context, selector) ? null : headerOf(context, selector)
   },
   eth_getHeaderByHash: (params, context) => headerOf(context, ...readParams(params, HASH)),
   eth_getBlockTransactionCountByNumber: counting(NUMBER, ({ transactions }) => transactions.length),
@@ -48,14 +53,14 @@ export const blockMethods = {
   eth_getUncleByBlockHashAndIndex: (params, context) =>
     ommerAt(context, ...readParams(params, HASH, required(hexUint))),
   eth_getBlockReceipts: (params, context) => {
-    const number = findNumber(context, ...readParams(params, required(blockPlace)))
+    const number = findNumber(context, ...readParams(params, required(blockSelector)))
     return (number === undefined ? undefined : receiptsOf(context, number)) ?? null
   },
 } satisfies Handlers
 
-export function blockAt(context: AnswerContext, place: BlockPlace): RawBlock | undefined {
+export function blockAt(context: RpcContext, selector: BlockSelector): RawBlock | undefined {
   const { cache, snapshot } = context
-  const number = findNumber(context, place)
+  const number = findNumber(context, selector)
   if (number === undefined) return undefined
   return cache.get(`block ${snapshot.hashAt(number)}`, () => {
     const block = snapshot.rawBlock(number)
@@ -71,7 +76,7 @@ const TRANSACTION_VIEWS_BYTES = 1_024
 const GROUP_BYTES = 4_096
 
 /** One transaction, with the block data that its storage group shares. */
-export interface OneTransaction {
+export interface LoadedTransaction {
   readonly raw: Uint8Array
   readonly sender: Uint8Array
   readonly index: number
@@ -79,20 +84,20 @@ export interface OneTransaction {
     readonly header: Header
     /** The block's receipts in their stored encoding. */
     readonly receipts: Uint8Array
-    readonly place: ReceiptPlace
+    readonly receiptContext: ReceiptContext
     readonly blobGasPrice: bigint | undefined
   }
 }
 
 /** Reads one transaction. Only the storage group that contains it is loaded and cached. */
 export function transactionAt(
-  context: AnswerContext,
+  context: RpcContext,
   number: number,
   index: number,
-): OneTransaction | undefined {
+): LoadedTransaction | undefined {
   const { cache, snapshot } = context
   const group = Math.floor(index / GROUP_TRANSACTIONS)
-  const kept = cache.get(`group ${group} ${snapshot.hashAt(number)}`, () => {
+  const cached = cache.get(`group ${group} ${snapshot.hashAt(number)}`, () => {
     const { senders, transactions } = snapshot.transactionGroup(number, group) ?? {}
     if (senders === undefined || transactions?.[0] === undefined) return undefined
     const [header, receipts] = [headerAt(context, number), snapshot.receiptList(number)]
@@ -102,16 +107,16 @@ export function transactionAt(
     const block = {
       header,
       receipts,
-      receiptContext: placeOfReceipts(context, header),
+      receiptContext: receiptContextOf(context, header),
       blobGasPrice: blobPriceOf(context, header),
     }
     return { senders, transactions, block, heldBytes }
   })
   const [raw, sender] = [
-    kept?.transactions[index % GROUP_TRANSACTIONS],
-    kept?.senders[index % GROUP_TRANSACTIONS],
+    cached?.transactions[index % GROUP_TRANSACTIONS],
+    cached?.senders[index % GROUP_TRANSACTIONS],
   ]
-  return kept && raw && sender && { raw, sender, index, block: kept.block }
+  return cached && raw && sender && { raw, sender, index, block: cached.block }
 }
 
 function missingReceipts(number: number): Error {
@@ -119,16 +124,18 @@ function missingReceipts(number: number): Error {
 }
 
 /** Encodes the receipt of one transaction without building the block's other receipts. */
-export function receiptOf(context: AnswerContext, one: OneTransaction, hash: Uint8Array): Uint8Array {
-  const { raw, sender, index } = one
-  const { header, receipts, place, blobGasPrice } = one.block
+export function receiptOf(context: RpcContext, transaction: LoadedTransaction, hash: Uint8Array): Uint8Array {
+  const { raw, sender, index } = transaction
+  const { header, receipts, receiptContext, blobGasPrice } = transaction.block
   const receipt = context.snapshot.receipt(header.number, index, receipts)
   assert(receipt !== undefined, 'a transaction has its receipt')
-  return jsonBytes((out) => writeReceipt(out, place, { raw, hash, sender, index, receipt, blobGasPrice }))
+  return jsonBytes((out) =>
+    writeReceipt(out, receiptContext, { raw, hash, sender, index, receipt, blobGasPrice }),
+  )
 }
 
 /** Encodes all receipts of a block as a JSON array. */
-function receiptsOf(context: AnswerContext, number: number): EncodedResult | undefined {
+function receiptsOf(context: RpcContext, number: number): EncodedResult | undefined {
   const { cache, pace, snapshot } = context
   return cache.encoded(`receipts ${snapshot.hashAt(number)}`, () => {
     const block = snapshot.rawBlock(number)
@@ -148,15 +155,15 @@ function receiptsOf(context: AnswerContext, number: number): EncodedResult | und
   })
 }
 
-function placeOfReceipts({ config, snapshot }: AnswerContext, header: Header): ReceiptPlace {
+function receiptContextOf({ config, snapshot }: RpcContext, header: Header): ReceiptContext {
   const { receiptFields } = config.rulesAt(header.number, header.timestamp).set
   const first = receiptFields && snapshot.transactionGroup(header.number, 0)?.transactions[0]
-  return receiptPlace(header, first && receiptFields?.(first))
+  return createReceiptContext(header, first && receiptFields?.(first))
 }
 
 /** Returns a lazy reader for the `extra` fields of a block's receipts, by transaction index. */
 export function extraReader(
-  { snapshot }: AnswerContext,
+  { snapshot }: RpcContext,
   number: number,
 ): (index: number) => StoredReceipt['extra'] {
   let list: Uint8Array | undefined
@@ -167,26 +174,26 @@ export function extraReader(
   }
 }
 
-function blobPriceOf({ config }: AnswerContext, header: Header): bigint | undefined {
+function blobPriceOf({ config }: RpcContext, header: Header): bigint | undefined {
   const { blob } = config.rulesAt(header.number, header.timestamp)
   return blob && header.excessBlobGas !== undefined ? blobBaseFee(header.excessBlobGas, blob) : undefined
 }
 
 function receiptWriter(
   out: JsonBytes,
-  context: AnswerContext,
+  context: RpcContext,
   { header, hashes, transactions, senders }: RawBlock,
 ): (receipt: StoredReceipt, index: number) => void {
-  const [place, blobGasPrice] = [placeOfReceipts(context, header), blobPriceOf(context, header)]
+  const [receiptContext, blobGasPrice] = [receiptContextOf(context, header), blobPriceOf(context, header)]
   return (receipt, index) => {
     const [raw, hash, sender] = [transactions[index], hashes[index], senders[index]]
     assert(raw !== undefined && hash !== undefined && sender !== undefined, 'a receipt has its transaction')
-    writeReceipt(out, place, { raw, hash, sender, index, receipt, blobGasPrice })
+    writeReceipt(out, receiptContext, { raw, hash, sender, index, receipt, blobGasPrice })
   }
 }
 
-function wholeBlock(context: AnswerContext, place: BlockPlace, full: boolean): Json | EncodedResult {
-  const number = findNumber(context, place)
+function blockResult(context: RpcContext, selector: BlockSelector, full: boolean): Json | EncodedResult {
+  const number = findNumber(context, selector)
   if (number === undefined) return null
   const transactions = full ? 'full' : 'hashes'
   const encoded = context.cache.encoded(`${transactions} ${context.snapshot.hashAt(number)}`, () => {
@@ -198,19 +205,19 @@ function wholeBlock(context: AnswerContext, place: BlockPlace, full: boolean): J
   return encoded ?? null
 }
 
-function headerOf(context: AnswerContext, place: BlockPlace): Json {
-  const number = findNumber(context, place)
+function headerOf(context: RpcContext, selector: BlockSelector): Json {
+  const number = findNumber(context, selector)
   return number === undefined ? null : headerJson(headerAt(context, number))
 }
 
-function ommerAt(context: AnswerContext, place: BlockPlace, index: number): Json {
-  const ommer = blockAt(context, place)?.ommers[index]
+function ommerAt(context: RpcContext, selector: BlockSelector, index: number): Json {
+  const ommer = blockAt(context, selector)?.ommers[index]
   return ommer === undefined ? null : ommerJson(ommer)
 }
 
-function counting(place: typeof NUMBER, count: (block: RawBlock) => number): Handler {
+function counting(selectorParam: typeof NUMBER, count: (block: RawBlock) => number): Handler {
   return (params, context) => {
-    const block = blockAt(context, ...readParams(params, place))
+    const block = blockAt(context, ...readParams(params, selectorParam))
     return block === undefined ? null : quantityText(count(block))
   }
 }

@@ -4,7 +4,7 @@
  */
 import type { Header } from '#chain/header/header.ts'
 import type { CallContext, CallOutcome } from '#evm/call/call.ts'
-import { isCapped } from '#evm/call/estimate-gas.ts'
+import { hasTransactionGasCap } from '#evm/call/estimate-gas.ts'
 import { overrideEnvironment, overrideState } from '#evm/call/overrides.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -13,43 +13,45 @@ import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 import {
-  type AnswerContext,
-  type ForwardWanted,
+  type RpcContext,
+  type ForwardRequired,
   missingState,
-  type StatePlace,
-  TimeOver,
+  type BlockState,
+  DeadlineExceeded,
 } from '#replica/rpc/view/answer-context.ts'
 
-export interface Pretended {
+export interface CallOverrides {
   readonly state: StateOverrides
   readonly block: HeaderOverrides
   /** Whether a block counts as post-merge. */
-  readonly merges: (header: Header) => boolean
+  readonly isMerged: (header: Header) => boolean
 }
 
 /** Returns eth_call's rule: a block is post-merge if its difficulty is zero or `prevRandao` is overridden. */
-export function mergesAsInCalls({ prevRandao }: HeaderOverrides): Pretended['merges'] {
+export function callMergeRule({ prevRandao }: HeaderOverrides): CallOverrides['isMerged'] {
   return ({ difficulty }) => difficulty === 0n || prevRandao !== undefined
 }
 
 /** Builds the EVM context for a call at a block, applying any state and block overrides. */
 export function callContext(
-  context: AnswerContext,
-  { view, header, rules: ownRules }: StatePlace,
-  { state, block, merges }: Pretended,
+  context: RpcContext,
+  { view, header, rules: ownRules }: BlockState,
+  { state, block, isMerged }: CallOverrides,
 ): CallContext {
   const { gasMax } = context
-  const at = { view, header, rules: ownRules, gasMax, pace: paceOfCode(context) }
+  const at = { view, header, rules: ownRules, gasMax, pace: evmPace(context) }
   if (state.size === 0 && Object.keys(block).length === 0) return at
   for (const name of ['beaconRoot', 'withdrawals'] as const)
     if (block[name] !== undefined)
       throw failed('server', `block override "${name}" is not supported for this RPC method`)
   const number = block.number ?? header.number
   const timestamp = block.timestamp ?? header.timestamp
-  const merged = merges(header)
-  const rules = context.config.pretendedRules({ number, timestamp, merged })
+  const merged = isMerged(header)
+  const rules = context.config.simulatedRules({ number, timestamp, merged })
   // geth decides this by block number and timestamp alone.
-  const isTransactionCapped = isCapped(context.config.pretendedRules({ number, timestamp, merged: true }))
+  const isTransactionCapped = hasTransactionGasCap(
+    context.config.simulatedRules({ number, timestamp, merged: true }),
+  )
   const environment = overrideEnvironment(environmentOf(header, rules, 'call'), block)
   const overridden = overrideState(view, state, environment)
   if ('kind' in overridden) throw callFailure(overridden, context)
@@ -58,12 +60,12 @@ export function callContext(
 }
 
 /** Wraps `context.pace` so that a timeout fails with geth's "execution aborted" error. */
-export function paceOfCode({ pace, timeMaxMs }: AnswerContext): Pace {
+export function evmPace({ pace, timeMaxMs }: RpcContext): Pace {
   return () => {
     try {
       pace()
-    } catch (thrown) {
-      if (!(thrown instanceof TimeOver)) throw thrown
+    } catch (error) {
+      if (!(error instanceof DeadlineExceeded)) throw error
       throw failed('server', `execution aborted (timeout = ${timeMaxMs / 1_000}s)`)
     }
   }
@@ -74,8 +76,8 @@ export function paceOfCode({ pace, timeMaxMs }: AnswerContext): Pace {
  */
 export function callFailure(
   outcome: Exclude<CallOutcome, { kind: 'returned' }>,
-  context: AnswerContext,
-): RpcFailure | ForwardWanted {
+  context: RpcContext,
+): RpcFailure | ForwardRequired {
   switch (outcome.kind) {
     case 'reverted':
       return failed('reverted', revertMessage(outcome.output), toHex(outcome.output))

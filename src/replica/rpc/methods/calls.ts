@@ -6,43 +6,50 @@ import { toHex } from '#lib/bytes.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
 import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
 import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
-import { type BlockPlace, blockPlace, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
+import {
+  type BlockSelector,
+  blockSelector,
+  LATEST,
+  optional,
+  readParams,
+  required,
+} from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { type AnswerContext, stateAt } from '#replica/rpc/view/answer-context.ts'
-import { callContext, callFailure, mergesAsInCalls } from './call-context.ts'
+import { type RpcContext, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { callContext, callFailure, callMergeRule } from './call-context.ts'
 
 const CALL = [
   required(callObject),
-  optional<BlockPlace>(blockPlace, LATEST),
+  optional<BlockSelector>(blockSelector, LATEST),
   optional<StateOverrides>(stateOverrides, new Map()),
   optional<BlockOverrides>(blockOverrides, {}),
 ] as const
 
-export function callMethods(caller: CallRunner) {
+export function callMethods(runner: CallRunner) {
   return {
     eth_call: (params, context) => {
       const [call, where, state, block] = readParams(params, ...CALL)
-      const merges = mergesAsInCalls(block)
-      const at = callContext(context, stateAt(context, where), { state, block, merges })
-      const outcome = caller.call(call, at)
+      const isMerged = callMergeRule(block)
+      const at = callContext(context, stateAt(context, where), { state, block, isMerged })
+      const outcome = runner.call(call, at)
       if (outcome.kind === 'returned') return toHex(outcome.output)
       throw callFailure(outcome, context)
     },
     eth_estimateGas: (params, context) => {
       const [call, where, state, block] = readParams(params, ...CALL)
       // geth builds a header from the overrides here, and treats a block with zero difficulty as post-merge.
-      const merges = ({ difficulty }: Header): boolean =>
+      const isMerged = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
-      const at = callContext(context, stateAt(context, where), { state, block, merges })
-      return quantityText(estimatedGas(caller, { call, at: withOwnPrecompiles(at) }, context))
+      const at = callContext(context, stateAt(context, where), { state, block, isMerged })
+      return quantityText(estimatedGas(runner, { call, at: withDefaultPrecompiles(at) }, context))
     },
   } satisfies Handlers
 }
 
 /** Drops precompile overrides: geth validates them here too, but estimates without them. */
-function withOwnPrecompiles(at: CallContext): CallContext {
+function withDefaultPrecompiles(at: CallContext): CallContext {
   return at.environment ? { ...at, environment: { ...at.environment, precompiles: [] } } : at
 }
 
@@ -52,11 +59,11 @@ function withOwnPrecompiles(at: CallContext): CallContext {
  * @throws RpcFailure with geth's message; ForwardRequired if the state is not local
  */
 export function estimatedGas(
-  caller: CallRunner,
+  runner: CallRunner,
   { call, at }: { readonly call: CallInput; readonly at: CallContext },
-  context: AnswerContext,
+  context: RpcContext,
 ): bigint {
-  const estimate = estimateGas(caller, call, at)
+  const estimate = estimateGas(runner, call, at)
   switch (estimate.kind) {
     case 'estimated':
       return estimate.gas

@@ -6,10 +6,10 @@ import { fromHex, toHex } from '#lib/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import {
-  type AnswerContext,
+  type RpcContext,
   forwardByRules,
   headerAt,
-  onlyClient,
+  needsExecutionClient,
   prunedHistory,
 } from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
@@ -19,14 +19,14 @@ export const configMethods = {
   eth_config: (params, context) => {
     readParams(params)
     forwardByRules(context, 'eth_config')
-    if (context.config.unknownForks.length > 0) throw onlyClient('the rules of the next fork')
+    if (context.config.unknownForks.length > 0) throw needsExecutionClient('the rules of the next fork')
     const { times } = context.config.schedule
     const { timestamp } = headerAt(context, context.head.head.number)
     const genesis = context.snapshot.header(0)
     if (genesis === undefined) throw prunedHistory(context)
     const passed = times.findLastIndex(({ at }) => at <= timestamp)
     const describe = (fork: TimeFork | undefined): Json =>
-      fork === undefined ? null : described(context, genesis, fork)
+      fork === undefined ? null : describeFork(context, genesis, fork)
     const next = times[passed + 1]
     return {
       current: describe(times[passed]),
@@ -36,9 +36,9 @@ export const configMethods = {
   },
 } satisfies Handlers
 
-function described({ config }: AnswerContext, genesis: Header, { at }: TimeFork): Json {
+function describeFork({ config }: RpcContext, genesis: Header, { at }: TimeFork): Json {
   const { schedule, chainId } = config
-  const rules = config.pretendedRules({ number: Number.MAX_SAFE_INTEGER, timestamp: at, merged: true })
+  const rules = config.simulatedRules({ number: Number.MAX_SAFE_INTEGER, timestamp: at, merged: true })
   // geth uses the last fork up to this time that sets blob parameters, including the last named fork.
   const blob = schedule.times.findLast((each) => each.at <= at && each.blob !== undefined)?.blob
   return {

@@ -8,12 +8,12 @@ import { unpaced } from '#lib/pace.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openStore } from '#store/open-store.ts'
-import { dropRemoved, keepRemoved } from '#store/progress/removed-blocks.ts'
+import { pruneRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
 import { createChainBuilder, headerOf, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
-import { type AnswerContext, Beside, type ForwardWanted } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, NonCanonicalBlock, type ForwardRequired } from '#replica/rpc/view/answer-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { parityMethods } from './parity-methods.ts'
 import { pagedLogs } from './paged-logs.ts'
@@ -42,16 +42,16 @@ function replica(base?: Frame) {
   const chain: Frame[] = []
   const cache = createResultCache(0, createMeterRegistry())
   let position = base ? headerOf(base).number : 0
-  const within = <T>(read: (context: AnswerContext) => T): T => {
+  const within = <T>(read: (context: RpcContext) => T): T => {
     const snapshot = store.snapshot()
     try {
       return read({
         ...{ snapshot, head: { ...snapshot.heads, position }, announcedNumber: 0, cache },
         ...{ config: builder.genesis.config, gasMax: 0n, timeMaxMs: 0, nowMs: () => 0, pace: unpaced },
       })
-    } catch (thrown) {
-      if (thrown instanceof Beside) return read(thrown.context)
-      throw thrown
+    } catch (error) {
+      if (error instanceof NonCanonicalBlock) return read(error.context)
+      throw error
     } finally {
       snapshot.release()
     }
@@ -72,7 +72,7 @@ function replica(base?: Frame) {
       for (const frame of chain.splice(-depth))
         store.commit((writer) => {
           writer.undo()
-          keepRemoved(writer, headerOf(frame), encodeFrame(frame, stored))
+          retainRemoved(writer, headerOf(frame), encodeFrame(frame, stored))
         })
     },
     page: (...params: unknown[]): Page =>
@@ -126,7 +126,7 @@ test('drover_getLogs resumes from a mid-reorg subscription cursor until its bloc
   }
   assert.equal(short(page({ toBlock: '0x3' }, cursorText(cursor))), '-2.1 -3.0 +2.0 +3.0')
   assert.throws(() => page({}, cursorText({ ...cursor, to: { position: 99, head } })), /try again/)
-  store.commit((writer) => dropRemoved(writer, Number.MAX_SAFE_INTEGER))
+  store.commit((writer) => pruneRemoved(writer, Number.MAX_SAFE_INTEGER))
   assert.throws(() => page({}, cursorText(cursor)), /finalized block 0/)
 })
 
@@ -190,6 +190,6 @@ test('a backfilled block serves logs, and rejects Parity traces with a non-retry
   ] as const)
     assert.throws(
       () => within((context) => parityMethods()[method]([param], context)),
-      ({ otherwise }: ForwardWanted) => 'error' in otherwise && otherwise.error.code === -32000,
+      ({ fallback }: ForwardRequired) => 'error' in fallback && fallback.error.code === -32000,
     )
 })

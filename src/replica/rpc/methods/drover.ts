@@ -3,7 +3,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { bigintFrom, toHex } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
-import { type BlockPlace, blockPlace, readParams, required } from '#rpc/decode/params.ts'
+import { type BlockSelector, blockSelector, readParams, required } from '#rpc/decode/params.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { ChangedKeys } from '#store/snapshot.ts'
@@ -29,8 +29,8 @@ export const droverMethods = {
     }
   },
   drover_getBlockDelta(params, context) {
-    const [place] = readParams(params, required<BlockPlace>(blockPlace))
-    const number = findNumber(context, place)
+    const [selector] = readParams(params, required<BlockSelector>(blockSelector))
+    const number = findNumber(context, selector)
     if (number === undefined) return null
     const { snapshot, head, pace } = context
     if (number <= snapshot.historyFrom) {

@@ -8,11 +8,11 @@ import { utf8 } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
-import { cannot, goKind, invalid } from '#rpc/decode/geth-hex.ts'
-import { listOf, reading } from '#rpc/decode/go-struct.ts'
-import { numberPlace, readParams, required } from '#rpc/decode/params.ts'
+import { cannotUnmarshal, goKind, invalidArgument } from '#rpc/decode/geth-hex.ts'
+import { listOf, unmarshal } from '#rpc/decode/go-struct.ts'
+import { numberSelector, readParams, required } from '#rpc/decode/params.ts'
 import {
-  type AnswerContext,
+  type RpcContext,
   earliestNumber,
   findNumber,
   headerAt,
@@ -29,40 +29,40 @@ const PERCENTILES_MAX = 100
 
 export const feeHistoryMethods = { eth_feeHistory: feeHistory } satisfies Handlers
 
-function feeHistory(params: unknown, context: AnswerContext): Json | EncodedResult {
-  const [asked, place, wanted] = readParams(
+function feeHistory(params: unknown, context: RpcContext): Json | EncodedResult {
+  const [requestedCount, selector, percentiles] = readParams(
     params,
     required(blockCount),
-    required(numberPlace),
+    required(numberSelector),
     required(floats),
   )
-  if (asked < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
-  checkPercentiles(wanted)
-  const last = findNumber(context, place)
+  if (requestedCount < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
+  checkPercentiles(percentiles)
+  const last = findNumber(context, selector)
   if (last === undefined) {
-    const requested = place.kind === 'number' ? (place.exact ?? place.number) : 0
+    const requested = selector.kind === 'number' ? (selector.exact ?? selector.number) : 0
     throw failed(
       'server',
       `request beyond head block: requested ${requested}, head ${context.head.head.number}`,
     )
   }
-  const count = Math.min(asked, BLOCKS_MAX, last - earliestNumber(context.snapshot) + 1)
+  const count = Math.min(requestedCount, BLOCKS_MAX, last - earliestNumber(context.snapshot) + 1)
   if (last - count + 1 < context.snapshot.chainFrom) throw prunedHistory(context)
   if (count < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
-  if (count > INLINE_BLOCKS_MAX) context.leave?.()
+  if (count > INLINE_BLOCKS_MAX) context.offloadNow?.()
   const first = last - count + 1
-  const stretches: Stretch[] = []
+  const segments: Segment[] = []
   for (let from = first, to; from <= last; from = to + 1) {
     context.pace()
-    to = Math.min(last, from - (from % STRETCH_BLOCKS) + STRETCH_BLOCKS - 1)
-    stretches.push(stretchAt(context, { from, to }, wanted))
+    to = Math.min(last, from - (from % SEGMENT_BLOCKS) + SEGMENT_BLOCKS - 1)
+    segments.push(segmentAt(context, { from, to }, percentiles))
   }
   const newest = headerAt(context, last)
-  const list = (name: keyof Stretch['lists'], next?: string): string =>
-    `"${name}":[${stretches.map(({ lists }) => lists[name]).join()}${next === undefined ? '' : `,"${next}"`}]`
+  const list = (name: keyof Segment['lists'], next?: string): string =>
+    `"${name}":[${segments.map(({ lists }) => lists[name]).join()}${next === undefined ? '' : `,"${next}"`}]`
   const members = [
     `"oldestBlock":"${quantityText(first)}"`,
-    ...(wanted.length > 0 ? [list('reward')] : []),
+    ...(percentiles.length > 0 ? [list('reward')] : []),
     list('baseFeePerGas', quantityText(nextFee(context, newest))),
     list('gasUsedRatio'),
     list('baseFeePerBlobGas', quantityText(nextBlobFee(context, newest) ?? 0n)),
@@ -72,22 +72,22 @@ function feeHistory(params: unknown, context: AnswerContext): Json | EncodedResu
 }
 
 /** The fee history of a run of consecutive blocks: the items of each result array, as JSON text. */
-interface Stretch {
+interface Segment {
   readonly lists: Readonly<
     Record<'reward' | 'baseFeePerGas' | 'gasUsedRatio' | 'baseFeePerBlobGas' | 'blobGasUsedRatio', string>
   >
   readonly heldBytes: number
 }
 /** Segments are aligned to multiples of this, so that later queries can reuse them. */
-const STRETCH_BLOCKS = 32
+const SEGMENT_BLOCKS = 32
 
 /** Returns a segment, cached under the hash of its last block, which commits to all earlier blocks. */
-function stretchAt(
-  context: AnswerContext,
+function segmentAt(
+  context: RpcContext,
   { from, to }: { readonly from: number; readonly to: number },
   percentiles: readonly number[],
-): Stretch {
-  const make = (): Stretch => {
+): Segment {
+  const make = (): Segment => {
     const reward: string[][] = []
     const blocks = Array.from({ length: to - from + 1 }, (_, i) => {
       context.pace()
@@ -105,7 +105,7 @@ function stretchAt(
     return { lists, heldBytes: Object.values(lists).reduce((sum, { length }) => sum + length, 0) }
   }
   const key = `fee history ${from} ${context.snapshot.hashAt(to)} ${percentiles.join()}`
-  return context.cache.get(key, make) as Stretch
+  return context.cache.get(key, make) as Segment
 }
 
 function itemsText(items: readonly Json[]): string {
@@ -123,7 +123,7 @@ interface BlockFees {
 }
 const FEES_BYTES = 150
 
-function feesAt(context: AnswerContext, number: number): BlockFees {
+function feesAt(context: RpcContext, number: number): BlockFees {
   const { cache, config, snapshot } = context
   const make = (): BlockFees => {
     const { baseFeePerGas, gasUsed, gasLimit, excessBlobGas, blobGasUsed, timestamp } = headerAt(
@@ -148,16 +148,16 @@ function feesAt(context: AnswerContext, number: number): BlockFees {
 
 /** Returns the tips at the given percentiles, weighted by gas used. */
 function rewards(
-  context: AnswerContext,
+  context: RpcContext,
   { number, gasUsed }: { readonly number: number; readonly gasUsed: number },
   percentiles: readonly number[],
 ): string[] {
   if (percentiles.length === 0) return []
-  const { tips, gasUpTo } = tipsAt(context, number)
+  const { tips, cumulativeGas } = tipsAt(context, number)
   let at = 0
   return percentiles.map((percentile) => {
     const threshold = Math.floor((gasUsed * percentile) / 100)
-    while ((gasUpTo[at] as number) < threshold && at < tips.length - 1) at++
+    while ((cumulativeGas[at] as number) < threshold && at < tips.length - 1) at++
     return quantityText(tips[at] ?? 0)
   })
 }
@@ -173,7 +173,7 @@ function blockCount(value: unknown, index: number): number {
   if (text === '') return 0
   const number = /^(0[xX][0-9a-fA-F]+|\d+)$/.test(text) ? bigintOf(text) : undefined
   if (number === undefined || number > UINT64_MAX)
-    throw invalid(index, `invalid hex or decimal integer ${JSON.stringify(text)}`)
+    throw invalidArgument(index, `invalid hex or decimal integer ${JSON.stringify(text)}`)
   return number > BigInt(BLOCKS_MAX) ? BLOCKS_MAX : Number(number)
 }
 const UINT64_MAX = 2n ** 64n - 1n
@@ -185,21 +185,21 @@ function bigintOf(text: string): bigint | undefined {
 }
 
 function floats(value: unknown, index: number): readonly number[] {
-  return reading((remembered) =>
+  return unmarshal((remembered) =>
     (listOf(value, { index, type: '[]float64' }, remembered) ?? []).map((one) => {
       if (typeof one === 'number') return one
-      if (one !== null) remembered.error ??= cannot(goKind(one), { index, type: 'float64' })
+      if (one !== null) remembered.error ??= cannotUnmarshal(goKind(one), { index, type: 'float64' })
       return 0
     }),
   )
 }
 
-function checkPercentiles(wanted: readonly number[]): void {
-  if (wanted.length > PERCENTILES_MAX)
+function checkPercentiles(percentiles: readonly number[]): void {
+  if (percentiles.length > PERCENTILES_MAX)
     throw failed('server', `invalid reward percentile: over the query limit ${PERCENTILES_MAX}`)
-  for (const [i, one] of wanted.entries()) {
+  for (const [i, one] of percentiles.entries()) {
     if (one < 0 || one > 100) throw failed('server', `invalid reward percentile: ${fixed(one)}`)
-    const before = wanted[i - 1]
+    const before = percentiles[i - 1]
     if (before !== undefined && one <= before)
       throw failed('server', `invalid reward percentile: #${i - 1}:${fixed(before)} >= #${i}:${fixed(one)}`)
   }

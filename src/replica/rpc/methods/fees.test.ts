@@ -5,7 +5,11 @@ import '#test/support/core.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
-import { decodeTransaction, encodeTransaction, type Unencoded } from '#chain/transaction/transaction-rlp.ts'
+import {
+  decodeTransaction,
+  encodeTransaction,
+  type TransactionFields,
+} from '#chain/transaction/transaction-rlp.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -16,7 +20,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { type AnswerContext, TooHeavy } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, OffloadRequired } from '#replica/rpc/view/answer-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { feeHistoryMethods } from './fee-history.ts'
 
@@ -46,7 +50,7 @@ function transactionOf({ isLegacy, price: most, tip }: Paying, nonce: number) {
     data: new Uint8Array(2),
   }
   const signed = { r: 1n, s: 1n }
-  const fields: Unencoded = isLegacy
+  const fields: TransactionFields = isLegacy
     ? { type: 0, gasPrice: most, v: 27n, ...common, ...signed }
     : {
         type: 2,
@@ -89,13 +93,13 @@ interface History {
   readonly baseFeePerGas: readonly string[]
 }
 
-function feeHistory(params: readonly unknown[], context: AnswerContext): History {
+function feeHistory(params: readonly unknown[], context: RpcContext): History {
   const answer = feeHistoryMethods.eth_feeHistory(params, context)
   assert.ok(answer instanceof EncodedResult)
   return JSON.parse(fromUtf8(answer.bytes)) as History
 }
 
-function contextOf(snapshot: Snapshot, config: ChainConfig): AnswerContext {
+function contextOf(snapshot: Snapshot, config: ChainConfig): RpcContext {
   const { head, safe, finalized } = snapshot.heads
   return {
     ...{ snapshot, head: { position: 0, head, safe, finalized }, announcedNumber: head.number },
@@ -153,7 +157,7 @@ function longChain(blockCount: number, extra = '') {
 
 test('a long eth_feeHistory agrees with single-block queries, also when partly cached', () => {
   const { snapshot, config } = longChain(100)
-  const ask = (count: number, last: number, percentiles: readonly number[], context: AnswerContext) =>
+  const ask = (count: number, last: number, percentiles: readonly number[], context: RpcContext) =>
     feeHistory([count, quantityText(last), percentiles], context)
   const shared = contextOf(snapshot, config)
   const alone = Array.from({ length: 101 }, (_, i) => ask(1, i, [50], contextOf(snapshot, config)))
@@ -196,11 +200,11 @@ test('eth_feeHistory returns the tips of the new branch after a reorg', () => {
 test('eth_feeHistory over more than 32 blocks is offloaded immediately', () => {
   const { snapshot, config } = longChain(40)
   const leave = (): never => {
-    throw new TooHeavy()
+    throw new OffloadRequired()
   }
   const context = { ...contextOf(snapshot, config), offloadNow: leave }
   const ask = (count: number) => feeHistory([count, 'latest', []], context)
   assert.doesNotThrow(() => ask(32))
-  assert.throws(() => ask(33), TooHeavy)
+  assert.throws(() => ask(33), OffloadRequired)
   snapshot.release()
 })

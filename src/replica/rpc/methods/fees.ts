@@ -4,7 +4,12 @@ import { blobBaseFee, nextExcessBlobGas } from '#chain/block/fees.ts'
 import type { Header } from '#chain/header/header.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { readParams } from '#rpc/decode/params.ts'
-import { type AnswerContext, headerAt, onlyClient, prunedHistory } from '#replica/rpc/view/answer-context.ts'
+import {
+  type RpcContext,
+  headerAt,
+  needsExecutionClient,
+  prunedHistory,
+} from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { type Tip, tipsAt } from './block-tips.ts'
 
@@ -17,7 +22,7 @@ const ORACLE = {
 } as const
 
 /** Suggests a priority fee in wei per gas, based on the tips in recent blocks. */
-export type TipOracle = (context: AnswerContext) => bigint
+export type TipOracle = (context: RpcContext) => bigint
 
 export function createTipOracle(): TipOracle {
   let memo: { readonly hash: BlockHash; readonly tip: bigint } | undefined
@@ -52,7 +57,7 @@ export function feeMethods(suggestedTip: TipOracle) {
   } satisfies Handlers
 }
 
-function suggestTip(context: AnswerContext): bigint {
+function suggestTip(context: RpcContext): bigint {
   const header = headerAt(context, context.head.head.number)
   const { by, min } = context.config.rulesAt(header.number, header.timestamp).set.tips
   const tip = by === 'capacity' ? tipByCapacity(context, header) : tipByPercentile(context)
@@ -63,7 +68,7 @@ function suggestTip(context: AnswerContext): bigint {
  * op-geth's oracle: any tip suffices, unless the block lacked the capacity for another copy of its largest
  * transaction.
  */
-function tipByCapacity(context: AnswerContext, { number, gasUsed, gasLimit }: Header): bigint {
+function tipByCapacity(context: RpcContext, { number, gasUsed, gasLimit }: Header): bigint {
   if (number < context.snapshot.chainFrom) throw prunedHistory(context)
   const largest = (context.snapshot.gasUsed(number) ?? []).reduce((most, gas) => Math.max(most, gas), 0)
   if (gasUsed + BigInt(largest) <= gasLimit) return 0n
@@ -72,18 +77,18 @@ function tipByCapacity(context: AnswerContext, { number, gasUsed, gasLimit }: He
   return median + median / 10n
 }
 
-function tipByPercentile(context: AnswerContext): bigint {
+function tipByPercentile(context: RpcContext): bigint {
   const results: Tip[] = []
   let number = context.head.head.number
-  let asked = 0
+  let sampled = 0
   let limit: number = ORACLE.blocks
-  if (context.snapshot.hasHoles && Math.max(0, number - limit) < context.snapshot.chainFrom)
+  if (context.snapshot.hasPartialState && Math.max(0, number - limit) < context.snapshot.chainFrom)
     throw prunedHistory(context)
-  for (; asked < limit && number > context.snapshot.chainFrom; asked++, number--) {
+  for (; sampled < limit && number > context.snapshot.chainFrom; sampled++, number--) {
     context.pace()
     const { samples } = tipsAt(context, number)
     // Each block with at most one sample extends the window by one block, up to twice its size.
-    if (samples.length <= 1 && results.length + 1 + (limit - asked) < 2 * ORACLE.blocks)
+    if (samples.length <= 1 && results.length + 1 + (limit - sampled) < 2 * ORACLE.blocks)
       limit = Math.min(limit + 1, 2 * ORACLE.blocks)
     results.push(...(samples.length === 0 ? [ORACLE.start] : samples))
   }
@@ -93,17 +98,17 @@ function tipByPercentile(context: AnswerContext): bigint {
 }
 
 /** Returns the base fee of the block after `header`. */
-export function nextFee({ config }: AnswerContext, header: Header): bigint {
+export function nextFee({ config }: RpcContext, header: Header): bigint {
   const { fork, set } = config.rulesAt(header.number + 1, header.timestamp)
   const beforeLondon =
     header.baseFeePerGas === undefined && !['london', 'arrowGlacier', 'grayGlacier', 'merge'].includes(fork)
   const fee = beforeLondon ? 0n : set.nextBaseFee(header)
-  if (fee === undefined) throw onlyClient('the next base fee')
+  if (fee === undefined) throw needsExecutionClient('the next base fee')
   return fee
 }
 
 /** Returns the blob base fee of the block after `header`, or undefined before blobs are enabled. */
-export function nextBlobFee({ config }: AnswerContext, header: Header): bigint | undefined {
+export function nextBlobFee({ config }: RpcContext, header: Header): bigint | undefined {
   const rules = config.rulesAt(header.number + 1, header.timestamp)
   return rules.blob && blobBaseFee(nextExcessBlobGas(header, rules, rules.blob), rules.blob)
 }

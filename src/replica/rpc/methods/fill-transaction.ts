@@ -12,30 +12,27 @@ import { LATEST, readParams, required } from '#rpc/decode/params.ts'
 import { filledTransactionJson } from '#rpc/encode/filled-transaction.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
-import { type AnswerContext, ForwardWanted, NO_CLIENT, stateAt } from '#replica/rpc/view/answer-context.ts'
-import { paceOfCode } from './call-context.ts'
+import { type RpcContext, ForwardRequired, NO_CLIENT, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { evmPace } from './call-context.ts'
 import { estimatedGas } from './calls.ts'
 
 /** Blob limit per transaction (EIP-7594). */
 const BLOBS_MAX = 6
 
-export function fillTransaction(
-  caller: CallRunner,
-  suggestedTip: (context: AnswerContext) => bigint,
-): Handler {
+export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcContext) => bigint): Handler {
   return (params, context) => {
     const [call] = readParams(params, required(callObject))
     const { nonce } = call
-    if (nonce === undefined || call.blobs) throw new ForwardWanted({ error: NO_CLIENT })
+    if (nonce === undefined || call.blobs) throw new ForwardRequired({ error: NO_CLIENT })
     const { view, header, rules } = stateAt(context, LATEST)
     const priced = fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
     if ('kind' in priced) throw failed('server', priced.reason)
-    const why = incompleteness(call)
-    if (why !== undefined) throw failed('server', why)
+    const message = validationError(call)
+    if (message !== undefined) throw failed('server', message)
     const { nonce: _, chainId = rules.chainId, gas: wanted, ...estimated } = priced
     const { gasMax } = context
-    const at = { view, header, rules, gasMax, pace: paceOfCode(context) }
-    const gas = wanted ?? estimatedGas(caller, { call: estimated, at }, context)
+    const at = { view, header, rules, gasMax, pace: evmPace(context) }
+    const gas = wanted ?? estimatedGas(runner, { call: estimated, at }, context)
     if (chainId !== rules.chainId)
       throw failed('server', `chainId does not match node's (have=${chainId}, want=${rules.chainId})`)
     return filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId }))
@@ -43,7 +40,7 @@ export function fillTransaction(
 }
 
 /** Returns geth's error message if a field without a default is missing or invalid. */
-function incompleteness(call: CallObject): string | undefined {
+function validationError(call: CallObject): string | undefined {
   const { to, input, data, blobVersionedHashes: blobs, authorizationList } = call
   if (input && data && !equalBytes(input, data))
     return 'both "data" and "input" are set and not equal. Please use "input" to pass transaction call data'

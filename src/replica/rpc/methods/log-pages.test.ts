@@ -33,11 +33,11 @@ function chainOfLargeLogs() {
     parent = { parent: frame }
     if (i === BLOCKS / 2) store.commit((writer) => void writer.index(1_000_000))
   }
-  const getLogs = asker(store, chain)
+  const getLogs = createGetLogs(store, chain)
   return (filter: object, paging?: Paging) => getLogs({ fromBlock: 'earliest', ...filter }, paging)
 }
 
-function asker(store: Store, chain: ChainBuilder) {
+function createGetLogs(store: Store, chain: ChainBuilder) {
   const snapshot = store.snapshot()
   const { head, safe, finalized } = snapshot.heads
   return (filter: object, paging?: Paging) =>
@@ -56,7 +56,7 @@ test('the pages of eth_getLogs concatenate to the unpaged result', () => {
   }
 })
 
-function inPages(getLogs: ReturnType<typeof asker>, filter: object): Uint8Array {
+function inPages(getLogs: ReturnType<typeof createGetLogs>, filter: object): Uint8Array {
   const pages: Uint8Array[] = []
   for (let page = getLogs(filter, {}); ; ) {
     assert.ok(page instanceof ResultPage)
@@ -87,7 +87,7 @@ test('eth_getLogs serves a single block regardless of its log count, by number o
   const full = chain.next({ logs: [half, half] })
   const next = chain.next({ parent: full, logs: [[log]] })
   store.commit((writer) => [full, next].forEach((frame) => writer.apply(frame)))
-  const getLogs = asker(store, chain)
+  const getLogs = createGetLogs(store, chain)
   const whole = getLogs({ fromBlock: '0x1', toBlock: '0x1' })
   const logs = JSON.parse(fromUtf8(whole.bytes)) as { logIndex: string }[]
   assert.deepEqual([logs.length, logs.at(-1)?.logIndex], [12_000, '0x2edf'])
@@ -109,6 +109,6 @@ test('small logs after a large one count towards the limit by their own size', (
   const logOf = (bytes: number) => ({ address: makeAddress(1), topics: [], data: new Uint8Array(bytes) })
   const frame = chain.next({ logs: [[logOf(600_000), ...Array.from({ length: 1_000 }, () => logOf(0))]] })
   store.commit((writer) => writer.apply(frame))
-  const { bytes } = asker(store, chain)({ fromBlock: '0x0' })
+  const { bytes } = createGetLogs(store, chain)({ fromBlock: '0x0' })
   assert.equal((JSON.parse(fromUtf8(bytes)) as unknown[]).length, 1_001)
 })

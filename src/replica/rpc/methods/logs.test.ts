@@ -85,7 +85,7 @@ test('eth_getLogs matches a full scan for any index progress and any reorgs', ()
         for (const each of queries) compare(store, frames, each)
         store.commit((writer) => assert.ok(writer.index(1_000_000)))
         for (const each of queries) compare(store, frames, each)
-        assert.deepEqual(dumpTables(kv).postings, dumpTables(indexedAnew(chain, frames)).postings)
+        assert.deepEqual(dumpTables(kv).postings, dumpTables(reindexed(chain, frames)).postings)
       },
     ),
     { numRuns: 50 },
@@ -120,7 +120,7 @@ function makeLog({ address, topics }: LogPlan): Log {
   return { address: makeAddress(address), topics: topics.map(topicOf), data: new Uint8Array(address * 900) }
 }
 
-function indexedAnew(chain: ChainBuilder, frames: readonly Frame[]): KeyValue {
+function reindexed(chain: ChainBuilder, frames: readonly Frame[]): KeyValue {
   const kv = memoryKeyValue()
   const store = openStore(kv, { compress: stored })
   store.initialise(chain.identity, chain.genesis)
@@ -142,7 +142,7 @@ function compare(store: Store, frames: readonly Frame[], { from, length, address
   const expected = frames
     .filter(({ block }) => block.header.number >= first && block.header.number <= last)
     .flatMap((frame) => allLogs(frame))
-    .filter(({ log }) => meant(log, addresses, topics))
+    .filter(({ log }) => matchesQuery(log, addresses, topics))
   const found = getLogs(store, filter)
   assert.deepEqual(
     found.map(({ blockHash, logIndex, transactionHash, data }) => [
@@ -166,7 +166,11 @@ function allLogs(frame: Frame): { frame: Frame; log: Log; index: number; transac
     .map((each, index) => ({ ...each, index }))
 }
 
-function meant(log: Log, addresses: readonly number[], topics: readonly (readonly number[])[]): boolean {
+function matchesQuery(
+  log: Log,
+  addresses: readonly number[],
+  topics: readonly (readonly number[])[],
+): boolean {
   const isOne = (found: Uint8Array, wanted: readonly Uint8Array[]): boolean =>
     wanted.length === 0 || wanted.some((each) => equalBytes(each, found))
   return (

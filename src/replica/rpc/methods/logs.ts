@@ -8,11 +8,11 @@ import { assert } from '#lib/assert.ts'
 import { failed } from '#rpc/errors.ts'
 import { checkAlternatives, logFilter, type LogFilter, matches, mayMatch } from '#rpc/decode/filter.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes, ownJsonBytes } from '#rpc/encode/json-bytes.ts'
-import { logPlace, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
-import { type BlockPlace, LATEST, type NumberPlace, readParams, required } from '#rpc/decode/params.ts'
+import { createLogContext, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
+import { type BlockSelector, LATEST, type NumberSelector, readParams, required } from '#rpc/decode/params.ts'
 import { epochsOf, LogSearch } from '#store/log-index/log-search.ts'
-import type { LogPlace, StoredLog } from '#store/snapshot.ts'
-import { type AnswerContext, earliestNumber, findNumber, headerAt } from '#replica/rpc/view/answer-context.ts'
+import type { LogContext, StoredLog } from '#store/snapshot.ts'
+import { type RpcContext, earliestNumber, findNumber, headerAt } from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { type Cursor, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
@@ -25,7 +25,7 @@ export const LOG_BLOCKS_MAX = replicaRpcLimits.logBlocksMax.value
 export const LOGS_MAX = replicaRpcLimits.logsMax.value
 const LOGS_BYTES_MAX = replicaRpcLimits.logsBytesMax.value
 /** Size limits of an unpaged result and of one page. */
-const WHOLE_BYTES_MAX = replicaRpcLimits.responseCharactersMax.value
+const UNPAGED_BYTES_MAX = replicaRpcLimits.responseCharactersMax.value
 /** Size of one piece of a streamed result, plus at most one log. */
 export const PAGE_BYTES_MAX = 256 * 1024
 
@@ -38,7 +38,7 @@ export const logMethods = {
       return encodedJson((out) => writeMatching(out, filter, range, { context, written: undefined }))
     let next: LogCursor | undefined
     const bytes = ownJsonBytes((out) => {
-      next = writeMatching(out, filter, range, { context, written: (paging.from as LogCursor) ?? BEGINNING })
+      next = writeMatching(out, filter, range, { context, written: (paging.from as LogCursor) ?? FIRST_PAGE })
     })
     return new ResultPage(bytes, next)
   },
@@ -50,10 +50,10 @@ interface LogCursor extends Cursor {
   readonly logIndex: number
   readonly count: number
 }
-const BEGINNING: LogCursor = { number: 0, logIndex: 0, count: 0 }
+const FIRST_PAGE: LogCursor = { number: 0, logIndex: 0, count: 0 }
 
-interface Reading {
-  readonly context: AnswerContext
+interface ReadOptions {
+  readonly context: RpcContext
   /** Where the page starts. Undefined if the result is not paged. */
   readonly written: LogCursor | undefined
 }
@@ -67,16 +67,16 @@ function writeMatching(
   out: JsonBytes,
   filter: LogFilter,
   { from, to }: Range,
-  reading: Reading,
+  options: ReadOptions,
 ): LogCursor | undefined {
-  const found = createFound(out, filter, { ...reading, isOneBlock: from === to })
-  if (!found.isLaterPage) out.text('[')
-  const begin = Math.max(from, reading.written?.number ?? 0)
-  visitCandidates(filter, { from: begin, to }, reading.context, found.take)
-  const over = found.over()
-  if (over !== undefined) throw tooMany(over, { from, to }, found.reached())
-  if (found.next() === undefined) out.text(']')
-  return found.next()
+  const writer = createLogWriter(out, filter, { ...options, isOneBlock: from === to })
+  if (!writer.isLaterPage) out.text('[')
+  const begin = Math.max(from, options.written?.number ?? 0)
+  visitCandidates(filter, { from: begin, to }, options.context, writer.take)
+  const over = writer.over()
+  if (over !== undefined) throw tooMany(over, { from, to }, writer.reached())
+  if (writer.next() === undefined) out.text(']')
+  return writer.next()
 }
 
 /**
@@ -87,22 +87,22 @@ function writeMatching(
 export function visitCandidates(
   filter: LogFilter,
   { from, to }: Range,
-  { snapshot, pace }: Pick<AnswerContext, 'snapshot' | 'pace'>,
+  { snapshot, pace }: Pick<RpcContext, 'snapshot' | 'pace'>,
   visit: (number: number, log: StoredLog) => boolean,
 ): boolean {
   const search = new LogSearch(filter, pace)
-  const indexedTo = search.isOfAll() ? from - 1 : Math.min(to, snapshot.indexed)
-  let goesOn = true
-  const take = (number: number, log: StoredLog): boolean => (goesOn = visit(number, log))
+  const indexedTo = search.isUnfiltered() ? from - 1 : Math.min(to, snapshot.indexed)
+  let shouldContinue = true
+  const take = (number: number, log: StoredLog): boolean => (shouldContinue = visit(number, log))
   for (const [first, last] of epochsOf(from, indexedTo)) {
     snapshot.indexedLogs(search, { from: first, to: last }, take)
-    if (!goesOn) return false
+    if (!shouldContinue) return false
     pace()
   }
   for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
-    if (search.isOfAll() || mayMatch(filter, headerAt({ snapshot }, number).logsBloom))
+    if (search.isUnfiltered() || mayMatch(filter, headerAt({ snapshot }, number).logsBloom))
       snapshot.logs(number, (log) => take(number, log))
-    if (!goesOn) return false
+    if (!shouldContinue) return false
     pace()
   }
   return true
@@ -113,7 +113,7 @@ interface Range {
   readonly to: number
 }
 
-function rangeOf(filter: LogFilter, context: AnswerContext): Range {
+function rangeOf(filter: LogFilter, context: RpcContext): Range {
   checkAlternatives(filter)
   const { where } = filter
   if (where.kind === 'block') {
@@ -124,7 +124,7 @@ function rangeOf(filter: LogFilter, context: AnswerContext): Range {
   const { from: begin = LATEST, to: end = LATEST } = where
   // As in geth, a reversed range of numbers is invalid at any head.
   if (begin.kind === 'number' && end.kind === 'number' && begin.number > end.number) throw invalidRange()
-  if ([begin, end].some((place) => place.kind === 'tag' && place.tag === 'pending'))
+  if ([begin, end].some((selector) => selector.kind === 'tag' && selector.tag === 'pending'))
     throw failed('invalidParams', 'pending logs are not supported')
   // `latest` counts as higher than any number, even the head's.
   if (height(begin, context) > height(end, context)) throw invalidRange()
@@ -146,8 +146,8 @@ function checkWidth(from: number, to: number): void {
     throw suggestion(`query exceeds the limit of ${LOG_BLOCKS_MAX} blocks`, from, from + LOG_BLOCKS_MAX - 1)
 }
 
-function isLatest(place: BlockPlace): boolean {
-  return place.kind === 'tag' && place.tag === 'latest'
+function isLatest(selector: BlockSelector): boolean {
+  return selector.kind === 'tag' && selector.tag === 'latest'
 }
 
 /**
@@ -155,15 +155,15 @@ function isLatest(place: BlockPlace): boolean {
  *
  * @throws RpcFailure if `safe` or `finalized` is not set yet; the message differs from that of other methods
  */
-function height(place: NumberPlace, { head, snapshot }: AnswerContext): number {
-  if (place.kind === 'number') return place.number
-  switch (place.tag) {
+function height(selector: NumberSelector, { head, snapshot }: RpcContext): number {
+  if (selector.kind === 'number') return selector.number
+  switch (selector.tag) {
     case 'earliest':
       return earliestNumber(snapshot)
     case 'safe':
     case 'finalized': {
-      const { number } = head[place.tag]
-      if (number === 0) throw failed('server', `${place.tag} header not found`)
+      const { number } = head[selector.tag]
+      if (number === 0) throw failed('server', `${selector.tag} header not found`)
       return number
     }
     default:
@@ -180,30 +180,30 @@ function invalidRange(): Error {
  * the logs that do not fit on it, so that a query over the limits is rejected before any byte is sent. A
  * single block is always served, since the caller could not narrow the range further.
  */
-function createFound(
+function createLogWriter(
   out: JsonBytes,
   filter: LogFilter,
-  { context, written, isOneBlock }: Reading & { readonly isOneBlock: boolean },
+  { context, written, isOneBlock }: ReadOptions & { readonly isOneBlock: boolean },
 ) {
   const { snapshot, pace } = context
   const isLaterPage = written !== undefined && written.count > 0
   const isCounted = !isOneBlock && !isLaterPage
-  const bytesMax = written === undefined ? WHOLE_BYTES_MAX : PAGE_BYTES_MAX
+  const bytesMax = written === undefined ? UNPAGED_BYTES_MAX : PAGE_BYTES_MAX
   let count = written?.count ?? 0
   let reached = 0
   let bytesLeft = LOGS_BYTES_MAX
   let next: LogCursor | undefined
-  let place: LogPlace | undefined
-  let shared = logPlace(NOWHERE)
+  let block: LogContext | undefined
+  let shared = createLogContext(PLACEHOLDER_BLOCK)
 
   const write = (number: number, log: StoredLog): void => {
-    if (place?.number !== number) {
-      place = snapshot.logPlace(number)
-      assert(place !== undefined, 'the block of a log is stored')
-      shared = logPlace(place)
+    if (block?.number !== number) {
+      block = snapshot.logContext(number)
+      assert(block !== undefined, 'the block of a log is stored')
+      shared = createLogContext(block)
     }
     const { transactionIndex, logIndex } = log
-    const transactionHash = place.transactionHash(transactionIndex)
+    const transactionHash = block.transactionHash(transactionIndex)
     assert(transactionHash !== undefined, 'the transaction of a log is stored')
     if (count > 0) out.put(JSON_TEXT.comma)
     writeRawLog(out, shared, log, { transactionHash, transactionIndex, logIndex })
@@ -235,7 +235,7 @@ function createFound(
     },
   }
 }
-const NOWHERE = { hash: '0x' as BlockHash, number: 0, timestamp: 0 }
+const PLACEHOLDER_BLOCK = { hash: '0x' as BlockHash, number: 0, timestamp: 0 }
 
 /** Builds the error in Infura's wording, which indexers parse. It suggests a range that would succeed. */
 function tooMany(limit: string, { from, to }: Range, reached: number): Error {

@@ -10,7 +10,7 @@ import { METHODS } from '#rpc/method-table.ts'
 import { openRpcDocument } from '#rpc/open-rpc.ts'
 import { readParams, required } from '#rpc/decode/params.ts'
 import { executionMethods } from './execution.ts'
-import { type AnswerContext, earliestNumber, ForwardWanted } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, earliestNumber, ForwardRequired } from '#replica/rpc/view/answer-context.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Handler, Handlers, Methods } from '#replica/rpc/call/handler.ts'
 import { parityMethods } from './parity-methods.ts'
@@ -28,21 +28,21 @@ import { stateMethods } from './state.ts'
 import { traceMethods } from './trace.ts'
 import { transactionMethods } from './transaction.ts'
 
-type AnsweredHere = {
+type LocalMethod = {
   [M in keyof typeof METHODS]: (typeof METHODS)[M]['where'] extends 'master' | 'filter' ? never : M
 }[keyof typeof METHODS]
 
 /** Creates the handler table for one thread. `clientVersion` is the result of web3_clientVersion. */
 export function createMethods(clientVersion: string): Methods {
   const handlers = createHandlers(clientVersion)
-  const names = Object.keys(handlers) as AnsweredHere[]
-  return new Map(names.map((name) => [name, { handler: handlers[name], lane: METHODS[name].lane }]))
+  const names = Object.keys(handlers) as LocalMethod[]
+  return new Map(names.map((name) => [name, { handler: handlers[name], costClass: METHODS[name].costClass }]))
 }
 
-function createHandlers(clientVersion: string): Record<AnsweredHere, Handler> {
+function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
   const document = openRpcDocument(clientVersion)
   const meta = {
-    web3_clientVersion: plain(() => clientVersion),
+    web3_clientVersion: withoutParams(() => clientVersion),
     web3_sha3: (params) => {
       const [bytes] = readParams(
         params,
@@ -50,21 +50,23 @@ function createHandlers(clientVersion: string): Record<AnsweredHere, Handler> {
       )
       return toHex(keccak256(bytes))
     },
-    net_version: plain(({ config, snapshot }) => snapshot.identity().networkId ?? String(config.chainId)),
-    net_listening: plain(() => true),
-    net_peerCount: plain(() => {
-      throw new ForwardWanted({ result: '0x0' })
+    net_version: withoutParams(
+      ({ config, snapshot }) => snapshot.identity().networkId ?? String(config.chainId),
+    ),
+    net_listening: withoutParams(() => true),
+    net_peerCount: withoutParams(() => {
+      throw new ForwardRequired({ result: '0x0' })
     }),
-    eth_chainId: plain(({ config }) => quantityText(config.chainId)),
-    eth_blockNumber: plain(({ head }) => quantityText(head.head.number)),
+    eth_chainId: withoutParams(({ config }) => quantityText(config.chainId)),
+    eth_blockNumber: withoutParams(({ head }) => quantityText(head.head.number)),
     // A replica that serves requests at all is in sync with its served head.
-    eth_syncing: plain(() => false),
-    eth_accounts: plain(() => []),
+    eth_syncing: withoutParams(() => false),
+    eth_accounts: withoutParams(() => []),
     // In geth, this lists the pending transactions of the node's own accounts.
-    eth_pendingTransactions: plain(() => []),
-    eth_capabilities: plain(capabilities),
-    rpc_modules: plain(() => MODULES),
-    'rpc.discover': plain(() => document),
+    eth_pendingTransactions: withoutParams(() => []),
+    eth_capabilities: withoutParams(capabilities),
+    rpc_modules: withoutParams(() => MODULES),
+    'rpc.discover': withoutParams(() => document),
   } satisfies Handlers
   const suggestedTip = createTipOracle()
   return {
@@ -95,10 +97,10 @@ const MODULES = Object.fromEntries(
 )
 
 /** Wraps a method that takes no parameters. */
-function plain(answer: (context: AnswerContext) => Json): Handler {
+function withoutParams(compute: (context: RpcContext) => Json): Handler {
   return (params, context) => {
     readParams(params)
-    return answer(context)
+    return compute(context)
   }
 }
 
@@ -109,18 +111,18 @@ const CLIENT_STATES = 128
  * eth_capabilities: reports which data is available for which blocks. With partial state, it reports what the
  * execution client has.
  */
-function capabilities({ head, snapshot }: AnswerContext): Json {
+function capabilities({ head, snapshot }: RpcContext): Json {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })
   const chain = from(earliestNumber(snapshot))
   const clientState = from(Math.max(0, head.head.number + 1 - CLIENT_STATES))
   return {
     head: { number: quantityText(head.head.number), hash: head.head.hash },
-    state: snapshot.hasHoles ? clientState : from(snapshot.historyFrom),
+    state: snapshot.hasPartialState ? clientState : from(snapshot.historyFrom),
     tx: chain,
     logs: chain,
     receipts: chain,
     blocks: chain,
-    stateproofs: snapshot.hasHoles ? clientState : ownProofs(snapshot, from),
+    stateproofs: snapshot.hasPartialState ? clientState : ownProofs(snapshot, from),
   }
 }
 

@@ -24,8 +24,8 @@ import {
   SLOTS,
   worldBuilder,
 } from '#store/testing/trie-world.ts'
-import { createAnswerer } from '#replica/rpc/batch/answerer.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { createRpcHandler } from '#replica/rpc/batch/answerer.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { SEEKS_MAX } from '#replica/rpc/view/answer-context.ts'
 import { INLINE_CALL_MS_MAX, PAUSE_MS_MAX } from '#replica/rpc/batch/answer-body.ts'
 
@@ -47,7 +47,7 @@ const contract = toHex(ADDRESSES[20] as Uint8Array)
 const readsOn = [{ to: contract }, 'latest', { [contract]: { code: '0x5f5b805450600101600156' } }]
 
 type Growing = {
-  [M in keyof typeof METHODS]: (typeof METHODS)[M] extends { where: 'replica'; lane: 'scan' } ? M : never
+  [M in keyof typeof METHODS]: (typeof METHODS)[M] extends { where: 'replica'; costClass: 'scan' } ? M : never
 }[keyof typeof METHODS]
 
 /**
@@ -150,15 +150,15 @@ async function heldMsOf(
   params: readonly unknown[],
   from = store,
 ): Promise<number | undefined> {
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setReady()
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
   let heldMs: number | undefined
-  const answerer = createAnswerer(
+  const handler = createRpcHandler(
     { clientVersion: '', serve: 'eager', callGasMax: 50_000_000, callTimeMaxMs: 5_000, cacheBytes: 1e6 },
     {
-      ...{ store: from, board, config, clock, log: silent, meter: createMeterRegistry() },
-      onceMoved: () => () => {},
-      aside: async () => {
+      ...{ store: from, sharedStatus, config, clock, log: silent, meter: createMeterRegistry() },
+      onceChanged: () => () => {},
+      offload: async () => {
         heldMs = clock.nowMs() - startMs
         return { kind: 'failed' }
       },
@@ -166,8 +166,8 @@ async function heldMsOf(
   )
   const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
   const startMs = clock.nowMs()
-  await answerer.answer(body, { signal: new AbortController().signal })
-  answerer.rest()
+  await handler.handle(body, { signal: new AbortController().signal })
+  handler.releaseIdleSnapshot()
   return heldMs
 }
 

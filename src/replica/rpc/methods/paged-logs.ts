@@ -9,7 +9,7 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
 import {
-  BEHIND_ALL_LOGS,
+  AFTER_ALL_LOGS,
   type Cursor,
   cursorAt,
   cursorParam,
@@ -19,23 +19,23 @@ import {
 import { assert } from '#lib/assert.ts'
 import type { EncodedResult } from '#rpc/answer.ts'
 import { checkAlternatives, type LogFilter, logFilter, matches } from '#rpc/decode/filter.ts'
-import { invalid } from '#rpc/decode/geth-hex.ts'
+import { invalidArgument } from '#rpc/decode/geth-hex.ts'
 import {
   hexUint,
   LATEST,
-  type NumberPlace,
+  type NumberSelector,
   optional,
   readParams,
   required,
   string,
 } from '#rpc/decode/params.ts'
 import { encodedJson, type JsonBytes } from '#rpc/encode/json-bytes.ts'
-import { logPlace, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
+import { createLogContext, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
 import { failed } from '#rpc/errors.ts'
-import type { LogPlace, Snapshot } from '#store/snapshot.ts'
+import type { LogContext, Snapshot } from '#store/snapshot.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { LOG_BLOCKS_MAX, LOGS_MAX, visitCandidates } from './logs.ts'
-import { type AnswerContext, findNumber, headerAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/answer-context.ts'
 import { branchTo } from '#replica/rpc/view/beside.ts'
 
 const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
@@ -46,7 +46,7 @@ const SHAPE = [
 ] as const
 
 /** A block range on one branch whose logs are either all added or all removed. */
-interface Leg {
+interface Segment {
   readonly snapshot: Snapshot
   readonly from: number
   readonly to: number
@@ -61,22 +61,23 @@ interface Leg {
  *
  * @throws RpcFailure
  */
-export function pagedLogs(params: unknown, context: AnswerContext): EncodedResult {
-  const [filter, behind, limit] = readParams(params, ...SHAPE)
-  if (limit < 1 || limit > LOGS_MAX) throw invalid(2, `limit must be between 1 and ${LOGS_MAX} logs`)
+export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
+  const [filter, after, limit] = readParams(params, ...SHAPE)
+  if (limit < 1 || limit > LOGS_MAX) throw invalidArgument(2, `limit must be between 1 and ${LOGS_MAX} logs`)
   checkAlternatives(filter)
-  if (filter.where.kind === 'block') throw invalid(0, 'paging requires a block range, not a blockHash')
+  if (filter.where.kind === 'block')
+    throw invalidArgument(0, 'paging requires a block range, not a blockHash')
   const { from: first = LATEST, to: last = LATEST } = filter.where
   const { snapshot, head } = context
   // A tag as the start of the range applies only to the first page.
-  const lowest = behind === undefined || first.kind === 'number' ? numberAt(context, first) : 0
+  const lowest = after === undefined || first.kind === 'number' ? numberAt(context, first) : 0
   const end = Math.min(numberAt(context, last), head.head.number)
   const highest = last.kind === 'number' ? last.number : Number.POSITIVE_INFINITY
   if (lowest > highest) throw failed('invalidParams', 'invalid block range params')
-  const { legs, reached } = behind ? backToChain(context, behind) : { legs: [], reached: 0 }
+  const { segments, reached } = after ? pathToCanonical(context, after) : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
   // A store has the hash of its first block, but not its logs.
-  const unfinished = behind !== undefined && behind.logIndex < BEHIND_ALL_LOGS ? behind.block.number : from
+  const unfinished = after !== undefined && after.logIndex < AFTER_ALL_LOGS ? after.block.number : from
   if (Math.min(from, Math.max(lowest, unfinished)) < snapshot.chainFrom)
     throw failed(
       'pruned',
@@ -85,7 +86,7 @@ export function pagedLogs(params: unknown, context: AnswerContext): EncodedResul
   const to = Math.min(Math.max(from - 1, Math.min(end, from + LOG_BLOCKS_MAX - 1)), head.head.number)
   return encodedJson((out) => {
     out.text('{"logs":[')
-    const full = writeLegs(out, [...legs, { snapshot, from, to }], {
+    const full = writeSegments(out, [...segments, { snapshot, from, to }], {
       filter,
       limit,
       lowest,
@@ -101,17 +102,17 @@ function cursor(value: unknown, index: number): Cursor {
   return cursorParam(string(value, index), index)
 }
 
-function numberAt(context: AnswerContext, place: NumberPlace): number {
-  if (place.kind === 'number') return place.number
-  if (place.tag === 'pending') throw failed('invalidParams', 'pending logs are not supported')
-  return place.tag === 'earliest' ? 0 : (findNumber(context, place) as number)
+function numberAt(context: RpcContext, selector: NumberSelector): number {
+  if (selector.kind === 'number') return selector.number
+  if (selector.tag === 'pending') throw failed('invalidParams', 'pending logs are not supported')
+  return selector.tag === 'earliest' ? 0 : (findNumber(context, selector) as number)
 }
 
 /** Returns the segments after which the caller has exactly the canonical logs up to block `reached`. */
-function backToChain(
-  context: AnswerContext,
+function pathToCanonical(
+  context: RpcContext,
   { from, to, block, isRemoved, logIndex }: Cursor,
-): { readonly legs: readonly Leg[]; readonly reached: number } {
+): { readonly segments: readonly Segment[]; readonly reached: number } {
   if (to.position > context.head.position)
     throw failed('limit', 'this cursor cannot be served now, try again')
   const left = isRemoved ? from.head : block
@@ -119,12 +120,12 @@ function backToChain(
   if (snapshot.hashAt(block.number) !== block.hash || block.number > left.number)
     throw unknownCursor(context.head.finalized)
   const tip = isRemoved
-    ? joinOf(context, snapshot, chainOf(context, to.head), Math.min(left.number, to.head.number))
+    ? commonAncestor(context, snapshot, chainOf(context, to.head), Math.min(left.number, to.head.number))
     : block
-  const join = joinOf(context, snapshot, context.snapshot, tip.number)
+  const join = commonAncestor(context, snapshot, context.snapshot, tip.number)
   const begun = { snapshot, from: block.number, to: left.number, afterIndex: logIndex }
   return {
-    legs: [
+    segments: [
       { ...begun, ...(isRemoved && { removal: { left, join: tip } }) },
       { snapshot, from: join.number + 1, to: tip.number, removal: { left: tip, join } },
     ],
@@ -133,7 +134,7 @@ function backToChain(
 }
 
 /** Returns a snapshot whose chain contains the block. */
-function chainOf(context: AnswerContext, block: BlockRef): Snapshot {
+function chainOf(context: RpcContext, block: BlockRef): Snapshot {
   const { snapshot, head } = context
   const isAbove = block.number > head.head.number
   if (!isAbove && snapshot.hashAt(block.number) === block.hash) return snapshot
@@ -148,10 +149,10 @@ function chainOf(context: AnswerContext, block: BlockRef): Snapshot {
  * Finds the common ancestor of two chains at or below `number`. Branch length is bounded, and so is the
  * recursion.
  */
-function joinOf(context: AnswerContext, one: Snapshot, other: Snapshot, number: number): BlockRef {
+function commonAncestor(context: RpcContext, one: Snapshot, other: Snapshot, number: number): BlockRef {
   const hash = one.hashAt(number)
   if (hash === undefined) throw unknownCursor(context.head.finalized)
-  return hash === other.hashAt(number) ? { number, hash } : joinOf(context, one, other, number - 1)
+  return hash === other.hashAt(number) ? { number, hash } : commonAncestor(context, one, other, number - 1)
 }
 
 interface Page {
@@ -160,7 +161,7 @@ interface Page {
   /** The filter's block range. */
   readonly lowest: number
   readonly highest: number
-  readonly context: AnswerContext
+  readonly context: RpcContext
 }
 
 /**
@@ -168,27 +169,30 @@ interface Page {
  *
  * @returns the cursor of the last log, if the page is full
  */
-function writeLegs(
+function writeSegments(
   out: JsonBytes,
-  legs: readonly Leg[],
+  segments: readonly Segment[],
   { filter, limit, lowest, highest, context }: Page,
 ): Cursor | undefined {
   const { pace, head } = context
   let count = 0
-  for (const leg of legs) {
-    const { snapshot, afterIndex = -1, removal } = leg
-    const range = { from: Math.max(leg.from, lowest, snapshot.chainFrom), to: Math.min(leg.to, highest) }
-    let place: LogPlace | undefined
+  for (const segment of segments) {
+    const { snapshot, afterIndex = -1, removal } = segment
+    const range = {
+      from: Math.max(segment.from, lowest, snapshot.chainFrom),
+      to: Math.min(segment.to, highest),
+    }
+    let block: LogContext | undefined
     let lastIndex = 0
-    const isWhole = visitCandidates(filter, range, { snapshot, pace }, (number, log) => {
+    const isComplete = visitCandidates(filter, range, { snapshot, pace }, (number, log) => {
       pace()
       const { transactionIndex, logIndex } = log
-      if ((number === leg.from && logIndex <= afterIndex) || !matches(filter, log)) return true
-      if (place?.number !== number) place = snapshot.logPlace(number)
-      const transactionHash = place?.transactionHash(transactionIndex)
-      assert(place !== undefined && transactionHash !== undefined, 'the transaction of a log is stored')
+      if ((number === segment.from && logIndex <= afterIndex) || !matches(filter, log)) return true
+      if (block?.number !== number) block = snapshot.logContext(number)
+      const transactionHash = block?.transactionHash(transactionIndex)
+      assert(block !== undefined && transactionHash !== undefined, 'the transaction of a log is stored')
       if (count++ > 0) out.text(',')
-      writeRawLog(out, logPlace(place), log, {
+      writeRawLog(out, createLogContext(block), log, {
         transactionHash,
         transactionIndex,
         logIndex,
@@ -197,14 +201,18 @@ function writeLegs(
       lastIndex = logIndex
       return count < limit && out.length < PAGE_BYTES_MAX
     })
-    if (!isWhole)
-      return cursorOfLog(leg, { number: (place as LogPlace).number, logIndex: lastIndex }, head.position)
+    if (!isComplete)
+      return cursorOfLog(
+        segment,
+        { number: (block as LogContext).number, logIndex: lastIndex },
+        head.position,
+      )
   }
   return undefined
 }
 
 function cursorOfLog(
-  { snapshot, removal }: Leg,
+  { snapshot, removal }: Segment,
   { number, logIndex }: { readonly number: number; readonly logIndex: number },
   position: number,
 ): Cursor {

@@ -8,10 +8,10 @@ import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
 import { isActive } from '#chain/fork/rules.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
-import { cannot, goKind } from '#rpc/decode/geth-hex.ts'
+import { cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
 import {
-  type BlockPlace,
-  blockPlace,
+  type BlockSelector,
+  blockSelector,
   hash32,
   LATEST,
   optional,
@@ -26,47 +26,47 @@ import { CODE, failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
-import { endOfCall, numberOf, replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
+import { executionResultOf, numberOf, replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
 import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
-import { createBudget, type TraceOutput, writeTrace } from '#replica/rpc/view/trace-output.ts'
-import { type AnswerContext, ForwardWanted, prunedHistory } from '#replica/rpc/view/answer-context.ts'
-import { createPlacedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
+import { createTraceBudget, type TraceOutput, writeTrace } from '#replica/rpc/view/trace-output.ts'
+import { type RpcContext, ForwardRequired, prunedHistory } from '#replica/rpc/view/answer-context.ts'
+import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 
 const BLOCKS_MAX = replicaRpcLimits.traceFilterBlocksMax.value
-const AT = optional<BlockPlace>(blockPlace, LATEST)
+const AT = optional<BlockSelector>(blockSelector, LATEST)
 const TYPES = required(strings)
 
 export function parityMethods() {
-  const caller = createCallRunner()
+  const runner = createCallRunner()
   return {
     trace_block: (params, context) => {
-      const number = tracedNumber(context, ...readParams(params, required(blockPlace)))
+      const number = tracedNumber(context, ...readParams(params, required(blockSelector)))
       // The genesis block has no traces.
       return number === 0 ? [] : tracesOf(context, number)
     },
     trace_transaction: (params, context) => {
-      const found = find(context, ...readParams(params, required(hash32)))
+      const found = findTransaction(context, ...readParams(params, required(hash32)))
       return found === undefined ? null : tracesOf(context, found.number, found.index)
     },
     trace_get: (params, context) => {
       const [hash, path] = readParams(params, required(hash32), required(strings))
-      const found = find(context, hash)
+      const found = findTransaction(context, hash)
       if (found === undefined) return null
       const wanted = path.map(Number).join()
       const traces = tracesOf(context, found.number, found.index)
       return traces.find(({ traceAddress }) => String(traceAddress) === wanted) ?? null
     },
-    trace_filter: (params, context) => filtered(context, ...readParams(params, required(traceFilter))),
+    trace_filter: (params, context) => filterTraces(context, ...readParams(params, required(traceFilter))),
     trace_replayTransaction: (params, context) => {
       const [hash, types] = readParams(params, required(hash32), TYPES)
-      const found = find(context, hash)
+      const found = findTransaction(context, hash)
       if (found === undefined) throw failed('server', 'transaction not found')
       return writeTrace(context, (output) =>
         replay(context, found.number, { types, index: found.index }, output),
       )
     },
     trace_replayBlockTransactions: (params, context) => {
-      const [where, types] = readParams(params, required(blockPlace), TYPES)
+      const [where, types] = readParams(params, required(blockSelector), TYPES)
       const number = tracedNumber(context, where)
       return number === 0 ? [] : writeTrace(context, (output) => replay(context, number, { types }, output))
     },
@@ -88,8 +88,8 @@ export function parityMethods() {
 
   /** Traces calls in sequence, each on the state that the previous ones produced. */
   function traceCalls(
-    context: AnswerContext,
-    where: BlockPlace,
+    context: RpcContext,
+    where: BlockSelector,
     calls: CallsWithTypes,
     output: TraceOutput,
   ): void {
@@ -113,8 +113,8 @@ export function parityMethods() {
       const touched: TouchedAccount[] = []
       const tracer = createReplayTracer(types, { traced: { gas, spec, chain }, ...output }, { touched })
       start()
-      tracer.write(endOfCall(caller.call(call, { ...at, watcher: tracer.watcher }), context))
-      output.budget.ended()
+      tracer.write(executionResultOf(runner.call(call, { ...at, watcher: tracer.watcher }), context))
+      output.budget.endTransaction()
       if (i < calls.length - 1) view.apply(deltaOfTouched(touched))
     }
   }
@@ -124,68 +124,69 @@ type CallsWithTypes = readonly (readonly [call: CallObject, types: readonly stri
 
 function callsWithTypes(value: unknown, index: number): CallsWithTypes {
   if (!Array.isArray(value))
-    throw cannot(goKind(value), { index, type: 'a list of calls with their trace types' })
+    throw cannotUnmarshal(goKind(value), { index, type: 'a list of calls with their trace types' })
   return value.map((pair: unknown) => {
-    if (!Array.isArray(pair)) throw cannot(goKind(pair), { index, type: 'a call with its trace types' })
+    if (!Array.isArray(pair))
+      throw cannotUnmarshal(goKind(pair), { index, type: 'a call with its trace types' })
     return [callObject(pair[0], index), strings(pair[1], index), pair[0]]
   })
 }
 
-function tracedNumber(context: AnswerContext, where: BlockPlace): number {
+function tracedNumber(context: RpcContext, where: BlockSelector): number {
   try {
     const number = numberOf(context, where)
-    if (isCopied(context.snapshot, number)) throw notTraced(context)
+    if (isBackfilled(context.snapshot, number)) throw untraceable(context)
     return number
-  } catch (thrown) {
-    throw thrown instanceof ForwardWanted && context.snapshot.hasHoles ? notTraced(context) : thrown
+  } catch (error) {
+    throw error instanceof ForwardRequired && context.snapshot.hasPartialState ? untraceable(context) : error
   }
 }
 
 /** True for a backfilled block (`--block-history`), which is stored without its parent state. */
-function isCopied({ hasHoles, headersFrom }: AnswerContext['snapshot'], number: number): boolean {
-  return hasHoles && number <= headersFrom
+function isBackfilled({ hasPartialState, headersFrom }: RpcContext['snapshot'], number: number): boolean {
+  return hasPartialState && number <= headersFrom
 }
 
 /**
  * Forwards the call, since a client that implements trace_* may have older blocks. geth does not implement
  * them, so the fallback error is not retryable.
  */
-function notTraced({ snapshot, head }: Pick<AnswerContext, 'snapshot' | 'head'>): ForwardWanted {
+function untraceable({ snapshot, head }: Pick<RpcContext, 'snapshot' | 'head'>): ForwardRequired {
   const message = `not found in blocks ${snapshot.historyFrom + 1} to ${head.head.number}, which this replica can trace`
-  return new ForwardWanted({ error: { code: CODE.server, message } })
+  return new ForwardRequired({ error: { code: CODE.server, message } })
 }
 
-function find(
-  { snapshot, head }: AnswerContext,
+function findTransaction(
+  { snapshot, head }: RpcContext,
   hash: Uint8Array,
 ): { readonly number: number; readonly index: number } | undefined {
   const found = snapshot.transaction(hash)
-  if (found !== undefined && found.number <= head.head.number && !isCopied(snapshot, found.number))
+  if (found !== undefined && found.number <= head.head.number && !isBackfilled(snapshot, found.number))
     return found
-  if (snapshot.hasHoles) throw notTraced({ snapshot, head })
+  if (snapshot.hasPartialState) throw untraceable({ snapshot, head })
   if (snapshot.chainFrom > 0) throw prunedHistory({ snapshot })
   return undefined
 }
 
 /** Returns the traces of a block including its rewards, or of the transaction at `index`. */
-function tracesOf(context: AnswerContext, number: number, index?: number): FlatTrace[] {
+function tracesOf(context: RpcContext, number: number, index?: number): FlatTrace[] {
   const block = replayOf(context, number)
   const traces: FlatTrace[] = []
   const { transactions } = block.block
   const range = { first: index ?? 0, last: index ?? transactions.length - 1 }
   const around = (_: number, trace: () => void): void => trace()
-  const tracer = (parts: Parameters<typeof createPlacedTracer>[0]) =>
-    createPlacedTracer(parts, (more) => void traces.push(...more))
+  const tracer = (deps: Parameters<typeof createLocatedTracer>[0]) =>
+    createLocatedTracer(deps, (more) => void traces.push(...more))
   traceTransactions(
     context,
     block,
     { tracer, ...range, around },
-    { out: new JsonBytes(), budget: createBudget() },
+    { out: new JsonBytes(), budget: createTraceBudget() },
   )
   return index === undefined ? [...traces, ...rewardTraces(context, number)] : traces
 }
 
-function rewardTraces({ snapshot, config }: AnswerContext, number: number): FlatTrace[] {
+function rewardTraces({ snapshot, config }: RpcContext, number: number): FlatTrace[] {
   const block = snapshot.block(number)
   if (block === undefined) return []
   const { header } = block
@@ -199,7 +200,7 @@ function rewardTraces({ snapshot, config }: AnswerContext, number: number): Flat
 }
 
 function replay(
-  context: AnswerContext,
+  context: RpcContext,
   number: number,
   { types, index }: { readonly types: readonly string[]; readonly index?: number },
   output: TraceOutput,
@@ -213,16 +214,16 @@ function replay(
     trace()
   }
   if (index === undefined) output.out.text('[')
-  const tracer = (parts: Parameters<typeof createReplayTracer>[1]) => {
-    const hash = parts.traced.place?.hash
+  const tracer = (deps: Parameters<typeof createReplayTracer>[1]) => {
+    const hash = deps.traced.location?.hash
     const more = index === undefined && hash !== undefined ? { transactionHash: toHex(hash) } : {}
-    return createReplayTracer(types, parts, { more })
+    return createReplayTracer(types, deps, { more })
   }
   traceTransactions(context, block, { tracer, first, last, around }, output)
   if (index === undefined) output.out.text(']')
 }
 
-function filtered(context: AnswerContext, filter: TraceFilter): Json {
+function filterTraces(context: RpcContext, filter: TraceFilter): Json {
   const from = tracedNumber(context, filter.from)
   const to = tracedNumber(context, filter.to)
   if (from > to) throw failed('invalidParams', 'invalid block range params')
@@ -230,17 +231,17 @@ function filtered(context: AnswerContext, filter: TraceFilter): Json {
     throw failed('invalidParams', `trace_filter is limited to ${BLOCKS_MAX} blocks: request a shorter range`)
   // Resume at the block where state was last missing. Otherwise each fetched witness would rerun all earlier
   // blocks.
-  const cold = context.supplied?.of
-  if (typeof cold === 'number' && filter.count === Number.MAX_SAFE_INTEGER)
-    for (let number = cold; number <= to; number++) tracesOf(context, number)
+  const resumeAt = context.supplied?.of
+  if (typeof resumeAt === 'number' && filter.count === Number.MAX_SAFE_INTEGER)
+    for (let number = resumeAt; number <= to; number++) tracesOf(context, number)
   const matches = matcher(filter)
   const found: FlatTrace[] = []
-  const budget = createBudget()
+  const budget = createTraceBudget()
   let toSkip = filter.after
   for (let number = Math.max(from, 1); number <= to && found.length < filter.count; number++)
     for (const trace of tracesOf(context, number)) {
       if (!matches(trace) || toSkip-- > 0) continue
-      budget.take(JSON.stringify(trace).length)
+      budget.reserve(JSON.stringify(trace).length)
       found.push(trace)
       if (found.length === filter.count) break
     }

@@ -8,7 +8,7 @@ import { toHex } from '#lib/bytes.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import { watchFlatFrames } from '#replica/rpc/tracers/flat-call-tracer.ts'
-import type { Ended, Tracer, TracerParts } from '#replica/rpc/tracers/tracer.ts'
+import type { TracedResult, Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
 import { stateDiff } from './state-diff.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
@@ -19,12 +19,12 @@ const AS_PARITY = { convertParityErrors: true, includePayments: true }
  * Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a
  * callback.
  */
-export function createPlacedTracer(
-  { traced, budget }: TracerParts,
-  take: (traces: readonly FlatTrace[]) => void,
+export function createLocatedTracer(
+  { traced, budget }: TracerDeps,
+  onTraces: (traces: readonly FlatTrace[]) => void,
 ): Tracer {
   const flat = watchFlatFrames(AS_PARITY, traced, budget)
-  return { watcher: flat, write: (ended) => take(flat.traces(ended).map(withResult)) }
+  return { watcher: flat, write: (ended) => onTraces(flat.traces(ended).map(withResult)) }
 }
 
 const TYPES: readonly string[] = ['trace', 'stateDiff', 'vmTrace']
@@ -40,7 +40,7 @@ const SLOT_BYTES = 800
  */
 export function createReplayTracer(
   types: readonly string[],
-  { traced, budget, out }: TracerParts,
+  { traced, budget, out }: TracerDeps,
   { more = {}, touched }: { readonly more?: FlatTrace; readonly touched?: TouchedAccount[] } = {},
 ): Tracer {
   const unknown = types.find((type) => !TYPES.includes(type))
@@ -60,7 +60,7 @@ export function createReplayTracer(
       ...(hasOperations && {
         operations(piece) {
           out.raw(piece)
-          budget.wrote(piece.length)
+          budget.recordOutput(piece.length)
         },
       }),
       ...(types.includes('trace') && { frames: flat.frames }),
@@ -69,7 +69,7 @@ export function createReplayTracer(
           hasCodes: true,
           account(account) {
             const { before, after, slots } = account
-            budget.take(
+            budget.reserve(
               ACCOUNT_BYTES + SLOT_BYTES * slots.length + 2 * (before.code.length + after.code.length),
             )
             accounts.push(account)
@@ -77,9 +77,9 @@ export function createReplayTracer(
         },
       }),
     },
-    write(ended: Ended) {
-      budget.take(2 * ended.output.length)
-      const traces = types.includes('trace') ? flat.traces(ended).map(withResult).map(withoutPlace) : []
+    write(ended: TracedResult) {
+      budget.reserve(2 * ended.output.length)
+      const traces = types.includes('trace') ? flat.traces(ended).map(withResult).map(withoutLocation) : []
       const result: Json = {
         output: toHex(ended.output),
         stateDiff: hasDiff ? stateDiff(accounts) : null,
@@ -96,7 +96,7 @@ function withResult(trace: FlatTrace): FlatTrace {
   return 'result' in trace || 'error' in trace ? trace : { ...trace, result: null }
 }
 
-function withoutPlace({
+function withoutLocation({
   blockHash: _hash,
   blockNumber: _number,
   transactionHash: _transaction,

@@ -7,7 +7,7 @@ import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { bigintTo, fromHex } from '#lib/bytes.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
-import { createBudget } from '#replica/rpc/view/trace-output.ts'
+import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { createReplayTracer } from './parity-tracer.ts'
 import { stateDiff } from './state-diff.ts'
 
@@ -41,10 +41,10 @@ test('return data and touched accounts count towards the trace size limit', () =
   const parts = { traced: { gas: 0n, spec: SPEC.osaka }, out: new JsonBytes() }
   const ended = { gasUsed: 0n, isFailed: false, output: new Uint8Array(100) }
   assert.throws(
-    () => createReplayTracer([], { ...parts, budget: createBudget(199) }).write(ended),
+    () => createReplayTracer([], { ...parts, budget: createTraceBudget(199) }).write(ended),
     /trace too large/,
   )
-  const { watcher } = createReplayTracer(['stateDiff'], { ...parts, budget: createBudget(1_000) })
+  const { watcher } = createReplayTracer(['stateDiff'], { ...parts, budget: createTraceBudget(1_000) })
   const account = touched(1n, { before: values(0n), after: values(5n) })
   assert.throws(() => watcher.touched?.account(account), /trace too large/)
 })

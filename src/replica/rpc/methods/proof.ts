@@ -8,8 +8,8 @@ import { type Hex, toHex } from '#lib/bytes.ts'
 import { type Json, quantityOfBytes } from '#rpc/encode/encode.ts'
 import {
   address,
-  type BlockPlace,
-  blockPlace,
+  type BlockSelector,
+  blockSelector,
   LATEST,
   optional,
   proofKeys,
@@ -21,9 +21,9 @@ import type { StateProofs } from '#store/trie/proofs.ts'
 import { noTrie, stateAt } from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
-const NONE = toHex(new Uint8Array(32))
+const ZERO_HASH = toHex(new Uint8Array(32))
 /** More keys than this would exceed the RPC thread's time limit, so such a call is offloaded up front. */
-const OWN_KEYS_MAX = 128
+const INLINE_KEYS_MAX = 128
 
 export const proofMethods = {
   eth_getProof: (params, context) => {
@@ -31,16 +31,16 @@ export const proofMethods = {
       params,
       required(address),
       required(strings),
-      optional<BlockPlace>(blockPlace, LATEST),
+      optional<BlockSelector>(blockSelector, LATEST),
     )
     const keys = proofKeys(texts)
     const { view, header } = stateAt(context, where)
     const proofs = context.snapshot.proofsAt(header.number, context.pace)
     if (proofs === undefined) throw noTrie(context, 'proofs')
-    if (keys.length > OWN_KEYS_MAX) context.leave?.()
+    if (keys.length > INLINE_KEYS_MAX) context.offloadNow?.()
     const record = new Uint8Array(ACCOUNT_BYTES)
     const exists = view.account(who, record) === Lookup.found
-    const storageHash = exists ? toHex(proofs.storageRoot(who)) : NONE
+    const storageHash = exists ? toHex(proofs.storageRoot(who)) : ZERO_HASH
     const value = new Uint8Array(32)
     const storageProof = keys.map(({ key, text }): Json => {
       context.pace()
@@ -48,14 +48,15 @@ export const proofMethods = {
       return {
         key: text,
         value: quantityOfBytes(value, 0, 32),
-        proof: storageHash === NONE || storageHash === EMPTY_TRIE_ROOT ? [] : nodes(proofs.slot(who, key)),
+        proof:
+          storageHash === ZERO_HASH || storageHash === EMPTY_TRIE_ROOT ? [] : nodes(proofs.slot(who, key)),
       }
     })
     return {
       address: toHex(who),
       accountProof: nodesOrNull(proofs, who),
       balance: quantityOfBytes(record, 8, 40),
-      codeHash: exists ? toHex(record, 40, 72) : NONE,
+      codeHash: exists ? toHex(record, 40, 72) : ZERO_HASH,
       nonce: quantityOfBytes(record, 0, 8),
       storageHash,
       storageProof,

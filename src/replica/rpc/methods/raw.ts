@@ -3,29 +3,29 @@ import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { failed, RpcFailure } from '#rpc/errors.ts'
-import { type BlockPlace, blockPlace, hash32, readParams, required } from '#rpc/decode/params.ts'
-import { type AnswerContext, findNumber, ForwardWanted, headerAt } from '#replica/rpc/view/answer-context.ts'
+import { type BlockSelector, blockSelector, hash32, readParams, required } from '#rpc/decode/params.ts'
+import { type RpcContext, findNumber, ForwardRequired, headerAt } from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { rawTransaction } from './transaction.ts'
 
-const PLACE = required<BlockPlace>(blockPlace)
+const SELECTOR = required<BlockSelector>(blockSelector)
 
 export const rawMethods = {
   debug_getRawHeader: (params, context) => {
-    const number = numberOf('header', context, ...readParams(params, PLACE))
+    const number = numberOf('header', context, ...readParams(params, SELECTOR))
     return number === undefined ? '0x' : toHex(headerAt(context, number).rlp)
   },
   debug_getRawBlock: (params, context) => {
-    const number = numberOf('block', context, ...readParams(params, PLACE))
+    const number = numberOf('block', context, ...readParams(params, SELECTOR))
     const block = number === undefined ? undefined : context.snapshot.block(number)
     return block === undefined ? '0x' : toHex(encodeBlock(block))
   },
   debug_getRawReceipts: (params, context) => {
-    const [place] = readParams(params, PLACE)
-    const number = findHere(context, place)
+    const [selector] = readParams(params, SELECTOR)
+    const number = findLocal(context, selector)
     const receipts = number === undefined ? undefined : context.snapshot.receipts(number, context.pace)
     // As in geth: an unknown number gives null, and an unknown hash gives an empty list.
-    if (receipts === undefined) return place.kind === 'hash' ? [] : null
+    if (receipts === undefined) return selector.kind === 'hash' ? [] : null
     return receipts.map((receipt) => {
       context.pace()
       return toHex(encodeReceipt(receipt))
@@ -36,10 +36,10 @@ export const rawMethods = {
 } satisfies Handlers
 
 /** Resolves a block. For an unknown hash, the error prints its bytes as decimal numbers, as geth does. */
-function numberOf(what: string, context: AnswerContext, place: BlockPlace): number | undefined {
-  const number = findHere(context, place)
-  if (number === undefined && place.kind === 'hash')
-    throw failed('server', `${what} #[${fromHex(place.hash).join(' ')}] not found`)
+function numberOf(what: string, context: RpcContext, selector: BlockSelector): number | undefined {
+  const number = findLocal(context, selector)
+  if (number === undefined && selector.kind === 'hash')
+    throw failed('server', `${what} #[${fromHex(selector.hash).join(' ')}] not found`)
   return number
 }
 
@@ -47,13 +47,13 @@ function numberOf(what: string, context: AnswerContext, place: BlockPlace): numb
  * Resolves a block, forwarding the call to a master only if the store has partial state. As in geth,
  * `requireCanonical` is ignored for a hash.
  */
-function findHere(context: AnswerContext, place: BlockPlace): number | undefined {
+function findLocal(context: RpcContext, selector: BlockSelector): number | undefined {
   try {
-    return findNumber(context, place.kind === 'hash' ? { ...place, requireCanonical: false } : place)
-  } catch (thrown) {
-    if (context.snapshot.hasHoles) throw thrown
-    if (thrown instanceof ForwardWanted && 'error' in thrown.otherwise)
-      throw new RpcFailure(thrown.otherwise.error)
-    throw thrown
+    return findNumber(context, selector.kind === 'hash' ? { ...selector, requireCanonical: false } : selector)
+  } catch (error) {
+    if (context.snapshot.hasPartialState) throw error
+    if (error instanceof ForwardRequired && 'error' in error.fallback)
+      throw new RpcFailure(error.fallback.error)
+    throw error
   }
 }

@@ -14,8 +14,8 @@ const bits = (count: number, type: string): Param<bigint | undefined> =>
   optional((value, index) => quantity(value, count, { index, type }), undefined)
 
 export const signingMethods = {
-  eth_sign: refusing(required(address), bytes),
-  eth_sendTransaction: refusing(CALL),
+  eth_sign: rejecting(required(address), bytes),
+  eth_sendTransaction: rejecting(CALL),
   eth_signTransaction(params) {
     const [{ gas, gasPrice, maxFeePerGas, maxPriorityFeePerGas, nonce }] = readParams(params, CALL)
     if (gas === undefined) throw failed('server', 'gas not specified')
@@ -31,7 +31,7 @@ export const signingMethods = {
   },
 } satisfies Handlers
 
-function refusing(...shape: readonly Param<unknown>[]): Handler {
+function rejecting(...shape: readonly Param<unknown>[]): Handler {
   return (params) => {
     readParams(params, ...shape)
     throw unknownAccount()

@@ -4,22 +4,29 @@
  */
 import type { FailureCause } from '#evm/simulate/failure.ts'
 import { simulate } from '#evm/simulate/simulate.ts'
-import { UsualBlocks } from '#evm/simulate/usual-blocks.ts'
+import { EmptyBlockCache } from '#evm/simulate/usual-blocks.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { simulatedBlockJson } from '#rpc/encode/simulation.ts'
-import { type BlockPlace, blockPlace, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
+import {
+  type BlockSelector,
+  blockSelector,
+  LATEST,
+  optional,
+  readParams,
+  required,
+} from '#rpc/decode/params.ts'
 import { type SimulationRequest, simulationRequest } from '#rpc/decode/simulation.ts'
 import { type CODE, failed } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import {
-  type AnswerContext,
+  type RpcContext,
   forwardByRules,
   missingState,
   noTrie,
   stateAt,
 } from '#replica/rpc/view/answer-context.ts'
-import { paceOfCode } from './call-context.ts'
+import { evmPace } from './call-context.ts'
 
 const CODE_OF = {
   nonceTooLow: 'nonceTooLow',
@@ -39,20 +46,20 @@ const CODE_OF = {
 } as const satisfies Record<FailureCause, keyof typeof CODE>
 
 export function createSimulate(): Handler {
-  const usualBlocks = new UsualBlocks()
-  return (params, context) => simulateV1(params, context, usualBlocks)
+  const blockCache = new EmptyBlockCache()
+  return (params, context) => simulateV1(params, context, blockCache)
 }
 
-function simulateV1(params: Parameters<Handler>[0], context: AnswerContext, usualBlocks: UsualBlocks): Json {
+function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCache: EmptyBlockCache): Json {
   const [request, where] = readParams(
     params,
     required(simulationRequest),
-    optional<BlockPlace>(blockPlace, LATEST),
+    optional<BlockSelector>(blockSelector, LATEST),
   )
   checkSize(request)
   forwardByRules(context, 'eth_simulateV1')
   const { view, header } = stateAt(context, where)
-  const pace = paceOfCode(context)
+  const pace = evmPace(context)
   const trie = context.snapshot.trieRows(header.number, pace)
   if (trie === undefined) throw noTrie(context, 'state roots')
   const { config, gasMax } = context
@@ -63,7 +70,7 @@ function simulateV1(params: Parameters<Handler>[0], context: AnswerContext, usua
     gasMax,
     bytesMax: rpcLimits.simulatedBytesMax.value,
     pace,
-    usualBlocks,
+    emptyBlockCache: blockCache,
   })
   if ('kind' in simulated) {
     if (simulated.kind === 'missing') throw missingState(context)

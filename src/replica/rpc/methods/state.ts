@@ -5,8 +5,8 @@ import { Fault } from '#lib/fault.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 import {
   address,
-  type BlockPlace,
-  blockPlace,
+  type BlockSelector,
+  blockSelector,
   LATEST,
   optional,
   readParams,
@@ -19,12 +19,12 @@ import { type Json, quantityOfBytes } from '#rpc/encode/encode.ts'
 import { jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
-import { type AnswerContext, coldState, viewAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, notSynced, viewAt } from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const SLOTS_MAX = rpcLimits.storageSlotsMax.value
 const ADDRESS = required(address)
-const AT = optional<BlockPlace>(blockPlace, LATEST)
+const AT = optional<BlockSelector>(blockSelector, LATEST)
 
 export function stateMethods() {
   const accountOf = createAccountReader()
@@ -56,14 +56,14 @@ export function stateMethods() {
       const view = viewAt(context, where)
       const out: Record<string, Json> = {}
       const value = new Uint8Array(32)
-      let isCold = false
+      let isMissing = false
       for (const [who, keys] of wanted)
         out[toHex(who)] = keys.map((key) => {
           context.pace()
-          isCold = view.slot(who, key, value) === Lookup.missing || isCold // read every key, so that all missing ones are fetched
+          isMissing = view.slot(who, key, value) === Lookup.missing || isMissing // read every key, so that all missing ones are fetched
           return toHex(value)
         })
-      if (isCold) throw coldState()
+      if (isMissing) throw notSynced()
       return out
     },
   } satisfies Handlers
@@ -73,18 +73,18 @@ export function stateMethods() {
 function createAccountReader() {
   const record = new Uint8Array(ACCOUNT_BYTES)
   return (
-    [who, where]: readonly [Uint8Array, BlockPlace],
-    context: AnswerContext,
+    [who, where]: readonly [Uint8Array, BlockSelector],
+    context: RpcContext,
   ): { record: Uint8Array; view: StateView } => {
     const view = viewAt(context, where)
-    if (known(view.account(who, record)) === Lookup.absent) record.fill(0)
+    if (requireLocal(view.account(who, record)) === Lookup.absent) record.fill(0)
     return { record, view }
   }
 }
 
 function slotText(view: StateView, who: Uint8Array, key: Uint8Array): Hex {
   const value = new Uint8Array(32)
-  known(view.slot(who, key, value))
+  requireLocal(view.slot(who, key, value))
   return toHex(value)
 }
 
@@ -93,8 +93,8 @@ function slotText(view: StateView, who: Uint8Array, key: Uint8Array): Hex {
  *
  * @throws ForwardRequired if the key is missing from a partial-state store
  */
-function known(lookup: Lookup): Lookup {
-  if (lookup === Lookup.missing) throw coldState()
+function requireLocal(lookup: Lookup): Lookup {
+  if (lookup === Lookup.missing) throw notSynced()
   return lookup
 }
 
@@ -103,9 +103,9 @@ function codeText(code: Uint8Array): EncodedResult {
   return new EncodedResult(jsonBytes((out) => void out.hex(code)))
 }
 
-function codeOf(view: StateView, hash: Uint8Array, { snapshot }: AnswerContext): Uint8Array {
+function codeOf(view: StateView, hash: Uint8Array, { snapshot }: RpcContext): Uint8Array {
   const code = view.code(hash)
-  if (code === undefined && snapshot.hasHoles) throw coldState()
+  if (code === undefined && snapshot.hasPartialState) throw notSynced()
   if (code === undefined) throw new Fault('store/damaged', `the code ${toHex(hash)} is not in the store`)
   return code
 }

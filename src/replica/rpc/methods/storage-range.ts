@@ -1,11 +1,11 @@
 /** drover_getStorageRange: pages through an account's storage slots at a block, in key order. */
 import { Lookup } from '#chain/state-view.ts'
 import { bigintFrom, bigintTo, type Hex, toHex } from '#lib/bytes.ts'
-import { invalid } from '#rpc/decode/geth-hex.ts'
+import { invalidArgument } from '#rpc/decode/geth-hex.ts'
 import {
   address,
-  type BlockPlace,
-  blockPlace,
+  type BlockSelector,
+  blockSelector,
   hexUint,
   LATEST,
   optional,
@@ -17,7 +17,7 @@ import {
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { type AnswerContext, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, stateAt } from '#replica/rpc/view/answer-context.ts'
 
 const SLOTS_MAX = replicaRpcLimits.rangeSlotsMax.value
 /** Keys scanned per page, including those of other blocks; at this limit the page ends early. */
@@ -27,7 +27,7 @@ const SHAPE = [
   required(address),
   optional(string, '0x0'),
   optional(hexUint, SLOTS_MAX),
-  optional<BlockPlace>(blockPlace, LATEST),
+  optional<BlockSelector>(blockSelector, LATEST),
 ] as const
 
 /**
@@ -35,16 +35,17 @@ const SHAPE = [
  *
  * @throws RpcFailure, and whatever `stateAt` throws
  */
-export function storageRange(params: unknown, context: AnswerContext): Json {
-  const [account, start, limit, place] = readParams(params, ...SHAPE)
-  if (limit < 1 || limit > SLOTS_MAX) throw invalid(2, `limit must be between 1 and ${SLOTS_MAX} slots`)
+export function storageRange(params: unknown, context: RpcContext): Json {
+  const [account, start, limit, selector] = readParams(params, ...SHAPE)
+  if (limit < 1 || limit > SLOTS_MAX)
+    throw invalidArgument(2, `limit must be between 1 and ${SLOTS_MAX} slots`)
   const { snapshot, pace } = context
-  if (snapshot.hasHoles)
+  if (snapshot.hasPartialState)
     throw failed(
       'server',
       'listing storage keys requires a cluster that started at genesis: read known slots with eth_getStorageValues',
     )
-  const { view, header } = stateAt(context, place)
+  const { view, header } = stateAt(context, selector)
   const storage: [Hex, Hex][] = []
   const value = new Uint8Array(32)
   let key = snapshot.nextSlot(account, storageKey(start), header.number)

@@ -5,14 +5,14 @@
  */
 import { createCallRunner } from '#evm/call/call.ts'
 import { environmentOf } from '#evm/environment.ts'
-import { contradiction } from '#evm/message.ts'
+import { checkCallArgs } from '#evm/message.ts'
 import type { Replay } from '#evm/trace/block-session.ts'
 import { toHex } from '#lib/bytes.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
 import {
-  type BlockPlace,
-  blockPlace,
+  type BlockSelector,
+  blockSelector,
   hash32,
   LATEST,
   optional,
@@ -27,34 +27,34 @@ import {
 } from '#rpc/decode/trace-config.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { createTracer, refuseJavaScript } from '#replica/rpc/tracers/create-tracer.ts'
+import { createTracer, rejectJavaScript } from '#replica/rpc/tracers/create-tracer.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
 import { type TracedRange, traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import {
-  endOfCall,
+  executionResultOf,
   numberOf,
-  placeBefore,
+  stateBeforeIndex,
   replayOf,
   replayOfRlp,
   stateAfter,
 } from '#replica/rpc/tracers/replayed-block.ts'
 import { type TraceResult, writeTrace } from '#replica/rpc/view/trace-output.ts'
 import {
-  type AnswerContext,
-  ForwardWanted,
+  type RpcContext,
+  ForwardRequired,
   NO_CLIENT,
   prunedHistory,
 } from '#replica/rpc/view/answer-context.ts'
 import { HASH, NUMBER } from './block.ts'
-import { callContext, mergesAsInCalls } from './call-context.ts'
+import { callContext, callMergeRule } from './call-context.ts'
 
 const CONFIG = optional<TraceConfig>(withKnownTracer(traceConfig), {})
 const CALL_CONFIG = optional<TraceCallConfig>(withKnownTracer(traceCallConfig), {})
 const RLP = required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))
-const AT = optional<BlockPlace>(blockPlace, LATEST)
+const AT = optional<BlockSelector>(blockSelector, LATEST)
 
 export function traceMethods() {
-  const caller = createCallRunner()
+  const runner = createCallRunner()
   return {
     debug_traceBlockByNumber: (params, context) =>
       traceStored(context, ...readParams(params, NUMBER, CONFIG)),
@@ -70,7 +70,7 @@ export function traceMethods() {
     debug_intermediateRoots: (params, context) => {
       const [where] = readParams(params, HASH, CONFIG)
       numberOf(context, where)
-      throw new ForwardWanted({ error: NO_CLIENT })
+      throw new ForwardRequired({ error: NO_CLIENT })
     },
     debug_traceTransaction: (params, context) => {
       const [hash, config] = readParams(params, required(hash32), CONFIG)
@@ -80,7 +80,7 @@ export function traceMethods() {
         if (snapshot.chainFrom > 0) throw prunedHistory(context)
         throw failed('server', 'transaction not found')
       }
-      const range = { ...tracing(config), first: found.index, last: found.index, around: alone }
+      const range = { ...tracing(config), first: found.index, last: found.index, around: unwrapped }
       return writeTrace(context, (output) =>
         traceTransactions(context, replayOf(context, found.number), range, output),
       )
@@ -92,22 +92,22 @@ export function traceMethods() {
       const { blockOverrides: block = {}, stateOverrides: state = new Map(), txIndex } = config
       const number = numberOf(context, where)
       const [written, , options] = params as readonly [unknown, unknown, object?]
-      const place =
+      const blockState =
         txIndex === undefined
           ? stateAfter(context, number, [{ ...options, call: written }])
-          : placeBefore(context, number, txIndex)
-      const at = callContext(context, place, { state, block, merges: mergesAsInCalls(block) })
+          : stateBeforeIndex(context, number, txIndex)
+      const at = callContext(context, blockState, { state, block, isMerged: callMergeRule(block) })
       const environment = at.environment ?? environmentOf(at.header, at.rules, 'call')
       const { spec, chain } = environment
       // geth validates the call before the tracer's options.
-      const refusal = contradiction(call, environment)
-      if (refusal !== undefined) throw failed('server', refusal.reason)
+      const rejection = checkCallArgs(call, environment)
+      if (rejection !== undefined) throw failed('server', rejection.reason)
       const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas
       return writeTrace(context, (output) => {
         const tracer = createTracer(config, { traced: { gas, spec, chain }, ...output })
         const { pace, start } = createDeadline(context)
         start(config.timeout)
-        tracer.write(endOfCall(caller.call(call, { ...at, pace, watcher: tracer.watcher }), context))
+        tracer.write(executionResultOf(runner.call(call, { ...at, pace, watcher: tracer.watcher }), context))
       })
     },
   } satisfies Handlers
@@ -116,16 +116,16 @@ export function traceMethods() {
 function withKnownTracer<C extends TraceConfig>(read: (value: unknown, index: number) => C): typeof read {
   return (value, index) => {
     const config = read(value, index)
-    refuseJavaScript(config)
+    rejectJavaScript(config)
     return config
   }
 }
 
-function traceStored(context: AnswerContext, where: BlockPlace, config: TraceConfig): TraceResult {
+function traceStored(context: RpcContext, where: BlockSelector, config: TraceConfig): TraceResult {
   return traceBlock(context, replayOf(context, numberOf(context, where)), config)
 }
 
-function traceBlock(context: AnswerContext, replay: Omit<Replay, 'pace'>, config: TraceConfig): TraceResult {
+function traceBlock(context: RpcContext, replay: Omit<Replay, 'pace'>, config: TraceConfig): TraceResult {
   const { transactions } = replay.block
   return writeTrace(context, (output) => {
     const { out } = output
@@ -147,9 +147,9 @@ function traceBlock(context: AnswerContext, replay: Omit<Replay, 'pace'>, config
 }
 
 function tracing(config: TraceConfig): Pick<TracedRange, 'tracer' | 'timeout'> {
-  return { tracer: (parts) => createTracer(config, parts), timeout: config.timeout }
+  return { tracer: (deps) => createTracer(config, deps), timeout: config.timeout }
 }
 
-function alone(_index: number, trace: () => void): void {
+function unwrapped(_index: number, trace: () => void): void {
   trace()
 }

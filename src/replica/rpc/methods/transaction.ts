@@ -4,31 +4,38 @@ import { toHex } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { jsonBytes } from '#rpc/encode/json-bytes.ts'
-import { type BlockPlace, hash32, hexUint, numberPlace, readParams, required } from '#rpc/decode/params.ts'
-import { transactionPlace, writeTransaction } from '#rpc/encode/transaction-bytes.ts'
 import {
-  type AnswerContext,
+  type BlockSelector,
+  hash32,
+  hexUint,
+  numberSelector,
+  readParams,
+  required,
+} from '#rpc/decode/params.ts'
+import { createTransactionContext, writeTransaction } from '#rpc/encode/transaction-bytes.ts'
+import {
+  type RpcContext,
   findNumber,
-  ForwardWanted,
+  ForwardRequired,
   headerAt,
   NO_CLIENT,
-  isUnmarked,
+  isUnsetFinalityTag,
   prunedHistory,
 } from '#replica/rpc/view/answer-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
-import { extraReader, HASH, type OneTransaction, receiptOf, transactionAt } from './block.ts'
+import { extraReader, HASH, type LoadedTransaction, receiptOf, transactionAt } from './block.ts'
 
-const NUMBER = required<BlockPlace>(numberPlace)
+const NUMBER = required<BlockSelector>(numberSelector)
 const TRANSACTION = required(hash32)
-const rawByNumber = byPlace(NUMBER, raw, '0x')
+const rawByNumber = byBlockAndIndex(NUMBER, raw, '0x')
 
 export const transactionMethods = {
   eth_getTransactionByHash: (params, context) => {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
     // It may be in a transaction pool or in a block that is not here yet, so only an execution client knows.
-    if (found === undefined) throw new ForwardWanted({ result: null })
-    return whole(found, context, hash)
+    if (found === undefined) throw new ForwardRequired({ result: null })
+    return transactionResult(found, context, hash)
   },
   eth_getRawTransactionByHash: (params, context) =>
     rawTransaction(context, ...readParams(params, TRANSACTION)),
@@ -43,56 +50,56 @@ export const transactionMethods = {
   },
   drover_transactionStatus: (params, { snapshot, head }) => {
     const { number = Infinity } = snapshot.transaction(...readParams(params, TRANSACTION)) ?? {}
-    if (number > head.head.number) throw new ForwardWanted({ error: NO_CLIENT })
+    if (number > head.head.number) throw new ForwardRequired({ error: NO_CLIENT })
     const block = { blockNumber: quantityText(number), blockHash: headerAt({ snapshot }, number).hash }
     return { status: 'included', ...block, finalized: number <= head.finalized.number }
   },
-  eth_getTransactionByBlockHashAndIndex: byPlace(HASH, whole, null),
-  eth_getTransactionByBlockNumberAndIndex: byPlace(NUMBER, whole, null),
-  eth_getRawTransactionByBlockHashAndIndex: byPlace(HASH, raw, '0x'),
+  eth_getTransactionByBlockHashAndIndex: byBlockAndIndex(HASH, transactionResult, null),
+  eth_getTransactionByBlockNumberAndIndex: byBlockAndIndex(NUMBER, transactionResult, null),
+  eth_getRawTransactionByBlockHashAndIndex: byBlockAndIndex(HASH, raw, '0x'),
   eth_getRawTransactionByBlockNumberAndIndex: (params, context) => {
-    const [place] = readParams(params, NUMBER, required(hexUint))
-    return isUnmarked(context, place) ? '0x' : rawByNumber(params, context)
+    const [selector] = readParams(params, NUMBER, required(hexUint))
+    return isUnsetFinalityTag(context, selector) ? '0x' : rawByNumber(params, context)
   },
 } satisfies Handlers
 
-export function rawTransaction(context: AnswerContext, hash: Uint8Array): Json {
+export function rawTransaction(context: RpcContext, hash: Uint8Array): Json {
   const found = findTransaction(context, hash)
-  if (found === undefined) throw new ForwardWanted({ result: '0x' })
+  if (found === undefined) throw new ForwardRequired({ result: '0x' })
   return raw(found)
 }
 
 /** Finds a transaction by hash. Transactions above the served head count as absent. */
-function findTransaction(context: AnswerContext, hash: Uint8Array): OneTransaction | undefined {
-  const place = context.snapshot.transaction(hash)
-  if (place === undefined || place.number > context.head.head.number) return undefined
-  return transactionAt(context, place.number, place.index)
+function findTransaction(context: RpcContext, hash: Uint8Array): LoadedTransaction | undefined {
+  const location = context.snapshot.transaction(hash)
+  if (location === undefined || location.number > context.head.head.number) return undefined
+  return transactionAt(context, location.number, location.index)
 }
 
-function byPlace(
-  place: typeof NUMBER,
-  answer: (one: OneTransaction, context: AnswerContext) => Json | EncodedResult,
+function byBlockAndIndex(
+  selectorParam: typeof NUMBER,
+  encode: (one: LoadedTransaction, context: RpcContext) => Json | EncodedResult,
   none: Json,
 ): Handler {
   return (params, context) => {
-    const [where, index] = readParams(params, place, required(hexUint))
+    const [where, index] = readParams(params, selectorParam, required(hexUint))
     const number = findNumber(context, where)
     const found = number === undefined ? undefined : transactionAt(context, number, index)
-    return found === undefined ? none : answer(found, context)
+    return found === undefined ? none : encode(found, context)
   }
 }
 
-function whole(
-  { block, raw: bytes, sender, index }: OneTransaction,
-  context: AnswerContext,
+function transactionResult(
+  { block, raw: bytes, sender, index }: LoadedTransaction,
+  context: RpcContext,
   hash = keccak256(bytes),
 ): EncodedResult {
-  const place = transactionPlace(block.header, extraReader(context, block.header.number))
+  const blockFields = createTransactionContext(block.header, extraReader(context, block.header.number))
   return new EncodedResult(
-    jsonBytes((out) => writeTransaction(out, place, { raw: bytes, hash, sender, index })),
+    jsonBytes((out) => writeTransaction(out, blockFields, { raw: bytes, hash, sender, index })),
   )
 }
 
-function raw(one: OneTransaction): Json {
+function raw(one: LoadedTransaction): Json {
   return toHex(one.raw)
 }

@@ -5,25 +5,25 @@ import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import type { HttpRequest } from '#io/net/http.ts'
-import type { Answer, AnswerItem } from '#rpc/answer.ts'
-import { createAnswerRenderer } from '#rpc/http.ts'
-import { createAnswerHttp } from './answer-http.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/answer.ts'
+import { createResponseRenderer } from '#rpc/http.ts'
+import { createReplicaHttpHandler } from './answer-http.ts'
 import type { RequestContext } from '#replica/rpc/batch/answer-body.ts'
 
 const HASH = `0x${'ab'.repeat(32)}` as BlockHash
 
-function edge(items: readonly AnswerItem[] = [], { batch = false, isReady = true, fails = false } = {}) {
+function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = true, fails = false } = {}) {
   const asked: RequestContext[] = []
   const logged: string[] = []
-  const handle = createAnswerHttp({
-    answerer: {
-      async answer(_body, context) {
+  const handle = createReplicaHttpHandler({
+    rpcHandler: {
+      async handle(_body, context) {
         asked.push(context)
         if (fails) throw new Fault('store/damaged', 'the store is damaged')
-        return { batch, items, block: { number: 7, hash: HASH }, verifiedNumber: 5 } satisfies Answer
+        return { batch, items, block: { number: 7, hash: HASH }, verifiedNumber: 5 } satisfies RpcResponse
       },
       served: () => assert.fail('nobody asks'),
-      rest: () => {},
+      releaseIdleSnapshot: () => {},
     },
     log: { ...silent, error: (message, fields) => logged.push(`${message}: ${fields?.['error']}`) },
     whyNotReady: () => (isReady ? undefined : 'the disk is full'),
@@ -41,10 +41,10 @@ function edge(items: readonly AnswerItem[] = [], { batch = false, isReady = true
     })
   return { ask, asked, logged }
 }
-const answered = (json: string): AnswerItem => ({ kind: 'answered', json })
-const retry = (json: string): AnswerItem => ({ kind: 'retry', json })
-const forward: AnswerItem = { kind: 'forward', request: '{}', otherwise: '"otherwise"' }
-const silentItem: AnswerItem = { kind: 'silent' }
+const answered = (json: string): ResponseItem => ({ kind: 'answered', json })
+const retry = (json: string): ResponseItem => ({ kind: 'retry', json })
+const forward: ResponseItem = { kind: 'forward', request: '{}', otherwise: '"otherwise"' }
+const silentItem: ResponseItem = { kind: 'silent' }
 
 test('a response reports its block in headers that CORS exposes to browsers', async () => {
   const { status, headers, body } = await edge([answered('1')]).ask()
@@ -62,7 +62,7 @@ test('a response reports its block in headers that CORS exposes to browsers', as
 })
 
 test('responses at the same block each report their own verified number', () => {
-  const render = createAnswerRenderer()
+  const render = createResponseRenderer()
   const facts = { batch: false, jsons: ['1'], retry: false, block: { number: 7, hash: HASH } }
   const named = [5, 6, 4, undefined].map(
     (verifiedNumber) => render({ ...facts, verifiedNumber }).headers['x-verified-number'],

@@ -1,49 +1,53 @@
 /** The replica's HTTP handler: serves JSON-RPC and the health and metrics endpoints. */
 import { assert } from '#lib/assert.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Answer, AnswerItem, ResponseText } from '#rpc/answer.ts'
+import type { RpcResponse, ResponseItem, ResponseText } from '#rpc/answer.ts'
 import { CODE, errorText } from '#rpc/errors.ts'
 import {
-  answerHttp,
-  type AnswerRenderer,
-  createAnswerRenderer,
+  handleHttp,
+  type ResponseRenderer,
+  createResponseRenderer,
   json,
-  type Pages,
+  type Endpoints,
   type RpcHttpResponse,
-  type ShownCondition,
+  type PublicCondition,
 } from '#rpc/http.ts'
 import type { RequestContext } from '#replica/rpc/batch/answer-body.ts'
-import type { Answered, Answerer } from '#replica/rpc/batch/answerer.ts'
+import type { RpcHandlerResult, RpcHandler } from '#replica/rpc/batch/answerer.ts'
 import type { RenderMetrics } from '#io/meter.ts'
 
-export interface AnswerHttpParts {
-  readonly answerer: Answerer
+export interface ReplicaHttpDeps {
+  readonly rpcHandler: RpcHandler
   readonly log: Logger
   /** Identifies the caller. If absent, all requests count as coming from one caller. */
-  readonly clientOf?: (request: HttpRequest) => ClientKey
+  readonly clientOf?: (request: HttpRequest) => CallerKey
   /** Returns why the replica is not ready, or undefined if it is. */
   readonly whyNotReady: () => string | undefined
-  readonly condition?: ShownCondition
+  readonly condition?: PublicCondition
   /** Renders the metrics in Prometheus text format. */
   readonly metrics: RenderMetrics
 }
 
 /** Creates the HTTP handler for a replica's own port. */
-export function createAnswerHttp({
-  answerer,
+export function createReplicaHttpHandler({
+  rpcHandler,
   log,
   clientOf,
   whyNotReady,
   condition,
   metrics,
-}: AnswerHttpParts): HttpHandler {
-  const renderAnswer = createAnswerRenderer(condition)
-  const pages: Pages<HttpRequest> = {
+}: ReplicaHttpDeps): HttpHandler {
+  const renderResponse = createResponseRenderer(condition)
+  const endpoints: Endpoints<HttpRequest> = {
     post: (request, minBlock) =>
-      post(request, new UserContext(request, minBlock, clientOf?.(request)), { answerer, log, renderAnswer }),
+      post(request, new HttpRequestContext(request, minBlock, clientOf?.(request)), {
+        rpcHandler,
+        log,
+        renderResponse,
+      }),
     isReady: () => whyNotReady() === undefined,
     get notReady() {
       return whyNotReady() ?? ''
@@ -51,39 +55,39 @@ export function createAnswerHttp({
     metrics,
     condition,
   }
-  return (request) => answerHttp(request, undefined, pages)
+  return (request) => handleHttp(request, undefined, endpoints)
 }
 
-type PostParts = Pick<AnswerHttpParts, 'answerer' | 'log'> & { readonly renderAnswer: AnswerRenderer }
+type PostDeps = Pick<ReplicaHttpDeps, 'rpcHandler' | 'log'> & { readonly renderResponse: ResponseRenderer }
 
 /** Handles a JSON-RPC POST. Returns synchronously if the RPC handler does. */
 function post(
   request: HttpRequest,
   context: RequestContext,
-  { answerer, log, renderAnswer }: PostParts,
+  { rpcHandler, log, renderResponse }: PostDeps,
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
-  const failed = (thrown: unknown): RpcHttpResponse => {
+  const failed = (error: unknown): RpcHttpResponse => {
     // A store read error or a bug fails only this request, and is logged unless the request was aborted.
     if (!request.signal.aborted)
-      log.error('a request failed', { error: messageOf(thrown), code: faultCode(thrown) })
+      log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
     return json(500, errorText('null', { code: CODE.internal, message: 'internal error' }))
   }
   try {
-    const answer = answerer.answer(request.body, context)
-    return answer instanceof Promise
-      ? answer.then((later) => render(later, renderAnswer)).catch(failed)
-      : render(answer, renderAnswer)
-  } catch (thrown) {
-    return failed(thrown)
+    const response = rpcHandler.handle(request.body, context)
+    return response instanceof Promise
+      ? response.then((later) => render(later, renderResponse)).catch(failed)
+      : render(response, renderResponse)
+  } catch (error) {
+    return failed(error)
   }
 }
 
-class UserContext implements RequestContext {
+class HttpRequestContext implements RequestContext {
   readonly minBlock: number
-  readonly client: ClientKey
+  readonly client: CallerKey
   readonly #request: HttpRequest
 
-  constructor(request: HttpRequest, minBlock: number, client: ClientKey) {
+  constructor(request: HttpRequest, minBlock: number, client: CallerKey) {
     this.client = client
     this.#request = request
     this.minBlock = minBlock
@@ -95,7 +99,7 @@ class UserContext implements RequestContext {
   }
 }
 
-function textOf(item: Exclude<AnswerItem, { kind: 'silent' }>): ResponseText {
+function textOf(item: Exclude<ResponseItem, { kind: 'silent' }>): ResponseText {
   switch (item.kind) {
     case 'forward':
       return item.otherwise
@@ -109,19 +113,19 @@ function textOf(item: Exclude<AnswerItem, { kind: 'silent' }>): ResponseText {
 }
 
 /** Returns the JSON-RPC response objects, skipping notifications. */
-export function textsIn({ items }: Pick<Answer, 'items'>): ResponseText[] {
+export function responseTexts({ items }: Pick<RpcResponse, 'items'>): ResponseText[] {
   const texts: ResponseText[] = [] // flatMap costs a thirtieth of a whole request
   for (const item of items) if (item.kind !== 'silent') texts.push(textOf(item))
   return texts
 }
 
-function render(answer: Answered, renderAnswer: AnswerRenderer): RpcHttpResponse {
+function render(response: RpcHandlerResult, renderResponse: ResponseRenderer): RpcHttpResponse {
   assert(
-    !('kind' in answer),
+    !('kind' in response),
     'only gateway requests, which specify a head, are redirected to another replica',
   )
-  const { batch, items, block, verifiedNumber, free } = answer
-  const jsons = textsIn(answer)
+  const { batch, items, block, verifiedNumber, free } = response
+  const jsons = responseTexts(response)
   const retry = jsons.length > 0 && items.every(({ kind }) => kind === 'retry' || kind === 'silent')
-  return renderAnswer({ batch, jsons, retry, block, verifiedNumber, taken: free })
+  return renderResponse({ batch, jsons, retry, block, verifiedNumber, taken: free })
 }

@@ -4,47 +4,47 @@
  * joins late is first notified if the store is already open.
  */
 import type { Mailbox } from '#io/mailbox.ts'
-import type { AnswererAsks, ApplierNews } from '#store/progress/shared-status.ts'
+import type { RpcThreadRequest, ApplierNotification } from '#store/progress/shared-status.ts'
 
-export interface Answerers {
-  readonly all: Mailbox<ApplierNews, AnswererAsks>
+export interface RpcThreadMux {
+  readonly all: Mailbox<ApplierNotification, RpcThreadRequest>
   /** Adds an RPC thread. Returns a function that removes it. */
-  add(answerer: Mailbox<ApplierNews, AnswererAsks>): () => void
+  add(thread: Mailbox<ApplierNotification, RpcThreadRequest>): () => void
 }
 
 /** Creates a multiplexer with no threads. The applier uses `all` as its mailbox. */
-export function joinAnswerers(): Answerers {
-  const boxes = new Set<Mailbox<ApplierNews, AnswererAsks>>()
-  const asked = new Map<
+export function createRpcThreadMux(): RpcThreadMux {
+  const boxes = new Set<Mailbox<ApplierNotification, RpcThreadRequest>>()
+  const pending = new Map<
     number,
-    { readonly box: Mailbox<ApplierNews, AnswererAsks>; readonly nonce: number }
+    { readonly box: Mailbox<ApplierNotification, RpcThreadRequest>; readonly nonce: number }
   >()
-  let hear: (ask: AnswererAsks) => void = () => {}
+  let onRequest: (request: RpcThreadRequest) => void = () => {}
   let opened = false
   let lastNonce = 0
 
-  const answer = (news: ApplierNews & { kind: 'feedEnd' }): void => {
-    const asker = asked.get(news.nonce)
-    asked.delete(news.nonce)
-    if (asker !== undefined && boxes.has(asker.box)) asker.box.post({ ...news, nonce: asker.nonce })
+  const reply = (update: ApplierNotification & { kind: 'feedEnd' }): void => {
+    const caller = pending.get(update.nonce)
+    pending.delete(update.nonce)
+    if (caller !== undefined && boxes.has(caller.box)) caller.box.post({ ...update, nonce: caller.nonce })
   }
   return {
     all: {
-      post(news) {
-        if (news.kind === 'feedEnd') return answer(news)
-        if (news.kind === 'opened') opened = true
-        for (const box of boxes) box.post(news)
+      post(update) {
+        if (update.kind === 'feedEnd') return reply(update)
+        if (update.kind === 'opened') opened = true
+        for (const box of boxes) box.post(update)
       },
       onMessage(handler) {
-        hear = handler
+        onRequest = handler
       },
     },
     add(box) {
       boxes.add(box)
-      box.onMessage((ask) => {
+      box.onMessage((request) => {
         const nonce = ++lastNonce
-        asked.set(nonce, { box, nonce: ask.nonce })
-        hear({ ...ask, nonce })
+        pending.set(nonce, { box, nonce: request.nonce })
+        onRequest({ ...request, nonce })
       })
       if (opened) box.post({ kind: 'opened' })
       return () => boxes.delete(box)

@@ -9,17 +9,24 @@ import type { Frame } from '#chain/block/frame.ts'
 import { fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { type HttpResponse, wholeBody } from '#io/net/http.ts'
+import { type HttpResponse, bodyToBytes } from '#io/net/http.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { blockJson, type Json, logJson, placeOf, receiptJson, transactionJson } from '#rpc/encode/encode.ts'
+import {
+  blockJson,
+  type Json,
+  logJson,
+  blockInfoOf,
+  receiptJson,
+  transactionJson,
+} from '#rpc/encode/encode.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { createAnswerHttp } from './answer-http.ts'
-import { createAnswerer } from '#replica/rpc/batch/answerer.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { createReplicaHttpHandler } from './answer-http.ts'
+import { createRpcHandler } from '#replica/rpc/batch/answerer.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 
 const CONTRACT = makeAddress(0xc0)
 /** 70 transactions, whose hashes span several rows. Transaction i has i % 4 logs. */
@@ -38,19 +45,26 @@ function replica(cacheBytes: number) {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setReady()
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
   const meter = createMeterRegistry()
-  const answerer = createAnswerer(
+  const handler = createRpcHandler(
     { clientVersion: '', serve: 'eager', callGasMax: 1, callTimeMaxMs: 5_000, cacheBytes },
     {
-      ...{ store, board, meter, config: chain.genesis.config, clock: createVirtualClock(), log: silent },
-      onceMoved: () => () => {},
+      ...{
+        store,
+        sharedStatus,
+        meter,
+        config: chain.genesis.config,
+        clock: createVirtualClock(),
+        log: silent,
+      },
+      onceChanged: () => () => {},
     },
   )
   const ask = async (method: string, ...params: unknown[]): Promise<string> => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 9_007_199_254_740_000, method, params }))
-    const answer = await answerer.answer(body, { signal: new AbortController().signal })
+    const answer = await handler.handle(body, { signal: new AbortController().signal })
     assert.ok('items' in answer)
     const [item] = answer.items
     if (item?.kind === 'answered') return item.json
@@ -59,7 +73,12 @@ function replica(cacheBytes: number) {
     answer.free?.()
     return text
   }
-  const handle = createAnswerHttp({ answerer, log: silent, whyNotReady: () => undefined, metrics: () => '' })
+  const handle = createReplicaHttpHandler({
+    rpcHandler: handler,
+    log: silent,
+    whyNotReady: () => undefined,
+    metrics: () => '',
+  })
   const post = async (method: string, ...params: unknown[]): Promise<HttpResponse> =>
     handle({
       ...{
@@ -120,7 +139,7 @@ for (const cacheBytes of [0, 10_000_000]) {
         receipt.logs.map((log, i) =>
           logJson(
             log,
-            placeOf(header),
+            blockInfoOf(header),
             toHex(transactions[index]?.hash as Uint8Array),
             index,
             receipt.firstLogIndex + i,
@@ -160,7 +179,7 @@ test('a large response keeps its buffer until it is consumed, after which the bu
   const response = await post('eth_getBlockReceipts', '0x1')
   assert.ok(response.taken !== undefined, 'the response uses a borrowed buffer')
   const text = await ask('eth_getBlockReceipts', '0x1')
-  assert.equal(fromUtf8(wholeBody(response)), text)
+  assert.equal(fromUtf8(bodyToBytes(response)), text)
   response.taken()
-  assert.notEqual(fromUtf8(wholeBody(response)), text)
+  assert.notEqual(fromUtf8(bodyToBytes(response)), text)
 })

@@ -2,28 +2,28 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { utf8 } from '#lib/bytes.ts'
-import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.ts'
+import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { createFilterKeeper } from './filter-keeper.ts'
+import { createFilterStore } from './filter-keeper.ts'
 
 const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
 
-function keeper() {
+function filterStore() {
   const clock = createVirtualClock()
-  const answer = createFilterKeeper(clock)
-  const ask = (asked: FilterAsk, client = 1): FilterWord | 'overloaded' => {
+  const answer = createFilterStore(clock)
+  const ask = (asked: FilterRequest, client = 1): FilterStatus | 'overloaded' => {
     const { signal } = new AbortController()
     const answered = answer(utf8(JSON.stringify(asked)), {
       head: undefined,
       signal,
       client,
-      keepPlace: () => {},
+      holdPermit: () => {},
     })
     if (answered instanceof Promise || 'kind' in answered) return 'overloaded'
     const [item] = answered.items
     assert(item?.kind === 'answered')
-    return (JSON.parse(item.json) as { result: FilterWord }).result
+    return (JSON.parse(item.json) as { result: FilterStatus }).result
   }
   return { clock, ask }
 }
@@ -34,7 +34,7 @@ function recordOf(reads: number, ageMs = 0, param: unknown = {}): FilterRecord {
 }
 
 test('the filter store keeps the newest read position and reports its growing age', async () => {
-  const { clock, ask } = keeper()
+  const { clock, ask } = filterStore()
   assert.equal(ask({ ask: 'find', id: '0xa' }), null)
   assert.deepEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(3, 5) }), recordOf(3, 5))
   await clock.advance(20)
@@ -43,7 +43,7 @@ test('the filter store keeps the newest read position and reports its growing ag
 })
 
 test('a filter expires some minutes after its last poll', async () => {
-  const { clock, ask } = keeper()
+  const { clock, ask } = filterStore()
   for (const id of ['0xa', '0xb']) ask({ ask: 'keep', id, record: recordOf(1) })
   await clock.advance(UNREAD_MS_MAX - 1)
   ask({ ask: 'keep', id: '0xa', record: recordOf(1) })
@@ -53,7 +53,7 @@ test('a filter expires some minutes after its last poll', async () => {
 })
 
 test('a gateway cannot revive a filter that was uninstalled through another gateway', () => {
-  const { ask } = keeper()
+  const { ask } = filterStore()
   ask({ ask: 'keep', id: '0xa', record: recordOf(1) })
   assert.deepEqual(ask({ ask: 'end', id: '0xa' }), recordOf(1))
   assert.equal(ask({ ask: 'end', id: '0xa' }), 'ended')
@@ -62,7 +62,7 @@ test('a gateway cannot revive a filter that was uninstalled through another gate
 })
 
 test('the filter store enforces its byte limit, and existing filters stay readable', () => {
-  const { ask } = keeper()
+  const { ask } = filterStore()
   const large = 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2)
   assert.notEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(1, 0, large) }), 'overloaded')
   assert.equal(ask({ ask: 'keep', id: '0xb', record: recordOf(1, 0, large) }), 'overloaded')
@@ -70,7 +70,7 @@ test('the filter store enforces its byte limit, and existing filters stay readab
 })
 
 test('a flood of new filters blocks neither existing filters nor other callers', () => {
-  const { ask } = keeper()
+  const { ask } = filterStore()
   const ids = Array.from({ length: 200 }, (_, n) => `0xa${n}`)
   for (const id of ids) ask({ ask: 'keep', id, record: recordOf(1) })
   let length = replicaRpcLimits.filterRecordsBytesMax.value / 8
@@ -85,7 +85,7 @@ test('a flood of new filters blocks neither existing filters nor other callers',
 })
 
 test('uninstalling a filter frees its quota', () => {
-  const { ask } = keeper()
+  const { ask } = filterStore()
   const record = recordOf(1, 0, 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2))
   ask({ ask: 'keep', id: '0xa', record })
   ask({ ask: 'end', id: '0xa' })

@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { Snapshot } from '#store/snapshot.ts'
-import { indexFill } from './link-status.ts'
+import { indexProgress } from './link-status.ts'
 
 test('indexProgress reports progress and an estimate only while the log index is far behind', () => {
   const heads = { head: { number: 2_000 } } as Snapshot['heads']
-  const at = (indexed: number) => indexFill({ heads, indexed, chainFrom: 1_001 }, { indexUs: () => 4_000 })
+  const at = (indexed: number) =>
+    indexProgress({ heads, indexed, chainFrom: 1_001 }, { indexUs: () => 4_000 })
   assert.deepEqual(at(1_250), { what: 'index', permille: 250, secondsLeft: 3 })
   assert.equal(at(1_990), undefined)
 })

@@ -4,19 +4,19 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Clock } from '#io/clock.ts'
-import type { CopyMark } from '#store/base-state/copy-mark.ts'
-import { shareBelow } from '#store/base-state/entries.ts'
+import type { StateSyncMarker } from '#store/base-state/copy-mark.ts'
+import { fractionBelow } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import type { Fill, ReplicaStatus } from '#link/codec/link.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SyncProgress, ReplicaStatus } from '#link/codec/link.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 /** The log index always lags by a few blocks, which is not worth reporting. */
 const INDEX_LAG_BLOCKS_MAX = 128
 
-export interface LinkStatusParts {
+export interface LinkStatusDeps {
   readonly store: Pick<Store, 'snapshot'>
-  readonly board: Board
+  readonly sharedStatus: SharedStatus
   readonly served: (snapshot: Snapshot) => HeadContext
   /** Heads that were decided since the last status. */
   readonly decided: readonly HeadContext[]
@@ -28,46 +28,48 @@ export interface LinkStatusParts {
 /** Reads the replica's current status from a store snapshot and the shared status. */
 export function linkStatus({
   store,
-  board,
+  sharedStatus,
   served,
   decided,
   clock,
   isShort = false,
-}: LinkStatusParts): Omit<ReplicaStatus, 'inFlight'> {
+}: LinkStatusDeps): Omit<ReplicaStatus, 'inFlight'> {
   // Read before the snapshot, so that the snapshot may be ahead of the reported position but never behind.
-  const applied = board.applied()
+  const applied = sharedStatus.applied()
   const snapshot = store.snapshot()
   try {
-    const cover = board.feedCover()
+    const cover = sharedStatus.feedRetention()
     const head = served(snapshot)
     const seconds = cover?.seconds
-    const headAtMs = board.headAtMs()
-    const copied = snapshot.copied()
-    const [history, base] = [board.history(), board.base()]
-    const chainFrom = snapshot.hasHoles ? snapshot.headersFrom + 1 : snapshot.chainFrom
+    const headAtMs = sharedStatus.headAtMs()
+    const copied = snapshot.stateSyncMarker()
+    const [history, base] = [sharedStatus.backfillProgress(), sharedStatus.baseProgress()]
+    const chainFrom = snapshot.hasPartialState ? snapshot.headersFrom + 1 : snapshot.chainFrom
     return {
       kind: 'status',
       phase:
-        board.isReady() && !board.isStale() && snapshot.catchingUpTo === undefined ? 'ready' : 'catchingUp',
+        sharedStatus.isReady() && !sharedStatus.isStale() && snapshot.catchingUpTo === undefined
+          ? 'ready'
+          : 'catchingUp',
       applied,
       head,
-      announcedNumber: board.announcedNumber(),
+      announcedNumber: sharedStatus.announcedNumber(),
       verifiedNumber: snapshot.heads.verified.number,
       historyFrom: snapshot.historyFrom,
       chainFrom,
       olderFrom: snapshot.chainFrom < chainFrom ? snapshot.chainFrom : undefined,
       feedFirst: cover?.first,
       feedCoverSeconds: seconds === Number.POSITIVE_INFINITY ? undefined : seconds,
-      feedSilentSeconds: board.silentSeconds(),
-      conditions: [...(isShort ? ['memory/low'] : []), ...board.conditions()],
+      feedSilentSeconds: sharedStatus.silentSeconds(),
+      conditions: [...(isShort ? ['memory/low'] : []), ...sharedStatus.conditions()],
       passed: decided.filter(({ position }) => position < head.position),
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
-      hasHoles: snapshot.hasHoles,
+      hasPartialState: snapshot.hasPartialState,
       fills: [
-        copied ? stateFill(copied) : base && { what: 'state', ...base },
+        copied ? stateSyncProgress(copied) : base && { what: 'state', ...base },
         history && { what: 'history', ...history },
-        indexFill(snapshot, board),
+        indexProgress(snapshot, sharedStatus),
       ].filter((fill) => fill !== undefined),
       joinFrom: copied?.joinFrom || undefined,
     }
@@ -76,24 +78,24 @@ export function linkStatus({
   }
 }
 
-function stateFill({ next, secondsLeft }: CopyMark): Fill {
-  return { what: 'state', permille: Math.floor(1_000 * shareBelow(next)), secondsLeft }
+function stateSyncProgress({ next, secondsLeft }: StateSyncMarker): SyncProgress {
+  return { what: 'state', permille: Math.floor(1_000 * fractionBelow(next)), secondsLeft }
 }
 
 /**
  * Reports the progress of the log index if it is far behind, which happens only after catch-up. Backfilled
  * blocks are indexed as they are stored.
  */
-export function indexFill(
+export function indexProgress(
   { heads: { head }, indexed, chainFrom }: Pick<Snapshot, 'heads' | 'indexed' | 'chainFrom'>,
-  board: Pick<Board, 'indexUs'>,
-): Fill | undefined {
+  sharedStatus: Pick<SharedStatus, 'indexUs'>,
+): SyncProgress | undefined {
   const left = head.number - indexed
   if (left <= INDEX_LAG_BLOCKS_MAX) return undefined
   const permille = Math.floor(1_000 * (1 - left / (head.number + 1 - chainFrom)))
   return {
     what: 'index',
     permille,
-    secondsLeft: Math.min(0xffff_ffff, Math.ceil((left * board.indexUs()) / 1e6)),
+    secondsLeft: Math.min(0xffff_ffff, Math.ceil((left * sharedStatus.indexUs()) / 1e6)),
   }
 }

@@ -8,7 +8,7 @@
 import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { SocketParts } from '#rpc/subscriptions/socket/socket-session.ts'
+import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpGate, HttpHandler } from '#io/net/http.ts'
@@ -25,29 +25,29 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import { createGate } from '#rpc/gate.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
-import { createAside } from '#replica/rpc/compute/aside.ts'
-import { createAnswerHttp } from './answer-http.ts'
-import { createAnswerSockets } from './answer-sockets.ts'
+import { createOffload } from '#replica/rpc/compute/aside.ts'
+import { createReplicaHttpHandler } from './answer-http.ts'
+import { createWebSocketHandler } from './answer-sockets.ts'
 import {
-  type Answerer,
-  type AnswererOptions,
-  type AnswererParts,
-  createAnswerer,
+  type RpcHandler,
+  type RpcHandlerOptions,
+  type RpcHandlerDeps,
+  createRpcHandler,
 } from '#replica/rpc/batch/answerer.ts'
 import {
-  type AnswererAsks,
-  type ApplierNews,
-  type Board,
+  type RpcThreadRequest,
+  type ApplierNotification,
+  type SharedStatus,
   whyNotReady,
 } from '#store/progress/shared-status.ts'
-import type { ComputeAsk, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
-import { type Draining, type LinkPort, openLinkPort } from '#link/server.ts'
-import type { LinkPortOptions, LinkPortParts } from '#link/server-deps.ts'
-import { createFilterKeeper } from './filter-keeper.ts'
+import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts'
+import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
+import { createFilterStore } from './filter-keeper.ts'
 import { headOptions } from './head-options.ts'
 import { linkStatus } from './link-status.ts'
 
-export interface ServingOptions extends AnswererOptions {
+export interface RpcServiceOptions extends RpcHandlerOptions {
   readonly id: string
   /** The address at which gateways connect to this thread. */
   readonly link: string
@@ -63,19 +63,19 @@ export interface ServingOptions extends AnswererOptions {
   readonly trustedProxies?: readonly string[]
 }
 
-export interface ServingParts {
+export interface RpcServiceDeps {
   /** Called once the applier reports that the store exists. */
   readonly openStore: () => Store
   /** The chain config from the genesis file. If undefined, it is read from the store. */
   readonly config: ChainConfig | undefined
   /** See `RpcContext`. */
-  readonly missed?: AnswererParts['missed']
+  readonly missed?: RpcHandlerDeps['missed']
   /** Serves state sync requests from other members. Undefined if this replica has no state syncer. */
-  readonly giveState?: LinkPortParts['state']
+  readonly serveState?: LinkServerDeps['state']
   /** The spool files to which compute workers write large traces. */
   readonly spools?: Spools
-  readonly board: Board
-  readonly applier: Mailbox<AnswererAsks, ApplierNews>
+  readonly sharedStatus: SharedStatus
+  readonly applier: Mailbox<RpcThreadRequest, ApplierNotification>
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -87,16 +87,16 @@ export interface ServingParts {
   readonly tracer?: Tracer | undefined
   readonly renderMetrics: RenderMetrics
   /** The mailbox of the compute queue, if there are compute workers. */
-  readonly compute?: Mailbox<ComputeAsk, ComputeReply> | undefined
+  readonly compute?: Mailbox<ComputeRequest, ComputeReply> | undefined
   /** Resolves when the thread that this one replaces has released the link's address. */
   readonly linkFree?: Promise<void>
 }
 
-export interface Serving {
+export interface RpcService {
   /** The request handler for the HTTP server. */
   readonly handle: HttpHandler
   /** For WebSockets on the same port. */
-  readonly sockets: SocketParts
+  readonly sockets: SocketDeps
   /** Runs before the HTTP handler. */
   readonly gate: HttpGate
   /** Called when a streamed response fails after the handler has returned. */
@@ -111,53 +111,53 @@ export interface Serving {
  * Starts the RPC service of one thread, and resolves without waiting for the store. The link opens once the
  * store exists, because its handshake identifies the cluster.
  */
-export async function startServing(
-  options: ServingOptions,
-  parts: ServingParts,
+export async function startRpcService(
+  options: RpcServiceOptions,
+  deps: RpcServiceDeps,
   scope: Scope,
-): Promise<Serving> {
-  const { board, applier } = parts
-  const isShort = (): boolean => parts.memory?.isShort() === true
-  const rejected = parts.meter.counter(
+): Promise<RpcService> {
+  const { sharedStatus, applier } = deps
+  const isShort = (): boolean => deps.memory?.isShort() === true
+  const rejected = deps.meter.counter(
     'drover_replica_requests_rejected_total',
     'Rejected requests: those that exceeded a resource limit before they were processed, by reason.',
     { reason: ['memory', 'caller_limit', 'body_limit'] },
   )
-  const responsesAborted = parts.meter.counter(
+  const responsesAborted = deps.meter.counter(
     'drover_replica_responses_aborted_total',
     'Aborted responses: streamed responses that failed before they were complete.',
   )
-  const once = new Set<() => void>()
-  const always = new Set<() => void>()
-  const asked = new Map<number, { settle(next: number): void; fail(thrown: unknown): void }>()
+  const onceListeners = new Set<() => void>()
+  const listeners = new Set<() => void>()
+  const pending = new Map<number, { settle(next: number): void; fail(error: unknown): void }>()
   const opened = Promise.withResolvers<void>()
   let lastNonce = 0
   let decided: readonly HeadContext[] = []
   let moves: readonly HeadMove[] = []
 
-  applier.onMessage((news) => {
-    if (news.kind === 'opened') opened.resolve()
-    else if (news.kind === 'feedEnd') {
-      const waiting = asked.get(news.nonce)
-      asked.delete(news.nonce)
-      if (news.next === undefined)
+  applier.onMessage((update) => {
+    if (update.kind === 'opened') opened.resolve()
+    else if (update.kind === 'feedEnd') {
+      const waiting = pending.get(update.nonce)
+      pending.delete(update.nonce)
+      if (update.next === undefined)
         waiting?.fail(new Fault('feed/lost', 'cannot query the end position of the feed'))
-      else waiting?.settle(news.next)
+      else waiting?.settle(update.next)
     } else {
-      for (const wake of once) wake()
-      once.clear()
+      for (const wake of onceListeners) wake()
+      onceListeners.clear()
       // With `--serve verified`, a head is reported only once it is proven, regardless of fork choice.
-      decided = options.serve === 'eager' ? (news.decided ?? []) : []
-      moves = [...moves, ...(news.moves ?? [])].slice(-MOVES_KEPT_MAX)
-      for (const changed of always) changed()
+      decided = options.serve === 'eager' ? (update.decided ?? []) : []
+      moves = [...moves, ...(update.moves ?? [])].slice(-MOVES_KEPT_MAX)
+      for (const changed of listeners) changed()
       decided = []
-      if (store !== undefined && board.isReady()) sockets.moved(store, news.moves ?? [])
+      if (store !== undefined && sharedStatus.isReady()) sockets.onHeadChange(store, update.moves ?? [])
     }
   })
   const feedEnd = (): Promise<number> => {
     const { promise, resolve, reject } = Promise.withResolvers<number>()
     const nonce = ++lastNonce
-    asked.set(nonce, { settle: resolve, fail: reject })
+    pending.set(nonce, { settle: resolve, fail: reject })
     applier.post({ kind: 'askFeedEnd', nonce })
     return promise
   }
@@ -165,58 +165,58 @@ export async function startServing(
   const storeOpened = Promise.withResolvers<void>()
   scope.defer(() => storeOpened.resolve())
   let store: Store | undefined
-  let link: LinkPort | undefined
+  let link: LinkServer | undefined
   let draining = false
-  const lateStore = (): Store => {
+  const requireStore = (): Store => {
     if (store === undefined)
       throw new Fault('replica/not-ready', 'the store does not exist yet: waiting for the feed')
     return store
   }
-  const answerer = createAnswerer(options, {
+  const rpcHandler = createRpcHandler(options, {
     store: {
-      identity: () => lateStore().identity(),
-      forks: () => lateStore().forks(),
-      keepsTrie: () => lateStore().keepsTrie(),
-      hasHoles: () => lateStore().hasHoles(),
-      snapshot: () => lateStore().snapshot(),
-      initialise: refuseWrites,
-      commit: refuseWrites,
-      bulk: refuseWrites,
-      dropAboveHead: refuseWrites,
-      settle: refuseWrites,
-      finishRestart: refuseWrites,
-      historyBytes: () => lateStore().historyBytes(),
+      identity: () => requireStore().identity(),
+      forks: () => requireStore().forks(),
+      keepsTrie: () => requireStore().keepsTrie(),
+      hasPartialState: () => requireStore().hasPartialState(),
+      snapshot: () => requireStore().snapshot(),
+      initialise: rejectWrites,
+      commit: rejectWrites,
+      bulk: rejectWrites,
+      dropAboveHead: rejectWrites,
+      flushDiffLayers: rejectWrites,
+      finishRestart: rejectWrites,
+      historyBytes: () => requireStore().historyBytes(),
     },
-    board,
+    sharedStatus,
     isOpen: () => store !== undefined,
-    missed: parts.missed,
-    config: storedConfig(parts.config, lateStore, board),
-    clock: parts.clock,
-    log: parts.log,
-    meter: parts.meter,
-    onceMoved(wake) {
-      once.add(wake)
-      return () => once.delete(wake)
+    missed: deps.missed,
+    config: storedConfig(deps.config, requireStore, sharedStatus),
+    clock: deps.clock,
+    log: deps.log,
+    meter: deps.meter,
+    onceChanged(wake) {
+      onceListeners.add(wake)
+      return () => onceListeners.delete(wake)
     },
-    aside: parts.compute && createAside(parts.compute, parts.spools),
+    offload: deps.compute && createOffload(deps.compute, deps.spools),
     isShort,
   })
   const gate = createGate(options, { isShort, refused: (reason) => rejected.add(1, { reason }) })
-  const sockets = createAnswerSockets({ ...parts, answerer, gate }, scope)
+  const sockets = createWebSocketHandler({ ...deps, rpcHandler, gate }, scope)
   scope.spawn('open the link', async (signal) => {
     await orAborted(opened.promise, signal)
     if (signal.aborted) return
-    store = parts.openStore()
-    scope.defer(() => answerer.rest())
+    store = deps.openStore()
+    scope.defer(() => rpcHandler.releaseIdleSnapshot())
     storeOpened.resolve()
-    await parts.linkFree
+    await deps.linkFree
     if (signal.aborted || draining) return
-    const onChange: LinkPortParts['onChange'] = (changed) => {
-      always.add(changed)
-      return () => always.delete(changed)
+    const onChange: LinkServerDeps['onChange'] = (changed) => {
+      listeners.add(changed)
+      return () => listeners.delete(changed)
     }
-    const port = await openLink(options, parts, {
-      answerer,
+    const port = await openLink(options, deps, {
+      rpcHandler,
       store,
       onChange,
       feedEnd,
@@ -228,19 +228,19 @@ export async function startServing(
     if (draining) port.drain()
   })
   return {
-    handle: createAnswerHttp({
-      answerer,
-      log: parts.log,
+    handle: createReplicaHttpHandler({
+      rpcHandler,
+      log: deps.log,
       clientOf: gate.clientOf,
-      condition: board.shownCondition,
-      whyNotReady: () => whyNotReady(board, { draining, opened: store !== undefined }),
-      metrics: parts.renderMetrics,
+      condition: sharedStatus.shownCondition,
+      whyNotReady: () => whyNotReady(sharedStatus, { draining, opened: store !== undefined }),
+      metrics: deps.renderMetrics,
     }),
-    sockets: sockets.parts,
+    sockets: sockets.deps,
     gate,
     onBroken(cause) {
       responsesAborted.add(1)
-      parts.log.warn('streamed response aborted', { error: messageOf(cause), code: faultCode(cause) })
+      deps.log.warn('streamed response aborted', { error: messageOf(cause), code: faultCode(cause) })
     },
     storeOpened: storeOpened.promise,
     drain() {
@@ -250,46 +250,46 @@ export async function startServing(
   }
 }
 
-function refuseWrites(): never {
+function rejectWrites(): never {
   throw new Fault('replica/read-only', 'only the applier writes the store')
 }
 
 async function openLink(
-  options: ServingOptions,
-  { transport, clock, random, log, board, memory, tracer, giveState }: ServingParts,
+  options: RpcServiceOptions,
+  { transport, clock, random, log, sharedStatus, memory, tracer, serveState }: RpcServiceDeps,
   {
-    answerer,
+    rpcHandler,
     store,
     decided,
     ...port
-  }: { answerer: Answerer; store: Store; decided: () => readonly HeadContext[] } & Pick<
-    LinkPortParts,
+  }: { rpcHandler: RpcHandler; store: Store; decided: () => readonly HeadContext[] } & Pick<
+    LinkServerDeps,
     'onChange' | 'feedEnd' | 'moves'
   >,
 ) {
   const identity = store.identity()
   if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
   const { cluster, chainId, genesisHash, generation } = identity
-  const member: LinkPortOptions['member'] = {
+  const member: LinkServerOptions['member'] = {
     ...{ cluster, chainId: Number(chainId), genesisHash, generation },
     ...{ role: 'replica', name: options.id, streams: options.streams ?? 1 },
     ...{ headOptions: headOptions(options), holds: identity.holds, keepsTrie: store.keepsTrie() },
   }
-  const { served } = answerer
+  const { served } = rpcHandler
   const isShort = (): boolean => memory?.isShort() === true
-  const status: LinkPortParts['status'] = () =>
-    linkStatus({ store, board, served, decided: decided(), clock, isShort: isShort() })
-  const answer: NonNullable<LinkPortParts['answer']> = (body, context) => answerer.answer(body, context)
-  return openLinkPort(
+  const status: LinkServerDeps['status'] = () =>
+    linkStatus({ store, sharedStatus, served, decided: decided(), clock, isShort: isShort() })
+  const answer: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
+  return startLinkServer(
     { address: options.link, member, secret: options.secret },
     {
       transport,
       clock,
       random,
       log,
-      answer,
-      forward: createFilterKeeper(clock),
-      state: giveState,
+      handle: answer,
+      forward: createFilterStore(clock),
+      state: serveState,
       status,
       ...port,
       isShort,

@@ -5,17 +5,17 @@
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
 
-export interface ColdKeys {
+export interface MissingKeys {
   /** The store's start block, which identifies its base state. */
   readonly first: BlockHash
   /** A canonical block that the replica has applied. The keys have not changed since the start block. */
   readonly block: BlockHash
   /** The state root of `block`. */
   readonly stateRoot: Uint8Array
-  readonly keys: readonly ColdKey[]
+  readonly keys: readonly MissingKey[]
 }
 
-export type ColdKey =
+export type MissingKey =
   | { readonly kind: 'account'; readonly address: Hex }
   | { readonly kind: 'slot'; readonly address: Hex; readonly slot: Hex }
   /** Code of the account at this address. */

@@ -6,27 +6,27 @@
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
 import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
-import type { ColdKey, ColdKeys } from './cold-keys.ts'
+import type { MissingKey, MissingKeys } from './cold-keys.ts'
 
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 /** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
 
-export class ColdView implements StateView {
+export class PartialStateView implements StateView {
   readonly #view: StateView
-  readonly #place: Omit<ColdKeys, 'keys'>
-  readonly #missed: (cold: ColdKeys) => void
+  readonly #target: Omit<MissingKeys, 'keys'>
+  readonly #onMissing: (missing: MissingKeys) => void
   readonly #contracts: { readonly address: Address; readonly codeHash: Uint8Array }[] = []
 
-  constructor(view: StateView, place: Omit<ColdKeys, 'keys'>, missed: (cold: ColdKeys) => void) {
+  constructor(view: StateView, target: Omit<MissingKeys, 'keys'>, onMissing: (missing: MissingKeys) => void) {
     this.#view = view
-    this.#place = place
-    this.#missed = missed
+    this.#target = target
+    this.#onMissing = onMissing
   }
 
   account(address: Address, out: Uint8Array): Lookup {
     const found = this.#view.account(address, out)
-    if (found === Lookup.missing) this.#tell({ kind: 'account', address: toHex(address) })
+    if (found === Lookup.missing) this.#report({ kind: 'account', address: toHex(address) })
     if (found === Lookup.found && !equalBytes(out.subarray(CODE_HASH_AT), EMPTY_CODE))
       this.#contracts.push({ address: address.slice(), codeHash: out.slice(CODE_HASH_AT) })
     return found
@@ -34,7 +34,7 @@ export class ColdView implements StateView {
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
     const found = this.#view.slot(address, slot, out)
-    if (found === Lookup.missing) this.#tell({ kind: 'slot', address: toHex(address), slot: toHex(slot) })
+    if (found === Lookup.missing) this.#report({ kind: 'slot', address: toHex(address), slot: toHex(slot) })
     return found
   }
 
@@ -42,7 +42,7 @@ export class ColdView implements StateView {
     const code = this.#view.code(codeHash)
     if (code !== undefined) return code
     const owner = this.#contracts.find((contract) => equalBytes(contract.codeHash, codeHash))
-    if (owner !== undefined) this.#tell({ kind: 'code', address: toHex(owner.address) })
+    if (owner !== undefined) this.#report({ kind: 'code', address: toHex(owner.address) })
     return undefined
   }
 
@@ -50,7 +50,7 @@ export class ColdView implements StateView {
     return this.#view.blockHash(number, out)
   }
 
-  #tell(key: ColdKey): void {
-    this.#missed({ ...this.#place, keys: [key] })
+  #report(key: MissingKey): void {
+    this.#onMissing({ ...this.#target, keys: [key] })
   }
 }

@@ -9,11 +9,11 @@ import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { silent } from '#io/logger.ts'
-import { openBase } from '#store/base-state/base.ts'
+import { openBaseStore } from '#store/base-state/base.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import type { ColdKey } from './cold-keys.ts'
-import { type AskClient, createKeeper } from './keeper.ts'
+import type { MissingKey } from './cold-keys.ts'
+import { type ExecutionClientRpc, createStateFetcher } from './keeper.ts'
 
 const FIRST = `0x${'01'.repeat(32)}` as BlockHash
 const BLOCK = `0x${'02'.repeat(32)}` as BlockHash
@@ -31,7 +31,7 @@ const leaf = encodeRlp([Uint8Array.of(1), Uint8Array.of(5), storageRoot, keccak2
 const state = trieNodes([{ key: keccak256(CONTRACT), value: leaf }])
 const stateRoot = keccak256((state[0] as { rlp: Uint8Array }).rlp)
 
-const honest: AskClient = async (method, [address, slots]) => {
+const honest: ExecutionClientRpc = async (method, [address, slots]) => {
   if (method === 'eth_getCode') return toHex(CODE)
   const proof = address === toHex(CONTRACT) ? storage.map(({ rlp }) => toHex(rlp)) : []
   return {
@@ -40,11 +40,15 @@ const honest: AskClient = async (method, [address, slots]) => {
   }
 }
 
-async function kept(ask: AskClient, keys: readonly ColdKey[], atNextBlock: readonly ColdKey[] = []) {
-  const base = openBase(memoryKeyValue())
-  const keeper = createKeeper({ base, ask, log: silent, kept: { add() {} } })
-  keeper.want({ first: FIRST, block: BLOCK, stateRoot, keys })
-  keeper.want({ first: FIRST, block: NEXT, stateRoot, keys: atNextBlock })
+async function kept(
+  ask: ExecutionClientRpc,
+  keys: readonly MissingKey[],
+  atNextBlock: readonly MissingKey[] = [],
+) {
+  const base = openBaseStore(memoryKeyValue())
+  const fetcher = createStateFetcher({ base, request: ask, log: silent, kept: { add() {} } })
+  fetcher.enqueue({ first: FIRST, block: BLOCK, stateRoot, keys })
+  fetcher.enqueue({ first: FIRST, block: NEXT, stateRoot, keys: atNextBlock })
   for (let i = 0; i < 10; i++) await turn()
   const reader = base.reader(FIRST)
   const account = new Uint8Array(ACCOUNT_BYTES)
@@ -59,16 +63,16 @@ async function kept(ask: AskClient, keys: readonly ColdKey[], atNextBlock: reado
   return { ...found, balance: account[39], value: value[31] }
 }
 
-const CONTRACT_SLOT: ColdKey = { kind: 'slot', address: toHex(CONTRACT), slot: SLOT_TEXT }
-const ACCOUNT: ColdKey = { kind: 'account', address: toHex(CONTRACT) }
+const CONTRACT_SLOT: MissingKey = { kind: 'slot', address: toHex(CONTRACT), slot: SLOT_TEXT }
+const ACCOUNT: MissingKey = { kind: 'account', address: toHex(CONTRACT) }
 /** Enough accounts to reach the fetch concurrency limit, so that the next one queues. */
 const busy = Array.from(
   { length: 8 },
-  (_, i): ColdKey => ({ kind: 'account', address: toHex(makeAddress(100 + i)) }),
+  (_, i): MissingKey => ({ kind: 'account', address: toHex(makeAddress(100 + i)) }),
 )
 
 test('StateFetcher stores missing keys with their code, and records absent accounts as absent', async () => {
-  const keys: ColdKey[] = [ACCOUNT, CONTRACT_SLOT, { kind: 'account', address: toHex(NOBODY) }]
+  const keys: MissingKey[] = [ACCOUNT, CONTRACT_SLOT, { kind: 'account', address: toHex(NOBODY) }]
   assert.deepEqual(await kept(honest, keys), {
     ...{ contract: Lookup.found, balance: 5, slot: Lookup.found, value: 9 },
     ...{ nobody: Lookup.absent, code: CODE },
@@ -76,7 +80,7 @@ test('StateFetcher stores missing keys with their code, and records absent accou
 })
 
 test('StateFetcher stores nothing whose proof does not match the state root', async () => {
-  const altered: AskClient = async (method, params) => {
+  const altered: ExecutionClientRpc = async (method, params) => {
     const answer = (await honest(method, params)) as { accountProof: Hex[]; storageProof: object[] }
     const [first] = answer.accountProof
     const node = fromHex(first as Hex)
@@ -88,7 +92,7 @@ test('StateFetcher stores nothing whose proof does not match the state root', as
 })
 
 test('StateFetcher stores no code with a wrong hash, and nothing if no execution client is reachable', async () => {
-  const wrongCode: AskClient = (method, params) =>
+  const wrongCode: ExecutionClientRpc = (method, params) =>
     method === 'eth_getCode' ? Promise.resolve('0x00') : honest(method, params)
   const found = await kept(wrongCode, [ACCOUNT, CONTRACT_SLOT])
   assert.deepEqual([found.contract, found.code], [Lookup.found, undefined])
@@ -98,7 +102,7 @@ test('StateFetcher stores no code with a wrong hash, and nothing if no execution
 test('StateFetcher merges the queued slots of an account into one request', async () => {
   const asked: unknown[] = []
   const other = toHex(bigintTo(8n, 32))
-  const ask: AskClient = (method, params) => {
+  const ask: ExecutionClientRpc = (method, params) => {
     if (method === 'eth_getProof') asked.push([params[0], [...(params[1] as Hex[])].sort()])
     return honest(method, params)
   }

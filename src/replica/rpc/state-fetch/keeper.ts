@@ -10,8 +10,8 @@ import { faultCode, messageOf } from '#lib/fault.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Counter } from '#io/meter.ts'
-import type { Base, Found } from '#store/base-state/base.ts'
-import type { ColdKeys } from './cold-keys.ts'
+import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
+import type { MissingKeys } from './cold-keys.ts'
 import { provenAccount } from './proven-keys.ts'
 
 /** Missing accounts queued for fetching; further ones are left to a later call. */
@@ -22,21 +22,21 @@ const FETCHES_MAX = 8
 const SLOTS_MAX = 1_024
 
 /** Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available. */
-export type AskClient = (method: string, params: readonly unknown[]) => Promise<unknown>
+export type ExecutionClientRpc = (method: string, params: readonly unknown[]) => Promise<unknown>
 
-export interface Keeper {
+export interface StateFetcher {
   /**
    * Queues keys for background fetching. Keys above the limit are dropped, and a later call reports them
    * again.
    */
-  want(cold: ColdKeys): void
+  enqueue(missing: MissingKeys): void
   /** Fetches keys immediately, for a waiting trace. Resolves to false if some were not stored. */
-  fetch(cold: ColdKeys, isWanted: () => boolean): Promise<boolean>
+  fetch(missing: MissingKeys, isWanted: () => boolean): Promise<boolean>
   /** Stores state that is already verified. Returns false if the base state cannot be written. */
-  keep(first: ColdKeys['first'], found: readonly Found[]): boolean
+  store(first: MissingKeys['first'], found: readonly FetchedValue[]): boolean
 }
 
-interface Wanted extends Omit<ColdKeys, 'keys'> {
+interface AccountFetch extends Omit<MissingKeys, 'keys'> {
   readonly address: Hex
   readonly slots: Set<Hex>
   isAccountMissed: boolean
@@ -46,51 +46,51 @@ interface Wanted extends Omit<ColdKeys, 'keys'> {
  * Creates a fetcher that requests state with eth_getProof and eth_getCode, and writes the verified values to
  * `base`.
  */
-export function createKeeper({
+export function createStateFetcher({
   base,
-  ask,
+  request,
   log,
   kept,
 }: {
-  readonly base: Pick<Base, 'keep'>
-  readonly ask: AskClient
+  readonly base: Pick<BaseStore, 'insert'>
+  readonly request: ExecutionClientRpc
   readonly log: Logger
   readonly kept: Counter
-}): Keeper {
+}): StateFetcher {
   /**
    * Queued fetches by address. The newest request decides the block, because execution clients prune old
    * state.
    */
-  const waiting = new Map<Hex, Wanted>()
+  const waiting = new Map<Hex, AccountFetch>()
   let running = 0
 
-  const failed = (thrown: unknown, address?: Hex): false => {
-    if (faultCode(thrown) === undefined) throw thrown
-    log.warn('cannot verify or store fetched state', { address, why: messageOf(thrown) })
+  const failed = (error: unknown, address?: Hex): false => {
+    if (faultCode(error) === undefined) throw error
+    log.warn('cannot verify or store fetched state', { address, why: messageOf(error) })
     return false
   }
-  const keep: Keeper['keep'] = (first, found) => {
+  const store: StateFetcher['store'] = (first, found) => {
     try {
-      base.keep(first, found)
-    } catch (thrown) {
-      return failed(thrown)
+      base.insert(first, found)
+    } catch (error) {
+      return failed(error)
     }
     kept.add(found.filter(({ kind }) => kind !== 'code').length)
     return true
   }
-  const fetch = async (wanted: Wanted): Promise<boolean> => {
+  const fetch = async (wanted: AccountFetch): Promise<boolean> => {
     const { first, block, stateRoot, address, slots, isAccountMissed } = wanted
     const at = { blockHash: block }
-    const asked = [...slots]
+    const slotList = [...slots]
     try {
-      const proof = await ask('eth_getProof', [address, asked, at])
+      const proof = await request('eth_getProof', [address, slotList, at])
       if (proof === undefined) return false
-      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })
-      const code = codeHash && (await fetchCode(ask, [address, at], codeHash))
+      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: slotList })
+      const code = codeHash && (await fetchCode(request, [address, at], codeHash))
       const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
-      return keep(first, code ? [...missed, code] : missed)
-    } catch (thrown) {
-      return failed(thrown, address)
+      return store(first, code ? [...missed, code] : missed)
+    } catch (error) {
+      return failed(error, address)
     }
   }
   const next = (): void => {
@@ -106,12 +106,12 @@ export function createKeeper({
     }
   }
   return {
-    keep,
-    async fetch({ keys, ...place }, isWanted) {
+    store,
+    async fetch({ keys, ...target }, isWanted) {
       // Fetch in chunks, so that no account exceeds the slot limit.
       for (let at = 0; at < keys.length; at += SLOTS_MAX) {
-        const part = new Map<Hex, Wanted>()
-        addTo(part, { ...place, keys: keys.slice(at, at + SLOTS_MAX) })
+        const part = new Map<Hex, AccountFetch>()
+        addTo(part, { ...target, keys: keys.slice(at, at + SLOTS_MAX) })
         for (const left = [...part.values()]; left.length > 0; ) {
           const some = left.splice(0, FETCHES_MAX).map(fetch)
           if ((await Promise.all(some)).includes(false) || !isWanted()) return false
@@ -119,31 +119,31 @@ export function createKeeper({
       }
       return true
     },
-    want(cold) {
-      addTo(waiting, cold)
+    enqueue(missing) {
+      addTo(waiting, missing)
       next()
     },
   }
 }
 
-function addTo(all: Map<Hex, Wanted>, { keys, ...place }: ColdKeys): void {
+function addTo(all: Map<Hex, AccountFetch>, { keys, ...target }: MissingKeys): void {
   for (const key of keys) {
     const { address } = key
     let wanted = all.get(address)
     if (wanted === undefined && all.size >= ACCOUNTS_MAX) continue
-    if (wanted?.block !== place.block)
-      all.set(address, (wanted = { ...place, address, slots: new Set(), isAccountMissed: false }))
+    if (wanted?.block !== target.block)
+      all.set(address, (wanted = { ...target, address, slots: new Set(), isAccountMissed: false }))
     if (key.kind === 'account') wanted.isAccountMissed = true
     if (key.kind === 'slot' && wanted.slots.size < SLOTS_MAX) wanted.slots.add(key.slot)
   }
 }
 
 async function fetchCode(
-  ask: AskClient,
+  request: ExecutionClientRpc,
   params: readonly unknown[],
   codeHash: Hex,
-): Promise<Found | undefined> {
-  const text = await ask('eth_getCode', params)
+): Promise<FetchedValue | undefined> {
+  const text = await request('eth_getCode', params)
   if (typeof text !== 'string' || !/^0x([0-9a-f]{2})*$/.test(text)) return undefined
   const code = fromHex(text)
   const hash = keccak256(code)

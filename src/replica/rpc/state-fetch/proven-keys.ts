@@ -8,10 +8,10 @@ import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Found } from '#store/base-state/base.ts'
+import type { FetchedValue } from '#store/base-state/base.ts'
 
 export interface ProvenAccount {
-  readonly found: readonly Found[]
+  readonly found: readonly FetchedValue[]
   /** Undefined if the account has no code. */
   readonly codeHash: Hex | undefined
 }
@@ -39,12 +39,12 @@ export function provenAccount(
   const state = new ProvenState(stateRoot, { state: nodes, codes: [] }, NO_ANCESTORS)
   const who = fromHex(address)
   const account = new Uint8Array(ACCOUNT_BYTES)
-  const exists = known(state.account(who, account), address)
+  const exists = requireProven(state.account(who, account), address)
   const codeHash = toHex(account, 40)
-  const found = slots.map((text): Found => {
+  const found = slots.map((text): FetchedValue => {
     const value = new Uint8Array(32)
     const slot = fromHex(text)
-    known(state.slot(who, slot, value), address)
+    requireProven(state.slot(who, slot, value), address)
     return { kind: 'slot', address: who, slot, value }
   })
   return {
@@ -59,7 +59,7 @@ function nodesIn(list: unknown, what: string): Uint8Array[] {
   return jsonList(list, what).map((node) => jsonBytes(node, what))
 }
 
-function known(lookup: Lookup, address: Hex): boolean {
+function requireProven(lookup: Lookup, address: Hex): boolean {
   if (lookup !== Lookup.missing) return lookup === Lookup.found
   throw new Fault(
     'replica/bad-proof',

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { Need } from '#replica/rpc/state-fetch/need.ts'
+import type { StateNeed } from '#replica/rpc/state-fetch/need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { CONCURRENT_FETCHES_MAX, createSupplier, FETCH_ROUNDS_MAX } from './supplier.ts'
+import { CONCURRENT_FETCHES_MAX, createStateSupplierFactory, FETCH_ROUNDS_MAX } from './supplier.ts'
 
 const block = '0x01' as BlockHash
-const WITNESS: Need = { of: 7, kind: 'witness', block }
-const KEYS: Need = {
+const WITNESS: StateNeed = { of: 7, kind: 'witness', block }
+const KEYS: StateNeed = {
   of: 7,
   kind: 'keys',
   cold: { first: block, block, stateRoot: new Uint8Array(32), keys: [] },
@@ -25,7 +25,11 @@ function rig(answers: Readonly<Record<string, unknown>> = {}) {
   return {
     asked,
     clock,
-    begin: createSupplier({ ask, clock, keeper: { keep: () => true, fetch: async () => true } }),
+    begin: createStateSupplierFactory({
+      request: ask,
+      clock,
+      fetcher: { store: () => true, fetch: async () => true },
+    }),
   }
 }
 

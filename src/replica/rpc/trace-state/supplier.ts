@@ -5,8 +5,8 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
-import type { AskClient, Keeper } from '#replica/rpc/state-fetch/keeper.ts'
-import type { Need, Supplied, Supply } from '#replica/rpc/state-fetch/need.ts'
+import type { ExecutionClientRpc, StateFetcher } from '#replica/rpc/state-fetch/keeper.ts'
+import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
@@ -14,11 +14,11 @@ const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 export const FETCH_ROUNDS_MAX = 16
 /** Traces that fetch missing state concurrently. */
 export const CONCURRENT_FETCHES_MAX = 4
-const NOTHING: Supplied = { kind: 'nothing' }
+const NOTHING: SuppliedState = { kind: 'nothing' }
 
-export interface SupplierParts {
-  readonly ask: AskClient
-  readonly keeper: Pick<Keeper, 'fetch' | 'keep'>
+export interface SupplierDeps {
+  readonly request: ExecutionClientRpc
+  readonly fetcher: Pick<StateFetcher, 'fetch' | 'store'>
   readonly clock: Clock
 }
 
@@ -26,18 +26,18 @@ export interface SupplierParts {
  * Creates a factory that returns one `StateSupplier` per trace. Each supplier has its own timeout and round
  * limit, and all share one concurrency limit.
  */
-export function createSupplier(parts: SupplierParts): () => Supply {
-  const meet = createMeeting(parts)
-  const inTurn = createTurns()
+export function createStateSupplierFactory(deps: SupplierDeps): () => StateSupplier {
+  const handleNeed = createNeedHandler(deps)
+  const limit = createLimiter()
   return () => {
-    const untilMs = parts.clock.nowMs() + TIME_MAX_MS
+    const untilMs = deps.clock.nowMs() + TIME_MAX_MS
     let rounds = 0
     return async (need, signal) => {
       if (need.kind === 'keys' && ++rounds > FETCH_ROUNDS_MAX) return undefined
-      const isWanted = (): boolean => !signal.aborted && parts.clock.nowMs() <= untilMs
+      const isWanted = (): boolean => !signal.aborted && deps.clock.nowMs() <= untilMs
       // Always store proven state, so that the next attempt gets further.
-      const supplied = await inTurn(async () =>
-        need.kind === 'keep' || isWanted() ? meet(need, isWanted) : undefined,
+      const supplied = await limit(async () =>
+        need.kind === 'keep' || isWanted() ? handleNeed(need, isWanted) : undefined,
       )
       return supplied && { ...supplied, of: need.of }
     }
@@ -45,7 +45,7 @@ export function createSupplier(parts: SupplierParts): () => Supply {
 }
 
 /** Creates a FIFO concurrency limiter. The compute queue bounds how many tasks can wait. */
-function createTurns() {
+function createLimiter() {
   const waiting: (() => void)[] = []
   let tasks = 0
   return async <T>(task: () => Promise<T>): Promise<T> => {
@@ -59,36 +59,36 @@ function createTurns() {
   }
 }
 
-function createMeeting({ ask, keeper }: SupplierParts) {
+function createNeedHandler({ request, fetcher }: SupplierDeps) {
   /** Each witness is cached from its request until the block's state is stored. */
   const witnesses = new Map<BlockHash, Promise<unknown>>()
-  const witnessOf = async (block: BlockHash): Promise<Supplied> => {
-    const asked = witnesses.get(block) ?? ask('debug_executionWitness', [block])
-    witnesses.set(block, asked)
+  const witnessOf = async (block: BlockHash): Promise<SuppliedState> => {
+    const pending = witnesses.get(block) ?? request('debug_executionWitness', [block])
+    witnesses.set(block, pending)
     if (witnesses.size > CONCURRENT_FETCHES_MAX) witnesses.delete(witnesses.keys().next().value as BlockHash)
-    const json = await asked
+    const json = await pending
     if (json !== undefined) return { kind: 'witness', json }
     witnesses.delete(block)
-    const known = (await ask('eth_capabilities', [])) as
+    const known = (await request('eth_capabilities', [])) as
       | { readonly state?: { readonly oldestBlock?: unknown } }
       | undefined
     const oldestState = Number(known?.state?.oldestBlock)
     return Number.isSafeInteger(oldestState) ? { kind: 'noWitness', oldestState } : NOTHING
   }
-  return async (need: Need, isWanted: () => boolean): Promise<Supplied | undefined> => {
+  return async (need: StateNeed, isWanted: () => boolean): Promise<SuppliedState | undefined> => {
     switch (need.kind) {
       case 'witness':
         return witnessOf(need.block)
       case 'keep':
         witnesses.delete(need.block)
-        return keeper.keep(need.first, need.found) ? NOTHING : undefined
+        return fetcher.store(need.first, need.found) ? NOTHING : undefined
       case 'prestates': {
         const jsons: unknown[] = []
-        for (const params of need.calls) if (isWanted()) jsons.push(await ask('debug_traceCall', params))
+        for (const params of need.calls) if (isWanted()) jsons.push(await request('debug_traceCall', params))
         return { kind: 'prestates', jsons }
       }
       case 'keys':
-        return (await keeper.fetch(need.cold, isWanted)) ? NOTHING : undefined
+        return (await fetcher.fetch(need.cold, isWanted)) ? NOTHING : undefined
     }
   }
 }

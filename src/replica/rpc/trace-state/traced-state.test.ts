@@ -2,19 +2,19 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
 import { code } from '#evm/testing/bytecode.ts'
-import { wholeWitness } from '#evm/testing/witness.ts'
+import { fullWitness } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock, type World } from '#evm/testing/world.ts'
 import { stateBeforeTransaction } from '#evm/trace/block-session.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { openBase } from '#store/base-state/base.ts'
+import { openBaseStore } from '#store/base-state/base.ts'
 import { openStore } from '#store/open-store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import type { Supplied } from '#replica/rpc/state-fetch/need.ts'
-import { type AnswerContext, ForwardWanted } from '#replica/rpc/view/answer-context.ts'
+import type { SuppliedState } from '#replica/rpc/state-fetch/need.ts'
+import { type RpcContext, ForwardRequired } from '#replica/rpc/view/answer-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { stateOfBlock, stateOfCalls } from './traced-state.ts'
 
@@ -23,8 +23,8 @@ const worldWith = (value: bigint): World =>
 const world = worldWith(6n)
 const block = nextBlock(world, [{ from: address(1), to: address(2), nonce: 0 }])
 
-function witnessOf({ header, view }: World): Supplied {
-  const lists = Object.entries({ ...wholeWitness(header, view) })
+function witnessOf({ header, view }: World): SuppliedState {
+  const lists = Object.entries({ ...fullWitness(header, view) })
   return {
     of: 1,
     kind: 'witness',
@@ -34,12 +34,12 @@ function witnessOf({ header, view }: World): Supplied {
 
 /** A partial-state store that starts at the world's block. */
 function replica() {
-  const base = openBase(memoryKeyValue())
+  const base = openBaseStore(memoryKeyValue())
   const store = openStore(memoryKeyValue(), { compress: stored, base })
   const identity = { ...createChainBuilder().identity, genesisHash: world.header.hash }
   store.initialise(identity, { header: world.header, hashesBelow: new Uint8Array(0) })
   /** Runs a trace and returns the forward that it throws, or undefined if it needs no state. */
-  const wish = (supplied: Supplied, run = runBlock): ForwardWanted | undefined => {
+  const forwardOf = (supplied: SuppliedState, run = runBlock): ForwardRequired | undefined => {
     const snapshot = store.snapshot()
     try {
       run({
@@ -59,56 +59,56 @@ function replica() {
         },
       })
       return undefined
-    } catch (thrown) {
-      if (thrown instanceof ForwardWanted) return thrown
-      throw thrown
+    } catch (error) {
+      if (error instanceof ForwardRequired) return error
+      throw error
     } finally {
       snapshot.release()
     }
   }
-  return { base, wish }
+  return { base, forwardOf }
 }
 
-function runBlock(context: AnswerContext): void {
+function runBlock(context: RpcContext): void {
   const replay = { block, rules: world.rules, view: context.snapshot.stateAt(0), pace: unpaced }
   assert.ok(!('reason' in stateBeforeTransaction({ ...replay, view: stateOfBlock(context, replay) }, 1)))
 }
 
 test('one witness supplies all the state that a block reads', () => {
-  const { base, wish } = replica()
-  assert.equal(wish({ kind: 'nothing' })?.need?.kind, 'witness')
-  const need = wish(witnessOf(world))?.need
+  const { base, forwardOf } = replica()
+  assert.equal(forwardOf({ kind: 'nothing' })?.need?.kind, 'witness')
+  const need = forwardOf(witnessOf(world))?.need
   assert.ok(need?.kind === 'keep')
-  base.keep(need.first, need.found)
-  assert.equal(wish({ kind: 'nothing' }), undefined)
+  base.insert(need.first, need.found)
+  assert.equal(forwardOf({ kind: 'nothing' }), undefined)
 })
 
 test('a mismatched or malformed witness supplies nothing and is not requested again', () => {
-  const { wish } = replica()
+  const { forwardOf } = replica()
   for (const supplied of [witnessOf(worldWith(7n)), { of: 1, kind: 'witness', json: null } as const]) {
-    const need = wish(supplied)?.need
+    const need = forwardOf(supplied)?.need
     assert.deepEqual(need?.kind === 'keep' && need.found, [])
   }
-  assert.equal(wish({ of: 1, kind: 'nothing' })?.need?.kind, 'keys')
+  assert.equal(forwardOf({ of: 1, kind: 'nothing' })?.need?.kind, 'keys')
 })
 
 test('a block that is too old for a witness is rejected with the available range', () => {
-  const { wish } = replica()
+  const { forwardOf } = replica()
   assert.match(
-    JSON.stringify(wish({ of: 1, kind: 'noWitness', oldestState: 1 })?.otherwise),
+    JSON.stringify(forwardOf({ of: 1, kind: 'noWitness', oldestState: 1 })?.fallback),
     /-32000.*witnesses of blocks 2 to/,
   )
-  assert.equal(wish({ of: 1, kind: 'noWitness', oldestState: 0 })?.need?.kind, 'keys')
+  assert.equal(forwardOf({ of: 1, kind: 'noWitness', oldestState: 0 })?.need?.kind, 'keys')
 })
 
 test('a traced call takes only keys from the prestate tracer, never values', () => {
-  const { wish } = replica()
-  const call = (context: AnswerContext): void =>
+  const { forwardOf } = replica()
+  const call = (context: RpcContext): void =>
     void stateOfCalls(context, 0, [{ call: {} }])?.account(address(1), new Uint8Array(72))
-  assert.equal(wish({ kind: 'nothing' }, call)?.need?.kind, 'prestates')
+  assert.equal(forwardOf({ kind: 'nothing' }, call)?.need?.kind, 'prestates')
   const [who, slot] = [toHex(address(2)), toHex(bigintTo(5n, 32))]
   const jsons = [undefined, { garbled: 1, [who]: { storage: { [slot]: '0x1' } } }]
-  const need = wish({ of: 'calls', kind: 'prestates', jsons }, call)?.need
+  const need = forwardOf({ of: 'calls', kind: 'prestates', jsons }, call)?.need
   assert.deepEqual(need?.kind === 'keys' && need.cold.keys.slice(1), [
     { kind: 'account', address: who },
     { kind: 'slot', address: who, slot },

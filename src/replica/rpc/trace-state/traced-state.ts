@@ -16,15 +16,15 @@ import { fromHex, toHex } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { CODE } from '#rpc/errors.ts'
-import type { Found } from '#store/base-state/base.ts'
-import type { ColdKey } from '#replica/rpc/state-fetch/cold-keys.ts'
-import { ColdView } from '#replica/rpc/state-fetch/cold-view.ts'
-import type { Need } from '#replica/rpc/state-fetch/need.ts'
+import type { FetchedValue } from '#store/base-state/base.ts'
+import type { MissingKey } from '#replica/rpc/state-fetch/cold-keys.ts'
+import { PartialStateView } from '#replica/rpc/state-fetch/cold-view.ts'
+import type { StateNeed } from '#replica/rpc/state-fetch/need.ts'
 import {
-  type AnswerContext,
-  coldPlace,
-  coldState,
-  ForwardWanted,
+  type RpcContext,
+  fetchTarget,
+  notSynced,
+  ForwardRequired,
   headerAt,
 } from '#replica/rpc/view/answer-context.ts'
 
@@ -40,10 +40,10 @@ const CODE_HASH_AT = 40
  *
  * @throws ForwardRequired, as does the returned view at a missing key
  */
-export function stateOfBlock(context: AnswerContext, replay: Omit<Replay, 'pace'>): StateView {
+export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>): StateView {
   const { supplied, snapshot } = context
-  const place = supplied && coldPlace(context)
-  if (supplied === undefined || place === undefined) return replay.view
+  const target = supplied && fetchTarget(context)
+  if (supplied === undefined || target === undefined) return replay.view
   const { number: of, hash: block } = replay.block.header
   const view = snapshot.stateAt(of - 1)
   if (supplied.of === of && supplied.kind === 'witness') {
@@ -52,20 +52,22 @@ export function stateOfBlock(context: AnswerContext, replay: Omit<Replay, 'pace'
       { ...replay, view, pace: context.pace },
       headerAt(context, of - 1).stateRoot,
     )
-    throw needing({ of, kind: 'keep', block, first: place.first, found })
+    throw requireState({ of, kind: 'keep', block, first: target.first, found })
   }
   if (supplied.of === of && supplied.kind === 'noWitness' && of <= supplied.oldestState) {
     const range = `${supplied.oldestState + 1} to ${context.head.head.number}`
     const message = `block ${of} cannot be traced: this replica lacks state that it reads, and the execution client has witnesses of blocks ${range}`
-    throw new ForwardWanted({ error: { code: CODE.server, message } })
+    throw new ForwardRequired({ error: { code: CODE.server, message } })
   }
-  return new ColdView(view, place, (cold) => {
-    throw needing(supplied.of === of ? { of, kind: 'keys', cold } : { of, kind: 'witness', block })
+  return new PartialStateView(view, target, (missing) => {
+    throw requireState(
+      supplied.of === of ? { of, kind: 'keys', cold: missing } : { of, kind: 'witness', block },
+    )
   })
 }
 
 /** A call and its overrides, as raw JSON from the request. */
-export interface WrittenCall {
+export interface RawCall {
   readonly call: unknown
   readonly stateOverrides?: unknown
   readonly blockOverrides?: unknown
@@ -76,56 +78,56 @@ export interface WrittenCall {
  * supplied. The view throws `ForwardRequired` at a missing key.
  */
 export function stateOfCalls(
-  context: AnswerContext,
+  context: RpcContext,
   number: number,
-  written: readonly WrittenCall[],
+  rawCalls: readonly RawCall[],
 ): StateView | undefined {
   const { supplied, snapshot } = context
-  const place = supplied && coldPlace(context)
-  if (supplied === undefined || place === undefined) return undefined
+  const target = supplied && fetchTarget(context)
+  if (supplied === undefined || target === undefined) return undefined
   const view = snapshot.stateAt(number)
   const of = 'calls'
-  return new ColdView(view, place, (cold) => {
+  return new PartialStateView(view, target, (missing) => {
     if (supplied.of === of) {
       const named = supplied.kind === 'prestates' ? missingOf(supplied.jsons, view) : []
-      throw needing({ of, kind: 'keys', cold: { ...cold, keys: [...cold.keys, ...named] } })
+      throw requireState({ of, kind: 'keys', cold: { ...missing, keys: [...missing.keys, ...named] } })
     }
     const at = { blockHash: snapshot.hashAt(number) }
     const tracer = { tracer: 'prestateTracer', tracerConfig: { disableCode: true, includeEmpty: true } }
-    const calls = written
+    const calls = rawCalls
       .slice(0, CALLS_MAX)
       .map(({ call, stateOverrides, blockOverrides }) => [
         call,
         at,
         { ...tracer, stateOverrides, blockOverrides },
       ])
-    throw needing({ of, kind: 'prestates', calls })
+    throw requireState({ of, kind: 'prestates', calls })
   })
 }
 
 /** Builds the signal to fetch state. If the fetch fails, the trace is forwarded to an execution client. */
-function needing(need: Need): ForwardWanted {
-  return new ForwardWanted(coldState().otherwise, need)
+function requireState(need: StateNeed): ForwardRequired {
+  return new ForwardRequired(notSynced().fallback, need)
 }
 
 /**
  * Returns the state that the block reads and the store lacks, as far as the witness proves it against the
  * parent's root.
  */
-function provenBy(json: unknown, replay: Replay, stateRoot: Uint8Array): readonly Found[] {
+function provenBy(json: unknown, replay: Replay, stateRoot: Uint8Array): readonly FetchedValue[] {
   const { block, view } = replay
-  const found: Found[] = []
+  const found: FetchedValue[] = []
   try {
     const proven = new ProvenState(stateRoot, witnessFromJson(json), ancestorsOf(block.header, []))
-    stateBeforeTransaction({ ...replay, view: filledFrom(view, proven, found) }, block.transactions.length)
-  } catch (thrown) {
-    if (faultCode(thrown)?.startsWith('chain/') !== true) throw thrown // a malformed witness proves nothing further
+    stateBeforeTransaction({ ...replay, view: withFallback(view, proven, found) }, block.transactions.length)
+  } catch (error) {
+    if (faultCode(error)?.startsWith('chain/') !== true) throw error // a malformed witness proves nothing further
   }
   return found
 }
 
 /** Returns a view that falls back from `view` to `proven`, and appends each fallback value to `found`. */
-function filledFrom(view: StateView, proven: StateView, found: Found[]): StateView {
+function withFallback(view: StateView, proven: StateView, found: FetchedValue[]): StateView {
   return {
     account(address, out) {
       const own = view.account(address, out)
@@ -154,8 +156,8 @@ function filledFrom(view: StateView, proven: StateView, found: Found[]): StateVi
 }
 
 /** Lists the keys in these prestate tracer results that the view lacks. */
-function missingOf(prestates: readonly unknown[], view: StateView): readonly ColdKey[] {
-  const keys: ColdKey[] = []
+function missingOf(prestates: readonly unknown[], view: StateView): readonly MissingKey[] {
+  const keys: MissingKey[] = []
   const out = new Uint8Array(ACCOUNT_BYTES)
   const lacksCode = (): boolean =>
     toHex(out, CODE_HASH_AT) !== EMPTY_CODE_HASH && view.code(out.subarray(CODE_HASH_AT)) === undefined

@@ -2,10 +2,10 @@
  * Builds the tree of a transaction's call frames, with geth's error messages (eth/tracers/native/call.go).
  */
 import type { EvmLog } from '#wasm/evm-values.ts'
-import { type EnteredFrame, FRAME_OPCODE, type LeftFrame, type RunWatcher } from '#wasm/run-watcher.ts'
+import { type EnteredFrame, FRAME_OPCODE, type ExitedFrame, type RunWatcher } from '#wasm/run-watcher.ts'
 import { haltText } from '#evm/error-text/halt-text.ts'
-import type { Budget } from '#replica/rpc/view/trace-output.ts'
-import type { Traced } from './tracer.ts'
+import type { TraceBudget } from '#replica/rpc/view/trace-output.ts'
+import type { TracedTransaction } from './tracer.ts'
 
 export const REVERTED = 'execution reverted'
 
@@ -45,10 +45,14 @@ export interface FrameOptions {
 const FRAME_BYTES = 1_300
 const LOG_BYTES = 1_000
 
-export function watchFrames(traced: Traced, options: FrameOptions, budget: Budget): FrameTree {
+export function watchFrames(
+  traced: TracedTransaction,
+  options: FrameOptions,
+  budget: TraceBudget,
+): FrameTree {
   let root: Frame | undefined
   const open: { readonly frame: Frame; readonly logsBefore: number }[] = []
-  let logs = traced.place?.logsBefore ?? 0
+  let logs = traced.location?.logsBefore ?? 0
   const isKept = (): boolean => options.hasCalls || open.length === 1
   return {
     root: () => root,
@@ -66,19 +70,19 @@ export function watchFrames(traced: Traced, options: FrameOptions, budget: Budge
           error: undefined,
         }
         open.push({ frame, logsBefore: logs })
-        if (isKept()) budget.take(FRAME_BYTES + 2 * entered.input.length)
+        if (isKept()) budget.reserve(FRAME_BYTES + 2 * entered.input.length)
       },
       exit(left) {
         const last = open.at(-1)
         if (last === undefined) return
         const { frame, logsBefore } = last
         const parent = open.at(-2)?.frame
-        if (isKept()) budget.take(2 * left.output.length)
+        if (isKept()) budget.reserve(2 * left.output.length)
         open.pop()
         finish(frame, left, traced.spec)
         if (frame.error !== undefined) {
           logs = logsBefore
-          forgetLogs(frame)
+          clearLogs(frame)
         }
         if (parent === undefined) root = frame
         else if (options.hasCalls && options.keeps?.(frame) !== false) parent.calls.push(frame)
@@ -87,7 +91,7 @@ export function watchFrames(traced: Traced, options: FrameOptions, budget: Budge
         const frame = open.at(-1)?.frame
         const index = logs++
         if (frame === undefined || !options.hasLogs || !isKept()) return
-        budget.take(LOG_BYTES + 2 * log.data.length)
+        budget.reserve(LOG_BYTES + 2 * log.data.length)
         frame.logs.push({ ...log, index, position: frame.calls.length })
       },
     },
@@ -96,13 +100,13 @@ export function watchFrames(traced: Traced, options: FrameOptions, budget: Budge
 
 const NO_BYTES = new Uint8Array(0)
 
-function finish(frame: Frame, left: LeftFrame, spec: number): void {
+function finish(frame: Frame, left: ExitedFrame, spec: number): void {
   frame.gasUsed = left.gasUsed
   frame.error = errorOf(frame, left, spec)
   if (left.kind !== 'halt') frame.output = left.output
 }
 
-function errorOf({ opcode }: Frame, left: LeftFrame, spec: number): string | undefined {
+function errorOf({ opcode }: Frame, left: ExitedFrame, spec: number): string | undefined {
   if (left.kind === 'success') return undefined
   if (left.kind === 'revert') return REVERTED
   return haltText(left, isCreation(opcode), spec)
@@ -112,7 +116,7 @@ export function isCreation(opcode: number): boolean {
   return opcode === FRAME_OPCODE.create || opcode === FRAME_OPCODE.create2
 }
 
-function forgetLogs(frame: Frame): void {
+function clearLogs(frame: Frame): void {
   frame.logs.length = 0
-  for (const call of frame.calls) forgetLogs(call)
+  for (const call of frame.calls) clearLogs(call)
 }

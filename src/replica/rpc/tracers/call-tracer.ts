@@ -3,7 +3,7 @@ import { JSON_TEXT, type JsonBytes, memberNames } from '#rpc/encode/json-bytes.t
 import { revertReason } from '#rpc/encode/revert.ts'
 import { type Frame, type FrameLog, isCreation, REVERTED, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
-import type { Tracer, TracerParts } from './tracer.ts'
+import type { Tracer, TracerDeps } from './tracer.ts'
 import { FAILED_DEPOSIT } from '#evm/error-text/halt-text.ts'
 
 const N = memberNames(
@@ -17,7 +17,7 @@ export interface CallTracerConfig {
 
 export function createCallTracer(
   { onlyTopCall = false, withLog = false }: CallTracerConfig,
-  { traced, budget, out }: TracerParts,
+  { traced, budget, out }: TracerDeps,
 ): Tracer {
   const tree = watchFrames(traced, { hasCalls: !onlyTopCall, hasLogs: withLog }, budget)
   return {
@@ -26,14 +26,14 @@ export function createCallTracer(
       const root = tree.root()
       if (root === undefined) return void out.put(JSON_TEXT.null)
       root.gasUsed = gasUsed
-      if (root.error === FAILED_DEPOSIT) writeUnbegun(out, root)
+      if (root.error === FAILED_DEPOSIT) writeFailedDeposit(out, root)
       else writeFrame(out, root)
     },
   }
 }
 
 /** Writes a failed deposit, for which op-geth reports only the gas. */
-function writeUnbegun(out: JsonBytes, { gasUsed, error }: Frame): void {
+function writeFailedDeposit(out: JsonBytes, { gasUsed, error }: Frame): void {
   out.text('{"from":').hex(new Uint8Array(20)).put(N.gas).integer(0).put(N.gasUsed).integer(gasUsed)
   out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)
 }

@@ -11,33 +11,33 @@ import { createFlatCallTracer } from './flat-call-tracer.ts'
 import { createPrestateTracer } from './prestate-tracer.ts'
 import { createFourByteTracer, createMuxTracer, createNoopTracer } from './small-tracers.ts'
 import { createStructLogger } from './struct-logger.ts'
-import type { Tracer, TracerParts } from './tracer.ts'
+import type { Tracer, TracerDeps } from './tracer.ts'
 
-type Create = (config: unknown, parts: TracerParts) => Tracer
+type Create = (config: unknown, deps: TracerDeps) => Tracer
 
 const TRACERS: Readonly<Record<string, Create>> = {
-  callTracer: (config, parts) =>
-    createCallTracer(flags(config, 'callTracerConfig', ['onlyTopCall', 'withLog']), parts),
-  flatCallTracer: (config, parts) =>
+  callTracer: (config, deps) =>
+    createCallTracer(flags(config, 'callTracerConfig', ['onlyTopCall', 'withLog']), deps),
+  flatCallTracer: (config, deps) =>
     createFlatCallTracer(
       flags(config, 'flatCallTracerConfig', ['convertParityErrors', 'includePrecompiles']),
-      parts,
+      deps,
     ),
-  prestateTracer: (config, parts) => {
+  prestateTracer: (config, deps) => {
     const names = ['diffMode', 'disableCode', 'disableStorage', 'includeEmpty'] as const
     const read = flags(config, 'PrestateTracerConfig', names)
     if (read.diffMode === true && read.includeEmpty === true)
       throw failed('server', 'cannot use diffMode with includeEmpty')
-    return createPrestateTracer(read, parts)
+    return createPrestateTracer(read, deps)
   },
-  '4byteTracer': (_, parts) => createFourByteTracer(parts),
-  noopTracer: (_, parts) => createNoopTracer(parts),
-  muxTracer: (config, parts) => {
+  '4byteTracer': (_, deps) => createFourByteTracer(deps),
+  noopTracer: (_, deps) => createNoopTracer(deps),
+  muxTracer: (config, deps) => {
     if (config !== null && !isPlainObject(config)) throw wrongKind(config, 'map[string]json.RawMessage')
     const tracers = Object.entries(config ?? {}).map(
-      ([name, own]) => [name, named(name, own, parts)] as const,
+      ([name, own]) => [name, createNamed(name, own, deps)] as const,
     )
-    return createMuxTracer(tracers, parts)
+    return createMuxTracer(tracers, deps)
   },
 }
 
@@ -46,13 +46,15 @@ const TRACERS: Readonly<Record<string, Create>> = {
  *
  * @throws RpcFailure if the tracer is not supported or its configuration is invalid
  */
-export function createTracer({ tracer, tracerConfig, ...options }: TraceConfig, parts: TracerParts): Tracer {
-  return tracer === undefined ? createStructLogger(options, parts) : named(tracer, tracerConfig ?? {}, parts)
+export function createTracer({ tracer, tracerConfig, ...options }: TraceConfig, deps: TracerDeps): Tracer {
+  return tracer === undefined
+    ? createStructLogger(options, deps)
+    : createNamed(tracer, tracerConfig ?? {}, deps)
 }
 
-function named(name: string, config: unknown, parts: TracerParts): Tracer {
-  refuseOthers(name)
-  return (TRACERS[name] as Create)(config, parts)
+function createNamed(name: string, config: unknown, deps: TracerDeps): Tracer {
+  rejectUnsupported(name)
+  return (TRACERS[name] as Create)(config, deps)
 }
 
 /**
@@ -61,28 +63,27 @@ function named(name: string, config: unknown, parts: TracerParts): Tracer {
  *
  * @throws RpcFailure
  */
-export function refuseJavaScript({ tracer, tracerConfig }: TraceConfig): void {
+export function rejectJavaScript({ tracer, tracerConfig }: TraceConfig): void {
   if (tracer === undefined) return
-  refuseOthers(tracer)
+  rejectUnsupported(tracer)
   if (tracer === 'muxTracer' && isPlainObject(tracerConfig))
     for (const [name, own] of Object.entries(tracerConfig))
-      refuseJavaScript({ tracer: name, tracerConfig: own as unknown })
+      rejectJavaScript({ tracer: name, tracerConfig: own as unknown })
 }
 
-const NATIVE_OF_GETH = /^(erc7562|keccak256Preimage)Tracer$/
+const GETH_NATIVE = /^(erc7562|keccak256Preimage)Tracer$/
 /** Tracers that geth has and Drover lacks. */
-const OF_GETH_ALONE =
-  /^(unigram|bigram|trigram|evmdis|opcount|erc7562|keccak256Preimage)Tracer$|TracerLegacy$/
+const GETH_ONLY = /^(unigram|bigram|trigram|evmdis|opcount|erc7562|keccak256Preimage)Tracer$|TracerLegacy$/
 
-function refuseOthers(name: string): void {
+function rejectUnsupported(name: string): void {
   if (Object.hasOwn(TRACERS, name)) return
   // A mistyped or empty name is not a script. geth's messages for these come from its JavaScript engine.
-  if (/^[a-z]\w{0,63}$/i.test(name) && !OF_GETH_ALONE.test(name))
+  if (/^[a-z]\w{0,63}$/i.test(name) && !GETH_ONLY.test(name))
     throw failed('server', `ReferenceError: ${name} is not defined at <eval>:1:2(0)`)
   if (name === '')
     throw failed('server', 'SyntaxError: SyntaxError: (anonymous): Line 1:3 Unexpected token )')
   const known = Object.keys(TRACERS).join(', ')
-  const what = NATIVE_OF_GETH.test(name) ? `${name} is` : 'tracers in JavaScript are'
+  const what = GETH_NATIVE.test(name) ? `${name} is` : 'tracers in JavaScript are'
   throw failed('server', `${what} not supported: use one of ${known}, or none`)
 }
 

@@ -6,9 +6,9 @@ import type { Pace } from '#lib/pace.ts'
 import { durationMs } from '#rpc/decode/trace-config.ts'
 import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { type AnswerContext, TimeOver } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, DeadlineExceeded } from '#replica/rpc/view/answer-context.ts'
 
-const CALL_TIME_OVER =
+const CALL_TIMEOUT_MESSAGE =
   "execution timeout: the call exceeded this server's limit (--rpc-evm-timeout), which its own timeout cannot raise. Trace fewer blocks or transactions at once"
 
 export interface Deadline {
@@ -27,15 +27,15 @@ export interface Deadline {
   start(timeout?: string): void
 }
 
-export function createDeadline({ nowMs, pace }: Pick<AnswerContext, 'nowMs' | 'pace'>): Deadline {
+export function createDeadline({ nowMs, pace }: Pick<RpcContext, 'nowMs' | 'pace'>): Deadline {
   let endsMs = Number.POSITIVE_INFINITY
   return {
     pace() {
       if (nowMs() > endsMs) throw failed('server', 'execution timeout')
       try {
         pace()
-      } catch (thrown) {
-        throw thrown instanceof TimeOver ? failed('server', CALL_TIME_OVER) : thrown
+      } catch (error) {
+        throw error instanceof DeadlineExceeded ? failed('server', CALL_TIMEOUT_MESSAGE) : error
       }
     },
     start(timeout) {

@@ -8,8 +8,8 @@ import { toHex } from '#lib/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { type Frame, isCreation, REVERTED, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
-import type { Budget } from '#replica/rpc/view/trace-output.ts'
-import type { Ended, Traced, Tracer, TracerParts } from './tracer.ts'
+import type { TraceBudget } from '#replica/rpc/view/trace-output.ts'
+import type { TracedResult, TracedTransaction, Tracer, TracerDeps } from './tracer.ts'
 
 export interface FlatCallTracerConfig {
   readonly convertParityErrors?: boolean
@@ -18,7 +18,7 @@ export interface FlatCallTracerConfig {
 
 export function createFlatCallTracer(
   config: FlatCallTracerConfig,
-  { traced, budget, out }: TracerParts,
+  { traced, budget, out }: TracerDeps,
 ): Tracer {
   const flat = watchFlatFrames(config, traced, budget)
   return { watcher: flat, write: (ended) => void out.text(JSON.stringify(flat.traces(ended))) }
@@ -29,7 +29,7 @@ type FlatTrace = Readonly<Record<string, Json | undefined>>
 export interface FlatFrames {
   readonly frames: NonNullable<RunWatcher['frames']>
   /** Returns the traces in order of entry, once the transaction has run. */
-  traces(ended: Ended): FlatTrace[]
+  traces(ended: TracedResult): FlatTrace[]
 }
 
 interface FlatOptions extends FlatCallTracerConfig {
@@ -39,8 +39,8 @@ interface FlatOptions extends FlatCallTracerConfig {
 
 export function watchFlatFrames(
   { convertParityErrors = false, includePrecompiles = false, includePayments = false }: FlatOptions,
-  traced: Traced,
-  budget: Budget,
+  traced: TracedTransaction,
+  budget: TraceBudget,
 ): FlatFrames {
   const isHidden = ({ opcode, to, value = 0n }: Frame): boolean =>
     (opcode === FRAME_OPCODE.call || opcode === FRAME_OPCODE.staticCall) &&
@@ -55,23 +55,23 @@ export function watchFlatFrames(
       if (root === undefined) return []
       root.gasUsed = gasUsed
       const traces: FlatTrace[] = []
-      flatten(root, [], { place: placeOf(traced), convertParityErrors, traces })
+      flatten(root, [], { location: locationOf(traced), convertParityErrors, traces })
       return traces
     },
   }
 }
 
-interface Flat {
-  readonly place: ReturnType<typeof placeOf>
+interface FlattenState {
+  readonly location: ReturnType<typeof locationOf>
   readonly convertParityErrors: boolean
   /** The output in pre-order: each frame precedes its subcalls. */
   readonly traces: FlatTrace[]
 }
 
-function flatten(frame: Frame, traceAddress: readonly number[], flat: Flat): void {
+function flatten(frame: Frame, traceAddress: readonly number[], flat: FlattenState): void {
   const { error, calls, opcode } = frame
   const hasResult = opcode !== FRAME_OPCODE.selfDestruct && (error === undefined || error === REVERTED)
-  const { blockHash, blockNumber, transactionHash, transactionPosition } = flat.place
+  const { blockHash, blockNumber, transactionHash, transactionPosition } = flat.location
   flat.traces.push({
     action: actionOf(frame, traceAddress.length === 0),
     blockHash,
@@ -104,12 +104,12 @@ function resultOf({ opcode, to, gasUsed, output, error }: Frame): Json {
   return { ...(error === undefined && { address: toHex(to) }), code: toHex(output), ...used }
 }
 
-function placeOf({ place }: Traced) {
+function locationOf({ location }: TracedTransaction) {
   return {
-    blockHash: place?.header.hash ?? null,
-    blockNumber: place?.header.number ?? 0,
-    transactionHash: place === undefined ? null : toHex(place.hash),
-    transactionPosition: place?.index ?? 0,
+    blockHash: location?.header.hash ?? null,
+    blockNumber: location?.header.number ?? 0,
+    transactionHash: location === undefined ? null : toHex(location.hash),
+    transactionPosition: location?.index ?? 0,
   }
 }
 

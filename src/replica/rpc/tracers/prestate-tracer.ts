@@ -7,7 +7,7 @@ import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import type { Tracer, TracerParts } from './tracer.ts'
+import type { Tracer, TracerDeps } from './tracer.ts'
 
 export interface PrestateTracerConfig {
   readonly diffMode?: boolean
@@ -25,7 +25,7 @@ const NO_HASH: Hex = `0x${'0'.repeat(64)}`
 
 export function createPrestateTracer(
   config: PrestateTracerConfig,
-  { traced, budget, out }: TracerParts,
+  { traced, budget, out }: TracerDeps,
 ): Tracer {
   const pre: Accounts = {}
   const post: Accounts = {}
@@ -39,7 +39,7 @@ export function createPrestateTracer(
           if (!account.isReached) return
           const address = toHex(account.address)
           const slots = config.disableStorage === true ? [] : account.slots.filter((slot) => slot.isReached)
-          budget.take(ACCOUNT_BYTES + 2 * account.before.code.length + SLOT_BYTES * slots.length)
+          budget.reserve(ACCOUNT_BYTES + 2 * account.before.code.length + SLOT_BYTES * slots.length)
           const isShown = config.includeEmpty === true || !isEmpty(account.before)
           if (config.diffMode !== true || isPruned(account)) {
             if (isShown) pre[address] = accountJson(account.before, slots)

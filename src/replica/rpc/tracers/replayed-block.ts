@@ -9,26 +9,26 @@ import { recoverSender } from '#chain/transaction/sender.ts'
 import type { CallOutcome } from '#evm/call/call.ts'
 import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
 import { Fault } from '#lib/fault.ts'
-import type { BlockPlace } from '#rpc/decode/params.ts'
+import type { BlockSelector } from '#rpc/decode/params.ts'
 import { failed } from '#rpc/errors.ts'
-import { stateOfBlock, stateOfCalls, type WrittenCall } from '#replica/rpc/trace-state/traced-state.ts'
+import { stateOfBlock, stateOfCalls, type RawCall } from '#replica/rpc/trace-state/traced-state.ts'
 import {
-  type AnswerContext,
+  type RpcContext,
   findNumber,
   missingState,
   prunedHistory,
   stateAt,
-  type StatePlace,
+  type BlockState,
 } from '#replica/rpc/view/answer-context.ts'
 import { createDeadline } from './deadline.ts'
-import type { Ended } from './tracer.ts'
+import type { TracedResult } from './tracer.ts'
 
 /**
  * Resolves a selector to a block number, failing with geth's error if there is no such block.
  *
  * @throws RpcFailure, ForwardRequired, BlockNotYetServed, NonCanonicalBlock
  */
-export function numberOf(context: AnswerContext, where: BlockPlace): number {
+export function numberOf(context: RpcContext, where: BlockSelector): number {
   // As in geth, `requireCanonical` is ignored for a hash.
   const named = where.kind === 'hash' ? { ...where, requireCanonical: false } : where
   const number = findNumber(context, named)
@@ -39,25 +39,23 @@ export function numberOf(context: AnswerContext, where: BlockPlace): number {
 }
 
 /** Returns the state after a block, for tracing the given calls. */
-export function stateAfter(
-  context: AnswerContext,
-  number: number,
-  calls: readonly WrittenCall[],
-): StatePlace {
-  const place = stateAt(context, { kind: 'number', number })
-  return { ...place, view: stateOfCalls(context, number, calls) ?? place.view }
+export function stateAfter(context: RpcContext, number: number, calls: readonly RawCall[]): BlockState {
+  const state = stateAt(context, { kind: 'number', number })
+  return { ...state, view: stateOfCalls(context, number, calls) ?? state.view }
 }
 
 /** Loads what a replay needs: the block, its fork rules and its parent's state. */
-export function replayOf(context: AnswerContext, number: number): Omit<Replay, 'pace'> {
+export function replayOf(context: RpcContext, number: number): Omit<Replay, 'pace'> {
   if (number === 0) throw failed('server', 'genesis is not traceable')
   const parent = { kind: 'number', number: number - 1 } as const
   const { snapshot, config } = context
   // A partial-state store has the state of its start block, but not its body.
   const isFirst =
-    snapshot.hasHoles && parent.number === snapshot.headersFrom && parent.number >= snapshot.historyFrom
+    snapshot.hasPartialState &&
+    parent.number === snapshot.headersFrom &&
+    parent.number >= snapshot.historyFrom
   const view = isFirst ? snapshot.stateAt(parent.number) : stateAt(context, parent).view
-  const block = keptBlock(context, number)
+  const block = cachedBlock(context, number)
   if (block === undefined) throw prunedHistory(context)
   const replay = { block, view, rules: config.rulesAt(number, block.header.timestamp) }
   return { ...replay, view: stateOfBlock(context, replay) }
@@ -67,7 +65,7 @@ export function replayOf(context: AnswerContext, number: number): Omit<Replay, '
  * Returns the decoded block from the cache. Callers often trace a block's transactions one by one, and
  * decoding the block takes longer than running one of them.
  */
-function keptBlock({ snapshot, cache }: AnswerContext, number: number): ReplayedBlock | undefined {
+function cachedBlock({ snapshot, cache }: RpcContext, number: number): ReplayedBlock | undefined {
   return cache.get(`replayed ${snapshot.hashAt(number)}`, () => {
     const block = snapshot.block(number)
     return block && { ...block, heldBytes: DECODED_FACTOR * block.size }
@@ -80,7 +78,7 @@ const DECODED_FACTOR = 8
  * Like `replayOf`, for an RLP block from the caller. Its header must be valid for its parent, because it sets
  * the fees and the gas limit.
  */
-export function replayOfRlp(context: AnswerContext, rlp: Uint8Array): Omit<Replay, 'pace'> {
+export function replayOfRlp(context: RpcContext, rlp: Uint8Array): Omit<Replay, 'pace'> {
   const { header, transactions } = decodedBlock(rlp)
   if (header.number === 0) throw failed('server', 'genesis is not traceable')
   const number = numberOf(context, { kind: 'hash', hash: header.parentHash, requireCanonical: false })
@@ -105,19 +103,19 @@ function decodedBlock(rlp: Uint8Array): SenderlessBlock {
   try {
     const item = decodeRlp(rlp)
     if (!(item instanceof Uint8Array)) return blockFromRlp(item)
-  } catch (thrown) {
-    if (!(thrown instanceof Fault)) throw thrown
-    throw failed('server', `could not decode block: ${thrown.message}`)
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    throw failed('server', `could not decode block: ${error.message}`)
   }
   throw failed('server', 'could not decode block: rlp: expected input list for types.extblock')
 }
 
 /** Returns the state before the transaction at `txIndex` in a block, for a call traced at that point. */
-export function placeBefore(context: AnswerContext, number: number, wanted: bigint): StatePlace {
+export function stateBeforeIndex(context: RpcContext, number: number, txIndex: bigint): BlockState {
   if (number === 0) throw failed('server', 'no transaction in genesis')
   const replay = { ...replayOf(context, number), pace: createDeadline(context).pace }
   const { header, transactions } = replay.block
-  const index = BigInt.asIntN(64, wanted)
+  const index = BigInt.asIntN(64, txIndex)
   if (index < 0n || (index > 0n && index >= transactions.length))
     throw failed('server', `transaction index ${index} out of range for block ${header.hash}`)
   const view = stateBeforeTransaction(replay, Number(index))
@@ -126,7 +124,7 @@ export function placeBefore(context: AnswerContext, number: number, wanted: bigi
 }
 
 /** Converts a call's outcome into the result that tracers receive, and throws if the call could not run. */
-export function endOfCall(outcome: CallOutcome, context: AnswerContext): Ended {
+export function executionResultOf(outcome: CallOutcome, context: RpcContext): TracedResult {
   switch (outcome.kind) {
     case 'returned':
     case 'reverted':

@@ -2,7 +2,7 @@
 import { FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
 import { precompilesOf } from '#evm/precompiles.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
-import type { Tracer, TracerParts } from './tracer.ts'
+import type { Tracer, TracerDeps } from './tracer.ts'
 
 const CALLS: readonly number[] = [
   FRAME_OPCODE.call,
@@ -14,7 +14,7 @@ const CALLS: readonly number[] = [
 const NAME_BYTES = 200
 
 /** Creates a tracer that counts calls by function selector and argument size. */
-export function createFourByteTracer({ traced, budget, out }: TracerParts): Tracer {
+export function createFourByteTracer({ traced, budget, out }: TracerDeps): Tracer {
   let counts: Record<string, number> = {}
   const precompiles = precompilesOf(traced)
   return {
@@ -23,7 +23,7 @@ export function createFourByteTracer({ traced, budget, out }: TracerParts): Trac
         enter({ opcode, to, input }) {
           if (input.length < 4 || !CALLS.includes(opcode) || precompiles.has(toHex(to))) return
           const name: `${Hex}-${number}` = `${toHex(input, 0, 4)}-${input.length - 4}`
-          if (counts[name] === undefined) budget.take(NAME_BYTES)
+          if (counts[name] === undefined) budget.reserve(NAME_BYTES)
           counts[name] = (counts[name] ?? 0) + 1
         },
         exit({ reason }) {
@@ -35,17 +35,17 @@ export function createFourByteTracer({ traced, budget, out }: TracerParts): Trac
   }
 }
 
-export function createNoopTracer({ out }: TracerParts): Tracer {
+export function createNoopTracer({ out }: TracerDeps): Tracer {
   return { watcher: {}, write: () => void out.text('{}') }
 }
 
 /** Creates a tracer that runs several tracers in one execution, and keys their results by name. */
 export function createMuxTracer(
   tracers: readonly (readonly [name: string, tracer: Tracer])[],
-  { out }: TracerParts,
+  { out }: TracerDeps,
 ): Tracer {
   return {
-    watcher: joined(tracers.map(([, { watcher }]) => watcher)),
+    watcher: combineWatchers(tracers.map(([, { watcher }]) => watcher)),
     write(ended) {
       out.text('{')
       for (const [i, [name, tracer]] of tracers.entries()) {
@@ -57,7 +57,7 @@ export function createMuxTracer(
   }
 }
 
-function joined(watchers: readonly RunWatcher[]): RunWatcher {
+function combineWatchers(watchers: readonly RunWatcher[]): RunWatcher {
   const frames = watchers.flatMap((watcher) => watcher.frames ?? [])
   const touched = watchers.flatMap((watcher) => watcher.touched ?? [])
   return {

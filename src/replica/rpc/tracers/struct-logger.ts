@@ -3,13 +3,13 @@
  * it.
  */
 import type { StepOptions } from '#rpc/decode/trace-config.ts'
-import type { Tracer, TracerParts } from './tracer.ts'
+import type { Tracer, TracerDeps } from './tracer.ts'
 
 /**
  * Creates the struct logger. The WebAssembly module emits the steps as JSON during execution, and they are
  * copied into the result unchanged, so `structLogs` comes first.
  */
-export function createStructLogger(options: StepOptions, { budget, out }: TracerParts): Tracer {
+export function createStructLogger(options: StepOptions, { budget, out }: TracerDeps): Tracer {
   out.text('{"structLogs":[')
   return {
     watcher: {
@@ -21,7 +21,7 @@ export function createStructLogger(options: StepOptions, { budget, out }: Tracer
         textBytesMax: options.limit ?? 0,
         text(piece) {
           out.raw(piece)
-          budget.wrote(piece.length)
+          budget.recordOutput(piece.length)
         },
       },
     },

@@ -9,8 +9,8 @@ import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { RpcFailure } from '#rpc/errors.ts'
 import { createTracer } from './create-tracer.ts'
 import { traceTransactions } from './trace-block.ts'
-import { TimeOver } from '#replica/rpc/view/answer-context.ts'
-import { createBudget } from '#replica/rpc/view/trace-output.ts'
+import { DeadlineExceeded } from '#replica/rpc/view/answer-context.ts'
+import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 
 const world = createWorld({
   1: { balance: 10n ** 18n },
@@ -27,16 +27,16 @@ function trace(
   pace = unpaced,
 ): void {
   traceTransactions(
-    { nowMs, pace, snapshot: { hasHoles: false } },
+    { nowMs, pace, snapshot: { hasPartialState: false } },
     { block, rules: world.rules, view: world.view },
     {
-      tracer: (parts) => createTracer(config, parts),
+      tracer: (deps) => createTracer(config, deps),
       timeout: config.timeout,
       first: 0,
       last: 0,
       around: (_, run) => run(),
     },
-    { out: new JsonBytes(), budget: createBudget() },
+    { out: new JsonBytes(), budget: createTraceBudget() },
   )
 }
 
@@ -45,14 +45,14 @@ test("a transaction that exceeds its trace timeout fails with geth's error", () 
   const endless = nextBlock(world, [{ ...send(3, 0), gas: 16_000_000n }])
   assert.throws(
     () => trace({ tracer: 'callTracer', timeout: '50ms' }, endless, () => now++),
-    (thrown) => thrown instanceof RpcFailure && thrown.error.message === 'execution timeout',
+    (error) => error instanceof RpcFailure && error.error.message === 'execution timeout',
   )
 })
 
 test("a trace that exceeds the call timeout reports the server's limit", () => {
   const endless = nextBlock(world, [{ ...send(3, 0), gas: 16_000_000n }])
   const over = (): never => {
-    throw new TimeOver()
+    throw new DeadlineExceeded()
   }
   assert.throws(
     () => trace({ timeout: '60s', tracer: 'callTracer' }, endless, () => 0, over),
@@ -67,7 +67,7 @@ test('a trace fails if its call frames exceed the memory budget', () => {
 })
 
 test('an oversized trace fails with its limit instead of being truncated', () => {
-  const budget = createBudget(100)
-  budget.take(100)
-  assert.throws(() => budget.take(1), /trace too large: more than 100 bytes/)
+  const budget = createTraceBudget(100)
+  budget.reserve(100)
+  assert.throws(() => budget.reserve(1), /trace too large: more than 100 bytes/)
 })

@@ -5,15 +5,15 @@ import type { RunWatcher } from '#wasm/run-watcher.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { type Replay, replayBlock } from '#evm/trace/block-session.ts'
 import { failed } from '#rpc/errors.ts'
-import { type AnswerContext, missingState, onlyClient } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, missingState, needsExecutionClient } from '#replica/rpc/view/answer-context.ts'
 import { createDeadline } from './deadline.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
-import type { Ended, Tracer, TracerParts } from './tracer.ts'
+import type { TracedResult, Tracer, TracerDeps } from './tracer.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
 export interface TracedRange {
   /** Creates the tracer for each transaction. */
-  readonly tracer: (parts: TracerParts) => Tracer
+  readonly tracer: (deps: TracerDeps) => Tracer
   /** Timeout per transaction, as a Go duration. */
   readonly timeout?: string | undefined
   /** Transactions `first` to `last` are traced. Earlier ones run without a tracer. */
@@ -24,8 +24,8 @@ export interface TracedRange {
 }
 
 /** The subset of `RpcContext` that a trace needs. */
-export type TraceContext = Pick<AnswerContext, 'nowMs' | 'pace'> & {
-  readonly snapshot: Pick<AnswerContext['snapshot'], 'hasHoles'>
+export type TraceContext = Pick<RpcContext, 'nowMs' | 'pace'> & {
+  readonly snapshot: Pick<RpcContext['snapshot'], 'hasPartialState'>
 }
 
 /**
@@ -43,16 +43,16 @@ export function traceTransactions(
   const { block, rules } = replay
   const { header, transactions } = block
   if (systemTypeOf(transactions[last]?.type ?? 0)?.isUntraced)
-    throw onlyClient('the trace of this transaction')
+    throw needsExecutionClient('the trace of this transaction')
   const { spec, chain } = environmentOf(header, rules, 'transaction')
   const { pace, start } = createDeadline(context)
   const failure = replayBlock({ ...replay, pace }, (next) => {
     let logsBefore = 0
-    const run = (watcher?: RunWatcher): Ended => {
+    const run = (watcher?: RunWatcher): TracedResult => {
       pace()
       const outcome = next(watcher)
       if ('logs' in outcome) logsBefore += outcome.logs.length
-      return endOf(outcome, context)
+      return toExecutionResult(outcome, context)
     }
     for (let i = 0; i <= last; i++) {
       if (i < first) run()
@@ -63,7 +63,7 @@ export function traceTransactions(
           const tracer = create({ traced, budget, out })
           start(timeout)
           tracer.write(run(tracer.watcher))
-          budget.ended()
+          budget.endTransaction()
         })
     }
     return undefined
@@ -71,7 +71,7 @@ export function traceTransactions(
   if (failure !== undefined) throw missingState(context)
 }
 
-function endOf(outcome: EvmOutcome, context: TraceContext): Ended {
+function toExecutionResult(outcome: EvmOutcome, context: TraceContext): TracedResult {
   switch (outcome.kind) {
     case 'missing':
       throw missingState(context)

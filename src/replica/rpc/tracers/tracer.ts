@@ -9,9 +9,9 @@ import type { RunWatcher } from '#wasm/run-watcher.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 
 /** The traced transaction and its location in a block. A traced call has no location. */
-export interface Traced extends EvmVersion {
+export interface TracedTransaction extends EvmVersion {
   readonly gas: bigint
-  readonly place?: {
+  readonly location?: {
     readonly header: Header
     readonly hash: Uint8Array
     readonly index: number
@@ -21,7 +21,7 @@ export interface Traced extends EvmVersion {
 }
 
 /** The result of executing the transaction. */
-export interface Ended {
+export interface TracedResult {
   readonly gasUsed: bigint
   readonly isFailed: boolean
   /** The return data or revert data. */
@@ -31,9 +31,9 @@ export interface Ended {
 export interface Tracer {
   readonly watcher: RunWatcher
   /** Finishes writing the tracer's result, which is a single JSON value. */
-  write(ended: Ended): void
+  write(result: TracedResult): void
 }
 
-export interface TracerParts extends TraceOutput {
-  readonly traced: Traced
+export interface TracerDeps extends TraceOutput {
+  readonly traced: TracedTransaction
 }

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { hashOf } from '#feed/fork-choice/testing/history.ts'
-import { type AnswerContext, findNumber, ForwardWanted } from './answer-context.ts'
+import { type RpcContext, findNumber, ForwardRequired } from './answer-context.ts'
 
 /** Resolves `finalized` on a replica whose oldest block is 10. */
 function finalizedIn(finalized: number): number | undefined {
   const block = (number: number) => ({ number, hash: hashOf(`${number}`) })
   const head = { position: 1, head: block(12), safe: block(finalized), finalized: block(finalized) }
-  return findNumber({ head, snapshot: { chainFrom: 10 } } as AnswerContext, {
+  return findNumber({ head, snapshot: { chainFrom: 10 } } as RpcContext, {
     kind: 'tag',
     tag: 'finalized',
   })
@@ -18,6 +18,6 @@ test('findNumber resolves finalized to the oldest stored block of a replica that
 })
 
 test('findNumber forwards a finalized block below the oldest stored one, and treats block 0 as no finality', () => {
-  assert.throws(() => finalizedIn(9), ForwardWanted)
+  assert.throws(() => finalizedIn(9), ForwardRequired)
   assert.throws(() => finalizedIn(0), /finalized block not found/)
 })

@@ -15,15 +15,15 @@ import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Pace } from '#lib/pace.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ClientKey } from '#lib/fairness/room.ts'
+import type { CallerKey } from '#lib/fairness/room.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { CODE, failed, type RpcError } from '#rpc/errors.ts'
-import type { BlockPlace, Tag } from '#rpc/decode/params.ts'
+import type { BlockSelector, Tag } from '#rpc/decode/params.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import type { ColdKeys } from '#replica/rpc/state-fetch/cold-keys.ts'
-import { ColdView } from '#replica/rpc/state-fetch/cold-view.ts'
-import type { Need, Supplied } from '#replica/rpc/state-fetch/need.ts'
+import type { MissingKeys } from '#replica/rpc/state-fetch/cold-keys.ts'
+import { PartialStateView } from '#replica/rpc/state-fetch/cold-view.ts'
+import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/need.ts'
 import { type Branch, branchTo } from './beside.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
@@ -32,27 +32,27 @@ const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
 export const SEEKS_MAX = 512
 
-export type Otherwise = { readonly result: Json } | { readonly error: RpcError }
+export type Fallback = { readonly result: Json } | { readonly error: RpcError }
 
 /**
  * Thrown by a handler to forward the call to a master's execution client. `fallback` is the response if none
  * is reachable.
  */
-export class ForwardWanted extends Error {
+export class ForwardRequired extends Error {
   override name = 'ForwardRequired'
-  readonly otherwise: Otherwise
+  readonly fallback: Fallback
   /** Missing state that, once fetched, lets the call run locally. */
-  readonly need: Need | undefined
+  readonly need: StateNeed | undefined
 
-  constructor(otherwise: Otherwise, need?: Need) {
+  constructor(fallback: Fallback, need?: StateNeed) {
     super('the call must be forwarded to a master')
-    this.otherwise = otherwise
+    this.fallback = fallback
     this.need = need
   }
 }
 
 /** Forwards a call because this replica has pruned the block's state. */
-export class BelowHorizon extends ForwardWanted {}
+export class StatePruned extends ForwardRequired {}
 
 export const NO_CLIENT: RpcError = {
   code: CODE.server,
@@ -60,19 +60,19 @@ export const NO_CLIENT: RpcError = {
 }
 
 /** Forwards a call for a block below the oldest stored one, with geth's error as the fallback (EIP-4444). */
-export function prunedHistory({ snapshot }: Pick<AnswerContext, 'snapshot'>): ForwardWanted {
-  if (snapshot.hasHoles) return coldState() // an execution client has the block
-  return new ForwardWanted({ error: { code: CODE.pruned, message: 'pruned history unavailable' } })
+export function prunedHistory({ snapshot }: Pick<RpcContext, 'snapshot'>): ForwardRequired {
+  if (snapshot.hasPartialState) return notSynced() // an execution client has the block
+  return new ForwardRequired({ error: { code: CODE.pruned, message: 'pruned history unavailable' } })
 }
 
 /**
  * Forwards a call that needs data which a partial-state store lacks: state that has not changed since the
  * start block, or the start block itself. The fallback error is retryable.
  */
-export function coldState(): ForwardWanted {
+export function notSynced(): ForwardRequired {
   const message =
     'data not available: not synced to this replica, and no execution client has responded, try again'
-  return new ForwardWanted({ error: { code: CODE.limit, message } })
+  return new ForwardRequired({ error: { code: CODE.limit, message } })
 }
 
 /**
@@ -83,24 +83,24 @@ export function coldState(): ForwardWanted {
 export function missingState({
   snapshot,
 }: {
-  readonly snapshot: Pick<AnswerContext['snapshot'], 'hasHoles'>
-}): ForwardWanted {
-  if (snapshot.hasHoles) return coldState()
+  readonly snapshot: Pick<RpcContext['snapshot'], 'hasPartialState'>
+}): ForwardRequired {
+  if (snapshot.hasPartialState) return notSynced()
   throw new Fault('store/damaged', 'execution read state that is missing from the store')
 }
 
 /** Forwards a call that needs the state trie, which this replica lacks. */
 export function noTrie(
-  { snapshot }: Pick<AnswerContext, 'snapshot'>,
+  { snapshot }: Pick<RpcContext, 'snapshot'>,
   needed: 'proofs' | 'state roots',
-): ForwardWanted {
-  if (snapshot.hasHoles) return coldState()
+): ForwardRequired {
+  if (snapshot.hasPartialState) return notSynced()
   const message = `${needed} require the state trie, which this replica does not store (see --trie)`
-  return new ForwardWanted({ error: { code: CODE.server, message } })
+  return new ForwardRequired({ error: { code: CODE.server, message } })
 }
 
 /** Thrown by a handler if a master has announced the block but this replica does not serve it yet. */
-export class NotHereYet extends Error {
+export class BlockNotYetServed extends Error {
   override name = 'BlockNotYetServed'
   readonly number: number
 
@@ -114,12 +114,12 @@ export class NotHereYet extends Error {
  * Thrown by `pace` on an RPC thread when a call has used up its time there. The call is then rerun on a
  * compute worker.
  */
-export class TooHeavy extends Error {
+export class OffloadRequired extends Error {
   override name = 'OffloadRequired'
 }
 
 /** Thrown by `pace` when the call has timed out or its caller has disconnected. */
-export class TimeOver extends Error {
+export class DeadlineExceeded extends Error {
   override name = 'DeadlineExceeded'
 }
 
@@ -127,7 +127,7 @@ export class TimeOver extends Error {
  * Thrown by a handler if the state of the served safe or finalized block is pruned. The call is not
  * forwarded, because an execution client would resolve these tags to other blocks.
  */
-export class MarkGone extends Error {
+export class TaggedStatePruned extends Error {
   override name = 'TaggedStatePruned'
 
   constructor(number: number) {
@@ -136,7 +136,7 @@ export class MarkGone extends Error {
 }
 
 /** Thrown if the store can no longer serve the head of a long-running call. */
-export class HeadGone extends Error {
+export class HeadUnavailable extends Error {
   override name = 'HeadUnavailable'
 
   constructor({ number, hash }: BlockRef) {
@@ -148,28 +148,28 @@ export class HeadGone extends Error {
  * Thrown by a handler if the block is on a side chain. The call is then rerun in `context`, a view of that
  * branch.
  */
-export class Beside extends Error {
+export class NonCanonicalBlock extends Error {
   override name = 'NonCanonicalBlock'
-  readonly context: AnswerContext
+  readonly context: RpcContext
 
-  constructor(context: AnswerContext) {
+  constructor(context: RpcContext) {
     super('the block is not canonical')
     this.context = context
   }
 }
 
-export interface AnswerContext {
+export interface RpcContext {
   readonly snapshot: Snapshot
   readonly head: HeadContext
   readonly announcedNumber: number
   readonly config: ChainConfig
   /** Reports state that this replica lacks. Present if the replica fetches missing state. */
-  readonly missed?: ((cold: ColdKeys) => void) | undefined
+  readonly missed?: ((missing: MissingKeys) => void) | undefined
   /** Present if a trace may wait for missing state. */
-  readonly supplied?: Supplied | undefined
+  readonly supplied?: SuppliedState | undefined
   /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
-  readonly client?: ClientKey
+  readonly client?: CallerKey
   readonly cache: ResultCache
   /** Gas cap and timeout of one call. */
   readonly gasMax: bigint
@@ -191,7 +191,7 @@ export interface AnswerContext {
    *
    * @throws OffloadRequired
    */
-  readonly leave?: (() => never) | undefined
+  readonly offloadNow?: (() => never) | undefined
 }
 
 /**
@@ -200,23 +200,23 @@ export interface AnswerContext {
  * @returns undefined if there is no such block and no master has announced it
  * @throws BlockNotYetServed, ForwardRequired, NonCanonicalBlock
  */
-export function findNumber(context: AnswerContext, place: BlockPlace): number | undefined {
+export function findNumber(context: RpcContext, selector: BlockSelector): number | undefined {
   const { head } = context.head
-  switch (place.kind) {
+  switch (selector.kind) {
     case 'hash': {
       const { snapshot } = context
-      const number = snapshot.numberOf(place.hash)
-      if (number !== undefined) return number <= head.number ? stored(context, number) : undefined
-      const branch = branchTo(place.hash, head, context)
-      if (branch === undefined && snapshot.hasHoles && snapshot.chainFrom > 0) throw coldState() // it may predate all stored blocks
+      const number = snapshot.numberOf(selector.hash)
+      if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
+      const branch = branchTo(selector.hash, head, context)
+      if (branch === undefined && snapshot.hasPartialState && snapshot.chainFrom > 0) throw notSynced() // it may predate all stored blocks
       if (branch === undefined) return undefined
-      if (place.requireCanonical) throw failed('server', 'hash is not currently canonical')
-      throw new Beside(inBranch(context, branch))
+      if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
+      throw new NonCanonicalBlock(inBranch(context, branch))
     }
     case 'number':
-      return withinHead(context, place.number)
+      return withinHead(context, selector.number)
     case 'tag':
-      return stored(context, tagNumber(context, place.tag))
+      return requireStored(context, tagNumber(context, selector.tag))
   }
 }
 
@@ -225,28 +225,41 @@ export function findNumber(context: AnswerContext, place: BlockPlace): number | 
  *
  * @throws ForwardRequired if it is below the oldest stored block
  */
-function stored(context: AnswerContext, number: number): number {
+function requireStored(context: RpcContext, number: number): number {
   if (number < context.snapshot.chainFrom) throw prunedHistory(context)
   return number
 }
 
-function inBranch(context: AnswerContext, { snapshot, head }: Branch): AnswerContext {
+function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
-  const { paging, spools, client, leave } = context
+  const { paging, spools, client, offloadNow } = context
   return {
     ...{ snapshot, head: { ...context.head, head }, announcedNumber },
-    ...{ config, cache, gasMax, timeMaxMs, nowMs, pace, missed, supplied, paging, spools, client, leave },
+    ...{
+      config,
+      cache,
+      gasMax,
+      timeMaxMs,
+      nowMs,
+      pace,
+      missed,
+      supplied,
+      paging,
+      spools,
+      client,
+      offloadNow,
+    },
   }
 }
 
-function withinHead(context: AnswerContext, number: number): number | undefined {
+function withinHead(context: RpcContext, number: number): number | undefined {
   const { head, announcedNumber } = context
-  if (number <= head.head.number) return stored(context, number)
-  if (number <= announcedNumber) throw new NotHereYet(number)
+  if (number <= head.head.number) return requireStored(context, number)
+  if (number <= announcedNumber) throw new BlockNotYetServed(number)
   return undefined
 }
 
-function tagNumber({ head, snapshot }: AnswerContext, tag: Tag): number {
+function tagNumber({ head, snapshot }: RpcContext, tag: Tag): number {
   switch (tag) {
     case 'latest':
       return head.head.number
@@ -254,11 +267,11 @@ function tagNumber({ head, snapshot }: AnswerContext, tag: Tag): number {
       return earliestNumber(snapshot)
     case 'safe':
     case 'finalized': {
-      if (isUnmarked({ head }, { kind: 'tag', tag })) throw failed('server', `${tag} block not found`)
+      if (isUnsetFinalityTag({ head }, { kind: 'tag', tag })) throw failed('server', `${tag} block not found`)
       return head[tag].number
     }
     case 'pending':
-      throw new ForwardWanted({ error: { code: -32000, message: 'pending block is not available' } })
+      throw new ForwardRequired({ error: { code: -32000, message: 'pending block is not available' } })
   }
 }
 
@@ -266,29 +279,29 @@ function tagNumber({ head, snapshot }: AnswerContext, tag: Tag): number {
  * Returns true for `safe` or `finalized` before any finality has been reported. Both heads are then at block
  * 0, which is indistinguishable from an execution client that reports block 0 as finalized.
  */
-export function isUnmarked({ head }: Pick<AnswerContext, 'head'>, place: BlockPlace): boolean {
+export function isUnsetFinalityTag({ head }: Pick<RpcContext, 'head'>, selector: BlockSelector): boolean {
   return (
-    place.kind === 'tag' &&
-    (place.tag === 'safe' || place.tag === 'finalized') &&
-    head[place.tag].number === 0
+    selector.kind === 'tag' &&
+    (selector.tag === 'safe' || selector.tag === 'finalized') &&
+    head[selector.tag].number === 0
   )
 }
 
 /** Returns the block that `earliest` resolves to. With partial state, it may predate the store. */
-export function earliestNumber({ hasHoles, chainFrom }: Snapshot): number {
-  return hasHoles ? 0 : chainFrom
+export function earliestNumber({ hasPartialState, chainFrom }: Snapshot): number {
+  return hasPartialState ? 0 : chainFrom
 }
 
-export function headerAt({ snapshot }: Pick<AnswerContext, 'snapshot'>, number: number): Header {
+export function headerAt({ snapshot }: Pick<RpcContext, 'snapshot'>, number: number): Header {
   const header = snapshot.header(number)
   assert(header !== undefined, 'every block from the base to the head has its header')
   return header
 }
 
 /** Forwards a call for something that only an execution client can provide on this chain. */
-export function onlyClient(what: string): ForwardWanted {
+export function needsExecutionClient(what: string): ForwardRequired {
   const message = `on this chain only an execution client has ${what}: use a gateway that is linked to a master`
-  return new ForwardWanted({ error: { code: CODE.server, message } })
+  return new ForwardRequired({ error: { code: CODE.server, message } })
 }
 
 /**
@@ -296,12 +309,13 @@ export function onlyClient(what: string): ForwardWanted {
  *
  * @throws ForwardRequired if it does
  */
-export function forwardByRules(context: AnswerContext, method: Rules['set']['forwarded'][number]): void {
+export function forwardByRules(context: RpcContext, method: Rules['set']['forwarded'][number]): void {
   const { number, timestamp } = headerAt(context, context.head.head.number)
-  if (context.config.rulesAt(number, timestamp).set.forwarded.includes(method)) throw onlyClient(method)
+  if (context.config.rulesAt(number, timestamp).set.forwarded.includes(method))
+    throw needsExecutionClient(method)
 }
 
-export interface StatePlace {
+export interface BlockState {
   readonly view: StateView
   readonly header: Header
   readonly rules: Rules
@@ -312,8 +326,8 @@ export interface StatePlace {
  *
  * @throws as `viewAt` does
  */
-export function stateAt(context: AnswerContext, place: BlockPlace): StatePlace {
-  const number = stateNumber(context, place)
+export function stateAt(context: RpcContext, selector: BlockSelector): BlockState {
+  const number = stateNumber(context, selector)
   const header = headerAt(context, number)
   const rules = context.config.rulesAt(number, header.timestamp)
   return { view: viewOf(context, number), header, rules }
@@ -325,66 +339,68 @@ export function stateAt(context: AnswerContext, place: BlockPlace): StatePlace {
  * @throws RpcFailure (such as "header not found"), BlockNotYetServed, ForwardRequired, TaggedStatePruned,
  *   OffloadRequired
  */
-export function viewAt(context: AnswerContext, place: BlockPlace): StateView {
-  return viewOf(context, stateNumber(context, place))
+export function viewAt(context: RpcContext, selector: BlockSelector): StateView {
+  return viewOf(context, stateNumber(context, selector))
 }
 
-function viewOf(context: AnswerContext, number: number): StateView {
-  const { snapshot, missed, leave } = context
+function viewOf(context: RpcContext, number: number): StateView {
+  const { snapshot, missed, offloadNow } = context
   // `pace` cannot interrupt the read of a single key. Offload at the first read rather than now, because
   // until then the call may still be forwarded.
-  if (leave !== undefined && number < context.head.head.number && snapshot.seeksAt(number) > SEEKS_MAX)
-    return { account: leave, slot: leave, code: leave, blockHash: leave }
+  if (offloadNow !== undefined && number < context.head.head.number && snapshot.seeksAt(number) > SEEKS_MAX)
+    return { account: offloadNow, slot: offloadNow, code: offloadNow, blockHash: offloadNow }
   const view = snapshot.stateAt(number)
-  const place = missed && coldPlace(context)
-  return place === undefined || missed === undefined ? view : new ColdView(view, place, missed)
+  const target = missed && fetchTarget(context)
+  return target === undefined || missed === undefined ? view : new PartialStateView(view, target, missed)
 }
 
 /**
  * Returns the block at which to fetch missing state, or undefined if none can be fetched. This is always the
  * head: a key that is missing at an old block has not changed since, and execution clients prune old state.
  */
-export function coldPlace(context: AnswerContext): Omit<ColdKeys, 'keys'> | undefined {
+export function fetchTarget(context: RpcContext): Omit<MissingKeys, 'keys'> | undefined {
   const { snapshot, head } = context
-  if (!snapshot.hasHoles) return undefined
+  if (!snapshot.hasPartialState) return undefined
   const { hash: block, stateRoot } = headerAt(context, head.head.number)
   // anvil's block 0 has the empty state root, which proves nothing.
   if (equalBytes(stateRoot, EMPTY_ROOT)) return undefined
-  return { first: (snapshot.baseMark()?.block ?? snapshot.first()).hash, block, stateRoot }
+  return { first: (snapshot.baseMarker()?.block ?? snapshot.first()).hash, block, stateRoot }
 }
 
-function stateNumber(context: AnswerContext, place: BlockPlace): number {
-  if (place.kind === 'tag' && place.tag === 'pending') {
-    throw new ForwardWanted({ error: { code: -32000, message: 'pending state is not available' } })
+function stateNumber(context: RpcContext, selector: BlockSelector): number {
+  if (selector.kind === 'tag' && selector.tag === 'pending') {
+    throw new ForwardRequired({ error: { code: -32000, message: 'pending state is not available' } })
   }
-  const number = restoredNumber(context, place) ?? findNumber(context, place)
+  const number = restoredNumber(context, selector) ?? findNumber(context, selector)
   if (number === undefined) {
-    throw failed('server', place.kind === 'hash' ? 'header for hash not found' : 'header not found')
+    throw failed('server', selector.kind === 'hash' ? 'header for hash not found' : 'header not found')
   }
   const { snapshot, head } = context
   if (number < snapshot.historyFrom) {
-    if (place.kind === 'tag' && place.tag !== 'earliest') throw new MarkGone(number)
-    if (number < snapshot.headersFrom) throw coldState() // a backfilled block has no local state
+    if (selector.kind === 'tag' && selector.tag !== 'earliest') throw new TaggedStatePruned(number)
+    if (number < snapshot.headersFrom) throw notSynced() // a backfilled block has no local state
     const range = `${snapshot.historyFrom} to ${head.head.number}`
-    const why =
+    const reason =
       snapshot.historyFrom > head.head.number
         ? 'its branch forks off before the retained state history'
         : `this replica holds the state of blocks ${range}`
-    const message = `historical state of block ${number} is not available: ${why}`
-    throw new BelowHorizon({ error: { code: -32000, message } })
+    const message = `historical state of block ${number} is not available: ${reason}`
+    throw new StatePruned({ error: { code: -32000, message } })
   }
   return number
 }
 
 /** Resolves the block of a restored snapshot, whose state is available before its body is. */
-function restoredNumber({ snapshot }: AnswerContext, place: BlockPlace): number | undefined {
-  if (place.kind === 'tag' || snapshot.historyFrom >= snapshot.chainFrom) return undefined
-  const number = place.kind === 'number' ? place.number : snapshot.numberOf(place.hash)
-  return number === snapshot.historyFrom && number === snapshot.baseMark()?.block.number ? number : undefined
+function restoredNumber({ snapshot }: RpcContext, selector: BlockSelector): number | undefined {
+  if (selector.kind === 'tag' || snapshot.historyFrom >= snapshot.chainFrom) return undefined
+  const number = selector.kind === 'number' ? selector.number : snapshot.numberOf(selector.hash)
+  return number === snapshot.historyFrom && number === snapshot.baseMarker()?.block.number
+    ? number
+    : undefined
 }
 
 /** Returns true if the head is on this snapshot's canonical chain and its state is retained. */
-export function holds(snapshot: Snapshot, head: BlockRef): boolean {
+export function canServeHead(snapshot: Snapshot, head: BlockRef): boolean {
   if (snapshot.catchingUpTo !== undefined) return false // no head is served during a multi-transaction commit
   if (sameBlock(snapshot.heads.head, head)) return true
   // This head's state is pruned. Forwarding "latest" instead would return a result at the client's own head.

@@ -9,7 +9,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
-import { planIn } from '#store/progress/switch-plan.ts'
+import { readPlan } from '#store/progress/switch-plan.ts'
 
 /** Creates a function that returns a snapshot's served heads, memoized per commit. */
 export function createServedHeads(serve: 'eager' | 'verified'): (snapshot: Snapshot) => HeadContext {
@@ -24,11 +24,11 @@ export function createServedHeads(serve: 'eager' | 'verified'): (snapshot: Snaps
 }
 
 function servedHeads(snapshot: Snapshot, serve: 'eager' | 'verified'): HeadContext {
-  const plan = planIn(snapshot)
+  const plan = readPlan(snapshot)
   const { head, safe, finalized, verified } = plan?.from ?? snapshot.heads
   const state = snapshot.machine()
   const position = plan?.decidedAt ?? (state === undefined ? 0 : decodeFeedProgress(state).decidedAt)
   const top = serve === 'verified' && verified.number < head.number ? verified : head
-  const below = (mark: BlockRef): BlockRef => (mark.number > top.number ? top : mark)
-  return { position, head: top, safe: below(safe), finalized: below(finalized) }
+  const capped = (block: BlockRef): BlockRef => (block.number > top.number ? top : block)
+  return { position, head: top, safe: capped(safe), finalized: capped(finalized) }
 }

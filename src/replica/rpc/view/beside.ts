@@ -13,7 +13,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ResultCache } from './result-cache.ts'
-import { unagreedIn } from './frame-trust.ts'
+import { unconfirmedBlocks } from './frame-trust.ts'
 
 const BLOCKS_MAX = replicaRpcLimits.sideChainBlocksMax.value
 
@@ -28,16 +28,16 @@ export interface Branch {
  * @returns undefined if the branch is not stored, has too few confirmations from masters, or has yet to be
  *   served. Above the served head, only blocks that a reorg to a shorter chain has removed are served.
  */
-export function branchTo(hash: BlockHash, served: BlockRef, reads: Reads): Branch | undefined {
+export function branchTo(hash: BlockHash, served: BlockRef, reads: ReadContext): Branch | undefined {
   const frames = framesTo(hash, served.number, reads)
   const last = frames?.at(-1)
   if (frames === undefined || last === undefined) return undefined
-  const unagreed = unagreedIn(reads.snapshot)
-  if (frames.some(({ block }) => unagreed.has(block.header.hash))) return undefined
+  const unconfirmed = unconfirmedBlocks(reads.snapshot)
+  if (frames.some(({ block }) => unconfirmed.has(block.header.hash))) return undefined
   return { snapshot: branchSnapshot(reads.snapshot, frames, reads.pace), head: refOf(last.block.header) }
 }
 
-interface Reads {
+interface ReadContext {
   readonly snapshot: Snapshot
   readonly cache: ResultCache
   readonly pace: Pace
@@ -50,18 +50,18 @@ const UNPACKED_FACTOR = 4
 function framesTo(
   hash: BlockHash,
   headNumber: number,
-  { snapshot, cache, pace }: Reads,
+  { snapshot, cache, pace }: ReadContext,
 ): readonly Frame[] | undefined {
   const frames: Frame[] = []
   for (let at = hash; frames.length < BLOCKS_MAX; ) {
     pace()
     const bytes = snapshot.side(fromHex(at)) ?? removedFrame(snapshot, at)
     if (bytes === undefined) return undefined
-    const kept = cache.get(`frame ${at}`, () => ({
+    const cached = cache.get(`frame ${at}`, () => ({
       frame: decodeFrame(bytes, snapshot.compress, 'covered'),
       heldBytes: UNPACKED_FACTOR * bytes.length,
     }))
-    const frame = kept?.frame as Frame
+    const frame = cached?.frame as Frame
     const { number, parentHash } = frame.block.header
     if (number > headNumber && !wasRemoved(snapshot, at)) return undefined
     frames.push(frame)

@@ -4,18 +4,18 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { decodeState, type FeedState } from '#feed/fork-choice/machine-state.ts'
-import { unagreed } from '#feed/fork-choice/disputes/agreement.ts'
+import { blocksAwaitingVotes } from '#feed/fork-choice/disputes/agreement.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { ResultCache } from './result-cache.ts'
 
 type Stored = Pick<Snapshot, 'machine' | 'sequence'>
 
 /** Returns the non-canonical blocks whose frames too few masters have confirmed. */
-export function unagreedIn(snapshot: Stored): ReadonlySet<BlockHash> {
+export function unconfirmedBlocks(snapshot: Stored): ReadonlySet<BlockHash> {
   const state = stateIn(snapshot)
-  return state === undefined ? new Set() : unagreed(state)
+  return state === undefined ? new Set() : blocksAwaitingVotes(state)
 }
 
 /**
@@ -26,14 +26,14 @@ export function unagreedIn(snapshot: Stored): ReadonlySet<BlockHash> {
  * different frame, for example with other senders. And a hard fork may be announced after its first block,
  * which changes the blob fees in receipts and in the fee history.
  */
-export function emptiedWhenStale(
+export function withInvalidation(
   cache: ResultCache,
-  board: Pick<Board, 'forksRevision'>,
+  sharedStatus: Pick<SharedStatus, 'forksRevision'>,
 ): (snapshot: Stored) => ResultCache {
   let last = { sequence: -1, revision: 0 }
-  let lastForks = board.forksRevision()
+  let lastForks = sharedStatus.forksRevision()
   return (snapshot) => {
-    const forks = board.forksRevision()
+    const forks = sharedStatus.forksRevision()
     if (forks !== lastForks) cache.clear()
     lastForks = forks
     if (snapshot.sequence === last.sequence) return cache

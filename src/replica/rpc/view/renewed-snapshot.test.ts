@@ -10,8 +10,8 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { HeadGone } from './answer-context.ts'
-import { bindRenewed } from './renewed-snapshot.ts'
+import { HeadUnavailable } from './answer-context.ts'
+import { openRenewingSnapshot } from './renewed-snapshot.ts'
 
 const ALICE = makeAddress(0xa11ce)
 const OLD_MS = 501
@@ -58,7 +58,7 @@ test('a renewing snapshot stays at its block and holds one recent store snapshot
   const { counted, add, clock, open, bound } = world()
   add()
   const head = add()
-  const renewed = bindRenewed(counted, head, clock)
+  const renewed = openRenewingSnapshot(counted, head, clock)
   const view = renewed.snapshot.stateAt(1)
   for (let i = 0; i < 5; i++) {
     add()
@@ -75,11 +75,11 @@ test('a renewing snapshot stays at its block and holds one recent store snapshot
 test('a renewing snapshot throws and is released once the store cannot serve its head', async () => {
   const { store, counted, add, clock, open } = world()
   add()
-  const renewed = bindRenewed(counted, add(), clock)
+  const renewed = openRenewingSnapshot(counted, add(), clock)
   store.commit((writer) => void writer.undo())
   renewed.pace() // not due for renewal, and still a correct view of that head
   await clock.advance(OLD_MS)
-  assert.throws(() => renewed.pace(), HeadGone)
+  assert.throws(() => renewed.pace(), HeadUnavailable)
   renewed.release()
   assert.equal(open(), 0)
 })
@@ -87,8 +87,8 @@ test('a renewing snapshot throws and is released once the store cannot serve its
 test('openRenewingSnapshot throws for an unavailable head', () => {
   const { store, counted, add, clock, open } = world()
   add()
-  const gone = add()
+  const reorged = add()
   store.commit((writer) => void writer.undo())
-  assert.throws(() => bindRenewed(counted, gone, clock), HeadGone)
+  assert.throws(() => openRenewingSnapshot(counted, reorged, clock), HeadUnavailable)
   assert.equal(open(), 0)
 })

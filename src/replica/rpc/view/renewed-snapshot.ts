@@ -9,10 +9,10 @@ import type { Pace } from '#lib/pace.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import { HeadGone, holds } from './answer-context.ts'
+import { HeadUnavailable, canServeHead } from './answer-context.ts'
 import { SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
 
-export interface RenewedSnapshot {
+export interface RenewingSnapshot {
   readonly snapshot: Snapshot
   /**
    * Replaces the underlying snapshot if it is too old, unless a read is in progress.
@@ -28,35 +28,39 @@ export interface RenewedSnapshot {
  *
  * @throws HeadUnavailable if the store cannot serve that head
  */
-export function bindRenewed(store: Pick<Store, 'snapshot'>, head: BlockRef, clock: Clock): RenewedSnapshot {
-  const below: Below = { current: bind(store, head), readsUnderWay: 0, head }
+export function openRenewingSnapshot(
+  store: Pick<Store, 'snapshot'>,
+  head: BlockRef,
+  clock: Clock,
+): RenewingSnapshot {
+  const underlying: Underlying = { current: openAt(store, head), activeReads: 0, head }
   let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
-  const snapshot = Object.assign(facade(below), fieldsOf(below.current))
+  const snapshot = Object.assign(facade(underlying), fieldsOf(underlying.current))
   return {
     snapshot,
     pace() {
-      if (below.readsUnderWay > 0 || clock.nowMs() < untilMs) return
-      const young = bind(store, head)
-      below.current.release()
-      below.current = young
-      Object.assign(snapshot, fieldsOf(young))
+      if (underlying.activeReads > 0 || clock.nowMs() < untilMs) return
+      const fresh = openAt(store, head)
+      underlying.current.release()
+      underlying.current = fresh
+      Object.assign(snapshot, fieldsOf(fresh))
       untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
     },
-    release: () => below.current.release(),
+    release: () => underlying.current.release(),
   }
 }
 
-function bind(store: Pick<Store, 'snapshot'>, head: BlockRef): Snapshot {
+function openAt(store: Pick<Store, 'snapshot'>, head: BlockRef): Snapshot {
   const snapshot = store.snapshot()
-  if (holds(snapshot, head)) return snapshot
+  if (canServeHead(snapshot, head)) return snapshot
   snapshot.release()
-  throw new HeadGone(head)
+  throw new HeadUnavailable(head)
 }
 
-interface Below {
+interface Underlying {
   current: Snapshot
   /** Reads in progress that call `pace`. Their transaction must stay open. */
-  readsUnderWay: number
+  activeReads: number
   readonly head: BlockRef
 }
 
@@ -65,7 +69,7 @@ interface Below {
  * the old generation, where they retain each call's garbage.
  */
 function fieldsOf(from: Snapshot) {
-  const { sequence, heads, position, historyFrom, chainFrom, hasHoles } = from
+  const { sequence, heads, position, historyFrom, chainFrom, hasPartialState } = from
   const { headersFrom, catchingUpTo, indexed, compress } = from
   return {
     sequence,
@@ -73,7 +77,7 @@ function fieldsOf(from: Snapshot) {
     position,
     historyFrom,
     chainFrom,
-    hasHoles,
+    hasPartialState,
     holds: from.holds,
     headersFrom,
     catchingUpTo,
@@ -86,30 +90,31 @@ function fieldsOf(from: Snapshot) {
  * Delegates each method to the snapshot that is current at call time. There is no spread, so that a new
  * `Snapshot` member fails to compile until it is added here.
  */
-function facade(below: Below): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>> {
+function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>> {
   const reading = <T>(read: (from: Snapshot) => T): T => {
-    below.readsUnderWay++
+    underlying.activeReads++
     try {
-      return read(below.current)
+      return read(underlying.current)
     } finally {
-      below.readsUnderWay--
+      underlying.activeReads--
     }
   }
   return {
-    identity: () => below.current.identity(),
-    first: () => below.current.first(),
-    baseMark: () => below.current.baseMark(),
-    copied: () => below.current.copied(),
-    topRows: (number, wanted) => below.current.topRows(kept(below, number), wanted),
-    joinPoint: () => below.current.joinPoint(),
-    machine: () => below.current.machine(),
-    chore: () => below.current.chore(),
-    stateAt: (number) => stateAt(below, number),
-    seeksAt: (number) => below.current.seeksAt(number),
-    changedBy: (number) => below.current.changedBy(kept(below, number - 1) + 1),
-    nextSlot: (address, from, number) => below.current.nextSlot(address, from, kept(below, number)),
+    identity: () => underlying.current.identity(),
+    first: () => underlying.current.first(),
+    baseMarker: () => underlying.current.baseMarker(),
+    stateSyncMarker: () => underlying.current.stateSyncMarker(),
+    localRows: (number, wanted) => underlying.current.localRows(requireRetained(underlying, number), wanted),
+    joinPoint: () => underlying.current.joinPoint(),
+    machine: () => underlying.current.machine(),
+    nextMaintenanceTask: () => underlying.current.nextMaintenanceTask(),
+    stateAt: (number) => stateAt(underlying, number),
+    seeksAt: (number) => underlying.current.seeksAt(number),
+    changedBy: (number) => underlying.current.changedBy(requireRetained(underlying, number - 1) + 1),
+    nextSlot: (address, from, number) =>
+      underlying.current.nextSlot(address, from, requireRetained(underlying, number)),
     proofsAt(number, pace) {
-      const proofs = taken(below, (from) => from.proofsAt(kept(below, number), pace))
+      const proofs = derived(underlying, (from) => from.proofsAt(requireRetained(underlying, number), pace))
       if (proofs() === undefined) return undefined
       const read = <T>(prove: (from: NonNullable<ReturnType<typeof proofs>>) => T): T =>
         reading(() => prove(proofs() as NonNullable<ReturnType<typeof proofs>>))
@@ -120,37 +125,37 @@ function facade(below: Below): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>>
         slot: (address, slot) => read((from) => from.slot(address, slot)),
       }
     },
-    trieRows(number = below.head.number, pace) {
-      const rows = taken(below, (from) => from.trieRows(kept(below, number), pace))
+    trieRows(number = underlying.head.number, pace) {
+      const rows = derived(underlying, (from) => from.trieRows(requireRetained(underlying, number), pace))
       return rows() && { get: (key) => reading(() => rows()?.get(key)) }
     },
-    hashAt: (number) => below.current.hashAt(number),
-    header: (number) => below.current.header(number),
-    numberOf: (hash) => below.current.numberOf(hash),
-    block: (number) => below.current.block(number),
-    rawBlock: (number, header) => below.current.rawBlock(number, header),
-    visitTransactions: (number, visit) => below.current.visitTransactions(number, visit),
-    transactionGroup: (number, group) => below.current.transactionGroup(number, group),
-    logPlace(number) {
-      const place = taken(below, (from) => from.logPlace(number))
-      const first = place()
-      return first && { ...first, transactionHash: (index) => place()?.transactionHash(index) }
+    hashAt: (number) => underlying.current.hashAt(number),
+    header: (number) => underlying.current.header(number),
+    numberOf: (hash) => underlying.current.numberOf(hash),
+    block: (number) => underlying.current.block(number),
+    rawBlock: (number, header) => underlying.current.rawBlock(number, header),
+    visitTransactions: (number, visit) => underlying.current.visitTransactions(number, visit),
+    transactionGroup: (number, group) => underlying.current.transactionGroup(number, group),
+    logContext(number) {
+      const location = derived(underlying, (from) => from.logContext(number))
+      const first = location()
+      return first && { ...first, transactionHash: (index) => location()?.transactionHash(index) }
     },
-    transactionHashes: (number) => below.current.transactionHashes(number),
+    transactionHashes: (number) => underlying.current.transactionHashes(number),
     receipts: (number, pace) => reading((from) => from.receipts(number, pace)),
-    gasUsed: (number) => below.current.gasUsed(number),
-    receiptList: (number) => below.current.receiptList(number),
-    receipt: (number, index, list) => below.current.receipt(number, index, list),
-    transaction: (hash) => below.current.transaction(hash),
+    gasUsed: (number) => underlying.current.gasUsed(number),
+    receiptList: (number) => underlying.current.receiptList(number),
+    receipt: (number, index, list) => underlying.current.receipt(number, index, list),
+    transaction: (hash) => underlying.current.transaction(hash),
     logs: (number, visit) => reading((from) => from.logs(number, visit)),
     indexedLogs: (search, range, visit) => reading((from) => from.indexedLogs(search, range, visit)),
-    side: (key) => below.current.side(key),
-    release: () => below.current.release(),
+    side: (key) => underlying.current.side(key),
+    release: () => underlying.current.release(),
   }
 }
 
-function stateAt(below: Below, number: number): StateView {
-  const view = taken(below, (from) => from.stateAt(kept(below, number)))
+function stateAt(underlying: Underlying, number: number): StateView {
+  const view = derived(underlying, (from) => from.stateAt(requireRetained(underlying, number)))
   return {
     account: (address, out) => view().account(address, out),
     slot: (address, slot, out) => view().slot(address, slot, out),
@@ -160,13 +165,13 @@ function stateAt(below: Below, number: number): StateView {
 }
 
 /** Caches a value derived from the snapshot, and derives it again after each renewal. */
-function taken<T>(below: Below, take: (from: Snapshot) => T): () => T {
-  let from = below.current
-  let found = take(from)
+function derived<T>(underlying: Underlying, derive: (from: Snapshot) => T): () => T {
+  let from = underlying.current
+  let found = derive(from)
   return () => {
-    if (from !== below.current) {
-      from = below.current
-      found = take(from)
+    if (from !== underlying.current) {
+      from = underlying.current
+      found = derive(from)
     }
     return found
   }
@@ -177,7 +182,7 @@ function taken<T>(below: Below, take: (from: Snapshot) => T): () => T {
  *
  * @throws HeadUnavailable
  */
-function kept({ current, head }: Below, number: number): number {
-  if (number < current.historyFrom) throw new HeadGone(head)
+function requireRetained({ current, head }: Underlying, number: number): number {
+  if (number < current.historyFrom) throw new HeadUnavailable(head)
   return number
 }

@@ -8,13 +8,13 @@ function cache(bytesMax: number) {
   const results = createResultCache(bytesMax, meter)
   let made = 0
   /** Returns true on a cache miss. */
-  const ask = (key: string, bytes = 800 - key.length): boolean => {
+  const lookUp = (key: string, bytes = 800 - key.length): boolean => {
     const before = made
     results.get(key, () => (made++, new Uint8Array(bytes)))
     return made > before
   }
   const heldBytes = (): number => Number(/cache_size_bytes (\d+)/.exec(meter.render())?.[1])
-  return { ask, heldBytes, meter, results }
+  return { ask: lookUp, heldBytes, meter, results }
 }
 
 test('ResultCache reuses cached entries and counts hits and misses', () => {
@@ -36,7 +36,7 @@ test('ResultCache evicts the least recently used entry above its limit', () => {
 
 test('ResultCache counts key length against its limit', () => {
   const { ask, heldBytes } = cache(4_000)
-  const keys = ['a', 'b', 'c', 'd', 'e'].map((letter) => letter.repeat(790))
+  const keys = ['a', 'b', 'c', 'd', 'e'].map((char) => char.repeat(790))
   for (const key of keys) ask(key, 10)
   assert.equal(heldBytes(), 4_000)
   assert.ok(ask(keys[0] as string, 10), 'the fifth entry evicted the first')

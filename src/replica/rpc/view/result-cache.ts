@@ -7,11 +7,11 @@ import type { Meter } from '#io/meter.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 
 /** A byte array, or an object that reports its size in memory. */
-export type Keepable = Uint8Array | { readonly heldBytes: number }
+export type Cacheable = Uint8Array | { readonly heldBytes: number }
 
 export interface ResultCache {
   /** The value cached under `key`, or else the result of `make`. Undefined is not cached. */
-  get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined
+  get<T extends Cacheable>(key: string, make: () => T | undefined): T | undefined
   /** Like `get`, for an encoded result. If the result is not cached, its buffer may be a borrowed one. */
   encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
   clear(): void
@@ -30,14 +30,14 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   )
   const held = meter.additiveGauge('drover_replica_cache_size_bytes', 'Result cache size.')
   // LRUCache needs a positive size. With `bytesMax` 0, nothing fits anyway.
-  const entries = new LRUCache<string, Keepable>({ maxSize: Math.max(1, Math.floor(bytesMax)) })
+  const entries = new LRUCache<string, Cacheable>({ maxSize: Math.max(1, Math.floor(bytesMax)) })
 
-  const fits = (key: string, made: Keepable): boolean => sizeOf(key, made) <= bytesMax / SHARE_MAX
-  const keep = (key: string, made: Keepable): void => {
-    entries.set(key, made, { size: Math.ceil(sizeOf(key, made)) })
+  const fits = (key: string, value: Cacheable): boolean => sizeOf(key, value) <= bytesMax / SHARE_MAX
+  const insert = (key: string, value: Cacheable): void => {
+    entries.set(key, value, { size: Math.ceil(sizeOf(key, value)) })
     held.set(entries.calculatedSize)
   }
-  const find = (key: string): Keepable | undefined => {
+  const find = (key: string): Cacheable | undefined => {
     const found = entries.get(key)
     lookups.add(1, found === undefined ? MISS : HIT)
     return found
@@ -47,20 +47,20 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
       entries.clear()
       held.set(0)
     },
-    get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined {
+    get<T extends Cacheable>(key: string, make: () => T | undefined): T | undefined {
       const found = find(key)
       if (found !== undefined) return found as T
-      const made = make()
-      if (made !== undefined && fits(key, made)) keep(key, made)
-      return made
+      const value = make()
+      if (value !== undefined && fits(key, value)) insert(key, value)
+      return value
     },
     encoded(key, make) {
       const found = find(key)
       if (found !== undefined) return new EncodedResult(found as Uint8Array)
-      const made = make()
-      if (made === undefined || !fits(key, made.bytes)) return made
-      const owned = made.own()
-      keep(key, owned.bytes)
+      const value = make()
+      if (value === undefined || !fits(key, value.bytes)) return value
+      const owned = value.detach()
+      insert(key, owned.bytes)
       return owned
     },
   }
@@ -71,6 +71,6 @@ const MISS = { outcome: 'miss' } as const
 /**
  * Includes the key, which can be larger than its entry: a fee history key contains the caller's percentiles.
  */
-function sizeOf(key: string, entry: Keepable): number {
+function sizeOf(key: string, entry: Cacheable): number {
   return ENTRY_BYTES + key.length + ('heldBytes' in entry ? entry.heldBytes : entry.byteLength)
 }

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { createSharedSnapshots } from './shared-snapshot.ts'
 
 /** A fake store that tracks which of its snapshots are open. */
 function shared() {
   const clock = createVirtualClock()
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const bound: number[] = []
   let sequence = 1
   let made = 0
@@ -24,15 +24,15 @@ function shared() {
         return { sequence, release } as Snapshot
       },
     },
-    { board, clock },
+    { sharedStatus, clock },
   )
-  board.setSequence(sequence)
-  return { clock, board, bound, snapshots, committed: () => (sequence = board.sequence()) }
+  sharedStatus.setSequence(sequence)
+  return { clock, sharedStatus, bound, snapshots, committed: () => (sequence = sharedStatus.sequence()) }
 }
 
 test('requests share the snapshot of the latest commit', () => {
   const { bound, snapshots } = shared()
-  const [first, second] = [snapshots.bind(), snapshots.bind()]
+  const [first, second] = [snapshots.acquire(), snapshots.acquire()]
   assert.equal(first, second)
   first.release()
   second.release()
@@ -40,32 +40,32 @@ test('requests share the snapshot of the latest commit', () => {
 })
 
 test('once a commit is announced, each request opens its own snapshot until one contains that commit', () => {
-  const { board, bound, committed, snapshots } = shared()
-  const old = snapshots.bind()
-  board.setSequence(2)
-  const [during, alsoDuring] = [snapshots.bind(), snapshots.bind()]
+  const { sharedStatus, bound, committed, snapshots } = shared()
+  const old = snapshots.acquire()
+  sharedStatus.setSequence(2)
+  const [during, alsoDuring] = [snapshots.acquire(), snapshots.acquire()]
   assert.notEqual(during, alsoDuring)
   committed()
-  const after = snapshots.bind()
+  const after = snapshots.acquire()
   assert.equal(after.sequence, 2)
-  assert.equal(snapshots.bind(), after)
+  assert.equal(snapshots.acquire(), after)
   for (const one of [old, during, alsoDuring]) one.release()
   assert.deepEqual(bound, [4], 'unused snapshots are released')
 })
 
 test('an idle snapshot is released, and one in use is released by its last user', async () => {
   const { clock, bound, snapshots } = shared()
-  snapshots.bind().release()
+  snapshots.acquire().release()
   await clock.advance(251)
   assert.deepEqual(bound, [])
-  const used = snapshots.bind()
+  const used = snapshots.acquire()
   await clock.advance(251)
   assert.deepEqual(bound, [2])
-  const later = snapshots.bind()
+  const later = snapshots.acquire()
   assert.notEqual(later, used)
   used.release()
   assert.deepEqual(bound, [3])
   later.release()
-  snapshots.rest()
+  snapshots.releaseIdle()
   assert.deepEqual(bound, [])
 })

@@ -12,7 +12,7 @@ import type { StateView } from '#chain/state-view.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 /** Age up to which new requests share a snapshot. With SNAPSHOT_MS_MAX it stays under one second. */
 const SHARED_MS_MAX = 250
@@ -20,9 +20,9 @@ const HEADERS_MAX = 64
 
 export interface SharedSnapshots {
   /** Returns an up-to-date snapshot, which the caller must release. */
-  bind(): Snapshot
+  acquire(): Snapshot
   /** Stops sharing the current snapshot, and releases it once unused. Call it before closing the store. */
-  rest(): void
+  releaseIdle(): void
 }
 
 interface Shared {
@@ -34,12 +34,12 @@ interface Shared {
 /** Creates the snapshot pool of one RPC thread. */
 export function createSharedSnapshots(
   store: Pick<Store, 'snapshot'>,
-  { board, clock }: { readonly board: Board; readonly clock: Clock },
+  { sharedStatus, clock }: { readonly sharedStatus: SharedStatus; readonly clock: Clock },
 ): SharedSnapshots {
   let current: Shared | undefined
   let timer: Timer | undefined
 
-  const rest = (): void => {
+  const releaseIdle = (): void => {
     timer?.cancel()
     const retired = current
     current = undefined
@@ -49,16 +49,16 @@ export function createSharedSnapshots(
     if (--shared.users === 0 && shared !== current) shared.snapshot.release()
   }
   const renew = (): Shared => {
-    rest()
+    releaseIdle()
     const shared = share(store.snapshot(), () => release(shared))
     current = shared
-    timer = clock.after(SHARED_MS_MAX, rest)
+    timer = clock.after(SHARED_MS_MAX, releaseIdle)
     return shared
   }
   return {
-    rest,
-    bind() {
-      const shared = current?.snapshot.sequence === board.sequence() ? (current as Shared) : renew()
+    releaseIdle,
+    acquire() {
+      const shared = current?.snapshot.sequence === sharedStatus.sequence() ? (current as Shared) : renew()
       shared.users++
       return shared.facade
     },

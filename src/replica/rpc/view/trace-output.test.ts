@@ -6,13 +6,13 @@ import { SpooledResult, writeTrace } from './trace-output.ts'
 
 const MIB = new Uint8Array(2 ** 20)
 
-function rig({ hasRoom = true, isInBatch = false } = {}) {
+function rig({ hasRoom: hasDiskSpace = true, isInBatch = false } = {}) {
   const sizes = new Map<string, number>()
   const spools: Spools = {
     create: () => 'only',
     append(name, { length }) {
       sizes.set(name, (sizes.get(name) ?? 0) + length)
-      return hasRoom
+      return hasDiskSpace
     },
     read: () => assert.fail('another thread reads'),
     drop: (name) => void sizes.delete(name),
@@ -23,9 +23,9 @@ function rig({ hasRoom = true, isInBatch = false } = {}) {
       for (const pieces of transactions) {
         for (let i = 0; i < pieces; i++) {
           out.raw(MIB)
-          budget.wrote(MIB.length)
+          budget.recordOutput(MIB.length)
         }
-        budget.ended()
+        budget.endTransaction()
       }
     })
   return { sizes, trace }
@@ -44,7 +44,7 @@ test('writeTrace fails as a whole and removes its spool if a later transaction e
     [rig(), [30, 300], `more than ${traceStepsBytesMax.value} bytes`],
     [rig(), [250, 250, 250, 250, 250], `more than ${spoolBytesMax.value} bytes`],
     [rig({ isInBatch: true }), [30, 30], `more than ${traceBytesMax.value} bytes`],
-    [rig({ hasRoom: false }), [1, 30], 'not enough disk space'],
+    [rig({ hasDiskSpace: false }), [1, 30], 'not enough disk space'],
   ] as const
   for (const [{ sizes, trace }, transactions, why] of cases) {
     assert.throws(() => trace(...transactions), new RegExp(why))

@@ -8,7 +8,7 @@ import { EncodedResult } from '#rpc/answer.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import type { AnswerContext } from './answer-context.ts'
+import type { RpcContext } from './answer-context.ts'
 import { ResultPage } from './result-page.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
@@ -18,18 +18,18 @@ const UNSPOOLED_BYTES_MAX = 15 * 1024 * 1024
 const SPOOL_BYTES_MAX = replicaRpcLimits.spoolBytesMax.value
 
 /** Accounts for the size of a trace. Each method throws an `RpcFailure` above a limit. */
-export interface Budget {
+export interface TraceBudget {
   /** Charges for memory that a tracer holds until it writes its result. */
-  take(bytes: number): void
+  reserve(bytes: number): void
   /** Charges for output that a tracer wrote while its transaction was running. */
-  wrote(bytes: number): void
+  recordOutput(bytes: number): void
   /** Signals that a transaction's trace is written and its tracer holds no more memory. */
-  ended(): void
+  endTransaction(): void
 }
 
 export interface TraceOutput {
   readonly out: JsonBytes
-  readonly budget: Budget
+  readonly budget: TraceBudget
 }
 
 /** A result whose JSON is in a spool file. */
@@ -50,22 +50,22 @@ export type TraceResult = EncodedResult | ResultPage | SpooledResult
  * @throws whatever `write` throws
  */
 export function writeTrace(
-  { paging, spools, client }: Pick<AnswerContext, 'paging' | 'spools' | 'client'>,
+  { paging, spools, client }: Pick<RpcContext, 'paging' | 'spools' | 'client'>,
   write: (output: TraceOutput) => void,
 ): TraceResult {
   const out = new JsonBytes()
   if (paging === undefined || spools === undefined) {
-    write({ out, budget: createBudget() })
+    write({ out, budget: createTraceBudget() })
     return new EncodedResult(out.view())
   }
   let name: string | undefined
-  const spooled = createBudget(SPOOL_BYTES_MAX)
+  const spooled = createTraceBudget(SPOOL_BYTES_MAX)
   const spill = (): void => {
-    spooled.take(out.length)
+    spooled.reserve(out.length)
     name ??= spools.create(client)
     if (!spools.append(name, out.view()))
       throw failed('limit', 'not enough disk space on this replica for a large trace, try again')
-    out.restart()
+    out.reset()
   }
   try {
     write({ out, budget: createSpillingBudget(() => out.length > UNSPOOLED_BYTES_MAX && spill()) })
@@ -73,16 +73,16 @@ export function writeTrace(
     if (name === undefined) return new ResultPage(out.view(), undefined)
     spill()
     return new SpooledResult(name)
-  } catch (thrown) {
+  } catch (error) {
     if (name !== undefined) spools.drop(name)
-    throw thrown
+    throw error
   } finally {
     if (name !== undefined) release(new Uint8Array(out.view().buffer))
   }
 }
 
 /** Creates a budget for traces that stay entirely in memory. It throws an `RpcFailure` above `bytesMax`. */
-export function createBudget(bytesMax: number = HELD_BYTES_MAX): Budget {
+export function createTraceBudget(bytesMax: number = HELD_BYTES_MAX): TraceBudget {
   let taken = 0
   const take = (bytes: number): void => {
     taken += bytes
@@ -92,22 +92,22 @@ export function createBudget(bytesMax: number = HELD_BYTES_MAX): Budget {
       `trace too large: more than ${bytesMax} bytes. Trace a single transaction, or leave out memory, stack or subcalls`,
     )
   }
-  return { take, wrote: take, ended() {} }
+  return { reserve: take, recordOutput: take, endTransaction() {} }
 }
 
 /** Creates a budget whose limits apply to each transaction separately. */
-function createSpillingBudget(spillIfLong: () => void): Budget {
-  let held = createBudget()
-  let steps = createBudget(STEPS_BYTES_MAX)
+function createSpillingBudget(spillIfLong: () => void): TraceBudget {
+  let held = createTraceBudget()
+  let steps = createTraceBudget(STEPS_BYTES_MAX)
   return {
-    take: (bytes) => held.take(bytes),
-    wrote(bytes) {
-      steps.take(bytes)
+    reserve: (bytes) => held.reserve(bytes),
+    recordOutput(bytes) {
+      steps.reserve(bytes)
       spillIfLong()
     },
-    ended() {
-      held = createBudget()
-      steps = createBudget(STEPS_BYTES_MAX)
+    endTransaction() {
+      held = createTraceBudget()
+      steps = createTraceBudget(STEPS_BYTES_MAX)
       spillIfLong()
     },
   }

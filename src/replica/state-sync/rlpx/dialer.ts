@@ -8,7 +8,15 @@ import snappy from 'snappyjs'
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { PeerConnection, PeerDialer } from '#io/net/peer.ts'
-import { breach, keyPair, type RunningHash, type Secrets, shakeHands, type Wire, xor } from './handshake.ts'
+import {
+  protocolFault,
+  keyPair,
+  type IncrementalHash,
+  type Secrets,
+  initiateHandshake,
+  type Wire,
+  xor,
+} from './handshake.ts'
 
 /** Maximum uncompressed message size (EIP-706). */
 const MESSAGE_BYTES_MAX = 2 ** 24
@@ -26,13 +34,13 @@ const RLP_ZERO = 0x80
  * @param secret this node's secp256k1 private key, 32 bytes
  * @param keccak creates an incremental Keccak-256 hasher
  */
-export function createPeerDialer(secret: Uint8Array, keccak: () => RunningHash): PeerDialer {
+export function createPeerDialer(secret: Uint8Array, keccak: () => IncrementalHash): PeerDialer {
   const own = keyPair(secret)
   return {
     id: own.getPublicKey().subarray(1),
     async dial({ id, host, port }, signal) {
       const wire = wireOf(connect({ host, port, signal, noDelay: true }), `${host}:${port}`)
-      return frames(wire, await shakeHands({ own, remoteId: id }, wire, keccak))
+      return frames(wire, await initiateHandshake({ own, remoteId: id }, wire, keccak))
     },
   }
 }
@@ -52,7 +60,7 @@ function wireOf(socket: Socket, address: string): Wire {
     async read(length) {
       const parts = [rest]
       for (let have = rest.length; have < length; ) {
-        const next = await chunks.next().catch((thrown: unknown) => lost(messageOf(thrown)))
+        const next = await chunks.next().catch((error: unknown) => lost(messageOf(error)))
         if (next.done === true) return lost('closed by peer')
         parts.push(next.value)
         have += next.value.length
@@ -69,7 +77,7 @@ function frames(wire: Wire, secrets: Secrets): PeerConnection {
   const open = async (length: number, macOf: (text: Uint8Array) => Uint8Array): Promise<Buffer> => {
     const bytes = await wire.read(length + BLOCK_BYTES)
     const text = bytes.subarray(0, length)
-    if (!timingSafeEqual(macOf(text), bytes.subarray(length))) throw breach('frame has an invalid MAC')
+    if (!timingSafeEqual(macOf(text), bytes.subarray(length))) throw protocolFault('frame has an invalid MAC')
     return ingress.crypt(text)
   }
   return {
@@ -85,7 +93,7 @@ function frames(wire: Wire, secrets: Secrets): PeerConnection {
     },
     async receive() {
       const size = (await open(BLOCK_BYTES, ingress.headerMac)).readUIntBE(0, 3)
-      if (size === 0) throw breach('empty frame')
+      if (size === 0) throw protocolFault('empty frame')
       const frame = await open(padded(size), ingress.frameMac)
       const payload = new Uint8Array(frame.buffer, frame.byteOffset + 1, size - 1)
       const code = frame[0] === RLP_ZERO ? 0 : (frame[0] as number)
@@ -95,7 +103,7 @@ function frames(wire: Wire, secrets: Secrets): PeerConnection {
 }
 
 /** Creates the cipher and MAC state for one direction (rlpx.md, "MAC"). */
-function direction({ aes, mac }: Secrets, hash: RunningHash) {
+function direction({ aes, mac }: Secrets, hash: IncrementalHash) {
   const stream = createCipheriv('aes-256-ctr', aes, new Uint8Array(BLOCK_BYTES))
   const block = createCipheriv('aes-256-ecb', mac, null)
   const digest = (): Uint8Array => hash.digest().subarray(0, BLOCK_BYTES)
@@ -118,7 +126,7 @@ function uncompress(payload: Uint8Array): Uint8Array {
   try {
     return snappy.uncompress(payload, MESSAGE_BYTES_MAX)
   } catch (cause) {
-    throw breach(`cannot decompress message (${messageOf(cause)})`, cause)
+    throw protocolFault(`cannot decompress message (${messageOf(cause)})`, cause)
   }
 }
 

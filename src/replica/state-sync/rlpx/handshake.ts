@@ -13,7 +13,7 @@ import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
 /** An incremental Keccak-256 hasher that accepts more input after `digest`. Node does not provide one. */
-export interface RunningHash {
+export interface IncrementalHash {
   update(data: Uint8Array): this
   digest(): Uint8Array
 }
@@ -21,8 +21,8 @@ export interface RunningHash {
 export interface Secrets {
   readonly aes: Uint8Array
   readonly mac: Uint8Array
-  readonly egress: RunningHash
-  readonly ingress: RunningHash
+  readonly egress: IncrementalHash
+  readonly ingress: IncrementalHash
 }
 
 export interface Wire {
@@ -48,14 +48,14 @@ export function keyPair(secret: Uint8Array = randomBytes(32)): ECDH {
  * Sends `auth`, reads `ack` and derives the session secrets.
  * @throws Fault peer/protocol, and the Faults of `wire`
  */
-export async function shakeHands(
+export async function initiateHandshake(
   { own, remoteId }: { readonly own: ECDH; readonly remoteId: Uint8Array },
   wire: Wire,
-  keccak: () => RunningHash,
+  keccak: () => IncrementalHash,
 ): Promise<Secrets> {
   const hash = (a: Uint8Array, b: Uint8Array): Uint8Array => keccak().update(a).update(b).digest()
   const [ephemeral, nonce] = [randomBytes(32), randomBytes(32)]
-  const signed = await signAsync(xor(agree(own, remoteId), nonce), ephemeral, {
+  const signed = await signAsync(xor(sharedSecret(own, remoteId), nonce), ephemeral, {
     prehash: false,
     format: 'recovered',
   })
@@ -71,7 +71,7 @@ export async function shakeHands(
   const size = await wire.read(2)
   const ack = await wire.read(size.readUInt16BE())
   const remote = readAck(decrypt(ack, size, own))
-  const agreed = agree(keyPair(ephemeral), remote.ephemeralId)
+  const agreed = sharedSecret(keyPair(ephemeral), remote.ephemeralId)
   const aes = hash(agreed, hash(agreed, hash(remote.nonce, nonce)))
   const mac = hash(agreed, aes)
   return {
@@ -85,7 +85,7 @@ export async function shakeHands(
 function readAck(body: Uint8Array): { readonly ephemeralId: Uint8Array; readonly nonce: Uint8Array } {
   const items = body.subarray(body[0] === 0xf8 ? 2 : 3)
   if (items.length < 99 || items[0] !== 0xb8 || items[1] !== 64 || items[66] !== 0xa0)
-    throw breach('malformed handshake')
+    throw protocolFault('malformed handshake')
   return { ephemeralId: items.subarray(2, 66), nonce: items.subarray(67, 99) }
 }
 
@@ -94,17 +94,18 @@ function encrypt(plain: Uint8Array, remoteId: Uint8Array): Uint8Array {
   const size = Buffer.alloc(2)
   size.writeUInt16BE(KEY_BYTES + IV_BYTES + plain.length + TAG_BYTES)
   const iv = randomBytes(IV_BYTES)
-  const { crypt, tag } = ecies(agree(once, remoteId), iv, size)
+  const { crypt, tag } = ecies(sharedSecret(once, remoteId), iv, size)
   const text = crypt(plain)
   return concatBytes(size, once.getPublicKey(), iv, text, tag(text))
 }
 
 function decrypt(message: Uint8Array, size: Uint8Array, own: ECDH): Uint8Array {
-  if (message.length < KEY_BYTES + IV_BYTES + TAG_BYTES) throw breach('handshake is too short')
+  if (message.length < KEY_BYTES + IV_BYTES + TAG_BYTES) throw protocolFault('handshake is too short')
   const iv = message.subarray(KEY_BYTES, KEY_BYTES + IV_BYTES)
   const text = message.subarray(KEY_BYTES + IV_BYTES, -TAG_BYTES)
-  const { crypt, tag } = ecies(agree(own, message.subarray(1, KEY_BYTES)), iv, size)
-  if (!timingSafeEqual(tag(text), message.subarray(-TAG_BYTES))) throw breach('handshake has an invalid MAC')
+  const { crypt, tag } = ecies(sharedSecret(own, message.subarray(1, KEY_BYTES)), iv, size)
+  if (!timingSafeEqual(tag(text), message.subarray(-TAG_BYTES)))
+    throw protocolFault('handshake has an invalid MAC')
   return crypt(text)
 }
 
@@ -121,11 +122,11 @@ function ecies(agreed: Uint8Array, iv: Uint8Array, size: Uint8Array) {
   }
 }
 
-function agree(own: ECDH, id: Uint8Array): Uint8Array {
+function sharedSecret(own: ECDH, id: Uint8Array): Uint8Array {
   try {
     return own.computeSecret(concatBytes(UNCOMPRESSED, id))
   } catch (cause) {
-    throw breach('public key is not on the curve', cause)
+    throw protocolFault('public key is not on the curve', cause)
   }
 }
 
@@ -133,6 +134,6 @@ export function xor(a: Uint8Array, b: Uint8Array): Uint8Array {
   return a.map((byte, i) => byte ^ (b[i] as number))
 }
 
-export function breach(what: string, cause?: unknown): Fault<'peer/protocol'> {
+export function protocolFault(what: string, cause?: unknown): Fault<'peer/protocol'> {
   return new Fault('peer/protocol', `RLPx protocol violation: ${what}`, {}, { cause })
 }

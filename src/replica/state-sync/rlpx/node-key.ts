@@ -10,7 +10,7 @@ const KEY_BYTES = 32
 /**
  * Loads the 32-byte private key at `path`, or generates and saves one if the file is missing or incomplete.
  */
-export function nodeKeyIn(path: string): Uint8Array {
+export function loadOrCreateNodeKey(path: string): Uint8Array {
   const stored = existsSync(path) ? readFileSync(path) : undefined
   if (stored?.length === KEY_BYTES) return stored
   const key = randomBytes(KEY_BYTES)

@@ -7,13 +7,13 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
-import { putMark } from '#store/base-state/copy-mark.ts'
+import { putSyncMarker } from '#store/base-state/copy-mark.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import { getParts, replaceParts } from '#store/parts.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import { notNow, trustIn, withCopy } from '#replica/state-sync/steady.ts'
+import { notReady, readDisputeState, withSyncedState } from '#replica/state-sync/steady.ts'
 
 const OFFERED = utf8('join point')
 
@@ -21,7 +21,7 @@ const OFFERED = utf8('join point')
  * Creates the function that updates the join point, to be called periodically once state sync is complete.
  * That function throws Fault state-sync/not-ready or store/*.
  */
-export function keepJoinPoints(
+export function createJoinPointUpdater(
   everyMs: number,
   {
     store,
@@ -32,19 +32,19 @@ export function keepJoinPoints(
   let candidate: (JoinPoint & { readonly revision: number }) | undefined
   let dueMs = clock.nowMs()
   return () =>
-    withCopy(store, (snapshot, mark) => {
+    withSyncedState(store, (snapshot, mark) => {
       if (clock.nowMs() < dueMs) return
-      const { revision, isInDoubt } = trustIn(snapshot)
+      const { revision, isDisputed } = readDisputeState(snapshot)
       const point = candidate
       if (point?.revision !== revision || !hasStayed(point.header, snapshot)) {
-        const fresh = isInDoubt ? undefined : snapshot.joinPoint()
+        const fresh = isDisputed ? undefined : snapshot.joinPoint()
         candidate = fresh && { ...fresh, revision }
         return
       }
       if (point.header.number > snapshot.heads.finalized.number) return
       copy.write((tx) => {
         replaceParts(tx, 'side', OFFERED, encodeJoinPoint(point))
-        putMark(tx, { ...mark, joinFrom: point.joined.position })
+        putSyncMarker(tx, { ...mark, joinFrom: point.joined.position })
       })
       candidate = undefined
       dueMs = clock.nowMs() + everyMs
@@ -67,5 +67,7 @@ function hasStayed({ number, hash }: BlockRef, snapshot: Snapshot): boolean {
 export function offeredJoinPoint(tx: ReadTx): Uint8Array {
   const point = getParts(tx, 'side', OFFERED)
   if (point !== undefined) return point
-  throw notNow('replica has no join point yet: state sync must complete and a later block must be finalized')
+  throw notReady(
+    'replica has no join point yet: state sync must complete and a later block must be finalized',
+  )
 }

@@ -3,22 +3,22 @@ import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { AskState } from '#link/codec/state-sync.ts'
-import { olderTaker } from './older-blocks.ts'
+import type { StateRequester } from '#link/codec/state-sync.ts'
+import { createBackfillClient } from './older-blocks.ts'
 
 const HASH = `0x${'ab'.repeat(32)}` as BlockHash
 
 test('the backfill client keeps only its connection to the replica that has the block', async () => {
   const connections = new Map<string, AbortSignal>()
-  const call = async (address: string, signal: AbortSignal): Promise<AskState> => {
+  const call = async (address: string, signal: AbortSignal): Promise<StateRequester> => {
     connections.set(address, signal)
     return (async () => {
       if (address === 'fails') throw new Fault('net/timeout', 'no answer came')
       return { rlp: new Uint8Array(address === 'has' ? 1 : 0), receipts: [], isComing: false }
-    }) as AskState
+    }) as StateRequester
   }
-  const parts = { call, clock: createVirtualClock() }
-  const take = olderTaker(() => ['lacks', 'fails', 'has'], parts, new AbortController().signal)
+  const deps = { call, clock: createVirtualClock() }
+  const take = createBackfillClient(() => ['lacks', 'fails', 'has'], deps, new AbortController().signal)
 
   assert.equal((await take(HASH))?.rlp.length, 1)
 

@@ -7,22 +7,26 @@ import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { firstOf } from '#lib/abort.ts'
+import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import { SYNC_BACKOFF_MAX_MS } from '#replica/state-sync/limits.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import type { AskState, OlderBlock } from '#link/codec/state-sync.ts'
+import type { StateRequester, OlderBlock } from '#link/codec/state-sync.ts'
 
 /**
  * Returns the block with this hash and its receipts, or an empty response if the store lacks it.
  * @param isBackfilling whether this replica is still backfilling from an execution client, so the block may
  *   arrive later
  */
-export function giveOlder(store: Pick<Store, 'snapshot'>, hash: Uint8Array, isCopying: boolean): OlderBlock {
+export function serveBackfillBlock(
+  store: Pick<Store, 'snapshot'>,
+  hash: Uint8Array,
+  isBackfilling: boolean,
+): OlderBlock {
   return inSnapshot(store, (snapshot) => {
     const number = snapshot.numberOf(toHex(hash) as BlockHash) ?? -1
     const block = number >= snapshot.chainFrom ? snapshot.block(number) : undefined
-    if (block === undefined) return { rlp: new Uint8Array(0), receipts: [], isComing: isCopying }
+    if (block === undefined) return { rlp: new Uint8Array(0), receipts: [], isComing: isBackfilling }
     const receipts = (snapshot.receipts(number) ?? []).map(encodeReceipt)
     return { rlp: encodeBlock(block), receipts, isComing: false }
   })
@@ -33,36 +37,39 @@ export function giveOlder(store: Pick<Store, 'snapshot'>, hash: Uint8Array, isCo
  * the first that has the block or will have it. If none does, it returns undefined and skips all replicas for
  * a while.
  */
-export function olderTaker(
+export function createBackfillClient(
   addresses: () => readonly string[],
   {
     call,
     clock,
-  }: { readonly call: (address: string, signal: AbortSignal) => Promise<AskState>; readonly clock: Clock },
+  }: {
+    readonly call: (address: string, signal: AbortSignal) => Promise<StateRequester>
+    readonly clock: Clock
+  },
   signal: AbortSignal,
 ): (hash: BlockHash) => Promise<OlderBlock | undefined> {
-  let line:
-    | { readonly address: string; readonly ask: Promise<AskState>; readonly end: AbortController }
+  let connection:
+    | { readonly address: string; readonly ask: Promise<StateRequester>; readonly end: AbortController }
     | undefined
-  let restsUntilMs = Number.NEGATIVE_INFINITY
+  let skipUntilMs = Number.NEGATIVE_INFINITY
   const dial = (address: string) => {
     const end = new AbortController()
-    return { address, end, ask: call(address, firstOf(signal, end.signal)) }
+    return { address, end, ask: call(address, anySignal(signal, end.signal)) }
   }
   return async (hash) => {
-    if (clock.nowMs() < restsUntilMs) return undefined
-    for (const address of line === undefined ? addresses() : [line.address, ...addresses()]) {
-      line ??= dial(address)
+    if (clock.nowMs() < skipUntilMs) return undefined
+    for (const address of connection === undefined ? addresses() : [connection.address, ...addresses()]) {
+      connection ??= dial(address)
       try {
-        const given = await (await line.ask)('older', { hash: fromHex(hash) })
-        if (given.rlp.length > 0 || given.isComing) return given
-      } catch (thrown) {
-        if (!(thrown instanceof Fault)) throw thrown
+        const response = await (await connection.ask)('older', { hash: fromHex(hash) })
+        if (response.rlp.length > 0 || response.isComing) return response
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
       }
-      line.end.abort()
-      line = undefined
+      connection.end.abort()
+      connection = undefined
     }
-    restsUntilMs = clock.nowMs() + SYNC_BACKOFF_MAX_MS
+    skipUntilMs = clock.nowMs() + SYNC_BACKOFF_MAX_MS
     return undefined
   }
 }

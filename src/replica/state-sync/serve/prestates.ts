@@ -13,7 +13,7 @@ import type { StateView } from '#chain/state-view.ts'
 import { recordPrestate } from '#evm/stateless/prestate.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { unpaced } from '#lib/pace.ts'
-import { notNow, trustIn } from '#replica/state-sync/steady.ts'
+import { notReady, readDisputeState } from '#replica/state-sync/steady.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import { type BlockChanges, stateAfter } from '#store/branch-snapshot.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -23,24 +23,26 @@ import type { StateHandlers } from '#link/codec/state-sync.ts'
 /** How far a master may execute ahead of this replica while using its state. */
 const AHEAD_BLOCKS_MAX = 128
 
-export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<StateHandlers['prestate']> {
+export function createPrestateHandler(
+  store: Pick<Store, 'snapshot'>,
+): NonNullable<StateHandlers['prestate']> {
   const recent = new Map<BlockHash, BlockChanges>()
   let recentRevision = 0
   return ({ rlp, senders, chainConfig, revision }) =>
     inSnapshot(store, (snapshot) => {
-      const mark = snapshot.copied()
-      if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMark()))
-        throw notNow('replica has no synced state for its chain')
+      const mark = snapshot.stateSyncMarker()
+      if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMarker()))
+        throw notReady('replica has no synced state for its chain')
       if (snapshot.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
-      if (trustIn(snapshot).revision !== revision)
-        throw notNow('replica and master have not read the same fences')
+      if (readDisputeState(snapshot).revision !== revision)
+        throw notReady('replica and master have not read the same fences')
       if (recentRevision !== revision) recent.clear()
       recentRevision = revision
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
       if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
         throw new Fault('state-sync/malformed', 'request must have one sender for each transaction')
       const { header } = block
-      const rules = configIn(chainConfig).rulesAt(header.number, header.timestamp)
+      const rules = parseConfig(chainConfig).rulesAt(header.number, header.timestamp)
       const { rows, delta } = recordPrestate(block, rules, stateBefore(header, snapshot, recent))
       recent.set(header.hash, { block: { header }, delta })
       for (const hash of [...recent.keys()].slice(0, -AHEAD_BLOCKS_MAX)) recent.delete(hash)
@@ -60,19 +62,19 @@ export function stateBefore(
 ): StateView {
   const between: BlockChanges[] = []
   let oldest = header
-  const { voidFrom = Number.POSITIVE_INFINITY } = trustIn(snapshot)
+  const { voidFrom = Number.POSITIVE_INFINITY } = readDisputeState(snapshot)
   while (oldest.number > voidFrom || snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
     const parent = recent.get(oldest.parentHash)
-    if (parent === undefined) throw notNow(`replica has not applied the parent of block ${header.number}`)
+    if (parent === undefined) throw notReady(`replica has not applied the parent of block ${header.number}`)
     between.unshift(parent)
     oldest = parent.block.header
   }
   if (oldest.number <= snapshot.historyFrom)
-    throw notNow(`block ${header.number} is older than the replica's state history`)
+    throw notReady(`block ${header.number} is older than the replica's state history`)
   return stateAfter(snapshot.stateAt(oldest.number - 1), between, unpaced)
 }
 
-function configIn(text: string): ChainConfig {
+function parseConfig(text: string): ChainConfig {
   try {
     return parseChainConfig(JSON.parse(text))
   } catch (cause) {

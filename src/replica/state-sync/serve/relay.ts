@@ -17,15 +17,15 @@ export type RelayedResponse = RelayedRequest | { readonly id: number; readonly r
  * Each connection has at most one request in flight, which bounds the number pending here. The handler throws
  * a Fault if the request is rejected.
  */
-export function relayTo(copier: Mailbox<RelayedRequest, RelayedResponse>): Exchange {
-  const waiting = new Map<number, (response: RelayedResponse) => void>()
+export function relayTo(syncThread: Mailbox<RelayedRequest, RelayedResponse>): Exchange {
+  const pending = new Map<number, (response: RelayedResponse) => void>()
   let lastId = 0
-  copier.onMessage((response) => waiting.get(response.id)?.(response))
+  syncThread.onMessage((response) => pending.get(response.id)?.(response))
   return async (bytes) => {
     const id = ++lastId
-    copier.post({ id, bytes })
-    const response = await new Promise<RelayedResponse>((resolve) => waiting.set(id, resolve))
-    waiting.delete(id)
+    syncThread.post({ id, bytes })
+    const response = await new Promise<RelayedResponse>((resolve) => pending.set(id, resolve))
+    pending.delete(id)
     if ('refusal' in response) throw new Fault('net/request-rejected', response.refusal)
     return response.bytes
   }
@@ -35,15 +35,15 @@ export function relayTo(copier: Mailbox<RelayedRequest, RelayedResponse>): Excha
  * Serves the requests that an RPC thread relays, in the state sync thread. A Fault from `handle` is sent back
  * as a rejection.
  */
-export function answerRelayed(answerer: Mailbox<RelayedResponse, RelayedRequest>, answer: Exchange): void {
+export function serveRelayed(rpcThread: Mailbox<RelayedResponse, RelayedRequest>, handle: Exchange): void {
   const respond = async ({ id, bytes }: RelayedRequest): Promise<void> => {
     try {
-      const result = await answer(bytes)
-      answerer.post({ id, bytes: result }, [result.buffer as ArrayBuffer])
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      answerer.post({ id, refusal: thrown.message })
+      const result = await handle(bytes)
+      rpcThread.post({ id, bytes: result }, [result.buffer as ArrayBuffer])
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      rpcThread.post({ id, refusal: error.message })
     }
   }
-  answerer.onMessage((request) => void respond(request))
+  rpcThread.onMessage((request) => void respond(request))
 }

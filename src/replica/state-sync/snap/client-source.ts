@@ -25,36 +25,39 @@ import {
   type Account,
   fetchAccounts,
   fetchSlots,
-  guessSlots,
+  estimateSlotCount,
   hasStorage,
   type Page,
   PAGE_BYTES,
 } from './pages.ts'
-import type { AskSnap } from './peer.ts'
+import type { SnapRequester } from './peer.ts'
 
 /** Contracts whose storage is requested in one snap/1 request. */
 const CONTRACTS_MAX = 512
 
-export function clientSource(name: string, ask: AskSnap, blockToRead: () => Header): Source {
+export function clientSource(name: string, sendRequest: SnapRequester, blockToRead: () => Header): Source {
   return {
     name,
     async *ranges(from) {
       const at = blockToRead()
       try {
-        for await (const range of rangesOfPage(ask, at, from)) yield { ...range, readAt: refOf(at) }
-      } catch (thrown) {
-        if (faultCode(thrown) !== 'state-sync/state-unavailable' || blockToRead().hash === at.hash)
-          throw thrown
+        for await (const range of rangesOfPage(sendRequest, at, from)) yield { ...range, readAt: refOf(at) }
+      } catch (error) {
+        if (faultCode(error) !== 'state-sync/state-unavailable' || blockToRead().hash === at.hash) throw error
       }
     },
-    slotCount: (account) => guessSlots(ask, blockToRead(), account),
-    codes: async (hashes) => rlpStrings((await ask('codes', [hashes, PAGE_BYTES]))[0], 'codes'),
+    slotCount: (account) => estimateSlotCount(sendRequest, blockToRead(), account),
+    codes: async (hashes) => rlpStrings((await sendRequest('codes', [hashes, PAGE_BYTES]))[0], 'codes'),
   }
 }
 
 /** Downloads one page of accounts with their storage, yielding one range for each storage request. */
-async function* rangesOfPage(ask: AskSnap, at: Header, first: Uint8Array): AsyncGenerator<Range> {
-  const page = await fetchAccounts(ask, at, splitKey(first).account)
+async function* rangesOfPage(
+  sendRequest: SnapRequester,
+  at: Header,
+  first: Uint8Array,
+): AsyncGenerator<Range> {
+  const page = await fetchAccounts(sendRequest, at, splitKey(first).account)
   const end = page.hasMore ? nextHash((page.items.at(-1) as Account).hash) : END_KEY
   let accounts = page.items
   for (let from = first; from !== end; ) {
@@ -62,7 +65,7 @@ async function* rangesOfPage(ask: AskSnap, at: Header, first: Uint8Array): Async
     const begun = accounts.slice(0, 1).find(({ hash }) => slot.length > 0 && equalBytes(hash, account))
     const contracts = accounts.filter(hasStorage).slice(0, CONTRACTS_MAX)
     const origin = contracts[0] === begun ? slot : FIRST_KEY
-    const storages = contracts.length === 0 ? [] : await fetchSlots(ask, at, { contracts, origin })
+    const storages = contracts.length === 0 ? [] : await fetchSlots(sendRequest, at, { contracts, origin })
     const { entries, done, to = end } = interleave(accounts, storages, begun)
     yield { from, to, entries }
     accounts = accounts.slice(done)

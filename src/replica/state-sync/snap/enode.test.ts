@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseEnode, placesOf } from './enode.ts'
+import { parseEnode, dialCandidates } from './enode.ts'
 
-const enode = (place: string): string => `enode://${'aB'.repeat(64)}@${place}`
+const enode = (address: string): string => `enode://${'aB'.repeat(64)}@${address}`
 
 test("dialCandidates lists the master's host first, then the address that the client advertises", () => {
-  const hosts = (place: string, link: string): string =>
-    placesOf(parseEnode(enode(place)), link)
+  const hosts = (address: string, link: string): string =>
+    dialCandidates(parseEnode(enode(address)), link)
       .map(({ host, port }) => `${host} ${port}`)
       .join(', ')
   assert.equal(hosts('127.0.0.1:30303?discport=0', 'unix:m1'), '127.0.0.1 30303')

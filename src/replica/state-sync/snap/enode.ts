@@ -25,7 +25,7 @@ export function parseEnode(enode: string): PeerAddress {
  * from its own network. It runs next to its master, so the master's host is tried first. A wrong host cannot
  * complete the handshake, because it lacks the key.
  */
-export function placesOf(peer: PeerAddress, masterLink: string): PeerAddress[] {
+export function dialCandidates(peer: PeerAddress, masterLink: string): PeerAddress[] {
   const host = masterLink.startsWith('unix:') ? '127.0.0.1' : masterLink.replace(/^\[|\]?:\d+$/g, '')
   return host === peer.host ? [peer] : [{ ...peer, host }, peer]
 }

@@ -12,8 +12,8 @@ import { RootBuilder } from '#chain/trie/root-builder.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { type Entry, FIRST_KEY, shareBelow } from '#store/base-state/entries.ts'
-import type { AskSnap } from './peer.ts'
+import { type Entry, FIRST_KEY, fractionBelow } from '#store/base-state/entries.ts'
+import type { SnapRequester } from './peer.ts'
 
 /** Size of the accounts, slots or code requested in one snap/1 request. */
 const RESPONSE_BYTES = 256 << 10
@@ -42,11 +42,15 @@ export function hasStorage({ storageRoot }: Account): boolean {
  * Fetches and verifies a page of accounts, starting at the hash `origin`.
  * @throws Fault state-sync/state-unavailable, chain/range-proof, and those of `sendRequest`
  */
-export async function fetchAccounts(ask: AskSnap, at: Header, origin: Uint8Array): Promise<Page<Account>> {
-  const [accounts, nodes] = await ask('accounts', [at.stateRoot, origin, LAST_HASH, PAGE_BYTES])
+export async function fetchAccounts(
+  sendRequest: SnapRequester,
+  at: Header,
+  origin: Uint8Array,
+): Promise<Page<Account>> {
+  const [accounts, nodes] = await sendRequest('accounts', [at.stateRoot, origin, LAST_HASH, PAGE_BYTES])
   const items = rlpList(accounts, 'accounts').map(readAccount)
   const proof = rlpStrings(nodes, 'a proof')
-  if (items.length === 0 && proof.length === 0) throw stateGone(at)
+  if (items.length === 0 && proof.length === 0) throw stateUnavailable(at)
   const leaves = items.map(({ hash, nonce, balance, storageRoot, codeHash }) => ({
     key: hash,
     value: encodeRlp([nonce, balance, storageRoot, codeHash]),
@@ -74,15 +78,15 @@ function readAccount(item: RlpItem): Account {
  * @throws the same Faults as fetchAccounts
  */
 export async function fetchSlots(
-  ask: AskSnap,
+  sendRequest: SnapRequester,
   at: Header,
   { contracts, origin }: { readonly contracts: readonly Account[]; readonly origin: Uint8Array },
 ): Promise<Page<Entry>[]> {
   const hashes = contracts.map(({ hash }) => hash)
-  const [slots, nodes] = await ask('slots', [at.stateRoot, hashes, origin, LAST_HASH, PAGE_BYTES])
+  const [slots, nodes] = await sendRequest('slots', [at.stateRoot, hashes, origin, LAST_HASH, PAGE_BYTES])
   const lists = rlpList(slots, 'slots')
   const proof = rlpStrings(nodes, 'a proof')
-  if (lists.length === 0 && proof.length === 0) throw stateGone(at)
+  if (lists.length === 0 && proof.length === 0) throw stateUnavailable(at)
   const builder = new RootBuilder()
   // A proof without a list claims that the first contract has no slot at or after the origin.
   return contracts.slice(0, Math.max(1, lists.length)).map(({ hash: account, storageRoot }, i, answered) => {
@@ -109,17 +113,27 @@ export async function fetchSlots(
  * there.
  * @throws the Faults of `sendRequest`
  */
-export async function guessSlots(ask: AskSnap, at: Header, account: Uint8Array): Promise<number | undefined> {
+export async function estimateSlotCount(
+  sendRequest: SnapRequester,
+  at: Header,
+  account: Uint8Array,
+): Promise<number | undefined> {
   const origin = fromHex(at.hash)
   origin[0] = (origin[0] as number) >> 1
-  const [slots, nodes] = await ask('slots', [at.stateRoot, [account], origin, LAST_HASH, SAMPLE_BYTES])
+  const [slots, nodes] = await sendRequest('slots', [
+    at.stateRoot,
+    [account],
+    origin,
+    LAST_HASH,
+    SAMPLE_BYTES,
+  ])
   if (rlpStrings(nodes, 'a proof').length === 0) return undefined
   const leaves = rlpPairs(rlpList(slots, 'slots')[0] ?? [], 'a slot')
-  const share = shareBelow(leaves.at(-1)?.key ?? origin) - shareBelow(origin)
+  const share = fractionBelow(leaves.at(-1)?.key ?? origin) - fractionBelow(origin)
   return share > 0 ? (leaves.length - 1) / share : 0
 }
 
-function stateGone({ number }: Header): Fault<'state-sync/state-unavailable'> {
+function stateUnavailable({ number }: Header): Fault<'state-sync/state-unavailable'> {
   return new Fault(
     'state-sync/state-unavailable',
     `execution client does not serve the state of block ${number}: it is too far from this replica's head, or is still syncing`,

@@ -8,7 +8,7 @@ import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { firstOf } from '#lib/abort.ts'
+import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#io/net/peer.ts'
 
@@ -38,7 +38,7 @@ const REASONS: Readonly<Record<number, string>> = {
  * be in flight.
  * @throws Fault peer/*, chain/rlp, chain/malformed
  */
-export type AskSnap = (
+export type SnapRequester = (
   what: keyof typeof SNAP_REQUESTS,
   fields: readonly RlpItem[],
 ) => Promise<readonly RlpItem[]>
@@ -52,46 +52,46 @@ export async function dialSnap(
   address: PeerAddress,
   { dialer, clock }: { readonly dialer: PeerDialer; readonly clock: Clock },
   signal: AbortSignal,
-): Promise<AskSnap> {
+): Promise<SnapRequester> {
   const failed = new AbortController()
-  const inTime = async <T>(work: Promise<T>): Promise<T> => {
+  const withTimeout = async <T>(work: Promise<T>): Promise<T> => {
     const late = new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`)
     const timer = clock.after(TIMEOUT_MS, () => failed.abort(late))
     try {
       return await work
-    } catch (thrown) {
-      failed.abort(thrown)
+    } catch (error) {
+      failed.abort(error)
       throw failed.signal.reason
     } finally {
       timer.cancel()
     }
   }
-  const connection = await inTime(dialer.dial(address, firstOf(signal, failed.signal)))
-  await inTime(greet(connection, dialer.id))
+  const connection = await withTimeout(dialer.dial(address, anySignal(signal, failed.signal)))
+  await withTimeout(handshake(connection, dialer.id))
 
   let id = 0
-  let waiting: (PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }) | undefined
+  let pending: (PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }) | undefined
   const listen = async (): Promise<never> => {
     for (;;) {
       const { code, data } = await receive(connection)
-      if (code !== waiting?.code) continue
-      const [answered, ...fields] = rlpList(decodeRlp(data), 'a response')
-      if (rlpNumber(answered, 'the id of a response') === id) waiting.resolve(fields)
+      if (code !== pending?.code) continue
+      const [responseId, ...fields] = rlpList(decodeRlp(data), 'a response')
+      if (rlpNumber(responseId, 'the id of a response') === id) pending.resolve(fields)
     }
   }
-  listen().catch((thrown: unknown) => {
-    failed.abort(thrown)
-    waiting?.reject(thrown)
+  listen().catch((error: unknown) => {
+    failed.abort(error)
+    pending?.reject(error)
   })
   return async (what, fields) => {
     failed.signal.throwIfAborted()
-    waiting = { ...Promise.withResolvers(), code: SNAP_REQUESTS[what] + 1 }
+    pending = { ...Promise.withResolvers(), code: SNAP_REQUESTS[what] + 1 }
     send(connection, SNAP_REQUESTS[what], [rlpOf(++id), ...fields])
-    return inTime(waiting.promise)
+    return withTimeout(pending.promise)
   }
 }
 
-async function greet(connection: PeerConnection, id: Uint8Array): Promise<void> {
+async function handshake(connection: PeerConnection, id: Uint8Array): Promise<void> {
   const expect = async (wanted: number): Promise<readonly RlpItem[]> => {
     const { code, data } = await receive(connection)
     if (code === wanted) return rlpList(decodeRlp(data), 'a handshake message')

@@ -16,12 +16,12 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import type { ServedState } from './snap-node.ts'
 
 /** The number of slots that each account can have. The first account's slots span several packs. */
-const ROOMS = [90, 8, 3, 2, 1, 1, 1, ...Array<number>(13).fill(0)]
+const SLOT_CAPACITIES = [90, 8, 3, 2, 1, 1, 1, ...Array<number>(13).fill(0)]
 const CODES = [0, 0, 1, 23, 24, 2_500].map((length) => new Uint8Array(length).fill(7))
-const ADDRESSES = ROOMS.map((_, i) => makeAddress(i + 1))
-export const KEYS = ROOMS.map((room, i) => ({
+const ADDRESSES = SLOT_CAPACITIES.map((_, i) => makeAddress(i + 1))
+export const KEYS = SLOT_CAPACITIES.map((capacity, i) => ({
   address: ADDRESSES[i] as Uint8Array,
-  slots: Array.from({ length: room + 1 }, (_, slot) => bigintTo(BigInt(slot), 32)),
+  slots: Array.from({ length: capacity + 1 }, (_, slot) => bigintTo(BigInt(slot), 32)),
 }))
 
 /**
@@ -53,12 +53,12 @@ export function createChangingChain(prng: Prng) {
     code: prng.chance(chance) ? prng.pick(CODES) : account.code,
     slots: account.slots.map((value) => (prng.chance(chance) ? word() : value)),
   })
-  const empty = (room: number): Account => ({
+  const empty = (capacity: number): Account => ({
     balance: 0n,
     code: new Uint8Array(0),
-    slots: Array(room).fill(0n),
+    slots: Array(capacity).fill(0n),
   })
-  const first = withTries(ROOMS.map((room) => changed(empty(room), 1)))
+  const first = withTries(SLOT_CAPACITIES.map((capacity) => changed(empty(capacity), 1)))
   const builder = createChainBuilder({ stateRoot: first.served.accounts.root })
   return {
     identity: builder.identity,

@@ -39,23 +39,23 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
     async dial(_, signal) {
       const status = [rlpOf(69), rlpOf(1), FIRST_KEY, [], rlpOf(0), rlpOf(0), FIRST_KEY]
       const sent: PeerMessage[] = []
-      let bell = Promise.withResolvers<void>()
-      const say = (code: number, item: RlpItem): void => {
+      let notify = Promise.withResolvers<void>()
+      const emit = (code: number, item: RlpItem): void => {
         const message = (node.tamper ?? ((same) => same))({ code, data: encodeRlp(item) })
         if (message !== undefined) sent.push(message)
-        bell.resolve()
+        notify.resolve()
       }
-      signal.addEventListener('abort', () => bell.resolve())
-      say(0, [rlpOf(5)])
-      say(16, status)
+      signal.addEventListener('abort', () => notify.resolve())
+      emit(0, [rlpOf(5)])
+      emit(16, status)
       return {
         send({ code, data }) {
           if (code < SNAP_REQUESTS.accounts) return
           const [id = [], ...fields] = rlpList(decodeRlp(data), 'a request')
-          clock.after(node.delayMs(), () => say(code + 1, [id, ...respond(node, code, fields)]))
+          clock.after(node.delayMs(), () => emit(code + 1, [id, ...respond(node, code, fields)]))
         },
         async receive() {
-          while (sent.length === 0 && !signal.aborted) await (bell = Promise.withResolvers()).promise
+          while (sent.length === 0 && !signal.aborted) await (notify = Promise.withResolvers()).promise
           if (signal.aborted) throw new Fault('peer/lost', 'the connection is closed')
           return sent.shift() as PeerMessage
         },

@@ -10,28 +10,28 @@ import type { ChainConfig } from '#chain/fork/rules.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import { type Logger, logTrouble } from '#io/logger.ts'
+import { type Logger, createProblemLog } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store, StoreWriter } from '#store/store.ts'
 import type { OlderBlock } from '#link/codec/state-sync.ts'
-import { type Ask, fetchOlder, proveGiven } from './fetch-older.ts'
+import { type CallClient, fetchVerifiedBlock, verifyReplicaBlock } from './fetch-older.ts'
 import { createProgress } from './progress.ts'
 
 /** Pause after a failure, and between checks while no block is missing. */
-const REST_MS = 1_000
+const IDLE_MS = 1_000
 
-export interface OlderParts {
+export interface BackfillDeps {
   readonly store: Pick<Store, 'snapshot'>
   readonly config: Pick<ChainConfig, 'rulesAt'>
-  readonly board: Board
+  readonly sharedStatus: SharedStatus
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
   /** Returns whether the disk has more free space than backfill must leave. */
-  readonly hasRoom: () => boolean
+  readonly hasFreeSpace: () => boolean
   /** One execution client for each master. After a failure the next one is used. */
-  readonly clients: readonly Ask[]
+  readonly clients: readonly CallClient[]
   /**
    * Fetches a block from other replicas, which are tried first. Returns undefined if none has it or will have
    * it.
@@ -49,63 +49,64 @@ export interface OlderParts {
  * @param blocks how many blocks to store, counting down from the feed's start block, which is included
  * @param loadPercent the duty cycle, in percent
  */
-export async function copyOlder(
+export async function runBackfill(
   { blocks, loadPercent }: { readonly blocks: number; readonly loadPercent: number },
-  parts: OlderParts,
+  deps: BackfillDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  const { store, clients, clock, config } = parts
-  const progress = createProgress(parts)
-  const trouble = logTrouble(parts.log, {
-    says: 'cannot backfill block: retrying at each master in turn',
-    over: 'backfill resumed',
+  const { store, clients, clock, config } = deps
+  const progress = createProgress(deps)
+  const problem = createProblemLog(deps.log, {
+    message: 'cannot backfill block: retrying at each master in turn',
+    resolved: 'backfill resumed',
   })
-  const giveWay = (): Promise<void> => clock.sleep(0)
+  const yieldToApplier = (): Promise<void> => clock.sleep(0)
   let turn = 0
-  let asksMembers = true
+  let tryMembers = true
   /** Backfills one block. Returns the pause that must follow, in milliseconds. */
   const copy = async (block: BlockRef): Promise<number> => {
     const startMs = clock.nowMs()
-    let given: OlderBlock | undefined
+    let fromMember: OlderBlock | undefined
     try {
-      if (!parts.hasRoom()) throw new Fault('backfill/disk-low', 'free disk space is below --min-free-disk')
-      const ask = clients[turn % clients.length] as Ask
-      given = asksMembers ? await parts.members?.(block.hash) : undefined
-      if (given?.isComing) return REST_MS
-      const older = await (given
-        ? proveGiven(block.hash, given, giveWay)
-        : fetchOlder(block.hash, { ask, config }, giveWay))
+      if (!deps.hasFreeSpace())
+        throw new Fault('backfill/disk-low', 'free disk space is below --min-free-disk')
+      const callClient = clients[turn % clients.length] as CallClient
+      fromMember = tryMembers ? await deps.members?.(block.hash) : undefined
+      if (fromMember?.isComing) return IDLE_MS
+      const older = await (fromMember
+        ? verifyReplicaBlock(block.hash, fromMember, yieldToApplier)
+        : fetchVerifiedBlock(block.hash, { callClient, config }, yieldToApplier))
       // The store may have been reset in the meantime.
-      if (signal.aborted || missingIn(store, blocks)?.next?.hash !== block.hash) return 0
-      if (!parts.commit((writer) => writer.prepend(older))) return REST_MS
-    } catch (thrown) {
-      if (!(thrown instanceof Fault)) throw thrown
-      if (thrown.code === 'chain/unknown-fork') {
-        blocks = missingIn(store, blocks)?.copied ?? blocks
-        parts.log.warn('backfill cannot go past this block: the execution client serves older ones', {
+      if (signal.aborted || findMissing(store, blocks)?.next?.hash !== block.hash) return 0
+      if (!deps.commit((writer) => writer.prepend(older))) return IDLE_MS
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      if (error.code === 'chain/unknown-fork') {
+        blocks = findMissing(store, blocks)?.copied ?? blocks
+        deps.log.warn('backfill cannot go past this block: the execution client serves older ones', {
           block: describeBlock(block),
-          reason: thrown.message,
+          reason: error.message,
         })
-        return REST_MS
+        return IDLE_MS
       }
       if (!signal.aborted)
-        trouble.met({ block: describeBlock(block), code: thrown.code, reason: thrown.message })
+        problem.report({ block: describeBlock(block), code: error.code, reason: error.message })
       // Alternate between replicas and execution clients, so that one faulty source cannot stall backfill.
-      if (!asksMembers || parts.members === undefined) turn++
-      asksMembers = !asksMembers
-      return REST_MS
+      if (!tryMembers || deps.members === undefined) turn++
+      tryMembers = !tryMembers
+      return IDLE_MS
     }
-    trouble.over()
-    asksMembers = true
+    problem.resolved()
+    tryMembers = true
     const workMs = clock.nowMs() - startMs
     const pauseMs = pauseAfter(workMs, loadPercent)
-    progress.copied(workMs + pauseMs, given ? 'replica' : 'client')
+    progress.copied(workMs + pauseMs, fromMember ? 'replica' : 'client')
     return pauseMs
   }
   while (!signal.aborted) {
-    const missing = parts.board.isReady() ? missingIn(store, blocks) : undefined
+    const missing = deps.sharedStatus.isReady() ? findMissing(store, blocks) : undefined
     if (missing !== undefined) progress.show(missing)
-    const pauseMs = missing?.next === undefined ? REST_MS : await copy(missing.next)
+    const pauseMs = missing?.next === undefined ? IDLE_MS : await copy(missing.next)
     await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: the loop ends
   }
 }
@@ -119,7 +120,7 @@ interface Missing {
 }
 
 /** Determines which blocks remain to be backfilled. Returns undefined during a multi-transaction commit. */
-function missingIn(store: OlderParts['store'], blocks: number): Missing | undefined {
+function findMissing(store: BackfillDeps['store'], blocks: number): Missing | undefined {
   const snapshot = store.snapshot()
   try {
     const { chainFrom: oldest, headersFrom: base, catchingUpTo } = snapshot

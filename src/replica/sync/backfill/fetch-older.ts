@@ -3,7 +3,12 @@
  * header must have that hash, the body and receipts must match the header's roots, and senders are recovered
  * from the signatures.
  */
-import { blockFromJson, headerOf, needsRawBlock, receiptFromJson } from '#chain/block/block-json.ts'
+import {
+  blockFromJson,
+  checkedHeaderFromJson,
+  needsRawBlock,
+  receiptFromJson,
+} from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { blobBaseFee } from '#chain/block/fees.ts'
@@ -23,23 +28,23 @@ const OMMERS_MAX = 2
 /** EIP-4844. */
 const BLOB_TYPE = 3
 /** About 5 ms of work. */
-const SENDERS_A_TURN = 16
+const SENDERS_PER_YIELD = 16
 
 /** Calls a JSON-RPC method on an execution client. Returns undefined if no result is available now. */
-export type Ask = (method: string, params: readonly unknown[]) => Promise<unknown>
+export type CallClient = (method: string, params: readonly unknown[]) => Promise<unknown>
 
 /**
  * Fetches a block and its receipts from an execution client, and verifies them.
  * @param yieldToApplier lets the thread apply a new block in the meantime
  * @throws Fault backfill/unavailable, backfill/unproven, backfill/rules-mismatch, chain/*
  */
-export async function fetchOlder(
+export async function fetchVerifiedBlock(
   hash: BlockHash,
-  { ask, config }: { readonly ask: Ask; readonly config: Pick<ChainConfig, 'rulesAt'> },
-  giveWay: () => Promise<void>,
+  { callClient, config }: { readonly callClient: CallClient; readonly config: Pick<ChainConfig, 'rulesAt'> },
+  yieldToApplier: () => Promise<void>,
 ): Promise<Pick<Frame, 'block' | 'receipts'>> {
   const need = async (method: string, ...more: readonly unknown[]): Promise<unknown> => {
-    const result = await ask(method, [hash, ...more])
+    const result = await callClient(method, [hash, ...more])
     if (result !== undefined && result !== null) return result
     throw new Fault(
       'backfill/unavailable',
@@ -47,7 +52,7 @@ export async function fetchOlder(
     )
   }
   const json = await need('eth_getBlockByHash', true)
-  const { number, timestamp } = headerOf(json, hash)
+  const { number, timestamp } = checkedHeaderFromJson(json, hash)
   if (config.rulesAt(number, timestamp).set.hasUnprovenTransactions)
     throw new Fault(
       'chain/unknown-fork',
@@ -58,28 +63,29 @@ export async function fetchOlder(
   const raw = needsRawBlock(json) ? await need('debug_getRawBlock') : undefined
   const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
   refuse(blockDifference(block))
-  const told = block.transactions.length === 0 ? [] : jsonList(await need('eth_getBlockReceipts'), 'receipts')
-  const receipts = block.transactions.map(({ type }, i) => receiptFromJson(told[i], type))
+  const receiptsJson =
+    block.transactions.length === 0 ? [] : jsonList(await need('eth_getBlockReceipts'), 'receipts')
+  const receipts = block.transactions.map(({ type }, i) => receiptFromJson(receiptsJson[i], type))
   refuse(receiptsDifference(block, receipts))
-  checkBlobPrice(block, told, config)
-  return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
+  checkBlobPrice(block, receiptsJson, config)
+  return { block: { ...block, senders: await recoverSenders(block, yieldToApplier) }, receipts }
 }
 
 /**
  * Verifies a block from another replica, with the same root and signature checks as `fetchVerifiedBlock`.
  * @throws Fault backfill/unproven, chain/*
  */
-export async function proveGiven(
+export async function verifyReplicaBlock(
   hash: BlockHash,
-  given: OlderBlock,
-  giveWay: () => Promise<void>,
+  received: OlderBlock,
+  yieldToApplier: () => Promise<void>,
 ): Promise<Pick<Frame, 'block' | 'receipts'>> {
-  const block = { ...blockFromRlp(decodeRlp(given.rlp)), senders: [] }
+  const block = { ...blockFromRlp(decodeRlp(received.rlp)), senders: [] }
   if (block.header.hash !== hash)
     throw new Fault('backfill/unproven', 'another replica returned a different block')
-  const receipts = given.receipts.map(decodeReceipt)
+  const receipts = received.receipts.map(decodeReceipt)
   refuse(blockDifference(block) ?? receiptsDifference(block, receipts))
-  return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
+  return { block: { ...block, senders: await recoverSenders(block, yieldToApplier) }, receipts }
 }
 
 function refuse(difference: Difference | undefined): void {
@@ -101,20 +107,23 @@ function checkBlobPrice(
 ): void {
   const index = transactions.findIndex(({ type }) => type === BLOB_TYPE)
   if (index < 0) return
-  const told = jsonBigint(jsonObject(receipts[index], 'receipt')['blobGasPrice'], 'blobGasPrice')
+  const reported = jsonBigint(jsonObject(receipts[index], 'receipt')['blobGasPrice'], 'blobGasPrice')
   const { blob } = config.rulesAt(header.number, header.timestamp)
   const own = blob && blobBaseFee(header.excessBlobGas ?? 0n, blob)
-  if (own !== told)
+  if (own !== reported)
     throw new Fault(
       'backfill/rules-mismatch',
-      `blob gas price is ${told} at the execution client, but ${own} under this store's chain config: lower --block-history`,
+      `blob gas price is ${reported} at the execution client, but ${own} under this store's chain config: lower --block-history`,
     )
 }
 
-async function recoverSenders({ transactions }: Block, giveWay: () => Promise<void>): Promise<Address[]> {
+async function recoverSenders(
+  { transactions }: Block,
+  yieldToApplier: () => Promise<void>,
+): Promise<Address[]> {
   const senders: Address[] = []
   for (const [i, transaction] of transactions.entries()) {
-    if (i % SENDERS_A_TURN === 0) await giveWay()
+    if (i % SENDERS_PER_YIELD === 0) await yieldToApplier()
     // Frontier rules accept every signature that a later fork does.
     const sender = recoverSender(transaction, 'frontier')
     if (sender === undefined)

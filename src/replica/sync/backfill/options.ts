@@ -2,7 +2,7 @@
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
-export const olderOptions = {
+export const backfillOptions = {
   history: {
     flag: 'block-history',
     type: 'text',
@@ -13,13 +13,13 @@ export const olderOptions = {
   },
 } as const satisfies OptionTable
 
-export type OlderOptions = OptionValues<typeof olderOptions>
+export type BackfillOptions = OptionValues<typeof backfillOptions>
 
 /**
  * Parses `--block-history` into a number of blocks, or Infinity for `all`.
  * @throws Fault options/invalid
  */
-export function olderBlocksIn({ history }: OlderOptions): number {
+export function parseBackfillBlocks({ history }: BackfillOptions): number {
   if (history === 'all') return Number.POSITIVE_INFINITY
   if (/^\d{1,10}$/.test(history)) return Number(history)
   throw new Fault('options/invalid', `--block-history takes a number of blocks or "all", not "${history}"`)

@@ -5,19 +5,19 @@
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 const LOG_EVERY_MS = 30_000
 /** The mean time per block covers about this many blocks. */
 const MEAN_BLOCKS = 256
 
 export function createProgress({
-  board,
+  sharedStatus,
   clock,
   log,
   meter,
 }: {
-  readonly board: Board
+  readonly sharedStatus: SharedStatus
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -45,7 +45,10 @@ export function createProgress({
     },
     show({ oldest, copied, left }: Readonly<Record<'oldest' | 'copied' | 'left', number>>): void {
       const secondsLeft = Math.ceil((left * meanMs) / 1_000)
-      board.setHistory({ permille: Math.floor((1_000 * copied) / (copied + left)), secondsLeft })
+      sharedStatus.setBackfillProgress({
+        permille: Math.floor((1_000 * copied) / (copied + left)),
+        secondsLeft,
+      })
       gauges.oldest.set(oldest)
       gauges.left.set(left)
       gauges.seconds.set(secondsLeft)

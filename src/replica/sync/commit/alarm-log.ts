@@ -19,21 +19,21 @@ const severity = {
   producerForgotten: 'warn',
 } satisfies Record<Alarm['code'], 'error' | 'warn'>
 
-export function createAlarmLog(parts: {
+export function createAlarmLog(deps: {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: ApplierMetrics
 }): (alarm: Alarm) => void {
-  const toldMs = new Map<string, number>()
+  const loggedAtMs = new Map<string, number>()
   return ({ code, producer, ...facts }) => {
-    parts.metrics.feedAlarms.add(1, { code })
+    deps.metrics.feedAlarms.add(1, { code })
     const key = `${code} ${producer}`
-    const lastMs = toldMs.get(key)
-    const nowMs = parts.clock.nowMs()
+    const lastMs = loggedAtMs.get(key)
+    const nowMs = deps.clock.nowMs()
     if (lastMs !== undefined && nowMs - lastMs < SAME_ALARM_EVERY_MS) return
-    if (toldMs.size >= REMEMBERED_MAX) toldMs.clear()
-    toldMs.set(key, nowMs)
-    parts.log[severity[code]]('fork choice found inconsistent records on the feed', {
+    if (loggedAtMs.size >= REMEMBERED_MAX) loggedAtMs.clear()
+    loggedAtMs.set(key, nowMs)
+    deps.log[severity[code]]('fork choice found inconsistent records on the feed', {
       alarm: code,
       producer,
       facts: JSON.stringify(facts),

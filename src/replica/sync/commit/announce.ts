@@ -10,7 +10,7 @@ import type { Clock } from '#io/clock.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
 import type { FeedMachine } from '#feed/fork-choice/machine.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 /**
  * Three times the longest heartbeat interval. Fork choice's heartbeat count cannot be used, because masters
@@ -23,10 +23,10 @@ export type AnnouncingStep = (position: number, record: FeedRecord) => FeedEffec
 
 export function announcingStep(
   machine: FeedMachine,
-  { board, clock }: { readonly board: Board; readonly clock: Pick<Clock, 'nowMs'> },
+  { sharedStatus, clock }: { readonly sharedStatus: SharedStatus; readonly clock: Pick<Clock, 'nowMs'> },
 ): AnnouncingStep {
   /** The head of each master's execution client, by master ID. */
-  const said = new Map<string, { readonly number: number; readonly atMs: number }>()
+  const reported = new Map<string, { readonly number: number; readonly atMs: number }>()
   return (position, record) => {
     const { body, producer } = record
     const before = machine.headOf(producer)?.number ?? 0
@@ -34,18 +34,18 @@ export function announcingStep(
     const atMs = clock.nowMs()
     // A master whose head is still higher reports it again in its next heartbeat.
     if (effects.some((effect) => effect.kind === 'headMoved' && effect.to.number < effect.from.number))
-      said.clear()
+      reported.clear()
     if ((body.kind === 'beat' || body.kind === 'headEvent') && machine.positionOf(producer) === position) {
       // A master that lags its client publishes a head event for each block up to the head in its heartbeats.
-      const isOnItsWay = body.kind === 'headEvent' && body.head.number >= before
-      const number = Math.max(body.head.number, isOnItsWay ? (said.get(producer)?.number ?? 0) : 0)
-      said.set(producer, { number, atMs })
+      const isCatchingUp = body.kind === 'headEvent' && body.head.number >= before
+      const number = Math.max(body.head.number, isCatchingUp ? (reported.get(producer)?.number ?? 0) : 0)
+      reported.set(producer, { number, atMs })
     }
     let highest = machine.heads()?.head.number ?? 0
-    for (const [id, last] of said)
-      if (atMs - last.atMs > SILENT_MS || machine.positionOf(id) === undefined) said.delete(id)
+    for (const [id, last] of reported)
+      if (atMs - last.atMs > SILENT_MS || machine.positionOf(id) === undefined) reported.delete(id)
       else highest = Math.max(highest, last.number)
-    board.announce(highest)
+    sharedStatus.announce(highest)
     return effects
   }
 }

@@ -5,23 +5,23 @@
 import type { Frame } from '#chain/block/frame.ts'
 
 /** Fixed cost of a block: header, hashes and fork-choice state. */
-const ROWS_OF_ANY_BLOCK = 20
+const BLOCK_OVERHEAD_ROWS = 20
 /** Assumed if the frame is not available. */
-const ROWS_OF_A_MIDDLING_BLOCK = 3_000
+const AVERAGE_BLOCK_ROWS = 3_000
 
-export function rowsOf(frame: Frame | undefined): number {
-  if (frame === undefined) return ROWS_OF_A_MIDDLING_BLOCK
+export function estimateRows(frame: Frame | undefined): number {
+  if (frame === undefined) return AVERAGE_BLOCK_ROWS
   const { delta, receipts } = frame
   // The new value and the previous one. The lists of changed keys share rows.
   const state = 2 * (delta.accounts.count + delta.slots.count)
   // The index packs hundreds of entries into a row, so it adds little.
   const logs = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
   // For each transaction: body, receipt and the lookup entry from its hash to its position.
-  return ROWS_OF_ANY_BLOCK + state + 3 * receipts.length + logs
+  return BLOCK_OVERHEAD_ROWS + state + 3 * receipts.length + logs
 }
 
 /** True if there are several blocks, and the available frames alone exceed the limit of one transaction. */
-export function areMore(frames: readonly (Frame | undefined)[], rowsMax: number): boolean {
-  const rows = frames.reduce((sum, frame) => sum + (frame === undefined ? 0 : rowsOf(frame)), 0)
+export function exceedsRowLimit(frames: readonly (Frame | undefined)[], rowsMax: number): boolean {
+  const rows = frames.reduce((sum, frame) => sum + (frame === undefined ? 0 : estimateRows(frame)), 0)
   return frames.length > 1 && rows > rowsMax
 }

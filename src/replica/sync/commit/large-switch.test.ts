@@ -15,12 +15,12 @@ import { createServedHeads } from '#replica/rpc/view/answer-heads.ts'
 import { Applier, type ApplierOptions } from '#replica/sync/follow/applier.ts'
 import { BATCHED_ROWS_MAX } from '#replica/sync/follow/switch-writer.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { catchUp } from '#replica/sync/follow/catch-up.ts'
 import { linkStatus } from '#replica/rpc/server/link-status.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { address, damaged, Feed, headAt, partsOf, stored, word } from '#replica/sync/testing/feed.ts'
-import { allRows, plansOf, tell } from '#replica/sync/testing/history.ts'
+import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
 import { comparable, dumpTables } from '#store/testing/dump.ts'
 
 const options: ApplierOptions = {
@@ -32,7 +32,7 @@ const { signal } = new AbortController()
 
 class Killed extends Error {}
 
-interface Life {
+interface RunOptions {
   readonly rowsMax?: number
   readonly trie?: boolean
   /** Number of transactions after which the replica is killed. */
@@ -40,14 +40,14 @@ interface Life {
   /** Number of records per batch. */
   readonly atOnce?: number
   /** Inspects the store after each transaction. */
-  readonly look?: (snapshot: Snapshot) => void
+  readonly inspect?: (snapshot: Snapshot) => void
 }
 
 /**
  * Runs a replica on `kv`, from its stored position to the feed's end. Returns false if it is killed first.
  */
-async function live(feed: Feed, kv: KeyValue, life: Life = {}): Promise<boolean> {
-  let left = life.transactions ?? Number.POSITIVE_INFINITY
+async function runReplica(feed: Feed, kv: KeyValue, runOptions: RunOptions = {}): Promise<boolean> {
+  let left = runOptions.transactions ?? Number.POSITIVE_INFINITY
   const watched: KeyValue = {
     ...kv,
     write(change) {
@@ -56,40 +56,43 @@ async function live(feed: Feed, kv: KeyValue, life: Life = {}): Promise<boolean>
       const seen = openStore(kv, { compress: stored })
       if (seen.identity() === undefined) return done
       const snapshot = seen.snapshot()
-      life.look?.(snapshot)
+      runOptions.inspect?.(snapshot)
       snapshot.release()
       return done
     },
   }
   const clock = createVirtualClock()
-  const parts = {
+  const deps = {
     ...{
-      store: openStore(watched, { compress: stored, trie: life.trie === true }),
+      store: openStore(watched, { compress: stored, trie: runOptions.trie === true }),
       compress: stored,
       log: silent,
       moved: () => {},
     },
     // Each clock read advances by two block times, so the reorg hold never delays a head.
     clock: { ...clock, nowMs: () => (nowMs += 100_000) },
-    board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
     feed: feed.log,
   }
   let nowMs = 0
-  const limited = { ...options, ...(life.rowsMax !== undefined && { commitRowsMax: life.rowsMax }) }
+  const limited = {
+    ...options,
+    ...(runOptions.rowsMax !== undefined && { commitRowsMax: runOptions.rowsMax }),
+  }
   const { next: end } = await feed.log.bounds()
   try {
-    await startingPointOf(parts.store, feed.chain.genesis, feed.log, signal)
-    const applier = new Applier(limited, parts, await catchUp(limited, parts, signal))
+    await prepareStore(deps.store, feed.chain.genesis, feed.log, signal)
+    const applier = new Applier(limited, deps, await catchUp(limited, deps, signal))
     while (applier.position() < end) {
       const records = await feed.log.read(applier.position(), { maxBytes: 1e9 })
-      applier.take(records.slice(0, Math.min(life.atOnce ?? 1, end - applier.position())))
+      applier.apply(records.slice(0, Math.min(runOptions.atOnce ?? 1, end - applier.position())))
     }
-    while (applier.tidy());
+    while (applier.compact());
     return true
-  } catch (thrown) {
-    if (thrown instanceof Killed) return false
-    throw thrown
+  } catch (error) {
+    if (error instanceof Killed) return false
+    throw error
   }
 }
 
@@ -102,16 +105,16 @@ test('a store killed after any transaction of a split reorg ends up identical to
   await fc.assert(
     fc.asyncProperty(plansOf(7), rowsMaxOf, fc.constantFrom(1, 7, 1_000), async (plan, rowsMax, atOnce) => {
       const feed = new Feed()
-      await tell(feed, plan)
+      await publishHistory(feed, plan)
       const whole = memoryKeyValue()
-      await live(feed, whole)
+      await runReplica(feed, whole)
       const expected = chainRows(whole, atOnce)
       for (let transactions = 1; ; transactions++) {
         const kv = memoryKeyValue()
-        const isWhole = await live(feed, kv, { rowsMax, transactions, atOnce })
-        halves += isHalf(kv) ? 1 : 0
+        const isWhole = await runReplica(feed, kv, { rowsMax, transactions, atOnce })
+        halves += isMidCommit(kv) ? 1 : 0
         // The next run may be a different version, with a different limit.
-        await live(feed, kv, { rowsMax: transactions % 2 === 0 ? rowsMax : 90, atOnce })
+        await runReplica(feed, kv, { rowsMax: transactions % 2 === 0 ? rowsMax : 90, atOnce })
         const found = chainRows(kv, atOnce)
         for (const table of Object.keys(expected))
           assert.deepEqual(
@@ -134,7 +137,7 @@ function chainRows(kv: KeyValue, atOnce: number): Record<string, readonly string
   const { meta, side, ...rest } = allRows(kv)
   return atOnce === 1 ? { meta, side, ...rest } : rest
 }
-function isHalf(kv: KeyValue): boolean {
+function isMidCommit(kv: KeyValue): boolean {
   const store = openStore(kv, { compress: stored })
   if (store.identity() === undefined) return false
   const snapshot = store.snapshot()
@@ -147,19 +150,19 @@ test('between two transactions of a split reorg, a reader sees a consistent stor
   await fc.assert(
     fc.asyncProperty(plansOf(12), rowsMaxOf, async (plan, rowsMax) => {
       const feed = new Feed()
-      await tell(feed, plan)
+      await publishHistory(feed, plan)
       const served = createServedHeads('eager')
       const shown = new Map<number, string>()
-      await live(feed, memoryKeyValue(), {
-        look: (snapshot) =>
+      await runReplica(feed, memoryKeyValue(), {
+        inspect: (snapshot) =>
           snapshot.position > 0 &&
           shown.set(snapshot.position, JSON.stringify([snapshot.heads, served(snapshot)])),
       })
       const limited = createServedHeads('eager')
       let before = JSON.stringify(undefined)
-      await live(feed, memoryKeyValue(), {
+      await runReplica(feed, memoryKeyValue(), {
         rowsMax,
-        look(snapshot) {
+        inspect(snapshot) {
           if (snapshot.position === 0) return
           const now = JSON.stringify(limited(snapshot))
           if (snapshot.catchingUpTo !== undefined) {
@@ -183,21 +186,27 @@ test('gateways see the replica as unavailable, at its old head, until the last t
   const old = feed.branch(undefined, 'old', 6)
   const other = feed.branch(undefined, 'other', 8)
   for (const frames of [old, other])
-    await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  board.setReady()
+    await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
   const served = createServedHeads('eager')
-  const told: string[] = []
-  await live(feed, memoryKeyValue(), {
+  const reported: string[] = []
+  await runReplica(feed, memoryKeyValue(), {
     rowsMax: 60,
-    look(snapshot) {
+    inspect(snapshot) {
       const store = { snapshot: () => ({ ...snapshot, release: () => {} }) }
-      const { phase, head } = linkStatus({ store, board, served, decided: [], clock: createVirtualClock() })
+      const { phase, head } = linkStatus({
+        store,
+        sharedStatus,
+        served,
+        decided: [],
+        clock: createVirtualClock(),
+      })
       const now = `${phase} ${head.head.number}`
-      if (now !== told.at(-1)) told.push(now)
+      if (now !== reported.at(-1)) reported.push(now)
     },
   })
-  assert.deepEqual(told, ['ready 0', 'catchingUp 0', 'ready 6', 'catchingUp 6', 'ready 8'])
+  assert.deepEqual(reported, ['ready 0', 'catchingUp 0', 'ready 6', 'catchingUp 6', 'ready 8'])
 })
 
 test('with a trie, a reorg from two mainnet-sized blocks to three fits in one transaction', async () => {
@@ -209,14 +218,14 @@ test('with a trie, a reorg from two mainnet-sized blocks to three fits in one tr
     let parent: Frame | undefined
     for (let i = 0; i < length; i++) {
       parent = feed.chain.next({ ...content, parent: parent ?? feed.chain.genesis, extra: `${length}` })
-      await feed.say('m1', ...partsOf(parent))
+      await feed.publish('m1', ...partsOf(parent))
     }
-    await feed.say('m1', headAt(parent as Frame))
+    await feed.publish('m1', headAt(parent as Frame))
   }
   const seen = new Set<number | string>()
-  await live(feed, memoryKeyValue(), {
+  await runReplica(feed, memoryKeyValue(), {
     ...{ trie: true, rowsMax: 6 * 50 },
-    look: ({ catchingUpTo, heads }) => seen.add(catchingUpTo === undefined ? heads.head.number : 'a plan'),
+    inspect: ({ catchingUpTo, heads }) => seen.add(catchingUpTo === undefined ? heads.head.number : 'a plan'),
   })
   assert.deepEqual([...seen], [FIRST, FIRST + 2, FIRST + 3])
 })
@@ -226,17 +235,17 @@ test('a long branch from one record is split at the row limit, and a short one t
   await feed.begin()
   const frames = feed.branch(undefined, '', 32)
   const top = frames.at(-1) as Frame
-  await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(top))
+  await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(top))
   for (const [rowsMax, transactions] of [
     [10_000, 1],
     [200, 5],
   ] as const) {
     const heads: number[] = []
     const kv = memoryKeyValue()
-    await live(feed, kv, {
+    await runReplica(feed, kv, {
       rowsMax,
       atOnce: 1_000,
-      look({ heads: { head } }) {
+      inspect({ heads: { head } }) {
         if (head.number !== heads.at(-1)) heads.push(head.number)
       },
     })
@@ -256,33 +265,34 @@ for (const kind of ['wrong', 'damaged'] as const)
     const { delta, deltaHash } = honest.block(undefined, 'lie', 11)
     for (const feed of [honest, fenced]) await feed.begin()
     for (const [i, frame] of frames.entries()) {
-      await honest.say('m1', ...partsOf(frame), headAt(frame))
+      await honest.publish('m1', ...partsOf(frame), headAt(frame))
       const bad = kind === 'wrong' ? partsOf({ ...frame, delta, deltaHash }) : damaged(partsOf(frame))
-      await fenced.say('m1', ...(i < 2 ? partsOf(frame) : bad), headAt(frame))
+      await fenced.publish('m1', ...(i < 2 ? partsOf(frame) : bad), headAt(frame))
     }
-    await fenced.say('m2', { kind: 'fence', master: 'm1', from: 2 })
-    for (const frame of frames.slice(1)) await fenced.say('m2', ...partsOf(frame), headAt(frame))
+    await fenced.publish('m2', { kind: 'fence', master: 'm1', from: 2 })
+    for (const frame of frames.slice(1)) await fenced.publish('m2', ...partsOf(frame), headAt(frame))
     const rowsOf = (kv: KeyValue) => ({ ...comparable(dumpTables(kv)), side: dumpTables(kv).side })
     const expected = memoryKeyValue()
-    await live(honest, expected)
-    for (const life of [{ rowsMax: 1 }, { rowsMax: 70, atOnce: 5 }, {}, { atOnce: 100 }])
+    await runReplica(honest, expected)
+    for (const runOptions of [{ rowsMax: 1 }, { rowsMax: 70, atOnce: 5 }, {}, { atOnce: 100 }])
       for (let transactions = 1, isWhole = false; !isWhole; transactions++) {
         const kv = memoryKeyValue()
-        isWhole = await live(fenced, kv, { ...life, transactions })
-        await live(fenced, kv, life)
-        assert.deepEqual(rowsOf(kv), rowsOf(expected), JSON.stringify({ ...life, transactions }))
+        isWhole = await runReplica(fenced, kv, { ...runOptions, transactions })
+        await runReplica(fenced, kv, runOptions)
+        assert.deepEqual(rowsOf(kv), rowsOf(expected), JSON.stringify({ ...runOptions, transactions }))
       }
   })
 
 test('a burst of blocks with one head event each never takes the replica out of service', async () => {
   const feed = new Feed()
   await feed.begin()
-  for (const frame of feed.branch(undefined, '', 20)) await feed.say('m1', ...partsOf(frame), headAt(frame))
+  for (const frame of feed.branch(undefined, '', 20))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame))
   const marks = new Set<number | undefined>()
-  await live(feed, memoryKeyValue(), {
+  await runReplica(feed, memoryKeyValue(), {
     rowsMax: 150,
     atOnce: 1_000,
-    look: ({ catchingUpTo }) => void marks.add(catchingUpTo),
+    inspect: ({ catchingUpTo }) => void marks.add(catchingUpTo),
   })
   assert.deepEqual([...marks], [undefined])
 })
@@ -299,9 +309,12 @@ test('consecutive heads share a transaction only up to the row count of a mainne
   for (let number = 1; number <= 5; number++) {
     const changes = slots.map((slot) => ({ ...slot, value: word(number) }))
     parent = feed.chain.next({ parent: parent ?? feed.chain.genesis, slots: changes })
-    await feed.say('m1', ...partsOf(parent), headAt(parent))
+    await feed.publish('m1', ...partsOf(parent), headAt(parent))
   }
   const stops = new Set<number>()
-  await live(feed, memoryKeyValue(), { atOnce: 1_000, look: ({ heads }) => stops.add(heads.head.number) })
+  await runReplica(feed, memoryKeyValue(), {
+    atOnce: 1_000,
+    inspect: ({ heads }) => stops.add(heads.head.number),
+  })
   assert.deepEqual([...stops], [0, 2, 4, 5])
 })

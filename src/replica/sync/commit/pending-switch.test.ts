@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { PendingSwitch } from './pending-switch.ts'
+import { PendingHeadChange } from './pending-switch.ts'
 
 let made = 0
 const block = (number: number): BlockRef => ({ number, hash: `0x${made++}` as BlockHash })
@@ -11,7 +11,7 @@ test('PendingHeadChange merges any sequence of head moves into one with the same
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(4), fc.nat(4), fc.boolean()), { maxLength: 12 }), (moves) => {
       const start = Array.from({ length: 6 }, (_, i) => block(i))
-      const pending = new PendingSwitch()
+      const pending = new PendingHeadChange()
       let chain: readonly BlockRef[] = start
       for (const [back, up, returns] of moves) {
         const kept = chain.slice(0, Math.max(1, chain.length - back))

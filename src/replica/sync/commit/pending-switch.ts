@@ -5,9 +5,9 @@
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
-import type { Blocks } from './store-switch.ts'
+import type { HeadChangeBlocks } from './store-switch.ts'
 
-export class PendingSwitch {
+export class PendingHeadChange {
   /** Newest first. */
   readonly undo: BlockRef[] = []
   /** Oldest first. */
@@ -18,8 +18,8 @@ export class PendingSwitch {
   #voidFrom: number | undefined
 
   /** Restores the head change that was unfinished when the replica stopped. */
-  static of(plan: Blocks): PendingSwitch {
-    const pending = new PendingSwitch()
+  static of(plan: HeadChangeBlocks): PendingHeadChange {
+    const pending = new PendingHeadChange()
     pending.undo.push(...plan.undo)
     pending.apply.push(...plan.apply)
     for (const hash of plan.dropped) pending.dropped.add(hash)
@@ -63,23 +63,23 @@ export class PendingSwitch {
     return this.undo.length === 0 && this.apply.length === 0
   }
   /** Returns the current plan. */
-  blocks(): Blocks {
+  blocks(): HeadChangeBlocks {
     return { undo: this.undo, apply: this.apply, dropped: [...this.dropped], voidFrom: this.#voidFrom }
   }
   /**
    * Returns the dropped blocks whose frames can be deleted up front, because the head change does not apply
    * them.
    */
-  goneBefore(): Set<BlockHash> {
-    const gone = new Set(this.dropped)
-    for (const { hash } of this.apply) gone.delete(hash)
-    return gone
+  obsoleteBefore(): Set<BlockHash> {
+    const obsolete = new Set(this.dropped)
+    for (const { hash } of this.apply) obsolete.delete(hash)
+    return obsolete
   }
   /**
    * Returns the blocks whose frames leave the side-chain store after the head change: the applied and the
    * dropped.
    */
-  gone(): Set<BlockHash> {
+  obsoleteAfter(): Set<BlockHash> {
     return new Set([...this.apply.map(({ hash }) => hash), ...this.dropped])
   }
 }

@@ -23,14 +23,14 @@ const BLOCK_TIME_MS_MAX = 15_000
 
 export class ReorgHold {
   readonly #clock: Clock
-  readonly #stampedBlockMs: () => number | undefined
+  readonly #headerBlockTimeMs: () => number | undefined
   readonly #intervals: number[] = []
   #last: { readonly number: number; readonly ms: number } | undefined
   #sinceMs: number | undefined
 
-  constructor(clock: Clock, stampedBlockMs: () => number | undefined) {
+  constructor(clock: Clock, headerBlockTimeMs: () => number | undefined) {
     this.#clock = clock
-    this.#stampedBlockMs = stampedBlockMs
+    this.#headerBlockTimeMs = headerBlockTimeMs
   }
 
   /** Records the arrival of a new head. Not for catch-up, where blocks arrive as fast as they can be read. */
@@ -66,7 +66,7 @@ export class ReorgHold {
 
   #blockTimeMs(): number {
     const sorted = this.#intervals.toSorted((a, b) => a - b)
-    const ms = this.#stampedBlockMs() ?? sorted[Math.floor(sorted.length / 2)] ?? BLOCK_TIME_MS_FIRST
+    const ms = this.#headerBlockTimeMs() ?? sorted[Math.floor(sorted.length / 2)] ?? BLOCK_TIME_MS_FIRST
     return Math.min(BLOCK_TIME_MS_MAX, Math.max(BLOCK_TIME_MS_MIN, ms))
   }
 }

@@ -10,15 +10,15 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { Applier, type ApplierOptions } from '#replica/sync/follow/applier.ts'
 import { catchUp } from '#replica/sync/follow/catch-up.ts'
-import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { announcedStore } from '#replica/sync/testing/announced-store.ts'
 import { type Feed, stored } from '#replica/sync/testing/feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
 import { allRows } from '#replica/sync/testing/history.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
-import { dying, Killed } from '#store/testing/dying.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { killAfter, Killed } from '#store/testing/dying.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 
@@ -32,27 +32,27 @@ const NEVER = { blocksAtOnce: 8, blocksMin: Number.POSITIVE_INFINITY }
 const ALWAYS = { blocksAtOnce: 8, blocksMin: 1 }
 
 /** Runs a replica to the feed's end. */
-async function live(feed: Feed, kv: KeyValue, limits = NEVER): Promise<readonly HeadMove[]> {
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+async function runReplica(feed: Feed, kv: KeyValue, limits = NEVER): Promise<readonly HeadMove[]> {
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const store = openStore(kv, { compress: stored })
   const moves: HeadMove[] = []
-  const parts = {
-    ...{ compress: stored, log: silent, clock: createVirtualClock(), board },
-    store: announcedStore(store, board),
+  const deps = {
+    ...{ compress: stored, log: silent, clock: createVirtualClock(), sharedStatus },
+    store: announcedStore(store, sharedStatus),
     metrics: createApplierMetrics(createMeterRegistry()),
     moved: (_: unknown, made: readonly HeadMove[]) => void moves.push(...made),
   }
   const { next } = await feed.log.bounds()
   for (let position = 0; position < next; ) {
-    const begun = await startingPointOf(store, undefined, feed.log, signal)
-    board.setSequence(begun.sequence)
+    const begun = await prepareStore(store, undefined, feed.log, signal)
+    sharedStatus.setSequence(begun.sequence)
     const applier = new Applier(
       options,
-      parts,
-      await catchUp(options, { ...parts, feed: feed.log }, signal, limits),
+      deps,
+      await catchUp(options, { ...deps, feed: feed.log }, signal, limits),
     )
-    while (applier.position() < next && !applier.isOver())
-      applier.take((await feed.log.read(applier.position(), { maxBytes: 1 })).slice(0, 1))
+    while (applier.position() < next && !applier.wasReset())
+      applier.apply((await feed.log.read(applier.position(), { maxBytes: 1 })).slice(0, 1))
     position = applier.position()
   }
   return moves
@@ -61,7 +61,7 @@ async function live(feed: Feed, kv: KeyValue, limits = NEVER): Promise<readonly 
 test('a store is reset at the block after a feed gap and keeps nothing from before it', async () => {
   const { feed, last } = await feedWithGap()
   const kv = memoryKeyValue()
-  const moves = await live(feed, kv)
+  const moves = await runReplica(feed, kv)
   const store = openStore(kv, { compress: stored })
   const snapshot = store.snapshot()
   assert.deepEqual(snapshot.heads.head, refOf(last.block.header))
@@ -81,18 +81,18 @@ test('a replica killed between any two transactions of a reset resumes with the 
   const { feed } = await feedWithGap()
   for (const limits of [NEVER, ALWAYS]) {
     const whole = memoryKeyValue()
-    await live(feed, whole, limits)
+    await runReplica(feed, whole, limits)
     for (let transactions = 1; ; transactions++) {
       const kv = memoryKeyValue()
-      const isKilled = await live(feed, dying(kv, transactions), limits).then(
+      const isKilled = await runReplica(feed, killAfter(kv, transactions), limits).then(
         () => false,
-        (thrown) => {
-          assert.ok(thrown instanceof Killed, String(thrown))
+        (error) => {
+          assert.ok(error instanceof Killed, String(error))
           return true
         },
       )
       if (!isKilled) break
-      await live(feed, kv, limits)
+      await runReplica(feed, kv, limits)
       assert.deepEqual(allRows(kv), allRows(whole), `killed after ${transactions} transactions`)
     }
   }
@@ -100,7 +100,7 @@ test('a replica killed between any two transactions of a reset resumes with the 
 
 test('a store that is far behind applies no block from before the gap', async () => {
   const { feed } = await feedWithGap()
-  const moves = await live(feed, memoryKeyValue(), ALWAYS)
+  const moves = await runReplica(feed, memoryKeyValue(), ALWAYS)
   assert.deepEqual(
     moves.flatMap(({ change }) => (change === 'cut' ? [] : change.added.map(({ number }) => number))),
     [501, 502, 503],
@@ -117,14 +117,14 @@ test('catch-up can be retried after the disk fills up at a gap', async () => {
       return kv.write(change)
     }
     const store = openStore({ ...kv, write }, { compress: stored })
-    const parts = {
+    const deps = {
       ...{ compress: stored, log: silent, clock: createVirtualClock(), store, feed: feed.log },
-      board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+      sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
       metrics: createApplierMetrics(createMeterRegistry()),
     }
-    await startingPointOf(store, undefined, feed.log, signal)
+    await prepareStore(store, undefined, feed.log, signal)
     writesLeft = failing
-    const run = () => catchUp(options, parts, signal, ALWAYS)
+    const run = () => catchUp(options, deps, signal, ALWAYS)
     assert.equal(await run().catch(faultCode), 'store/disk-low')
     assert.equal((await run()).heads.head.number, 500)
   }

@@ -13,45 +13,49 @@ import type { Logger } from '#io/logger.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
 import type { Rebase } from '#feed/records/records.ts'
 import type { FeedMachine } from '#feed/fork-choice/machine.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Store } from '#store/store.ts'
 
 /** Everything that the store needs from a `rebase` record. */
-export interface Restart {
+export interface StoreReset {
   readonly rebase: Rebase
   readonly position: number
-  readonly marks: { readonly safe: BlockRef; readonly finalized: BlockRef }
+  readonly finality: { readonly safe: BlockRef; readonly finalized: BlockRef }
   /** The encoded feed progress to store. */
   readonly progress: Uint8Array
 }
 
 /** Captures the reset for a `rebase` record, which must be the last record that `machine` has processed. */
-export function restartAfter({ position, bytes }: LogRecord, rebase: Rebase, machine: FeedMachine): Restart {
+export function planReset({ position, bytes }: LogRecord, rebase: Rebase, machine: FeedMachine): StoreReset {
   const heads = machine.heads()
   assert(heads !== undefined, 'a feed has heads after its generation record')
   const state = { decidedAt: position, lastDigest: keccak256(bytes), machine: machine.encode() }
-  return { rebase, position, marks: heads, progress: encodeFeedProgress(state) }
+  return { rebase, position, finality: heads, progress: encodeFeedProgress(state) }
 }
 
 /** Resets the store to the new start block. Safe to retry after a failure. */
-export function restartStore(
-  { store, board, log }: { readonly store: Store; readonly board: Board; readonly log: Logger },
-  { rebase, position, marks: { safe, finalized }, progress }: Restart,
+export function resetStore(
+  {
+    store,
+    sharedStatus,
+    log,
+  }: { readonly store: Store; readonly sharedStatus: SharedStatus; readonly log: Logger },
+  { rebase, position, finality: { safe, finalized }, progress }: StoreReset,
 ): void {
-  const { after, base, baseHeader, living } = rebase
+  const { after, base, baseHeader, startBlock } = rebase
   log.warn('feed skips to a newer block after a gap: resetting the store to that block', {
     ...{ feedEnded: describeBlock(after), resumesAt: describeBlock(base), position },
   })
   const snapshot = store.snapshot()
   const { sequence } = snapshot
   snapshot.release()
-  board.setSequence(sequence + 1)
+  sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => {
-    writer.restartAt({ header: headerFromRlp(baseHeader), hashesBelow: living.hashesBelow })
-    writer.setMarks({ safe, finalized, verified: base })
+    writer.restartAt({ header: headerFromRlp(baseHeader), hashesBelow: startBlock.hashesBelow })
+    writer.setFinality({ safe, finalized, verified: base })
     writer.setMachine(position + 1, progress)
   })
-  board.setSequence(sequence + 2)
+  sharedStatus.setSequence(sequence + 2)
   store.finishRestart()
 }

@@ -11,70 +11,70 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame, Level } from '#chain/block/frame.ts'
 import { fromHex } from '#lib/bytes.ts'
-import type { Compress } from '#io/compress.ts'
-import { dropRemoved, keepRemoved } from '#store/progress/removed-blocks.ts'
+import type { Compressor } from '#io/compress.ts'
+import { pruneRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
 import type { StoreWriter } from '#store/store.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
-import { rowsOf } from './commit-size.ts'
-import { nextStep, type SwitchPlan } from '#store/progress/switch-plan.ts'
+import { estimateRows } from './commit-size.ts'
+import { nextStep, type CommitPlan } from '#store/progress/switch-plan.ts'
 
-export type Blocks = Pick<SwitchPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>
+export type HeadChangeBlocks = Pick<CommitPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>
 
-export interface SwitchParts {
-  readonly compress: Compress
+export interface UndoApplyDeps {
+  readonly compress: Compressor
   readonly isProven: (level: Level) => boolean
   /** Returns the frame of a block to apply. */
   readonly frameOf: (block: BlockRef, writer: StoreWriter) => Frame
 }
 
-export interface Switched {
+export interface UndoApplyResult {
   /** True if the head change is complete, false if the transaction is full. */
   readonly isDone: boolean
   /** The highest verified block on the writer's chain. */
   readonly verified: BlockRef
   /** The plan that the next transaction continues with. */
-  readonly plan: Blocks
+  readonly plan: HeadChangeBlocks
 }
 
 /**
  * Advances a head change from the writer's head: undoes or applies at least one block, and continues until
  * about `rowsMax` rows are written.
  */
-export function switchBlocks(
+export function undoAndApply(
   writer: StoreWriter,
-  given: Blocks,
-  begun: BlockRef,
+  initialPlan: HeadChangeBlocks,
+  initialVerified: BlockRef,
   rowsMax: number,
-  { compress, isProven, frameOf }: SwitchParts,
-): Switched {
-  let plan = given
+  { compress, isProven, frameOf }: UndoApplyDeps,
+): UndoApplyResult {
+  let plan = initialPlan
   const { voidFrom = Number.POSITIVE_INFINITY } = plan
   const dropped = new Set(plan.dropped)
-  let verified = begun
+  let verified = initialVerified
   let rows = 0
   for (let step = nextStep(plan, writer.head()); step !== undefined; step = nextStep(plan, writer.head())) {
     const { kind, block } = step
     if (rows >= rowsMax) return { isDone: false, verified, plan }
     if (kind === 'undo') {
       const frame = writer.undo()
-      rows += rowsOf(frame)
+      rows += estimateRows(frame)
       if (block.number < voidFrom) {
         const encoded = encodeFrame(frame, compress)
         if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encoded)
-        keepRemoved(writer, frame.block.header, encoded)
+        retainRemoved(writer, frame.block.header, encoded)
       }
       if (verified.hash === block.hash) verified = writer.head()
       continue
     }
     const frame = frameOf(block, writer)
-    if (rows > 0 && rows + rowsOf(frame) > rowsMax) return { isDone: false, verified, plan }
-    rows += rowsOf(frame)
+    if (rows > 0 && rows + estimateRows(frame) > rowsMax) return { isDone: false, verified, plan }
+    rows += estimateRows(frame)
     if (plan.voidFrom !== undefined) plan = { undo: [], apply: plan.apply, dropped: [] }
     const isNext = verified.hash === writer.head().hash
     writer.apply(frame)
     if (isNext && isProven(frame.level)) verified = block
     writer.removeSide(fromHex(block.hash))
-    dropRemoved(writer, frame.block.header.timestamp)
+    pruneRemoved(writer, frame.block.header.timestamp)
   }
   return { isDone: true, verified, plan }
 }

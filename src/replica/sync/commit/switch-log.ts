@@ -4,7 +4,7 @@ import type { Logger } from '#io/logger.ts'
 import type { Heads } from '#store/identity.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 
-export interface MadeSwitch {
+export interface HeadChangeReport {
   readonly from: BlockRef
   readonly heads: Heads
   readonly undone: number
@@ -13,18 +13,21 @@ export interface MadeSwitch {
   readonly wasHeld: boolean
 }
 
-export function tellSwitch(
+export function reportHeadChange(
   { log, metrics }: { readonly log: Logger; readonly metrics: ApplierMetrics },
-  { from, heads, undone, applied, wasHeld }: MadeSwitch,
+  { from, heads, undone, applied, wasHeld }: HeadChangeReport,
 ): void {
   metrics.blocksApplied.add(applied)
   metrics.blocksReverted.add(undone)
   metrics.head.set(heads.head.number)
   metrics.finalized.set(heads.finalized.number)
   metrics.verified.set(heads.verified.number)
-  const way = { from: describeBlock(from), to: describeBlock(heads.head) }
-  if (undone > 0) log.info('chain reorg', { ...way, undone, applied })
+  const fields = { from: describeBlock(from), to: describeBlock(heads.head) }
+  if (undone > 0) log.info('chain reorg', { ...fields, undone, applied })
   if (!wasHeld) return
   metrics.headRollbacks.add(1)
-  log.warn('head moved to a lower block: no branch regained the previous height within two block times', way)
+  log.warn(
+    'head moved to a lower block: no branch regained the previous height within two block times',
+    fields,
+  )
 }

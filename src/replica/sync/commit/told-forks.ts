@@ -10,50 +10,54 @@ import { configText, describeFork } from '#chain/fork/later-forks.ts'
 import { type ChainConfig, hasReached, type ScheduledFork } from '#chain/fork/rules.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
 import type { ReplicaCondition } from '#replica/sync/metrics.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { Beat } from '#feed/records/records.ts'
+import type { Heartbeat } from '#feed/records/records.ts'
 
 /** A master counts as down once the others have sent more than this many heartbeats since its last one. */
-export const MISSED_BEATS_MAX = 600
+export const MISSED_HEARTBEATS_MAX = 600
 const FORKS_MAX = 1_024
 
-export type ComingBlocks = ReadonlyMap<BlockHash, { readonly number: number; readonly timestamp: number }>
+export type IncomingBlocks = ReadonlyMap<BlockHash, { readonly number: number; readonly timestamp: number }>
 
-export interface ToldForks {
+export interface ForkTracker {
   /**
    * Updates the schedule from a heartbeat of the master `by`.
    * @param commit returns false if nothing can be written now; the next heartbeat tries again
    * @param incoming canonical blocks that are not in the store yet
    */
-  hear(
+  onHeartbeat(
     by: string,
-    beat: Pick<Beat, 'head' | 'forks'>,
+    heartbeat: Pick<Heartbeat, 'head' | 'forks'>,
     commit: (change: (writer: StoreWriter) => void) => boolean,
-    coming?: ComingBlocks,
+    incoming?: IncomingBlocks,
   ): void
   /** Sets the `fork/*` conditions for the store's head. */
-  tell(): void
+  updateConditions(): void
 }
 
 /**
  * Creates the tracker from the forks in the store.
  * @param genesisConfig the chain config from the genesis file
  */
-export function createToldForks(
-  given: ChainConfig | undefined,
+export function createForkTracker(
+  genesisConfig: ChainConfig | undefined,
   {
     store,
-    board,
+    sharedStatus,
     conditions,
-  }: { readonly store: Store; readonly board: Board; readonly conditions: Conditions<ReplicaCondition> },
-): ToldForks {
-  const config = storedConfig(given, () => store, board)
+  }: {
+    readonly store: Store
+    readonly sharedStatus: SharedStatus
+    readonly conditions: Conditions<ReplicaCondition>
+  },
+): ForkTracker {
+  const config = storedConfig(genesisConfig, () => store, sharedStatus)
   let forks = store.forks()
-  let beats = 0
-  const heardAt = new Map<string, number>()
+  let heartbeats = 0
+  const lastSeenAt = new Map<string, number>()
   /** True if the block, by default the head, is on the store's chain and has reached the fork. */
   const isReached = (fork: ScheduledFork, block?: BlockRef): boolean =>
     inSnapshot(store, (snapshot) => {
@@ -64,19 +68,20 @@ export function createToldForks(
   const set = (code: ReplicaCondition, fork: ScheduledFork | undefined): void =>
     conditions.set(code, fork !== undefined, fork && { fork: describeFork(fork) })
   return {
-    hear(by, { head, forks: told = [] }, commit, coming) {
-      heardAt.set(by, ++beats)
-      const block = coming?.get(head.hash)
-      const own = told.map((fork) => ({ ...fork, by }))
-      const isGone = (master: string): boolean => beats - (heardAt.get(master) ?? 0) > MISSED_BEATS_MAX
+    onHeartbeat(by, { head, forks: announced = [] }, commit, incoming) {
+      lastSeenAt.set(by, ++heartbeats)
+      const block = incoming?.get(head.hash)
+      const own = announced.map((fork) => ({ ...fork, by }))
+      const isDown = (master: string): boolean =>
+        heartbeats - (lastSeenAt.get(master) ?? 0) > MISSED_HEARTBEATS_MAX
       const {
         old = [],
         others = [],
         passed = [],
       } = Object.groupBy(forks, (fork) =>
-        fork.by === '' ? 'passed' : fork.by === by || isGone(fork.by) ? 'old' : 'others',
+        fork.by === '' ? 'passed' : fork.by === by || isDown(fork.by) ? 'old' : 'others',
       )
-      const confirmed = told
+      const confirmed = announced
         .filter((fork) => !passed.some(({ key, at }) => key === fork.key && at === fork.at))
         .filter((fork) => (block === undefined ? isReached(fork, head) : hasReached(block, fork)))
         .map(({ isRefused: _, ...fork }) => ({ ...fork, by: '' }))
@@ -84,10 +89,10 @@ export function createToldForks(
       const next = [...others, ...own, ...passed, ...confirmed].slice(-FORKS_MAX)
       if (!commit((writer) => writer.setForks(next))) return
       forks = next
-      board.raiseForksRevision()
+      sharedStatus.incrementForksRevision()
     },
-    tell() {
-      const unknown = (forks.length > 0 ? config : given)?.unknownForks ?? []
+    updateConditions() {
+      const unknown = (forks.length > 0 ? config : genesisConfig)?.unknownForks ?? []
       const [stopped, passed] = [
         forks.find((fork) => fork.isRefused && !isReached(fork)),
         unknown.find((fork) => isReached(fork)),

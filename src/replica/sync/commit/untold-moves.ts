@@ -2,10 +2,10 @@
 import { type HeadMove, MOVE_BLOCKS_MAX, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 
-export class UntoldMoves {
+export class HeadMoveQueue {
   #moves: HeadMove[] = []
 
-  keep(position: number, { join, undo, apply }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
+  push(position: number, { join, undo, apply }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
     // A block whose frame is merely replaced stays canonical, and its header commits to the same logs.
     const same = apply.filter(({ hash }, i) => hash === undo.at(-1 - i)?.hash)
     const [removed, added] = [undo.slice(0, undo.length - same.length), apply.slice(same.length)]
@@ -15,7 +15,7 @@ export class UntoldMoves {
     if (this.#moves.push({ position, change }) > MOVES_KEPT_MAX) this.#moves.shift()
   }
 
-  take(): readonly HeadMove[] {
+  drain(): readonly HeadMove[] {
     return this.#moves.splice(0)
   }
 }

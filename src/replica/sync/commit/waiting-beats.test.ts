@@ -6,42 +6,42 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
-import type { ToldFork } from '#chain/fork/rules.ts'
+import type { AnnouncedFork } from '#chain/fork/rules.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { Beat } from '#feed/records/records.ts'
+import type { Heartbeat } from '#feed/records/records.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
 import { CATCH_UP_BLOCKS_MIN } from '#replica/sync/follow/catch-up.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { announcedStore } from '#replica/sync/testing/announced-store.ts'
-import { beatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
+import { heartbeatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import { configOf } from '#chain/fork/reported-rules.ts'
+import { configAtFork } from '#chain/fork/reported-rules.ts'
 import { storedConfig } from '#store/stored-config.ts'
 
 const FAR = CATCH_UP_BLOCKS_MIN + 20
-const config = parseChainConfig(configOf('prague', 1))
+const config = parseChainConfig(configAtFork('prague', 1))
 
-function beatWith(frame: Frame, ...forks: ToldFork[]): Beat {
-  return { ...(beatAt(refOf(frame.block.header)) as Beat), forks }
+function heartbeatWith(frame: Frame, ...forks: AnnouncedFork[]): Heartbeat {
+  return { ...(heartbeatAt(refOf(frame.block.header)) as Heartbeat), forks }
 }
 
 /** Follows the feed until the replica is ready. Returns the fork that readers see at each head of the store. */
 async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
-  const [kv, board, stop] = [
+  const [kv, sharedStatus, stop] = [
     memoryKeyValue(),
-    createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     new AbortController(),
   ]
   const seen = new Map<number, string>()
-  const rules = storedConfig(config, () => store, board)
+  const rules = storedConfig(config, () => store, sharedStatus)
   let isOpen = false
   const watched: KeyValue = {
     ...kv,
@@ -58,16 +58,16 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
   await followFeed(
     { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', prove: 'receipts', staleAfterMs: 600_000 },
     {
-      ...{ board, compress: stored, clock: createVirtualClock(), log: silent },
-      store: { ...announcedStore(store, board), commit: store.commit },
+      ...{ sharedStatus, compress: stored, clock: createVirtualClock(), log: silent },
+      store: { ...announcedStore(store, sharedStatus), commit: store.commit },
       genesis: { ...genesis, config: { ...config, chainId: genesis.config.chainId } },
       metrics: createApplierMetrics(createMeterRegistry()),
       openLog: async () => feed.log,
-      answerers: {
+      rpcThreads: {
         onMessage() {},
         post({ kind }) {
           isOpen ||= kind === 'opened'
-          if (board.isReady()) stop.abort()
+          if (sharedStatus.isReady()) stop.abort()
         },
       },
     },
@@ -76,7 +76,7 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
   return seen
 }
 
-for (const [what, toldUntil] of [
+for (const [what, announcedUntil] of [
   ['that masters still announce', FAR],
   ['that masters announced only until it activated', 20],
 ] as const)
@@ -86,8 +86,8 @@ for (const [what, toldUntil] of [
     const frames = feed.branch(undefined, '', FAR)
     const osaka = { key: 'osakaTime', at: (frames[10] as Frame).block.header.timestamp }
     for (const [i, frame] of frames.entries()) {
-      const beat = i < toldUntil ? beatWith(frame, osaka) : beatWith(frame)
-      await feed.say('m1', ...partsOf(frame), headAt(frame, frame), beat)
+      const heartbeat = i < announcedUntil ? heartbeatWith(frame, osaka) : heartbeatWith(frame)
+      await feed.publish('m1', ...partsOf(frame), headAt(frame, frame), heartbeat)
     }
     const seen = await forksAtHeads(feed)
     assert.deepEqual([seen.has(FAR - 5), seen.get(FAR - 4), seen.get(FAR)], [false, 'osaka', 'osaka'])
@@ -95,7 +95,7 @@ for (const [what, toldUntil] of [
 
 test('the start block after a gap has the rules of a fork announced before the gap', async () => {
   const { feed, last } = await feedWithGap((first) =>
-    Array(FAR).fill(beatWith(first, { key: 'osakaTime', at: 1 })),
+    Array(FAR).fill(heartbeatWith(first, { key: 'osakaTime', at: 1 })),
   )
   const seen = await forksAtHeads(feed)
   assert.deepEqual(

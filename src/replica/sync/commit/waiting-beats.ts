@@ -6,41 +6,45 @@
  * A change to the schedule is committed separately, before the head moves. A reader that sees the new head
  * therefore has its rules, even after a kill.
  */
-import type { Beat } from '#feed/records/records.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { Heartbeat } from '#feed/records/records.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
-import type { ComingBlocks, ToldForks } from './told-forks.ts'
+import type { IncomingBlocks, ForkTracker } from './told-forks.ts'
 
 /**
  * Heartbeats continue while a chain is stalled, so the buffer is flushed at this size without waiting for a
  * block.
  */
-const BEATS_MAX = 4_096
+const HEARTBEATS_MAX = 4_096
 
-export interface WaitingBeats {
-  add(by: string, beat: Beat): void
+export interface HeartbeatBuffer {
+  add(by: string, heartbeat: Heartbeat): void
   /** Commits the fork schedules of the buffered heartbeats. */
-  hear(): void
+  flush(): void
 }
 
-export function createWaitingBeats(
-  coming: ComingBlocks,
-  parts: { readonly store: Store; readonly board: Board; readonly forks?: ToldForks | undefined },
-): WaitingBeats {
-  const { store, board, forks } = parts
-  const waiting: { readonly by: string; readonly beat: Beat }[] = []
+export function createHeartbeatBuffer(
+  incoming: IncomingBlocks,
+  deps: {
+    readonly store: Store
+    readonly sharedStatus: SharedStatus
+    readonly forks?: ForkTracker | undefined
+  },
+): HeartbeatBuffer {
+  const { store, sharedStatus, forks } = deps
+  const buffered: { readonly by: string; readonly heartbeat: Heartbeat }[] = []
   const commit = (change: (writer: StoreWriter) => void): boolean => {
-    board.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
+    sharedStatus.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
     store.commit(change)
     return true
   }
-  const hear = (): void => {
-    for (const { by, beat } of waiting.splice(0)) forks?.hear(by, beat, commit, coming)
+  const flush = (): void => {
+    for (const { by, heartbeat } of buffered.splice(0)) forks?.onHeartbeat(by, heartbeat, commit, incoming)
   }
   return {
-    hear,
-    add(by, beat) {
-      if (waiting.push({ by, beat }) === BEATS_MAX) hear()
+    flush,
+    add(by, heartbeat) {
+      if (buffered.push({ by, heartbeat }) === HEARTBEATS_MAX) flush()
     },
   }
 }

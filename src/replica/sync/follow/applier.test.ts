@@ -15,21 +15,30 @@ import { createLineage } from '#rpc/subscriptions/machine/lineage.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import { dropRemoved, removedFrame } from '#store/progress/removed-blocks.ts'
+import { pruneRemoved, removedFrame } from '#store/progress/removed-blocks.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { Applier, type ApplierOptions, type ApplierParts } from './applier.ts'
+import { Applier, type ApplierOptions, type ApplierDeps } from './applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
-import { startingPointOf } from './starting-point.ts'
+import { prepareStore } from './starting-point.ts'
 import { announcedStore } from '#replica/sync/testing/announced-store.ts'
-import { address, beatAt, damaged, Feed, headAt, partsOf, stored, word } from '#replica/sync/testing/feed.ts'
-import { allRows, plansOf, tell } from '#replica/sync/testing/history.ts'
+import {
+  address,
+  heartbeatAt,
+  damaged,
+  Feed,
+  headAt,
+  partsOf,
+  stored,
+  word,
+} from '#replica/sync/testing/feed.ts'
+import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
 import { toHex } from '#lib/bytes.ts'
 import { branchTo } from '#replica/rpc/view/beside.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
@@ -44,26 +53,26 @@ const options: ApplierOptions = {
 async function replica(feed: Feed, kv = memoryKeyValue(), more: Partial<ApplierOptions> = {}) {
   const store = openStore(kv, { compress: stored })
   const { genesis } = feed.chain
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const clock = createVirtualClock()
   const meter = createMeterRegistry()
-  const standing = await startingPointOf(store, genesis, feed.log, new AbortController().signal)
-  const told: HeadContext[] = []
+  const startingPoint = await prepareStore(store, genesis, feed.log, new AbortController().signal)
+  const notified: HeadContext[] = []
   const moves: HeadMove[] = []
-  const moved: ApplierParts['moved'] = (decided, made) => {
-    told.push(...decided)
+  const moved: ApplierDeps['moved'] = (decided, made) => {
+    notified.push(...decided)
     moves.push(...made)
   }
-  const announced = announcedStore(store, board)
-  const collaborators = { store: announced, board, compress: stored, clock, log: silent, moved }
+  const announced = announcedStore(store, sharedStatus)
+  const collaborators = { store: announced, sharedStatus, compress: stored, clock, log: silent, moved }
   const metrics = createApplierMetrics(meter)
-  const applier = new Applier({ ...options, ...more }, { ...collaborators, metrics }, standing)
+  const applier = new Applier({ ...options, ...more }, { ...collaborators, metrics }, startingPoint)
   return {
-    ...{ kv, store, applier, board, clock, meter, told, moves },
+    ...{ kv, store, applier, sharedStatus, clock, meter, notified, moves },
     /** Applies up to `count` records as one batch. */
     async take(count = Number.POSITIVE_INFINITY): Promise<void> {
       const batch = await feed.log.read(applier.position(), { maxBytes: 1e9 })
-      applier.take(batch.slice(0, count))
+      applier.apply(batch.slice(0, count))
     },
     see: <T>(look: (snapshot: Snapshot) => T): T => see(store, look),
     head: () => see(store, ({ heads }) => heads.head),
@@ -83,7 +92,7 @@ test('a store that is killed and restarted at any record ends up identical to on
   await fc.assert(
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
-      await tell(feed, plan)
+      await publishHistory(feed, plan)
       const { next } = await feed.log.bounds()
       const whole = await replica(feed)
       while (whole.applier.position() < next) await whole.take(1)
@@ -96,10 +105,10 @@ test('a store that is killed and restarted at any record ends up identical to on
         assert.deepEqual(allRows(first.kv), expected, `killed before record ${cut}`)
       }
       // Frames of removed blocks expire only with time.
-      for (const _ of plan) whole.store.commit((writer) => dropRemoved(writer, Number.MAX_SAFE_INTEGER))
+      for (const _ of plan) whole.store.commit((writer) => pruneRemoved(writer, Number.MAX_SAFE_INTEGER))
       assert.equal(
-        valuesBeside(whole.kv),
-        await countBeside(feed, whole.store),
+        countSideChainValues(whole.kv),
+        await expectedSideChainValues(feed, whole.store),
         'the side-chain store is empty',
       )
     }),
@@ -107,19 +116,19 @@ test('a store that is killed and restarted at any record ends up identical to on
   )
 })
 /** Counts the values in the side-chain table, by their first parts. */
-function valuesBeside(kv: KeyValue): number {
+function countSideChainValues(kv: KeyValue): number {
   return dumpTables(kv).side.filter((row) => row.split(' ')[0]?.endsWith('0000')).length
 }
 /** Counts the side-chain values that the stored fork-choice state expects. */
-async function countBeside(feed: Feed, store: Store): Promise<number> {
-  const { machine } = await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
+async function expectedSideChainValues(feed: Feed, store: Store): Promise<number> {
+  const { machine } = await prepareStore(store, feed.chain.genesis, feed.log, new AbortController().signal)
   return machine.side().length + [...machine.unfinished().values()].reduce((sum, parts) => sum + parts, 0)
 }
 test('the store has the same heads whether records are applied in one batch or one by one', async () => {
   await fc.assert(
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
-      await tell(feed, plan)
+      await publishHistory(feed, plan)
       const [slow, fast] = [await replica(feed), await replica(feed)]
       while (slow.applier.position() < (await feed.log.bounds()).next) await slow.take(1)
       await fast.take()
@@ -137,12 +146,12 @@ test('gateways are notified of every head in a commit, as if each had been commi
   await fc.assert(
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
-      await tell(feed, plan)
+      await publishHistory(feed, plan)
       const [slow, fast] = [await replica(feed), await replica(feed)]
       while (slow.applier.position() < (await feed.log.bounds()).next) await slow.take(1)
       await fast.take()
-      assert.deepEqual(fast.told, slow.told.slice(-PASSED_HEADS_MAX))
-      passed += fast.told.length - 1
+      assert.deepEqual(fast.notified, slow.notified.slice(-PASSED_HEADS_MAX))
+      passed += fast.notified.length - 1
     }),
     { numRuns: 20 },
   )
@@ -154,14 +163,14 @@ test('gateways are notified of the blocks removed and added by each head move, e
   await fc.assert(
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
-      await tell(feed, plan)
+      await publishHistory(feed, plan)
       const [slow, fast] = [await replica(feed), await replica(feed)]
       const lineage = createLineage(1_000)
       let head = slow.head()
       while (slow.applier.position() < (await feed.log.bounds()).next) {
         const before = slow.moves.length
         await slow.take(1)
-        for (const move of slow.moves.slice(before)) lineage.learn(move)
+        for (const move of slow.moves.slice(before)) lineage.addMove(move)
         const change = lineage.between(head, slow.head())
         assert.ok(!('parentless' in change))
         const numbers = slow.see((snapshot) => change.added.map(({ hash }) => snapshot.numberOf(hash)))
@@ -186,8 +195,8 @@ test('a head move of too many blocks is reported without its blocks', async () =
   await feed.begin()
   const blocks = feed.branch(undefined, '', MOVE_BLOCKS_MAX + 2)
   const last = blocks.pop() as Frame
-  await feed.say('m1', ...blocks.flatMap((frame) => partsOf(frame)), headAt(blocks.at(-1) as Frame))
-  await feed.say('m1', ...partsOf(last), headAt(last))
+  await feed.publish('m1', ...blocks.flatMap((frame) => partsOf(frame)), headAt(blocks.at(-1) as Frame))
+  await feed.publish('m1', ...partsOf(last), headAt(last))
   const { take, moves } = await replica(feed)
   await take()
   const join = refAt(blocks.at(-1))
@@ -201,19 +210,19 @@ test('a reorg is one commit: a reader sees the old head or the new one', async (
   const feed = new Feed()
   await feed.begin()
   const old = feed.branch(undefined, '', 3)
-  await feed.say('m1', ...old.flatMap((frame) => partsOf(frame)), headAt(old.at(-1) as Frame))
-  const { take, see: look, head, board } = await replica(feed)
+  await feed.publish('m1', ...old.flatMap((frame) => partsOf(frame)), headAt(old.at(-1) as Frame))
+  const { take, see: look, head, sharedStatus } = await replica(feed)
   await take()
   const before = look(({ sequence }) => sequence)
   const other = feed.branch(undefined, 'x', 5)
-  await feed.say('m1', ...other.flatMap((frame) => partsOf(frame)), headAt(other.at(-1) as Frame))
+  await feed.publish('m1', ...other.flatMap((frame) => partsOf(frame)), headAt(other.at(-1) as Frame))
   await take()
   assert.deepEqual(head(), refAt(other.at(-1)))
   assert.equal(
     look(({ sequence }) => sequence),
     before + 1,
   )
-  assert.equal(board.sequence(), before + 1)
+  assert.equal(sharedStatus.sequence(), before + 1)
   const [first] = old
   assert.ok(
     look((snapshot) => snapshot.side(bytesOf(first as Frame))) !== undefined,
@@ -228,18 +237,18 @@ test('a shorter branch is held back until it reaches the old height', async () =
   const feed = new Feed()
   await feed.begin()
   const long = feed.branch(undefined, '', 4)
-  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
-  const { take, head, board, applier, told, moves } = await replica(feed)
+  await feed.publish('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
+  const { take, head, sharedStatus, applier, notified, moves } = await replica(feed)
   await take()
   const short = feed.branch(undefined, 'short', 4)
-  await feed.say('m1', ...partsOf(short[0] as Frame), headAt(short[0] as Frame))
+  await feed.publish('m1', ...partsOf(short[0] as Frame), headAt(short[0] as Frame))
   await take()
   assert.deepEqual(head(), refAt(long[3]), 'the lower head is not shown')
-  assert.ok(board.applied() < applier.position(), 'what is held back is not applied')
+  assert.ok(sharedStatus.applied() < applier.position(), 'what is held back is not applied')
   assert.ok((applier.heldForMs() ?? 0) > 0)
-  assert.equal(told.length, 1, 'no gateway is notified of it')
+  assert.equal(notified.length, 1, 'no gateway is notified of it')
   assert.equal(moves.length, 1)
-  await feed.say('m1', ...short.slice(1).flatMap((frame) => partsOf(frame)), headAt(short[3] as Frame))
+  await feed.publish('m1', ...short.slice(1).flatMap((frame) => partsOf(frame)), headAt(short[3] as Frame))
   await take()
   assert.deepEqual(head(), refAt(short[3]), 'as high, it is taken at once')
   assert.equal(moves.length, 3, 'the way to it leads over the head that was held back')
@@ -250,11 +259,11 @@ test('a branch that stays shorter is applied once, after two block times', async
   const feed = new Feed()
   await feed.begin()
   const long = feed.branch(undefined, '', 4)
-  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
-  const { take, head, clock, applier, meter, board } = await replica(feed)
+  await feed.publish('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
+  const { take, head, clock, applier, meter, sharedStatus } = await replica(feed)
   await take()
   const [short] = feed.branch(undefined, 'short', 1)
-  await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
+  await feed.publish('m1', ...partsOf(short as Frame), headAt(short as Frame))
   await take()
   await clock.advance((applier.heldForMs() ?? 0) - 1)
   applier.flush()
@@ -263,7 +272,7 @@ test('a branch that stays shorter is applied once, after two block times', async
   applier.flush()
   assert.deepEqual(head(), refAt(short))
   assert.match(meter.render(), /drover_replica_head_rollbacks_total 1\n/)
-  assert.equal(board.announcedNumber(), 1, 'a request for block 2 does not wait for it')
+  assert.equal(sharedStatus.announcedNumber(), 1, 'a request for block 2 does not wait for it')
 })
 
 test('a master that follows a lower head late retracts what its heartbeats announced in the meantime', async () => {
@@ -271,16 +280,16 @@ test('a master that follows a lower head late retracts what its heartbeats annou
   await feed.begin()
   const long = feed.branch(undefined, '', 4)
   const [old, short] = [long.at(-1), ...feed.branch(undefined, 'short', 1)] as [Frame, Frame]
-  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(old))
-  await feed.say('m2', headAt(old))
-  await feed.say('m1', ...partsOf(short), headAt(short), beatAt(refAt(short)))
-  await feed.say('m2', beatAt(refAt(old)))
-  const { take, board } = await replica(feed)
+  await feed.publish('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(old))
+  await feed.publish('m2', headAt(old))
+  await feed.publish('m1', ...partsOf(short), headAt(short), heartbeatAt(refAt(short)))
+  await feed.publish('m2', heartbeatAt(refAt(old)))
+  const { take, sharedStatus } = await replica(feed)
   await take()
-  assert.equal(board.announcedNumber(), 4)
-  await feed.say('m2', headAt(short))
+  assert.equal(sharedStatus.announcedNumber(), 4)
+  await feed.publish('m2', headAt(short))
   await take()
-  assert.equal(board.announcedNumber(), 1)
+  assert.equal(sharedStatus.announcedNumber(), 1)
 })
 
 test("the announced number falls with the head when a lower head's frame arrives after its head event", async () => {
@@ -288,39 +297,39 @@ test("the announced number falls with the head when a lower head's frame arrives
   await feed.begin()
   const long = feed.branch(undefined, '', 4)
   const [old, short] = [long.at(-1), ...feed.branch(undefined, 'short', 1)] as [Frame, Frame]
-  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(old), headAt(short))
-  const { take, board } = await replica(feed)
+  await feed.publish('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(old), headAt(short))
+  const { take, sharedStatus } = await replica(feed)
   await take()
-  assert.equal(board.announcedNumber(), 4)
-  await feed.say('m1', ...partsOf(short))
+  assert.equal(sharedStatus.announcedNumber(), 4)
+  await feed.publish('m1', ...partsOf(short))
   await take()
-  assert.equal(board.announcedNumber(), 1)
+  assert.equal(sharedStatus.announcedNumber(), 1)
 })
 
 test('one master losing blocks does not retract blocks that the cluster has', async () => {
   const feed = new Feed()
   await feed.begin()
   const chain = feed.branch(undefined, '', 4)
-  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
-  await feed.say('m2', headAt(chain[3] as Frame), headAt(chain[0] as Frame))
-  const { take, board } = await replica(feed)
+  await feed.publish('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
+  await feed.publish('m2', headAt(chain[3] as Frame), headAt(chain[0] as Frame))
+  const { take, sharedStatus } = await replica(feed)
   await take()
-  assert.equal(board.announcedNumber(), 4)
+  assert.equal(sharedStatus.announcedNumber(), 4)
 })
 
 test('neither a burst of blocks nor a restart shortens the hold of a lower head', async () => {
   const feed = new Feed()
   await feed.begin()
   const first = await replica(feed)
-  first.board.setReady()
+  first.sharedStatus.setReady()
   const chain = feed.branch(undefined, '', 41) // with timestamps 12 s apart
   for (const frame of chain) {
-    await feed.say('m1', ...partsOf(frame), headAt(frame))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame))
     await first.clock.advance(500)
     await first.take()
   }
   const [short] = feed.branch(undefined, 'short', 1)
-  await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
+  await feed.publish('m1', ...partsOf(short as Frame), headAt(short as Frame))
   for (const life of [first, await replica(feed, first.kv)]) {
     await life.take()
     assert.deepEqual(life.head(), refAt(chain.at(-1)))
@@ -332,11 +341,11 @@ test('a lower head from a dev node is held back too, but for a shorter time', as
   const feed = new Feed()
   await feed.begin(1, true)
   const chain = feed.branch(undefined, '', 4)
-  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
+  await feed.publish('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
   const { take, head, clock, applier } = await replica(feed)
   await take()
   const [short] = feed.branch(undefined, 'short', 1)
-  await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
+  await feed.publish('m1', ...partsOf(short as Frame), headAt(short as Frame))
   await take()
   assert.deepEqual([head(), applier.heldForMs()], [refAt(chain[3]), 500])
   await clock.advance(500)
@@ -348,10 +357,10 @@ test('a frame that fails verification halts the applier at its parent, even afte
   const feed = new Feed()
   await feed.begin()
   const [a, b, c] = feed.branch(undefined, '', 3) as [Frame, Frame, Frame]
-  await feed.say('m1', ...partsOf(a), headAt(a), ...damaged(partsOf(b)))
+  await feed.publish('m1', ...partsOf(a), headAt(a), ...damaged(partsOf(b)))
   const first = await replica(feed)
   await first.take()
-  await feed.say('m1', headAt(b), ...partsOf(c), headAt(c))
+  await feed.publish('m1', headAt(b), ...partsOf(c), headAt(c))
   for (const life of [first, await replica(feed, first.kv), await replica(feed)]) {
     await life.take()
     assert.deepEqual(life.head(), refAt(a))
@@ -368,11 +377,11 @@ test('a halt ends when the bad frame is reorged out, and resumes when the head r
   const [bad, child, grandchild] = feed.branch(undefined, 'bad', 3) as [Frame, Frame, Frame]
   const [a, b] = feed.branch(undefined, '', 2) as [Frame, Frame]
   const { take, head, applier, kv } = await replica(feed)
-  await feed.say('m1', ...damaged(partsOf(bad)), headAt(bad), ...partsOf(child), headAt(child))
-  await feed.say('m1', ...partsOf(a), ...partsOf(b), headAt(b))
+  await feed.publish('m1', ...damaged(partsOf(bad)), headAt(bad), ...partsOf(child), headAt(child))
+  await feed.publish('m1', ...partsOf(a), ...partsOf(b), headAt(b))
   await take()
   assert.deepEqual([head(), applier.halted()], [refAt(b), undefined])
-  await feed.say('m1', ...partsOf(grandchild), headAt(grandchild))
+  await feed.publish('m1', ...partsOf(grandchild), headAt(grandchild))
   const restarted = await replica(feed, kv)
   await restarted.take()
   assert.deepEqual(restarted.head(), refAt(b))
@@ -383,7 +392,7 @@ test("strict verification recomputes the header's roots, which digests do not pr
   const feed = new Feed()
   await feed.begin()
   const [a] = feed.branch(undefined, '', 1) as [Frame] // its header's roots are zeros
-  await feed.say('m1', ...partsOf(a), headAt(a))
+  await feed.publish('m1', ...partsOf(a), headAt(a))
   const strict = await replica(feed, memoryKeyValue(), { verify: 'strict' })
   await strict.take()
   assert.equal(strict.head().number, 0)
@@ -395,7 +404,7 @@ test('a bad frame on a non-canonical branch does not halt the applier', async ()
   await feed.begin()
   const [a, b] = feed.branch(undefined, '', 2) as [Frame, Frame]
   const other = feed.block(a, 'other', 1)
-  await feed.say('m1', ...partsOf(a), headAt(a), ...damaged(partsOf(other)), ...partsOf(b), headAt(b))
+  await feed.publish('m1', ...partsOf(a), headAt(a), ...damaged(partsOf(other)), ...partsOf(b), headAt(b))
   const { take, head, applier } = await replica(feed)
   await take()
   assert.deepEqual(head(), refAt(b))
@@ -410,17 +419,17 @@ test('the verified head is the highest block whose ancestors are all proven, and
   const c = feed.block(b, '', 3, 'root')
   const { take, see: look } = await replica(feed, memoryKeyValue(), { prove: 'root' })
   const verified = () => look(({ heads }) => heads.verified)
-  await feed.say('m1', ...[a, b, c].flatMap((frame) => partsOf(frame)), headAt(c))
+  await feed.publish('m1', ...[a, b, c].flatMap((frame) => partsOf(frame)), headAt(c))
   await take()
   assert.deepEqual(verified(), refAt(a))
   const d = feed.block(a, 'd', 4, 'root')
   const e = feed.block(d, 'd', 5, 'root')
-  await feed.say('m1', ...partsOf(d), ...partsOf(e), headAt(e))
+  await feed.publish('m1', ...partsOf(d), ...partsOf(e), headAt(e))
   await take()
   assert.deepEqual(verified(), refAt(e))
   const f = feed.block(undefined, 'f', 6, 'none')
   const onF = [f, ...feed.branch(f, 'f', 2)]
-  await feed.say('m1', ...onF.flatMap((frame) => partsOf(frame)), headAt(onF[2] as Frame))
+  await feed.publish('m1', ...onF.flatMap((frame) => partsOf(frame)), headAt(onF[2] as Frame))
   await take()
   assert.deepEqual(verified(), refOf(feed.chain.genesis.header))
 })
@@ -430,7 +439,7 @@ test('a failed commit changes nothing and can be retried', async () => {
   await feed.begin()
   const old = feed.branch(undefined, '', 3)
   const other = feed.branch(undefined, 'x', 4)
-  await feed.say('m1', ...old.flatMap((frame) => partsOf(frame)), headAt(old[2] as Frame))
+  await feed.publish('m1', ...old.flatMap((frame) => partsOf(frame)), headAt(old[2] as Frame))
   const kv = memoryKeyValue()
   let isFull = false
   const full: KeyValue = {
@@ -444,7 +453,7 @@ test('a failed commit changes nothing and can be retried', async () => {
   }
   const { take, head } = await replica(feed, full as typeof kv)
   await take()
-  await feed.say('m1', ...other.flatMap((frame) => partsOf(frame, 2)), headAt(other[3] as Frame))
+  await feed.publish('m1', ...other.flatMap((frame) => partsOf(frame, 2)), headAt(other[3] as Frame))
   isFull = true
   await assert.rejects(take(), { code: 'store/disk-low' })
   await assert.rejects(take(), { code: 'store/disk-low' })
@@ -460,13 +469,13 @@ test('records without a decision are not committed until many have accumulated',
   const base = refOf(feed.chain.genesis.header)
   const { take, see: look, applier } = await replica(feed)
   const before = look(({ sequence }) => sequence)
-  await feed.say('m1', ...Array.from({ length: 999 }, () => beatAt(base)))
+  await feed.publish('m1', ...Array.from({ length: 999 }, () => heartbeatAt(base)))
   await take()
   assert.equal(
     look(({ sequence }) => sequence),
     before,
   )
-  await feed.say('m1', beatAt(base))
+  await feed.publish('m1', heartbeatAt(base))
   await take()
   assert.equal(
     look(({ position }) => position),
@@ -479,18 +488,18 @@ test('state is kept for the history window and for all unfinalized blocks', asyn
   await feed.begin()
   const chain = feed.branch(undefined, '', 300)
   const at = (number: number): Frame => chain[number - 1] as Frame
-  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(at(300), at(100)))
+  await feed.publish('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(at(300), at(100)))
   const { take, see: look, applier } = await replica(feed)
   await take()
   const historyFrom = () => look((snapshot) => snapshot.historyFrom)
-  while (applier.tidy());
+  while (applier.compact());
   assert.equal(historyFrom(), 100, 'what is not final can be undone')
-  await feed.say('m1', headAt(at(300), at(290)))
+  await feed.publish('m1', headAt(at(300), at(290)))
   await take()
-  while (applier.tidy());
+  while (applier.compact());
   assert.equal(historyFrom(), 172, 'the horizon is 128 blocks')
   const before = look(({ sequence }) => sequence)
-  assert.equal(applier.tidy(), false)
+  assert.equal(applier.compact(), false)
   assert.equal(
     look(({ sequence }) => sequence),
     before,
@@ -502,7 +511,7 @@ test('the feed position that decided the head is stored with it', async () => {
   const feed = new Feed()
   await feed.begin()
   const [a] = feed.branch(undefined, '', 1) as [Frame]
-  await feed.say('m1', ...partsOf(a), headAt(a), beatAt(refAt(a)))
+  await feed.publish('m1', ...partsOf(a), headAt(a), heartbeatAt(refAt(a)))
   const { take, see: look } = await replica(feed)
   await take()
   assert.equal(decodeFeedProgress(look((snapshot) => snapshot.machine()) as Uint8Array).decidedAt, 2)
@@ -510,7 +519,7 @@ test('the feed position that decided the head is stored with it', async () => {
 
 test('a feed with another genesis, a replaced feed and a truncated feed are each rejected with a specific Fault', async () => {
   const feed = new Feed()
-  await tell(feed, [{ depth: 0, parts: 1, sibling: 'none' }])
+  await publishHistory(feed, [{ depth: 0, parts: 1, sibling: 'none' }])
   const { signal } = new AbortController()
   const { genesis } = feed.chain
   const other = createChainBuilder({
@@ -518,12 +527,12 @@ test('a feed with another genesis, a replaced feed and a truncated feed are each
   }).genesis
   const foreign = { ...other, header: { ...other.header, stateRoot: stateRoot(other.accounts, []) } }
   const empty = openStore(memoryKeyValue(), { compress: stored })
-  await assert.rejects(startingPointOf(empty, foreign, feed.log, signal), {
+  await assert.rejects(prepareStore(empty, foreign, feed.log, signal), {
     code: 'replica/foreign-genesis',
   })
   const { take, store } = await replica(feed)
   await take()
-  const open = (log: Feed['log']) => startingPointOf(store, genesis, log, signal)
+  const open = (log: Feed['log']) => prepareStore(store, genesis, log, signal)
   await open(feed.log)
   await assert.rejects(open(createMemoryRecordLog('another')), { code: 'feed/replaced' })
   await assert.rejects(open(createMemoryRecordLog()), { code: 'feed/replaced' })
@@ -535,7 +544,7 @@ test('a feed with another genesis, a replaced feed and a truncated feed are each
 
   await feed.log.trim(records.length)
   await open(feed.log)
-  await feed.say('m1', beatAt(refOf(genesis.header)), beatAt(refOf(genesis.header)))
+  await feed.publish('m1', heartbeatAt(refOf(genesis.header)), heartbeatAt(refOf(genesis.header)))
   await feed.log.trim(records.length + 1)
   await assert.rejects(open(feed.log), { code: 'feed/too-old' })
 })
@@ -546,7 +555,7 @@ test('a block that two clients confirm is verified as agreed, and an unconfirmed
   const [first, sibling] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
   const vote = (client: string, frame: Frame): Promise<void> => {
     const checked = [{ block: refAt(frame), deltaHash: toHex(frame.deltaHash), level: frame.level }]
-    return feed.say(client, ...partsOf(frame), { kind: 'headEvent', head: refAt(frame), checked, client })
+    return feed.publish(client, ...partsOf(frame), { kind: 'headEvent', head: refAt(frame), checked, client })
   }
   await vote('m3', sibling)
   await vote('m1', first)
@@ -574,11 +583,11 @@ test('a log index that is far behind reports its time per block', async () => {
   ]
   const chain: Frame[] = []
   while (chain.length < 50) chain.push(feed.chain.next({ parent: chain.at(-1) ?? feed.chain.genesis, logs }))
-  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain.at(-1) as Frame))
-  const { take, applier, board, clock } = await replica(feed)
+  await feed.publish('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain.at(-1) as Frame))
+  const { take, applier, sharedStatus, clock } = await replica(feed)
   await take()
-  while (applier.tidy()) await clock.advance(100)
-  assert.equal(board.indexUs(), 5_000)
+  while (applier.compact()) await clock.advance(100)
+  assert.equal(sharedStatus.indexUs(), 5_000)
 })
 
 test('a fence immediately voids frames that are no longer canonical', async () => {
@@ -587,12 +596,12 @@ test('a fence immediately voids frames that are no longer canonical', async () =
   const { take, see: look } = await replica(feed)
   const [left, stays] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
   for (const frame of [left, stays]) {
-    await feed.say('m1', ...partsOf(frame), headAt(frame))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame))
     await take()
   }
   const isKept = () => look((snapshot) => removedFrame(snapshot, left.block.header.hash) !== undefined)
   assert.ok(isKept())
-  await feed.say('m2', { kind: 'fence', master: 'm1', from: 1 })
+  await feed.publish('m2', { kind: 'fence', master: 'm1', from: 1 })
   await take()
   assert.ok(!isKept())
 })
@@ -602,10 +611,10 @@ test('a fence ends the halt at a bad frame, and the valid frame of the same bloc
   await feed.begin()
   const { take, head, applier } = await replica(feed)
   const frame = feed.block(undefined, '', 1)
-  await feed.say('m1', ...damaged(partsOf(frame)), headAt(frame))
+  await feed.publish('m1', ...damaged(partsOf(frame)), headAt(frame))
   await take()
   assert.match(applier.halted() ?? '', /^block 1 /)
-  await feed.say('m2', { kind: 'fence', master: 'm1', from: 1 }, ...partsOf(frame), headAt(frame))
+  await feed.publish('m2', { kind: 'fence', master: 'm1', from: 1 }, ...partsOf(frame), headAt(frame))
   await take()
   assert.deepEqual([head(), applier.halted()], [refAt(frame), undefined])
 })

@@ -17,30 +17,35 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { Horizon } from '#lib/options.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { Dispute, FeedEffect, WholeFrame } from '#feed/fork-choice/effects.ts'
+import type { Dispute, FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { FeedHeads, FeedMachine } from '#feed/fork-choice/machine.ts'
 import type { RecordBody } from '#feed/records/records.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { createAlarmLog } from '#replica/sync/commit/alarm-log.ts'
-import type { Verify } from '#feed/codec/frame-check.ts'
+import type { VerifyMode } from '#feed/codec/frame-check.ts'
 import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
-import { PendingSwitch } from '#replica/sync/commit/pending-switch.ts'
-import { rowsOf } from '#replica/sync/commit/commit-size.ts'
+import { PendingHeadChange } from '#replica/sync/commit/pending-switch.ts'
+import { estimateRows } from '#replica/sync/commit/commit-size.ts'
 import { type AnnouncingStep, announcingStep } from '#replica/sync/commit/announce.ts'
 import { ReorgHold } from '#replica/sync/commit/reorg-hold.ts'
-import type { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
+import type { SideChainStore } from '#replica/sync/side-chain/side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
-import { tellSwitch } from '#replica/sync/commit/switch-log.ts'
-import { type Restart, restartAfter, restartStore } from '#replica/sync/commit/restart.ts'
-import { type Made, SwitchWriter, type SwitchWriterOptions, type SwitchWriterParts } from './switch-writer.ts'
-import { stampedBlockMs } from './horizon.ts'
-import { Tidying } from './compaction.ts'
-import { WholeFrames } from '#replica/sync/side-chain/whole-frames.ts'
-import { UntoldMoves } from '#replica/sync/commit/untold-moves.ts'
+import { reportHeadChange } from '#replica/sync/commit/switch-log.ts'
+import { type StoreReset, planReset, resetStore } from '#replica/sync/commit/restart.ts'
+import {
+  type Committed,
+  CommitWriter,
+  type CommitWriterOptions,
+  type CommitWriterDeps,
+} from './switch-writer.ts'
+import { headerBlockTimeMs } from './horizon.ts'
+import { Compactor } from './compaction.ts'
+import { UnappliedFrames } from '#replica/sync/side-chain/whole-frames.ts'
+import { HeadMoveQueue } from '#replica/sync/commit/untold-moves.ts'
 import { keptAbove } from '#feed/fork-choice/tree.ts'
-import type { ToldForks } from '#replica/sync/commit/told-forks.ts'
+import type { ForkTracker } from '#replica/sync/commit/told-forks.ts'
 
 /** Maximum number of blocks in one transaction. */
 const BLOCKS_PER_COMMIT_MAX = 64
@@ -54,13 +59,13 @@ const UNWRITTEN_RECORDS_MAX = 1_000
  */
 const REWIND_HOLD_MS = 500
 
-export interface ApplierOptions extends SwitchWriterOptions {
+export interface ApplierOptions extends CommitWriterOptions {
   readonly horizon: Horizon
-  readonly verify: Verify
+  readonly verify: VerifyMode
 }
 
-export interface ApplierParts extends Omit<SwitchWriterParts, 'frames'> {
-  readonly forks?: ToldForks | undefined
+export interface ApplierDeps extends Omit<CommitWriterDeps, 'frames'> {
+  readonly forks?: ForkTracker | undefined
   /**
    * Notifies the RPC threads of a change, with the heads decided since the last call and the moves that led
    * to them. A move is reported only once it is committed.
@@ -73,45 +78,45 @@ export interface ApplierParts extends Omit<SwitchWriterParts, 'frames'> {
  * `compact` while idle, and create a new applier once `wasReset` returns true.
  */
 export class Applier {
-  readonly #parts: ApplierParts
+  readonly #deps: ApplierDeps
   readonly #machine: FeedMachine
   readonly #stepMachine: AnnouncingStep
-  readonly #shelf: SideShelf
+  readonly #sideChain: SideChainStore
   readonly #hold: ReorgHold
-  readonly #tellAlarm: ReturnType<typeof createAlarmLog>
-  readonly #frames: WholeFrames
-  readonly #writer: SwitchWriter
+  readonly #reportAlarm: ReturnType<typeof createAlarmLog>
+  readonly #frames: UnappliedFrames
+  readonly #writer: CommitWriter
   #position: number
   #writtenPosition: number
   #lastRecord: Uint8Array | undefined
   #decidedAt: number
-  readonly #tidying: Tidying
-  #pending = new PendingSwitch()
+  readonly #compactor: Compactor
+  #pending = new PendingHeadChange()
   #pendingRows = 0
-  #marksMoved = false
+  #finalityMoved = false
   /** Heads for the next `moved`. */
   #decided: HeadContext[] = []
   /** Moves for the next `moved`. Moves to a held-back head wait until that head is committed. */
-  readonly #moves = new UntoldMoves()
+  readonly #moves = new HeadMoveQueue()
   #halted: { readonly number: number; readonly why: string } | undefined
   /** Set when the feed has skipped to a newer start block. */
-  #restart: Restart | undefined
-  #isOver = false
+  #reset: StoreReset | undefined
+  #wasReset = false
 
-  constructor(options: ApplierOptions, parts: ApplierParts, standing: StartingPoint) {
-    this.#parts = parts
-    this.#machine = standing.machine
-    this.#stepMachine = announcingStep(standing.machine, parts)
-    this.#shelf = standing.shelf
-    this.#frames = new WholeFrames(standing.shelf, options.verify, parts)
-    this.#writer = new SwitchWriter(options, { ...parts, frames: this.#frames }, standing)
-    this.#position = standing.position
-    this.#writtenPosition = standing.position
-    this.#decidedAt = standing.decidedAt
-    this.#tidying = new Tidying(options.horizon, parts)
-    if (standing.plan !== undefined) this.#pending = PendingSwitch.of(standing.plan)
-    this.#hold = new ReorgHold(parts.clock, () => inSnapshot(parts.store, stampedBlockMs))
-    this.#tellAlarm = createAlarmLog(parts)
+  constructor(options: ApplierOptions, deps: ApplierDeps, start: StartingPoint) {
+    this.#deps = deps
+    this.#machine = start.machine
+    this.#stepMachine = announcingStep(start.machine, deps)
+    this.#sideChain = start.sideChain
+    this.#frames = new UnappliedFrames(start.sideChain, options.verify, deps)
+    this.#writer = new CommitWriter(options, { ...deps, frames: this.#frames }, start)
+    this.#position = start.position
+    this.#writtenPosition = start.position
+    this.#decidedAt = start.decidedAt
+    this.#compactor = new Compactor(options.horizon, deps)
+    if (start.plan !== undefined) this.#pending = PendingHeadChange.of(start.plan)
+    this.#hold = new ReorgHold(deps.clock, () => inSnapshot(deps.store, headerBlockTimeMs))
+    this.#reportAlarm = createAlarmLog(deps)
   }
 
   /** Next position to read. */
@@ -123,7 +128,7 @@ export class Applier {
     return this.#halted?.why
   }
   /** Returns true if no fence can replace the bad frame any more. Further records are then ignored. */
-  isHaltedForGood(): boolean {
+  isPermanentlyHalted(): boolean {
     if (this.#halted === undefined) return false
     const { floor, head } = this.#decidedHeads()
     return this.#halted.number <= keptAbove(floor.number, head.number)
@@ -135,8 +140,8 @@ export class Applier {
    * Returns true if the store was reset to a newer start block. A new applier must continue from its
    * position.
    */
-  isOver(): boolean {
-    return this.#isOver
+  wasReset(): boolean {
+    return this.#wasReset
   }
   /**
    * While a lower head is held back, returns the milliseconds until `flush` is due even if no record arrives.
@@ -146,8 +151,8 @@ export class Applier {
   }
 
   /** Processes records and commits their decisions. Retrying a batch that failed resumes where it stopped. */
-  take(records: readonly LogRecord[]): void {
-    this.gather(records)
+  apply(records: readonly LogRecord[]): void {
+    this.buffer(records)
     this.flush()
   }
 
@@ -155,60 +160,60 @@ export class Applier {
    * Processes records, but commits only when enough has accumulated. For callers that have more records
    * ready.
    */
-  gather(records: readonly LogRecord[]): void {
-    if (this.#restart === undefined) this.#gather(records)
-    if (this.#restart !== undefined) this.#beginAgain(this.#restart)
+  buffer(records: readonly LogRecord[]): void {
+    if (this.#reset === undefined) this.#buffer(records)
+    if (this.#reset !== undefined) this.#resetStore(this.#reset)
   }
 
-  #gather(records: readonly LogRecord[]): void {
-    this.#finishSwitch()
+  #buffer(records: readonly LogRecord[]): void {
+    this.#finishPlan()
     for (const { position, bytes } of records) {
       if (position < this.#position) continue
       // While a bad frame is known, commit each decision separately, so that the store stops at the last one
       // before it. The same holds with a trie, which detects a bad frame only when it is applied.
-      const isToProve = !this.#pending.isEmpty() && this.#parts.store.keepsTrie()
-      if (isToProve || this.#shelf.hasRefused() || this.#isFull()) this.flush()
-      if (this.isHaltedForGood()) return
+      const isToProve = !this.#pending.isEmpty() && this.#deps.store.keepsTrie()
+      if (isToProve || this.#sideChain.hasRejected() || this.#isFull()) this.flush()
+      if (this.isPermanentlyHalted()) return
       assert(position === this.#position, 'records arrive in order, without gaps')
       this.#step(position, bytes)
-      if (this.#restart !== undefined) return
+      if (this.#reset !== undefined) return
     }
   }
 
   /** Commits all pending decisions, unless the head must still be held back. */
   flush(): void {
-    if (this.#isOver) return
-    this.#finishSwitch()
+    if (this.#wasReset) return
+    this.#finishPlan()
     const decided = this.#decided
     this.#decided = []
     if (this.#isStopped() || this.#isHeld()) return // gateways are not notified of a held-back head
-    const bad = this.#pending.apply.find(({ hash }) => this.#shelf.whyRefused(hash) !== undefined)
+    const bad = this.#pending.apply.find(({ hash }) => this.#sideChain.rejectionReason(hash) !== undefined)
     if (bad !== undefined) return this.#halt(bad)
-    const isDecided = !this.#pending.isEmpty() || this.#marksMoved
-    if (isDecided || this.#isMuchUnwritten()) this.#write()
+    const isDecided = !this.#pending.isEmpty() || this.#finalityMoved
+    if (isDecided || this.#isBufferFull()) this.#write()
     if (this.#isStopped()) return
-    const { board, metrics, moved } = this.#parts
-    board.setApplied(this.#position)
+    const { sharedStatus, metrics, moved } = this.#deps
+    sharedStatus.setApplied(this.#position)
     metrics.position.set(this.#position)
-    moved(decided, this.#moves.take())
+    moved(decided, this.#moves.drain())
   }
 
   /** Returns the milliseconds until `compact` should be called. */
-  tidyInMs(): number {
-    return this.#tidying.waitMs()
+  compactInMs(): number {
+    return this.#compactor.waitMs()
   }
   /**
    * Runs one small compaction step (compaction.ts). Call it when no record is waiting. Returns true while
    * there is more to do.
    */
-  tidy(): boolean {
+  compact(): boolean {
     assert(!this.#writer.hasPlan(), 'compaction does not run during a multi-transaction commit')
-    return this.#tidying.step((change) => this.#writer.commit(change))
+    return this.#compactor.step((change) => this.#writer.commit(change))
   }
 
   /** Commits a change that moves no head. Returns false if the store cannot be written now. */
-  commitAside(change: (writer: StoreWriter) => void): boolean {
-    if (this.#restart !== undefined || this.#writer.hasPlan()) return false
+  tryCommit(change: (writer: StoreWriter) => void): boolean {
+    if (this.#reset !== undefined || this.#writer.hasPlan()) return false
     this.#writer.commit(change)
     return true
   }
@@ -216,12 +221,12 @@ export class Applier {
   #step(position: number, bytes: Uint8Array): void {
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'beat')
-      this.#parts.forks?.hear(envelope.producer, body, (change) => this.commitAside(change))
+      this.#deps.forks?.onHeartbeat(envelope.producer, body, (change) => this.tryCommit(change))
     const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects)
       if (effect.kind === 'rebased')
-        this.#restart = restartAfter({ position, bytes }, effect.rebase, this.#machine)
-      else this.#note(effect, body, position)
+        this.#reset = planReset({ position, bytes }, effect.rebase, this.#machine)
+      else this.#handleEffect(effect, body, position)
     if (this.#decidedAt === position) this.#decided.push({ position, ...this.#decidedHeads() })
     if (this.#decided.length > PASSED_HEADS_MAX) this.#decided.shift()
     this.#position = position + 1
@@ -229,71 +234,72 @@ export class Applier {
   }
 
   /** Resets the store. Uncommitted decisions are discarded too. */
-  #beginAgain(restart: Restart): void {
-    if (this.#isOver) return
-    restartStore(this.#parts, restart)
-    this.#isOver = true
-    const { position } = restart
-    this.#parts.board.setApplied(this.#position)
-    this.#parts.moved([{ position, ...this.#decidedHeads() }], [{ position, change: 'cut' }])
+  #resetStore(reset: StoreReset): void {
+    if (this.#wasReset) return
+    resetStore(this.#deps, reset)
+    this.#wasReset = true
+    const { position } = reset
+    this.#deps.sharedStatus.setApplied(this.#position)
+    this.#deps.moved([{ position, ...this.#decidedHeads() }], [{ position, change: 'cut' }])
   }
 
-  #note(effect: Exclude<FeedEffect, { kind: 'rebased' }>, body: RecordBody, position: number): void {
+  #handleEffect(effect: Exclude<FeedEffect, { kind: 'rebased' }>, body: RecordBody, position: number): void {
     switch (effect.kind) {
       case 'partKept':
         assert(body.kind === 'framePart', 'parts come from part records')
-        this.#shelf.keepPart(effect.producer, effect.index, Uint8Array.from(body.bytes))
+        this.#sideChain.keepPart(effect.producer, effect.index, Uint8Array.from(body.bytes))
         return
       case 'partsDropped':
-        this.#shelf.dropParts(effect.producer)
+        this.#sideChain.dropParts(effect.producer)
         return
       case 'frameComplete':
         if (this.#isBehindHalt(effect.frame)) this.#frames.skip(effect.frame)
-        else this.#frames.keep(effect.frame)
+        else this.#frames.add(effect.frame)
         return
       case 'headMoved':
         if (effect.undo.some(({ number }) => number === this.#halted?.number)) this.#halted = undefined
         this.#pending.move(effect.undo, effect.apply, effect.voidFrom)
-        this.#moves.keep(position, effect)
+        this.#moves.push(position, effect)
         for (const block of [...effect.undo, ...effect.apply])
-          this.#pendingRows += rowsOf(this.#frames.decoded(block))
+          this.#pendingRows += estimateRows(this.#frames.decoded(block))
         this.#decidedAt = position
         return
       case 'finalityMoved':
-        this.#marksMoved = true
+        this.#finalityMoved = true
         this.#decidedAt = position
         return
       case 'sideDropped':
         this.#pending.drop(effect.blocks)
         return
       case 'fenced':
-        return this.#takeFence(effect)
+        return this.#handleFence(effect)
       case 'alarm':
-        this.#tellAlarm(effect.alarm)
+        this.#reportAlarm(effect.alarm)
         return
       case 'adopted':
         assert(false, 'a feed is adopted only when its store is created')
     }
   }
 
-  #takeFence({ master, from, blocks }: Extract<FeedEffect, { kind: 'fenced' }>): void {
-    this.#parts.log.warn(
+  #handleFence({ master, from, blocks }: Extract<FeedEffect, { kind: 'fenced' }>): void {
+    this.#deps.log.warn(
       'master was fenced: frames from other masters replace its frames from this block on',
       {
         master,
         from,
       },
     )
-    this.#shelf.discard(blocks, from)
+    this.#sideChain.discard(blocks, from)
     this.#pending.fenced()
-    this.#marksMoved = true // forces a commit, so that the void frames leave the store now
+    this.#finalityMoved = true // forces a commit, so that the void frames leave the store now
     if (this.#halted && from <= this.#halted.number) this.#halted = undefined
   }
 
-  #isBehindHalt({ block, parent }: WholeFrame): boolean {
+  #isBehindHalt({ block, parent }: CompleteFrame): boolean {
     if (this.#halted === undefined || block.number <= this.#halted.number) return false
     return (
-      this.#shelf.whyRefused(parent) !== undefined || this.#pending.apply.some(({ hash }) => hash === parent)
+      this.#sideChain.rejectionReason(parent) !== undefined ||
+      this.#pending.apply.some(({ hash }) => hash === parent)
     )
   }
   /** Returns true if the next commit would need a bad or void frame. */
@@ -308,7 +314,7 @@ export class Applier {
   #isHeld(): boolean {
     const wasHolding = this.#hold.isHolding()
     const isHeld = this.#holdMs() > 0
-    if (isHeld && !wasHolding) this.#parts.metrics.reorgsDeferred.add(1)
+    if (isHeld && !wasHolding) this.#deps.metrics.reorgsDeferred.add(1)
     return isHeld
   }
   #decidedHeads(): FeedHeads {
@@ -319,19 +325,19 @@ export class Applier {
   #isFull(): boolean {
     return (
       this.#pending.apply.length >= BLOCKS_PER_COMMIT_MAX ||
-      this.#pendingRows >= this.#writer.gatheredRowsMax() ||
-      this.#isMuchUnwritten()
+      this.#pendingRows >= this.#writer.bufferedRowsMax() ||
+      this.#isBufferFull()
     )
   }
-  #isMuchUnwritten(): boolean {
+  #isBufferFull(): boolean {
     return (
       this.#position - this.#writtenPosition >= UNWRITTEN_RECORDS_MAX ||
-      this.#shelf.newBytes() >= UNWRITTEN_BYTES_MAX
+      this.#sideChain.newBytes() >= UNWRITTEN_BYTES_MAX
     )
   }
 
   #halt({ hash, number }: BlockRef): void {
-    const why = this.#shelf.whyRefused(hash) ?? ''
+    const why = this.#sideChain.rejectionReason(hash) ?? ''
     this.#halted = { number, why: `block ${number} ${hash} failed verification: ${why}` }
   }
 
@@ -346,29 +352,29 @@ export class Applier {
         this.#halted = outcome
         return
       case 'planned':
-        this.#parts.moved([], [])
-        return this.#finishSwitch()
+        this.#deps.moved([], [])
+        return this.#finishPlan()
     }
   }
 
-  #finishSwitch(): void {
-    const made = this.#writer.finishPlan(this.#decidedAt)
-    if (made !== undefined) this.#written(made)
+  #finishPlan(): void {
+    const committed = this.#writer.finishPlan(this.#decidedAt)
+    if (committed !== undefined) this.#written(committed)
   }
 
-  #written({ from, heads }: Made): void {
+  #written({ from, heads }: Committed): void {
     const { undo, apply } = this.#pending
     const wasHeld = this.#hold.isHolding()
-    tellSwitch(this.#parts, { from, heads, undone: undo.length, applied: apply.length, wasHeld })
+    reportHeadChange(this.#deps, { from, heads, undone: undo.length, applied: apply.length, wasHeld })
     if (wasHeld) this.#hold.released()
-    if (this.#parts.board.isReady() && apply.length > 0) this.#hold.applied(heads.head.number)
-    this.#tidying.written(apply.length, this.#pendingRows)
-    if (heads.head.hash !== from.hash) this.#parts.board.setHeadAtMs(this.#parts.clock.wallMs())
+    if (this.#deps.sharedStatus.isReady() && apply.length > 0) this.#hold.applied(heads.head.number)
+    this.#compactor.written(apply.length, this.#pendingRows)
+    if (heads.head.hash !== from.hash) this.#deps.sharedStatus.setHeadAtMs(this.#deps.clock.wallMs())
     this.#writtenPosition = this.#position
-    this.#shelf.written(this.#pending.gone())
-    this.#pending = new PendingSwitch()
+    this.#sideChain.written(this.#pending.obsoleteAfter())
+    this.#pending = new PendingHeadChange()
     this.#pendingRows = 0
-    this.#marksMoved = false
+    this.#finalityMoved = false
     this.#frames.committed()
   }
 }

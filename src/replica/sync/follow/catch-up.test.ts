@@ -17,14 +17,14 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { after, difference, genesisWorld, rootOf, worldBuilder } from '#store/testing/trie-world.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { type Board, BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { type SharedStatus, SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { catchUp, type CatchUpLimits } from './catch-up.ts'
-import { startingPointOf } from './starting-point.ts'
+import { prepareStore } from './starting-point.ts'
 import { announcedStore } from '#replica/sync/testing/announced-store.ts'
 import { address, damaged, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
-import { allRows, plansOf, tell } from '#replica/sync/testing/history.ts'
-import { dying, Killed } from '#store/testing/dying.ts'
-import { type ReaderFaults, readerHere } from '#replica/sync/testing/reader.ts'
+import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
+import { killAfter, Killed } from '#store/testing/dying.ts'
+import { type ReaderFaults, inProcessReader } from '#replica/sync/testing/reader.ts'
 
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 4 },
@@ -33,7 +33,7 @@ const options: ApplierOptions = {
 }
 const { signal } = new AbortController()
 
-interface Circumstances {
+interface RunOptions {
   /** The feed's end. */
   readonly until?: number
   readonly reader?: ReaderFaults | undefined
@@ -41,11 +41,11 @@ interface Circumstances {
   readonly trie?: boolean
   readonly log?: Logger
   readonly commitRowsMax?: number
-  readonly board?: Board
+  readonly sharedStatus?: SharedStatus
 }
 
 /** Runs a replica: it catches up, applies the rest record by record, and compacts the store. */
-async function live(
+async function runReplica(
   feed: Feed,
   kv: KeyValue,
   limits: CatchUpLimits | 'block by block',
@@ -55,37 +55,45 @@ async function live(
     trie = false,
     holds = 'all',
     log: logger = silent,
-    board = createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     ...more
-  }: Circumstances = {},
+  }: RunOptions = {},
 ): Promise<Applier> {
   const store = openStore(kv, { compress: stored, trie, holds })
-  const parts = {
+  const deps = {
     ...{ compress: stored, log: logger, clock: createVirtualClock(), moved: () => {} },
-    ...{ store: announcedStore(store, board), board },
+    ...{ store: announcedStore(store, sharedStatus), sharedStatus },
     metrics: createApplierMetrics(createMeterRegistry()),
   }
   const next = until ?? (await feed.log.bounds()).next
   const log = { ...feed.log, bounds: async () => ({ first: 0, next }) }
-  let standing = await startingPointOf(store, feed.chain.genesis, log, signal)
+  let startingPoint = await prepareStore(store, feed.chain.genesis, log, signal)
   if (limits !== 'block by block') {
-    const startReader = reader && readerHere(log, reader)
-    standing = await catchUp({ ...options, ...more }, { ...parts, feed: log, startReader }, signal, limits)
+    const startReader = reader && inProcessReader(log, reader)
+    startingPoint = await catchUp(
+      { ...options, ...more },
+      { ...deps, feed: log, startReader },
+      signal,
+      limits,
+    )
   }
-  const applier = new Applier(options, parts, standing)
+  const applier = new Applier(options, deps, startingPoint)
   while (applier.position() < next) {
     const records = await feed.log.read(applier.position(), { maxBytes: 1 })
-    applier.take(records.slice(0, 1))
+    applier.apply(records.slice(0, 1))
     if (applier.halted() !== undefined) break
   }
-  while (applier.tidy());
+  while (applier.compact());
   return applier
 }
 
-async function historyOf(feed: Feed, plan: Parameters<typeof tell>[1]): Promise<ReturnType<typeof allRows>> {
-  await tell(feed, plan)
+async function historyOf(
+  feed: Feed,
+  plan: Parameters<typeof publishHistory>[1],
+): Promise<ReturnType<typeof allRows>> {
+  await publishHistory(feed, plan)
   const kv = memoryKeyValue()
-  await live(feed, kv, 'block by block')
+  await runReplica(feed, kv, 'block by block')
   return allRows(kv)
 }
 
@@ -100,7 +108,7 @@ test('a store that caught up in batches is identical to one that applied blocks 
       const feed = new Feed()
       const expected = await historyOf(feed, plan)
       const kv = memoryKeyValue()
-      await live(feed, kv, limits)
+      await runReplica(feed, kv, limits)
       assert.deepEqual(allRows(kv), expected)
     }),
     { numRuns: 25 },
@@ -111,12 +119,12 @@ test('a lower head within a catch-up batch lowers the announced number', async (
   const feed = new Feed()
   await feed.begin()
   const long = feed.branch(undefined, 'long', 20)
-  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
+  await feed.publish('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
   for (const frame of feed.branch(undefined, 'short', 12))
-    await feed.say('m1', ...partsOf(frame), headAt(frame, frame))
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  await live(feed, memoryKeyValue(), { blocksAtOnce: 12, blocksMin: 1 }, { board })
-  assert.equal(board.announcedNumber(), 12)
+    await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  await runReplica(feed, memoryKeyValue(), { blocksAtOnce: 12, blocksMin: 1 }, { sharedStatus })
+  assert.equal(sharedStatus.announcedNumber(), 12)
 })
 
 test('catch-up with read-ahead threads gives the same store, even if one dies after any message', async () => {
@@ -132,7 +140,7 @@ test('catch-up with read-ahead threads gives the same store, even if one dies af
       const kv = memoryKeyValue()
       const warnings: string[] = []
       const log = { ...silent, warn: (text: string) => void warnings.push(text) }
-      await live(feed, kv, limits, { reader, log })
+      await runReplica(feed, kv, limits, { reader, log })
       assert.deepEqual(allRows(kv), expected)
       if (reader.messagesMax === Number.POSITIVE_INFINITY)
         assert.ok(!warnings.some((text) => text.includes('reads ahead')), 'readers read to the end')
@@ -154,14 +162,14 @@ test('catch-up that is killed after any transaction and resumed on a longer feed
         const first = Math.max(2, Math.floor(next * part))
         for (let transactions = 0; ; transactions++) {
           const kv = memoryKeyValue()
-          const isDead = await live(feed, dying(kv, transactions), limits, { until: first }).then(
+          const isDead = await runReplica(feed, killAfter(kv, transactions), limits, { until: first }).then(
             () => false,
-            (thrown: unknown) => {
-              if (thrown instanceof Killed) return true
-              throw thrown
+            (error: unknown) => {
+              if (error instanceof Killed) return true
+              throw error
             },
           )
-          await live(feed, kv, { ...limits, blocksAtOnce: 1 + (transactions % 12) })
+          await runReplica(feed, kv, { ...limits, blocksAtOnce: 1 + (transactions % 12) })
           assert.deepEqual(allRows(kv), expected, `killed after ${transactions} transactions`)
           if (!isDead) return
         }
@@ -223,9 +231,9 @@ for (const reader of [undefined, {}])
     await feed.begin()
     const frames = feed.branch(undefined, '', 30)
     for (const [i, frame] of frames.entries())
-      await feed.say('m1', ...(i === 9 ? damaged(partsOf(frame)) : partsOf(frame)), headAt(frame, frame))
+      await feed.publish('m1', ...(i === 9 ? damaged(partsOf(frame)) : partsOf(frame)), headAt(frame, frame))
     const kv = memoryKeyValue()
-    const applier = await live(feed, kv, { blocksAtOnce: 20, blocksMin: 1 }, { reader })
+    const applier = await runReplica(feed, kv, { blocksAtOnce: 20, blocksMin: 1 }, { reader })
     assert.match(applier.halted() ?? '', /block 10 /)
     const snapshot = openStore(kv, { compress: stored }).snapshot()
     assert.deepEqual(snapshot.heads.head, refOf((frames[8] as Frame).block.header))
@@ -237,7 +245,7 @@ for (const reader of [undefined, {}])
  * Builds an attached feed with blocks 301 to 312, whose start block has no state. Blocks up to 305 are
  * finalized.
  */
-async function livingFeed(unfit: number, fault: 'wipes storage' | 'values before'): Promise<Feed> {
+async function attachedFeed(unfit: number, fault: 'wipes storage' | 'values before'): Promise<Feed> {
   const feed = new Feed(createChainBuilder({ number: 300 }))
   await feed.begin(1, false, { chainConfig: '{"chainId":1}', hashesBelow: new Uint8Array(255 * 32) })
   const frames = Array.from({ length: 12 }, (_, i) => {
@@ -248,8 +256,8 @@ async function livingFeed(unfit: number, fault: 'wipes storage' | 'values before
     return isUnfit && fault === 'values before' ? frame : { ...frame, before }
   })
   const [settled, last] = [frames[4], frames[11]] as [Frame, Frame]
-  await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(settled, settled))
-  await feed.say('m1', headAt(last, settled))
+  await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(settled, settled))
+  await feed.publish('m1', headAt(last, settled))
   return feed
 }
 
@@ -258,7 +266,9 @@ test('a partial-state store rejects the same frames in batches and one by one', 
   for (const fault of ['wipes storage', 'values before'] as const)
     for (const unfit of [303, 310])
       for (const [limits, reader] of [['block by block'], [atOnce], [atOnce, {}]] as const) {
-        const applier = await live(await livingFeed(unfit, fault), memoryKeyValue(), limits, { reader })
+        const applier = await runReplica(await attachedFeed(unfit, fault), memoryKeyValue(), limits, {
+          reader,
+        })
         assert.match(applier.halted() ?? '', new RegExp(`^block ${unfit} .*${fault}`))
       }
 })
@@ -268,12 +278,12 @@ test('a bad frame above the last block of a catch-up halts the applier later', a
   await feed.begin()
   const frames = feed.branch(undefined, '', 12)
   const [settled, last] = [frames[4], frames[11]] as [Frame, Frame]
-  await feed.say(
+  await feed.publish(
     'm1',
     ...frames.flatMap((frame) => (frame === last ? damaged(partsOf(frame)) : partsOf(frame))),
   )
-  await feed.say('m1', headAt(settled, settled), headAt(last, settled))
-  const applier = await live(feed, memoryKeyValue(), { blocksAtOnce: 20, blocksMin: 1 })
+  await feed.publish('m1', headAt(settled, settled), headAt(last, settled))
+  const applier = await runReplica(feed, memoryKeyValue(), { blocksAtOnce: 20, blocksMin: 1 })
   assert.match(applier.halted() ?? '', /^block 12 .* failed verification/)
 })
 
@@ -283,9 +293,9 @@ test('after catch-up, the verified head is the parent of the first unproven bloc
   const proven = feed.block(undefined, '', 1)
   const unproven = feed.block(proven, '', 2, 'none')
   for (const frame of [proven, unproven, ...feed.branch(unproven, '', 10)])
-    await feed.say('m1', ...partsOf(frame), headAt(frame, frame))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
   const kv = memoryKeyValue()
-  await live(feed, kv, { blocksAtOnce: 20, blocksMin: 1 })
+  await runReplica(feed, kv, { blocksAtOnce: 20, blocksMin: 1 })
   const snapshot = openStore(kv, { compress: stored }).snapshot()
   snapshot.release()
   assert.deepEqual([snapshot.heads.head.number, snapshot.heads.verified], [12, refOf(proven.block.header)])
@@ -295,19 +305,19 @@ test('catch-up rejects a store that was interrupted on its way to a block that t
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 30)
-  for (const frame of frames) await feed.say('m1', ...partsOf(frame), headAt(frame, frame))
+  for (const frame of frames) await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
   let kv = memoryKeyValue()
   for (let transactions = 1; ; transactions++) {
     assert.ok(transactions < 100, 'some transaction leaves the mark')
     kv = memoryKeyValue()
-    await live(feed, dying(kv, transactions), { blocksAtOnce: 20, blocksMin: 1 }).catch(() => {})
+    await runReplica(feed, killAfter(kv, transactions), { blocksAtOnce: 20, blocksMin: 1 }).catch(() => {})
     const store = openStore(kv, { compress: stored })
     if (store.identity() === undefined) continue
     const snapshot = store.snapshot()
     snapshot.release()
     if (snapshot.catchingUpTo !== undefined) break
   }
-  await assert.rejects(live(feed, kv, { blocksAtOnce: 20, blocksMin: 1 }, { until: 10 }), {
+  await assert.rejects(runReplica(feed, kv, { blocksAtOnce: 20, blocksMin: 1 }, { until: 10 }), {
     code: 'replica/incomplete-batch',
   })
 })
@@ -326,10 +336,12 @@ test('catch-up batches blocks with a state trie too, and on a root mismatch the 
     const frames: Frame[] = []
     for (let i = 0; i < BLOCKS; i++) {
       const next = after(world, [{ who: i % 23, balance: i + 1, slots: [[i % 5, i % 3]] }])
-      const told = i === wrong ? after(next, [{ who: 23, balance: 999, slots: [] }]) : next
-      frames.push(feed.chain.next({ ...difference(world, told), stateRoot: rootOf(next), extra: String(i) }))
+      const published = i === wrong ? after(next, [{ who: 23, balance: 999, slots: [] }]) : next
+      frames.push(
+        feed.chain.next({ ...difference(world, published), stateRoot: rootOf(next), extra: String(i) }),
+      )
       const frame = frames.at(-1) as Frame
-      await feed.say('m1', ...partsOf(frame), headAt(frame, frame))
+      await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
       world = next
     }
     const kv = memoryKeyValue()
@@ -341,7 +353,7 @@ test('catch-up batches blocks with a state trie too, and on a root mismatch the 
         return kv.write(change)
       },
     }
-    const life = live(feed, counted, { blocksAtOnce: BLOCKS, blocksMin: 1 }, { trie: true, reader })
+    const life = runReplica(feed, counted, { blocksAtOnce: BLOCKS, blocksMin: 1 }, { trie: true, reader })
     const last = (frames[wrong === undefined ? BLOCKS - 1 : wrong - 1] as Frame).block.header
     if (wrong === undefined) {
       assert.equal((await life).halted(), undefined)
@@ -367,9 +379,9 @@ test("a store that holds one part has only that part's rows, across reorgs and c
       const feed = new Feed()
       const whole = await historyOf(feed, plan)
       const kv = memoryKeyValue()
-      await live(feed, kv, 'block by block', { holds, until: 1 })
+      await runReplica(feed, kv, 'block by block', { holds, until: 1 })
       const first = allRows(kv)
-      await live(feed, kv, limits, { holds })
+      await runReplica(feed, kv, limits, { holds })
       const of = (part: 'state' | 'index', rows: typeof whole) =>
         Object.entries(rows).filter(([table]) => tables[part].test(table))
       assert.ok(of(holds, whole).length >= 3)
@@ -392,14 +404,17 @@ test('blocks of an interrupted batch do not mix with an orphan that is then appl
   const parent = feed.chain.genesis
   const orphan = feed.chain.next({ parent, extra: 'o', logs: [[logOf(32)]] })
   const kept = feed.chain.next({ parent, extra: 'k', logs: [[logOf(2_048), logOf(32)]] })
-  for (const one of [orphan, kept]) await feed.say('m1', ...partsOf(one), headAt(one))
-  for (const one of feed.branch(kept, 'k', 8)) await feed.say('m1', ...partsOf(one), headAt(one, one))
+  for (const one of [orphan, kept]) await feed.publish('m1', ...partsOf(one), headAt(one))
+  for (const one of feed.branch(kept, 'k', 8)) await feed.publish('m1', ...partsOf(one), headAt(one, one))
   const expected = memoryKeyValue()
-  await live(feed, expected, 'block by block')
+  await runReplica(feed, expected, 'block by block')
   for (let transactions = 0; transactions < 10; transactions++) {
     const kv = memoryKeyValue()
-    await assert.rejects(live(feed, dying(kv, transactions), { blocksAtOnce: 99, blocksMin: 1 }), Killed)
-    await live(feed, kv, { blocksAtOnce: 99, blocksMin: 256 })
+    await assert.rejects(
+      runReplica(feed, killAfter(kv, transactions), { blocksAtOnce: 99, blocksMin: 1 }),
+      Killed,
+    )
+    await runReplica(feed, kv, { blocksAtOnce: 99, blocksMin: 256 })
     assert.deepEqual(allRows(kv), allRows(expected), `killed after ${transactions} transactions`)
   }
 })
@@ -410,11 +425,11 @@ test('a store catches up when its branch grows and is then replaced by a shorter
   const kv = memoryKeyValue()
   const [doomed, kept] = [feed.branch(undefined, 'd', 3), feed.branch(undefined, 'k', 9)]
   for (const [i, one] of doomed.entries()) {
-    await feed.say('m1', ...partsOf(one), headAt(one))
-    if (i === 0) await live(feed, kv, 'block by block')
+    await feed.publish('m1', ...partsOf(one), headAt(one))
+    if (i === 0) await runReplica(feed, kv, 'block by block')
   }
   for (const [i, one] of kept.entries())
-    await feed.say('m1', ...partsOf(one), ...(i === 0 ? [] : [headAt(one, i > 1 ? one : undefined)]))
-  await live(feed, kv, { blocksAtOnce: 99, blocksMin: 1 }, { commitRowsMax: 50 })
+    await feed.publish('m1', ...partsOf(one), ...(i === 0 ? [] : [headAt(one, i > 1 ? one : undefined)]))
+  await runReplica(feed, kv, { blocksAtOnce: 99, blocksMin: 1 }, { commitRowsMax: 50 })
   assert.equal(openStore(kv, { compress: stored }).snapshot().heads.head.number, 9)
 })

@@ -17,14 +17,14 @@ import { decodeRecord } from '#feed/codec/record.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
 import { blockSecondsInFeed, blockSecondsInStore, blocksWithHistory } from './horizon.ts'
 import type { StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
-import { catchUpRoom } from '#replica/sync/read-ahead/room.ts'
-import { ReadyRecords } from '#replica/sync/read-ahead/ready-records.ts'
-import { type StartingPoint, standingIn } from './starting-point.ts'
-import { type Restart, restartStore } from '#replica/sync/commit/restart.ts'
-import { createWaitingBeats } from '#replica/sync/commit/waiting-beats.ts'
-import { readTo } from '#replica/sync/read-ahead/read-to.ts'
-import { type SettledBlock, type Survey, surveyFeed } from './survey.ts'
-import { mark, Taking, type TakingParts } from './catch-up-batch.ts'
+import { catchUpBudget } from '#replica/sync/read-ahead/room.ts'
+import { RecordStream } from '#replica/sync/read-ahead/ready-records.ts'
+import { type StartingPoint, readStartingPoint } from './starting-point.ts'
+import { type StoreReset, resetStore } from '#replica/sync/commit/restart.ts'
+import { createHeartbeatBuffer } from '#replica/sync/commit/waiting-beats.ts'
+import { readRange } from '#replica/sync/read-ahead/read-to.ts'
+import { type FinalizedBlock, type FeedScan, scanFeed } from './survey.ts'
+import { interruptedTarget, CatchUpBatch, type CatchUpBatchDeps } from './catch-up-batch.ts'
 
 /** Distance from the head at which blocks are applied in batches instead of one by one. */
 export const CATCH_UP_BLOCKS_MIN = 256
@@ -41,7 +41,7 @@ const LIMITS: CatchUpLimits = {
   blocksMin: CATCH_UP_BLOCKS_MIN,
 }
 
-export interface CatchUpParts extends TakingParts {
+export interface CatchUpDeps extends CatchUpBatchDeps {
   readonly feed: RecordLog
   /** Starts a thread that reads a range of the feed ahead. */
   readonly startReader?: StartReader | undefined
@@ -53,40 +53,40 @@ export interface CatchUpParts extends TakingParts {
  */
 export async function catchUp(
   options: ApplierOptions,
-  parts: CatchUpParts,
+  deps: CatchUpDeps,
   signal: AbortSignal,
   { blocksAtOnce, blocksMin } = LIMITS,
 ): Promise<StartingPoint> {
-  const { feed, store, log } = parts
+  const { feed, store, log } = deps
   store.finishRestart() // a full disk may have interrupted a reset during the last attempt
-  finishSwitch(options, parts)
+  finishPlannedCommit(options, deps)
   store.dropAboveHead()
-  const marked = mark(parts)
+  const marked = interruptedTarget(deps)
   const { next } = await feed.bounds()
-  const found = standingIn(store)
+  const found = readStartingPoint(store)
   if (marked === undefined && next - found.position < blocksMin) return found
-  const horizonBlocks = await historyWanted(options, parts, { from: found.position, end: next }, signal)
-  const survey = await surveyFeed(
+  const horizonBlocks = await historyWanted(options, deps, { from: found.position, end: next }, signal)
+  const scan = await scanFeed(
     feed,
-    standingIn(store),
-    { end: next, horizonBlocks, begun: marked },
+    readStartingPoint(store),
+    { end: next, horizonBlocks, resumeTarget: marked },
     signal,
   )
-  if (survey.restart !== undefined) await skipTo(survey.restart, found.position, parts, signal)
-  if (signal.aborted) return standingIn(store)
-  const begun = survey.restart === undefined ? marked : undefined
-  const standing = standingIn(store)
-  const to = survey.settled.at(-1)?.block.number ?? 0
-  if (begun !== undefined && to < begun) throw halfWay(begun)
-  if (to - standing.heads.head.number < (begun === undefined ? blocksMin : 1)) return standing
-  const { head } = standing.heads
+  if (scan.reset !== undefined) await skipTo(scan.reset, found.position, deps, signal)
+  if (signal.aborted) return readStartingPoint(store)
+  const resumeTarget = scan.reset === undefined ? marked : undefined
+  const start = readStartingPoint(store)
+  const to = scan.finalized.at(-1)?.block.number ?? 0
+  if (resumeTarget !== undefined && to < resumeTarget) throw incompleteBatch(resumeTarget)
+  if (to - start.heads.head.number < (resumeTarget === undefined ? blocksMin : 1)) return start
+  const { head } = start.heads
   log.info('catching up: applying finalized blocks in batches', { from: head.number, to, blocksAtOnce })
-  let left = survey.settled
-  if (survey.undoneAt !== undefined) left = await passReorganisation(options, parts, survey, signal)
+  let left = scan.finalized
+  if (scan.undoneAt !== undefined) left = await applyReorg(options, deps, scan, signal)
   if (left.length > 0 && !signal.aborted)
-    await takeAll(options, parts, { left, to, begun, blocksAtOnce }, signal)
+    await runBatches(options, deps, { left, to, resumeTarget, blocksAtOnce }, signal)
   if (!signal.aborted) store.dropAboveHead()
-  return standingIn(store)
+  return readStartingPoint(store)
 }
 
 /**
@@ -94,115 +94,111 @@ export async function catchUp(
  * heartbeats announced there still count.
  */
 async function skipTo(
-  restart: Restart,
+  reset: StoreReset,
   from: number,
-  parts: CatchUpParts,
+  deps: CatchUpDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  const beats = createWaitingBeats(new Map(), parts)
-  for await (const records of readTo(parts.feed, from, restart.position, signal))
+  const heartbeats = createHeartbeatBuffer(new Map(), deps)
+  for await (const records of readRange(deps.feed, from, reset.position, signal))
     for (const { bytes } of records) {
       const { producer, body } = decodeRecord(bytes)
-      if (body.kind === 'beat') beats.add(producer, body)
+      if (body.kind === 'beat') heartbeats.add(producer, body)
     }
   if (signal.aborted) return
-  beats.hear()
-  restartStore(parts, restart)
+  heartbeats.flush()
+  resetStore(deps, reset)
 }
 
 /** Runs batch after batch on one stream of records. */
-async function takeAll(
+async function runBatches(
   options: ApplierOptions,
-  parts: CatchUpParts,
-  { left: settled, to, begun, blocksAtOnce }: ToTake,
+  deps: CatchUpDeps,
+  { left: finalized, to, resumeTarget, blocksAtOnce }: BatchPlan,
   signal: AbortSignal,
 ): Promise<void> {
-  const { feed, store, log, startReader, memory } = parts
-  let left = settled
-  let standing = standingIn(store)
+  const { feed, store, log, startReader, memory } = deps
+  let left = finalized
+  let start = readStartingPoint(store)
   const end = (left.at(-1)?.position ?? 0) + 1
-  const { aheadBytesMax } = catchUpRoom(memory)
-  const stretch = {
-    from: standing.position,
+  const { aheadBytesMax } = catchUpBudget(memory)
+  const range = {
+    from: start.position,
     end,
     verify: options.verify,
-    hasHoles: store.hasHoles(),
+    hasPartialState: store.hasPartialState(),
     holds: store.identity()?.holds,
     aheadBytesMax,
   }
-  const records = new ReadyRecords(
-    stretch,
-    { feed, log, reader: await startReader?.(stretch, signal) },
-    signal,
-  )
+  const records = new RecordStream(range, { feed, log, reader: await startReader?.(range, signal) }, signal)
   try {
     while (left.length > 0 && !signal.aborted) {
-      const enough = Math.max(standing.heads.head.number + blocksAtOnce, begun ?? 0)
-      const taken = await new Taking(options, parts, standing, begun).run(records, left, enough)
-      if (taken === 0) break
-      left = left.slice(taken)
-      standing = standingIn(store)
-      parts.board.setSequence(standing.sequence)
-      log.info('catching up', { block: standing.heads.head.number, of: to })
+      const enough = Math.max(start.heads.head.number + blocksAtOnce, resumeTarget ?? 0)
+      const reached = await new CatchUpBatch(options, deps, start, resumeTarget).run(records, left, enough)
+      if (reached === 0) break
+      left = left.slice(reached)
+      start = readStartingPoint(store)
+      deps.sharedStatus.setSequence(start.sequence)
+      log.info('catching up', { block: start.heads.head.number, of: to })
     }
   } finally {
     await records.close()
   }
 }
 
-interface ToTake {
-  readonly left: readonly SettledBlock[]
+interface BatchPlan {
+  readonly left: readonly FinalizedBlock[]
   /** Number of the last block to apply. */
   readonly to: number
-  readonly begun: number | undefined
+  readonly resumeTarget: number | undefined
   readonly blocksAtOnce: number
 }
 
 /** Completes an interrupted multi-transaction commit, which must happen before anything else. */
-function finishSwitch(options: ApplierOptions, parts: CatchUpParts): void {
-  const standing = standingIn(parts.store)
-  if (standing.plan !== undefined) new Applier(options, { ...parts, moved: () => {} }, standing).flush()
+function finishPlannedCommit(options: ApplierOptions, deps: CatchUpDeps): void {
+  const start = readStartingPoint(deps.store)
+  if (start.plan !== undefined) new Applier(options, { ...deps, moved: () => {} }, start).flush()
 }
 
 /**
  * Runs the applier past a reorg that undid the store's head, up to a finalized block that is at least as
  * high. Returns the remaining finalized blocks.
  */
-async function passReorganisation(
+async function applyReorg(
   options: ApplierOptions,
-  parts: CatchUpParts,
-  { settled, undoneAt }: Survey,
+  deps: CatchUpDeps,
+  { finalized, undoneAt }: FeedScan,
   signal: AbortSignal,
-): Promise<readonly SettledBlock[]> {
-  const standing = standingIn(parts.store)
-  const end = settled.findIndex(
-    ({ position, block }) => position >= (undoneAt ?? 0) && block.number >= standing.heads.head.number,
+): Promise<readonly FinalizedBlock[]> {
+  const start = readStartingPoint(deps.store)
+  const end = finalized.findIndex(
+    ({ position, block }) => position >= (undoneAt ?? 0) && block.number >= start.heads.head.number,
   )
-  const target = settled[end]
+  const target = finalized[end]
   if (target === undefined) return []
-  const applier = new Applier(options, { ...parts, moved: () => {} }, standing)
-  for await (const records of readTo(parts.feed, applier.position(), target.position + 1, signal))
-    applier.gather(records)
+  const applier = new Applier(options, { ...deps, moved: () => {} }, start)
+  for await (const records of readRange(deps.feed, applier.position(), target.position + 1, signal))
+    applier.buffer(records)
   applier.flush()
   // A halt or the reorg hold leaves the store at another position.
-  return standingIn(parts.store).position === target.position + 1 ? settled.slice(end + 1) : []
+  return readStartingPoint(deps.store).position === target.position + 1 ? finalized.slice(end + 1) : []
 }
 
-function halfWay(begun: number): Fault {
+function incompleteBatch(resumeTarget: number): Fault {
   return new Fault(
     'replica/incomplete-batch',
-    `catch-up was interrupted on its way to block ${begun}, which the feed no longer has: delete the store's directory to resync`,
-    { begun },
+    `catch-up was interrupted on its way to block ${resumeTarget}, which the feed no longer has: delete the store's directory to resync`,
+    { begun: resumeTarget },
   )
 }
 
 async function historyWanted(
   { horizon }: ApplierOptions,
-  parts: CatchUpParts,
+  deps: CatchUpDeps,
   unread: { readonly from: number; readonly end: number },
   signal: AbortSignal,
 ): Promise<number> {
   if (horizon.kind !== 'time') return blocksWithHistory(horizon)
-  const inStore = inSnapshot(parts.store, blockSecondsInStore)
-  return blocksWithHistory(horizon, inStore ?? (await blockSecondsInFeed(unread, parts, signal)))
+  const inStore = inSnapshot(deps.store, blockSecondsInStore)
+  return blocksWithHistory(horizon, inStore ?? (await blockSecondsInFeed(unread, deps, signal)))
 }

@@ -3,28 +3,28 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { bigintTo } from '#lib/bytes.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { rowsOf } from '#replica/sync/commit/commit-size.ts'
+import { estimateRows } from '#replica/sync/commit/commit-size.ts'
 import { openStore } from '#store/open-store.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { Tidying } from './compaction.ts'
+import { Compactor } from './compaction.ts'
 
 test('Compactor spreads a merge over blocks that arrive quickly, and finishes it when idle', () => {
   const [chain, store] = [createChainBuilder(), openStore(memoryKeyValue(), { compress: stored })]
   store.initialise(chain.identity, chain.genesis)
   let nowMs = 0
   const clock = { ...createVirtualClock(), nowMs: () => nowMs }
-  const tidying = new Tidying(
+  const compactor = new Compactor(
     { kind: 'all' },
-    { store, clock, board: createBoard(new SharedArrayBuffer(BOARD_BYTES)) },
+    { store, clock, sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)) },
   )
-  const choreAfter = (ms: number) => {
+  const taskAfter = (ms: number) => {
     nowMs += ms
-    while (tidying.waitMs() === 0 && tidying.step(store.commit));
-    return inSnapshot(store, ({ chore }) => chore())
+    while (compactor.waitMs() === 0 && compactor.step(store.commit));
+    return inSnapshot(store, ({ nextMaintenanceTask }) => nextMaintenanceTask())
   }
   const merging: number[] = []
   for (let number = 1; number <= 47; number++) {
@@ -33,9 +33,9 @@ test('Compactor spreads a merge over blocks that arrive quickly, and finishes it
       slots: Array.from({ length: 150 }, (_, i) => ({ address: makeAddress(i), key: value, value })),
     })
     store.commit((writer) => writer.apply(frame))
-    tidying.written(1, rowsOf(frame))
-    if (choreAfter(250) === 'merge') merging.push(number)
+    compactor.written(1, estimateRows(frame))
+    if (taskAfter(250) === 'merge') merging.push(number)
   }
   assert.deepEqual(merging, [31, 32, 33, 47])
-  assert.equal(choreAfter(750), undefined)
+  assert.equal(taskAfter(750), undefined)
 })

@@ -8,7 +8,7 @@
  */
 import type { Clock } from '#io/clock.ts'
 import type { Horizon } from '#lib/options.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import { oldestKept } from './horizon.ts'
@@ -26,15 +26,15 @@ const COMPACTION_DELAY_MS = 100
 /** Blocks that may arrive without an idle period before compaction runs anyway. */
 const DEFERRED_BLOCKS_MAX = 4
 /** Time after a new head during which only that block's share of the diff layers is merged. */
-const MERGE_REST_MS = 1_000
+const MERGE_PAUSE_MS = 1_000
 /** A change counts as two rows, so merging is at least a fifth faster than new blocks arrive. */
-const ROWS_A_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
+const ROWS_PER_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
 
-export class Tidying {
+export class Compactor {
   readonly #horizon: Horizon
   readonly #store: Store
   readonly #clock: Clock
-  readonly #board: Board
+  readonly #sharedStatus: SharedStatus
   /** The position of the log index when it last fell behind. */
   #behind: { readonly indexed: number; readonly atMs: number } | undefined
   /** The number of new blocks since compaction last finished, and the time of the last one. */
@@ -47,22 +47,26 @@ export class Tidying {
    * between two new ones.
    */
   #mergeSteps = 0
-  #isMergeResting = false
+  #isMergePaused = false
 
   constructor(
     horizon: Horizon,
-    { store, clock, board }: { readonly store: Store; readonly clock: Clock; readonly board: Board },
+    {
+      store,
+      clock,
+      sharedStatus,
+    }: { readonly store: Store; readonly clock: Clock; readonly sharedStatus: SharedStatus },
   ) {
     this.#horizon = horizon
     this.#store = store
     this.#clock = clock
-    this.#board = board
+    this.#sharedStatus = sharedStatus
   }
 
   /** Records a commit with this many new blocks and rows (commit-size.ts). */
   written(blocks: number, rows: number): void {
-    this.#isMergeResting = false
-    this.#mergeSteps += Math.ceil(rows / ROWS_A_MERGE_STEP)
+    this.#isMergePaused = false
+    this.#mergeSteps += Math.ceil(rows / ROWS_PER_MERGE_STEP)
     this.#isDone = false
     this.#blocks += blocks
     if (blocks > 0) this.#blocksMs = this.#clock.nowMs()
@@ -73,7 +77,7 @@ export class Tidying {
    * of blocks do not postpone it.
    */
   waitMs(): number {
-    if (this.#isMergeResting) return Math.max(0, this.#blocksMs + MERGE_REST_MS - this.#clock.nowMs())
+    if (this.#isMergePaused) return Math.max(0, this.#blocksMs + MERGE_PAUSE_MS - this.#clock.nowMs())
     const isLate = this.#blocks === 0 || this.#blocks >= DEFERRED_BLOCKS_MAX
     return isLate ? 0 : Math.max(0, this.#blocksMs + COMPACTION_DELAY_MS - this.#clock.nowMs())
   }
@@ -81,19 +85,19 @@ export class Tidying {
   /** Runs one step. Returns true while there is more to do. */
   step(commit: (change: (writer: StoreWriter) => void) => void): boolean {
     if (this.#isDone) return false
-    const { chore, from, isAny } = this.#due()
+    const { task, from, isAny } = this.#due()
     if (isAny)
       commit((writer) => {
         if (writer.index(INDEXED_ROWS_MAX)) this.#behind = undefined
         else this.#timeIndex(writer.indexed())
         if (from !== undefined) writer.pruneHistory(from, PRUNED_ROWS_MAX)
-        if (chore === 'merge') writer.merge()
-        if (chore === 'joinPostings') writer.joinPostings(MERGED_POSTINGS_MAX)
-        if (chore === 'widen') writer.widenHistory(WIDENED_ROWS_MAX)
+        if (task === 'merge') writer.merge()
+        if (task === 'joinPostings') writer.joinPostings(MERGED_POSTINGS_MAX)
+        if (task === 'widen') writer.widenHistory(WIDENED_ROWS_MAX)
       })
     this.#isDone = !isAny
-    this.#isMergeResting = chore === 'merge' && --this.#mergeSteps <= 0 && this.#behind === undefined
-    if (this.#isDone || this.#isMergeResting) this.#blocks = this.#mergeSteps = 0
+    this.#isMergePaused = task === 'merge' && --this.#mergeSteps <= 0 && this.#behind === undefined
+    if (this.#isDone || this.#isMergePaused) this.#blocks = this.#mergeSteps = 0
     return isAny
   }
 
@@ -101,19 +105,19 @@ export class Tidying {
     const nowMs = this.#clock.nowMs()
     this.#behind ??= { indexed, atMs: nowMs }
     const blocks = indexed - this.#behind.indexed
-    if (blocks > 0) this.#board.setIndexUs((1_000 * (nowMs - this.#behind.atMs)) / blocks)
+    if (blocks > 0) this.#sharedStatus.setIndexUs((1_000 * (nowMs - this.#behind.atMs)) / blocks)
   }
 
   #due() {
     return inSnapshot(this.#store, (snapshot) => {
       const { historyFrom, indexed, heads } = snapshot
-      const chore = snapshot.chore()
+      const task = snapshot.nextMaintenanceTask()
       // The size of the history is meaningful only after the old rows are deleted.
-      if (chore === 'prune') return { chore, from: historyFrom, isAny: true }
+      if (task === 'prune') return { task, from: historyFrom, isAny: true }
       const wanted = oldestKept(this.#horizon, snapshot, () => this.#store.historyBytes())
-      const kept = Math.min(wanted, this.#board.heldFrom())
+      const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
       const from = kept > historyFrom ? kept : undefined
-      return { chore, from, isAny: chore !== undefined || from !== undefined || indexed < heads.head.number }
+      return { task, from, isAny: task !== undefined || from !== undefined || indexed < heads.head.number }
     })
   }
 }

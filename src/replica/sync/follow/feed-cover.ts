@@ -10,16 +10,16 @@ import type { Clock } from '#io/clock.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
 import type { LogBounds } from '#io/record-log/record-log.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 /** How often the feed's retention boundary is checked. */
 const CHECK_INTERVAL_MS = 1_000
 /** Samples from which the feed's rate is estimated (ten minutes). */
 const SAMPLES_MAX = 600
 /** The warning clears only at this multiple of the minimum, because the estimate fluctuates. */
-const ENOUGH_AGAIN = 1.25
+const HYSTERESIS = 1.25
 
-export interface CoverSample extends LogBounds {
+export interface BoundsSample extends LogBounds {
   readonly atMs: number
 }
 
@@ -27,7 +27,10 @@ export interface CoverSample extends LogBounds {
  * Returns the margin in seconds: Infinity if the feed was never trimmed, undefined while the rate is unknown.
  * @param samples oldest first
  */
-export function coverSeconds(samples: readonly CoverSample[], position: number): number | undefined {
+export function retentionMarginSeconds(
+  samples: readonly BoundsSample[],
+  position: number,
+): number | undefined {
   const [oldest, newest] = [samples[0], samples.at(-1)]
   if (oldest === undefined || newest === undefined) return undefined
   if (newest.first === 0) return Number.POSITIVE_INFINITY
@@ -42,10 +45,10 @@ export function coverSeconds(samples: readonly CoverSample[], position: number):
  * aborted.
  * @param bounds returns undefined while the feed is unreachable
  */
-export async function watchFeedCover(
+export async function watchRetentionMargin(
   options: { readonly feedRetentionMinMs: number },
-  parts: {
-    readonly board: Board
+  deps: {
+    readonly sharedStatus: SharedStatus
     readonly clock: Clock
     readonly conditions: Conditions<ReplicaCondition>
     readonly metrics: ApplierMetrics
@@ -53,24 +56,24 @@ export async function watchFeedCover(
   },
   signal: AbortSignal,
 ): Promise<void> {
-  const { board, clock, conditions, metrics } = parts
+  const { sharedStatus, clock, conditions, metrics } = deps
   const minSeconds = options.feedRetentionMinMs / 1_000
-  let samples: readonly CoverSample[] = []
-  const look = async (): Promise<void> => {
-    const bounds = await parts.bounds()?.catch(() => undefined) // an outage is reported elsewhere
+  let samples: readonly BoundsSample[] = []
+  const poll = async (): Promise<void> => {
+    const bounds = await deps.bounds()?.catch(() => undefined) // an outage is reported elsewhere
     if (bounds === undefined) return
     samples = [...samples, { ...bounds, atMs: clock.nowMs() }].slice(-SAMPLES_MAX)
-    const seconds = coverSeconds(samples, board.applied())
-    board.setFeedCover({ first: bounds.first, seconds })
+    const seconds = retentionMarginSeconds(samples, sharedStatus.applied())
+    sharedStatus.setFeedRetention({ first: bounds.first, seconds })
     metrics.feedFirst.set(bounds.first)
     if (seconds === undefined) return
     metrics.feedRetentionMargin.set(seconds)
-    const isShort = seconds < minSeconds * (conditions.has('feed/low-retention') ? ENOUGH_AGAIN : 1)
-    const facts = { seconds: Math.round(seconds), position: board.applied(), feedFirst: bounds.first }
+    const isShort = seconds < minSeconds * (conditions.has('feed/low-retention') ? HYSTERESIS : 1)
+    const facts = { seconds: Math.round(seconds), position: sharedStatus.applied(), feedFirst: bounds.first }
     conditions.set('feed/low-retention', isShort, facts)
   }
   while (!signal.aborted) {
-    await look()
+    await poll()
     await clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
   }
 }

@@ -6,8 +6,8 @@ import { createConditions } from '#telemetry/conditions.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createApplierMetrics, REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
-import { beatAt } from '#replica/sync/testing/feed.ts'
-import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { heartbeatAt } from '#replica/sync/testing/feed.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { createFeedHealth } from './feed-health.ts'
 
@@ -15,7 +15,7 @@ const NO_BLOCKS = 0
 
 /** Creates a health monitor on a feed that the test controls. */
 function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number | undefined } = {}) {
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const clock = createVirtualClock()
   const meter = createMeterRegistry()
   const moves: boolean[] = []
@@ -28,17 +28,17 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
     log: silent,
     gauge: metrics.condition,
     changed(codes) {
-      const wasStale = board.isStale()
-      board.setConditions(codes)
-      if (board.isStale() !== wasStale) moves.push(board.isStale())
+      const wasStale = sharedStatus.isStale()
+      sharedStatus.setConditions(codes)
+      if (sharedStatus.isStale() !== wasStale) moves.push(sharedStatus.isStale())
     },
   })
   const health = createFeedHealth(
     { staleAfterMs },
     {
-      ...{ board, clock, metrics, conditions },
+      ...{ sharedStatus, clock, metrics, conditions },
       head: () => head,
-      stampedBlockMs: () => stampedBlockMs,
+      headerBlockTimeMs: () => stampedBlockMs,
       position: () => feed.read,
       feed: () => ({ bounds: async () => ({ first: 0, next: feed.next }), read: async () => feed.last }),
     },
@@ -47,49 +47,49 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
   const value = (name: string): number =>
     Number(new RegExp(`^drover_replica_${name} (.*)$`, 'm').exec(meter.render())?.[1])
   /** Runs the feed for `ms`, with a heartbeat every half second and a block every `blockMs`. */
-  const live = async (ms: number, blockMs: number): Promise<void> => {
+  const runFeed = async (ms: number, blockMs: number): Promise<void> => {
     for (let at = 0; at < ms; at += 500) {
-      if (at % blockMs === 0) board.announce(board.announcedNumber() + 1)
-      health.heard()
+      if (at % blockMs === 0) sharedStatus.announce(sharedStatus.announcedNumber() + 1)
+      health.onRecords()
       await clock.advance(500)
     }
   }
   return {
-    board,
+    sharedStatus,
     clock,
     conditions,
     feed,
     moves,
     value,
-    live,
+    live: runFeed,
     apply: (number: number) => (head = number),
     end: () => stop.abort(),
   }
 }
 
 test("a replica with a silent feed goes out of service, and returns after some time at the feed's end", async () => {
-  const { board, clock, moves, value, live, end } = replica()
+  const { sharedStatus, clock, moves, value, live, end } = replica()
   await live(10_000, 2_000)
   await clock.advance(59_000)
-  assert.equal(board.isStale(), false)
+  assert.equal(sharedStatus.isStale(), false)
   await clock.advance(2_000)
-  assert.equal(board.isStale(), true)
+  assert.equal(sharedStatus.isStale(), true)
   assert.ok(value('feed_idle_seconds') > 60)
 
-  board.setFeedEnd(100) // reconnected, with a large backlog
+  sharedStatus.setFeedEnd(100) // reconnected, with a large backlog
   await live(10_000, 2_000)
-  assert.equal(board.isStale(), true)
-  board.setApplied(100)
+  assert.equal(sharedStatus.isStale(), true)
+  sharedStatus.setApplied(100)
   await live(2_000, 2_000)
-  assert.equal(board.isStale(), true, 'not at once')
+  assert.equal(sharedStatus.isStale(), true, 'not at once')
   await live(3_000, 2_000)
-  assert.equal(board.isStale(), false)
+  assert.equal(sharedStatus.isStale(), false)
   assert.deepEqual(moves, [true, false])
   end()
 })
 
 test('a paused process does not report the feed as silent, but goes out of service after a long pause', async () => {
-  const { board, clock, conditions, live, end } = replica()
+  const { sharedStatus, clock, conditions, live, end } = replica()
   const isSilentAfter = async (pausedMs: number, runMs: number): Promise<boolean> => {
     clock.pause(pausedMs)
     await clock.advance(runMs)
@@ -101,13 +101,13 @@ test('a paused process does not report the feed as silent, but goes out of servi
   assert.equal(await isSilentAfter(5_000, 0), true, 'a pause does not end a silence')
   await live(2_000, 2_000)
   assert.equal(await isSilentAfter(61_000, 0), false)
-  assert.equal(board.isStale(), true)
+  assert.equal(sharedStatus.isStale(), true)
   end()
 })
 
 test('the first slow block after a burst does not count as a stalled chain', async () => {
-  const { board, value, live, end } = replica({ stampedBlockMs: 12_000 })
-  board.announce(1)
+  const { sharedStatus, value, live, end } = replica({ stampedBlockMs: 12_000 })
+  sharedStatus.announce(1)
   await live(30_000, 500)
   await live(59_000, NO_BLOCKS)
   assert.equal(value('chain_stalled'), 0)
@@ -117,27 +117,27 @@ test('the first slow block after a burst does not count as a stalled chain', asy
 })
 
 test('the chain is not stalled before any block is announced, nor while it regrows from a lower head', async () => {
-  const { board, value, live, end } = replica({ stampedBlockMs: 2_000 })
+  const { sharedStatus, value, live, end } = replica({ stampedBlockMs: 2_000 })
   await live(30_000, NO_BLOCKS)
   assert.equal(value('chain_stalled'), 0)
-  board.announce(100)
+  sharedStatus.announce(100)
   await live(2_000, 2_000)
-  board.announce(50)
+  sharedStatus.announce(50)
   await live(30_000, 2_000)
   assert.equal(value('chain_stalled'), 0)
   end()
 })
 
 test('a stalled chain is detected in block times and distinguished from a silent feed', async () => {
-  const { board, value, live, clock, end } = replica()
-  board.announce(1)
+  const { sharedStatus, value, live, clock, end } = replica()
+  sharedStatus.announce(1)
   await live(60_000, 2_000)
   assert.equal(value('chain_stalled'), 0)
   await live(8_000, NO_BLOCKS)
   assert.equal(value('chain_stalled'), 0)
   await live(5_000, NO_BLOCKS)
   assert.equal(value('chain_stalled'), 1)
-  assert.equal(board.isStale(), false)
+  assert.equal(sharedStatus.isStale(), false)
   await live(4_000, 2_000)
   assert.equal(value('chain_stalled'), 0)
   await clock.advance(30_000)
@@ -158,23 +158,23 @@ test("the store's lag behind the masters is measured in blocks", async () => {
 })
 
 test("while the applier is stalled, the feed's last record still announces its block", async () => {
-  const { board, clock, feed, end } = replica()
-  const body = beatAt({ number: 20, hash: `0x${'11'.repeat(32)}` as BlockHash })
+  const { sharedStatus, clock, feed, end } = replica()
+  const body = heartbeatAt({ number: 20, hash: `0x${'11'.repeat(32)}` as BlockHash })
   const envelope = { schema: 1, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
   feed.last = [{ position: 9, bytes: encodeRecord({ ...envelope, body }) }]
   feed.next = 10
   await clock.advance(5_000)
-  board.announce(4)
-  board.setApplied(9)
-  assert.equal(board.announcedNumber(), 20)
-  board.setApplied(10)
-  assert.equal(board.announcedNumber(), 4)
+  sharedStatus.announce(4)
+  sharedStatus.setApplied(9)
+  assert.equal(sharedStatus.announcedNumber(), 20)
+  sharedStatus.setApplied(10)
+  assert.equal(sharedStatus.announcedNumber(), 4)
   end()
 })
 
 test('an applier that stays slow is reported as behind, and one that catches up quickly is not', async () => {
-  const { board, conditions, clock, end, feed } = replica()
-  board.setReady()
+  const { sharedStatus, conditions, clock, end, feed } = replica()
+  sharedStatus.setReady()
   const follow = async (seconds: number, appliedAfterSeconds: number): Promise<void> => {
     for (let i = 0; i < seconds; i++) {
       feed.next += 10
@@ -195,13 +195,13 @@ test('an applier that stays slow is reported as behind, and one that catches up 
 })
 
 test('with a heartbeat every ten seconds, a stale replica returns at the second heartbeat', async () => {
-  const { board, clock, live, end } = replica()
+  const { sharedStatus, clock, live, end } = replica()
   await clock.advance(61_000)
   await live(500, NO_BLOCKS)
   await clock.advance(9_500)
-  assert.equal(board.isStale(), true)
+  assert.equal(sharedStatus.isStale(), true)
   await live(500, NO_BLOCKS)
   await clock.advance(1_000)
-  assert.equal(board.isStale(), false)
+  assert.equal(sharedStatus.isStale(), false)
   end()
 })

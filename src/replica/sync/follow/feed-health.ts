@@ -12,7 +12,7 @@ import type { Conditions } from '#telemetry/conditions.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 
 /** How often the replica's conditions are evaluated. */
@@ -27,24 +27,24 @@ const RECOVERY_MS = 3_000
 const STALLED_BLOCK_TIMES = 5
 const STALLED_MS_MIN = syncLimits.chainStalledMinMs.value
 /** Weight of the newest block in the moving average of the block time. */
-const NEWEST = 0.2
+const NEWEST_WEIGHT = 0.2
 
 export interface FeedHealth {
   /** Notes that records have arrived. */
-  heard(): void
+  onRecords(): void
   /** Updates the conditions and metrics periodically until the signal is aborted. */
   watch(signal: AbortSignal): Promise<void>
 }
 
-export interface FeedHealthParts {
-  readonly board: Board
+export interface FeedHealthDeps {
+  readonly sharedStatus: SharedStatus
   readonly clock: Clock
   readonly metrics: ApplierMetrics
   readonly conditions: Conditions<ReplicaCondition>
   /** Number of the store's head. */
   readonly head: () => number
   /** Returns the block time from the stored headers, if their timestamps are usable. */
-  readonly stampedBlockMs: () => number | undefined
+  readonly headerBlockTimeMs: () => number | undefined
   /** Returns the next position that the applier reads, or undefined before it starts. */
   readonly position: () => number | undefined
   /** Returns the feed, or undefined while it is unreachable. */
@@ -53,30 +53,30 @@ export interface FeedHealthParts {
 
 export function createFeedHealth(
   options: { readonly staleAfterMs: number },
-  parts: FeedHealthParts,
+  deps: FeedHealthDeps,
 ): FeedHealth {
-  const { board, clock, metrics, conditions } = parts
-  let heardMs = clock.nowMs()
-  let lookedMs = heardMs
+  const { sharedStatus, clock, metrics, conditions } = deps
+  let receivedMs = clock.nowMs()
+  let checkedMs = receivedMs
   /** Start of the silence, moved forward by any time in which this process could not receive. */
-  let listenedSinceMs = heardMs
+  let listenedSinceMs = receivedMs
   let backSinceMs: number | undefined
-  const heard = (): void => {
-    heardMs = clock.nowMs()
+  const onRecords = (): void => {
+    receivedMs = clock.nowMs()
   }
-  const lookAtChain = createChainWatch(parts)
-  const lookAtEnd = createEndWatch(parts, heard)
+  const checkChain = createChainWatch(deps)
+  const checkEnd = createEndWatch(deps, onRecords)
 
-  const lookAtFeed = (nowMs: number): void => {
-    const silentMs = nowMs - heardMs
+  const checkFeed = (nowMs: number): void => {
+    const silentMs = nowMs - receivedMs
     metrics.feedIdle.set(silentMs / 1_000)
-    board.setSilentSeconds(silentMs / 1_000)
+    sharedStatus.setSilentSeconds(silentMs / 1_000)
     // An unreachable feed is also silent. Report only one of the two conditions.
     if (conditions.has('feed/unreachable')) listenedSinceMs = nowMs
     // A late check means that this process was paused, which is not the feed's fault.
-    const lateMs = Math.max(0, nowMs - lookedMs - 2 * CHECK_INTERVAL_MS)
-    listenedSinceMs = Math.min(nowMs, Math.max(heardMs, listenedSinceMs) + lateMs)
-    lookedMs = nowMs
+    const lateMs = Math.max(0, nowMs - checkedMs - 2 * CHECK_INTERVAL_MS)
+    listenedSinceMs = Math.min(nowMs, Math.max(receivedMs, listenedSinceMs) + lateMs)
+    checkedMs = nowMs
     conditions.set('feed/silent', nowMs - listenedSinceMs > SILENT_MS_MAX)
     if (!conditions.has('feed/stale')) {
       conditions.set('feed/stale', silentMs > options.staleAfterMs)
@@ -84,20 +84,21 @@ export function createFeedHealth(
       return
     }
     // Beats may be further apart than RECOVERY_MS, so the time between two records counts.
-    const isBack = silentMs <= options.staleAfterMs && board.applied() >= board.feedEnd()
+    const isBack = silentMs <= options.staleAfterMs && sharedStatus.applied() >= sharedStatus.feedEnd()
     if (!isBack) backSinceMs = undefined
     else backSinceMs ??= nowMs
-    if (backSinceMs !== undefined && heardMs - backSinceMs >= RECOVERY_MS) conditions.set('feed/stale', false)
+    if (backSinceMs !== undefined && receivedMs - backSinceMs >= RECOVERY_MS)
+      conditions.set('feed/stale', false)
   }
 
   return {
-    heard,
+    onRecords,
     async watch(signal) {
       while (!signal.aborted) {
         const nowMs = clock.nowMs()
-        lookAtEnd(nowMs)
-        lookAtChain(nowMs, nowMs - heardMs < STALLED_MS_MIN)
-        lookAtFeed(nowMs)
+        checkEnd(nowMs)
+        checkChain(nowMs, nowMs - receivedMs < STALLED_MS_MIN)
+        checkFeed(nowMs)
         await clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
       }
     },
@@ -105,25 +106,36 @@ export function createFeedHealth(
 }
 
 /** Distinguishes a stalled chain from a stalled feed, measured in block times. */
-function createChainWatch({ board, clock, metrics, conditions, head, stampedBlockMs }: FeedHealthParts) {
-  let announced = board.announcedNumber()
+function createChainWatch({
+  sharedStatus,
+  clock,
+  metrics,
+  conditions,
+  head,
+  headerBlockTimeMs,
+}: FeedHealthDeps) {
+  let announced = sharedStatus.announcedNumber()
   let announcedMs = clock.nowMs()
   let blockMs: number | undefined
-  return (nowMs: number, isHeard: boolean): void => {
-    const number = board.announcedNumber()
+  return (nowMs: number, isReceiving: boolean): void => {
+    const number = sharedStatus.announcedNumber()
     if (number > announced) {
       const eachMs = (nowMs - announcedMs) / (number - announced)
       // The first interval starts with this process, not at a block.
       blockMs =
-        announced === 0 ? undefined : blockMs === undefined ? eachMs : blockMs + NEWEST * (eachMs - blockMs)
+        announced === 0
+          ? undefined
+          : blockMs === undefined
+            ? eachMs
+            : blockMs + NEWEST_WEIGHT * (eachMs - blockMs)
     }
     if (number !== announced) announcedMs = nowMs
     announced = number
-    const stillMs = nowMs - announcedMs
+    const unchangedMs = nowMs - announcedMs
     // Prefer the headers: the measured time is too short after a client or this replica has caught up.
     const limitMs = (): number =>
-      STALLED_BLOCK_TIMES * (stampedBlockMs() ?? blockMs ?? Number.POSITIVE_INFINITY)
-    const isStalled = isHeard && announced > 0 && stillMs > STALLED_MS_MIN && stillMs > limitMs()
+      STALLED_BLOCK_TIMES * (headerBlockTimeMs() ?? blockMs ?? Number.POSITIVE_INFINITY)
+    const isStalled = isReceiving && announced > 0 && unchangedMs > STALLED_MS_MIN && unchangedMs > limitMs()
     conditions.set('chain/stalled', isStalled, { number: announced })
     metrics.chainStalled.set(isStalled ? 1 : 0)
     metrics.headLag.set(Math.max(0, announced - head()))
@@ -135,13 +147,13 @@ function createChainWatch({ board, clock, metrics, conditions, head, stampedBloc
  * becomes a target that the applier must reach in time. If the applier makes no progress, the last record is
  * read to learn the masters' head.
  */
-function createEndWatch(parts: FeedHealthParts, heard: () => void) {
-  const { board, clock, metrics, conditions } = parts
-  let askedMs = Number.NEGATIVE_INFINITY
-  let isAsking = false
+function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
+  const { sharedStatus, clock, metrics, conditions } = deps
+  let polledMs = Number.NEGATIVE_INFINITY
+  let isPolling = false
   let end = 0
   let lastPosition: number | undefined
-  let markedEnd = 0
+  let targetEnd = 0
   let measuredMs = clock.nowMs()
   /**
    * How long the target has been unreached, and the applier's lag as measured by this target and the previous
@@ -150,21 +162,22 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
   let unmetMs = 0
   let behindMs = 0
 
-  const ask = async (feed: Pick<RecordLog, 'bounds' | 'read'>, position: number): Promise<void> => {
+  const poll = async (feed: Pick<RecordLog, 'bounds' | 'read'>, position: number): Promise<void> => {
     const { next } = await feed.bounds()
-    if (next > end) heard()
+    if (next > end) onRecords()
     end = next
     if (next <= position || position !== lastPosition) return
     const [last] = await feed.read(next - 1, { maxBytes: 1 })
     const body = last && decodeRecord(last.bytes).body
-    if (body?.kind === 'beat' || body?.kind === 'headEvent') board.announceAhead(body.head.number, next - 1)
+    if (body?.kind === 'beat' || body?.kind === 'headEvent')
+      sharedStatus.announceAhead(body.head.number, next - 1)
   }
   const measure = (nowMs: number, position: number): void => {
     const isExplained = conditions.has('store/disk-low') || conditions.has('replica/bad-frame')
-    if (position >= markedEnd || isExplained) {
+    if (position >= targetEnd || isExplained) {
       behindMs = isExplained ? 0 : unmetMs
       unmetMs = 0
-      markedEnd = end
+      targetEnd = end
     } else {
       // Time without a poll, because the feed or this process was stalled, does not count as applier lag.
       unmetMs += Math.min(nowMs - measuredMs, 2 * END_POLL_INTERVAL_MS)
@@ -173,19 +186,19 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
     measuredMs = nowMs
     const records = Math.max(0, end - position)
     metrics.feedLag.set(records)
-    conditions.set('replica/behind', board.isReady() && behindMs > BEHIND_MS_MAX, { records })
+    conditions.set('replica/behind', sharedStatus.isReady() && behindMs > BEHIND_MS_MAX, { records })
   }
   return (nowMs: number): void => {
-    const [feed, position] = [parts.feed(), parts.position()]
-    if (isAsking || feed === undefined || position === undefined || nowMs - askedMs < END_POLL_INTERVAL_MS)
+    const [feed, position] = [deps.feed(), deps.position()]
+    if (isPolling || feed === undefined || position === undefined || nowMs - polledMs < END_POLL_INTERVAL_MS)
       return
-    askedMs = nowMs
-    isAsking = true
-    void ask(feed, position)
+    polledMs = nowMs
+    isPolling = true
+    void poll(feed, position)
       .catch(() => {}) // the applier's own read reports the outage
       .then(() => {
-        isAsking = false
-        measure(clock.nowMs(), parts.position() ?? position)
+        isPolling = false
+        measure(clock.nowMs(), deps.position() ?? position)
         lastPosition = position
       })
   }

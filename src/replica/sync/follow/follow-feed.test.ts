@@ -12,21 +12,21 @@ import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import {
-  type AnswererAsks,
-  type ApplierNews,
-  BOARD_BYTES,
-  createBoard,
+  type RpcThreadRequest,
+  type ApplierNotification,
+  SHARED_STATUS_BYTES,
+  createSharedStatus,
   whyNotReady,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from './follow-feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
-import { beatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
+import { heartbeatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
 
 /** A feed connection that can go down. Every call then fails, including on handles opened earlier. */
-class Line {
+class FlakyConnection {
   readonly #feed: Feed
   #lost = Promise.withResolvers<never>()
-  isAway = false
+  isDown = false
   opened = 0
 
   constructor(feed: Feed) {
@@ -34,16 +34,16 @@ class Line {
     this.#lost.promise.catch(() => {})
   }
   cut(): void {
-    this.isAway = true
+    this.isDown = true
     this.#lost.reject(new Fault('feed/lost', 'cut'))
   }
-  mend(): void {
-    this.isAway = false
+  repair(): void {
+    this.isDown = false
     this.#lost = Promise.withResolvers<never>()
     this.#lost.promise.catch(() => {})
   }
   open = async (): Promise<RecordLog> => {
-    if (this.isAway) throw new Fault('net/unreachable', 'nobody listens')
+    if (this.isDown) throw new Fault('net/unreachable', 'nobody listens')
     this.opened++
     const { log } = this.#feed
     const lost = this.#lost.promise
@@ -64,18 +64,18 @@ class Line {
 
 /** Starts a replica without RPC threads, and records the notifications that it would send them. */
 function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
-  const line = new Line(feed)
+  const line = new FlakyConnection(feed)
   const store = openStore(kv, { compress: stored })
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const clock = createVirtualClock()
   const stop = new AbortController()
   const meter = createMeterRegistry()
   const lines: string[] = []
   const write: Logger['info'] = (message, fields) => void lines.push(`${message} [${fields?.['code'] ?? ''}]`)
-  const news: ApplierNews[] = []
+  const notifications: ApplierNotification[] = []
   /** The replica's status at each notification of a change. */
-  const told: { readonly head: number; readonly ready: boolean }[] = []
-  let ask: (message: AnswererAsks) => void = () => {}
+  const statuses: { readonly head: number; readonly ready: boolean }[] = []
+  let ask: (message: RpcThreadRequest) => void = () => {}
   const look = () => {
     const snapshot = store.snapshot()
     const { heads, historyFrom, indexed } = snapshot
@@ -86,17 +86,17 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
     { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', prove: 'receipts', staleAfterMs: 600_000 },
     {
       store,
-      board,
+      sharedStatus,
       clock,
       compress: stored,
       log: { ...silent, error: write, warn: write, info: write },
       metrics: createApplierMetrics(meter),
       genesis: feed.chain.genesis,
       openLog: line.open,
-      answerers: {
+      rpcThreads: {
         post(message) {
-          news.push(message)
-          told.push({ head: look().head.number, ready: board.isReady() })
+          notifications.push(message)
+          statuses.push({ head: look().head.number, ready: sharedStatus.isReady() })
         },
         onMessage: (handler) => (ask = handler),
       },
@@ -105,7 +105,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
   )
   running.catch(() => {}) // handled where it is awaited
   return {
-    ...{ line, store, board, clock, news, told, running, look, lines },
+    ...{ line, store, sharedStatus, clock, notifications, statuses, running, look, lines },
     /** Reads a metric by its name without the role's prefix. */
     value: (metric: string): number =>
       Number(
@@ -116,8 +116,8 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
           ?.split(' ')
           .at(-1),
       ),
-    ready: () => whyNotReady(board, { draining: false, opened: true }) ?? 'ready',
-    ask: (message: AnswererAsks) => ask(message),
+    ready: () => whyNotReady(sharedStatus, { draining: false, opened: true }) ?? 'ready',
+    ask: (message: RpcThreadRequest) => ask(message),
     async close(): Promise<void> {
       stop.abort()
       await clock.advance(0)
@@ -128,25 +128,25 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
 const last = (frames: readonly Frame[]): Frame => frames.at(-1) as Frame
 const refAt = (frame: Frame) => refOf(frame.block.header)
 async function publish(feed: Feed, frames: readonly Frame[], finalized?: Frame): Promise<void> {
-  await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(last(frames), finalized))
+  await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(last(frames), finalized))
 }
 
 test('a replica waits on an empty feed, creates its store, and becomes ready at the feed’s end', async () => {
   const feed = new Feed()
-  const { clock, store, news, board, look, close } = follow(feed)
+  const { clock, store, notifications, sharedStatus, look, close } = follow(feed)
   await clock.advance(10)
   assert.equal(store.identity(), undefined)
   await feed.begin()
   await clock.advance(10)
   assert.equal(store.identity()?.cluster, 'test')
-  assert.deepEqual(news[0], { kind: 'opened' })
-  assert.ok(board.isReady())
+  assert.deepEqual(notifications[0], { kind: 'opened' })
+  assert.ok(sharedStatus.isReady())
   const frames = feed.branch(undefined, '', 3)
   await publish(feed, frames)
   await clock.advance(10)
   assert.deepEqual(look().head, refAt(last(frames)))
-  assert.equal(board.applied(), (await feed.log.bounds()).next)
-  assert.equal(board.announcedNumber(), 3)
+  assert.equal(sharedStatus.applied(), (await feed.log.bounds()).next)
+  assert.equal(sharedStatus.announcedNumber(), 3)
   await close()
 })
 
@@ -155,11 +155,13 @@ test('a replica that is far behind commits many blocks at once and is not ready 
   await feed.begin()
   const frames = feed.branch(undefined, '', 200)
   for (const frame of frames) await publish(feed, [frame])
-  const { clock, look, close, told } = follow(feed)
+  const { clock, look, close, statuses } = follow(feed)
   await clock.advance(10)
   assert.deepEqual(look().head, refAt(last(frames)))
   assert.deepEqual(
-    told.filter(({ head }) => head > 0).map(({ head, ready }) => `${head} ${ready ? 'ready' : 'not ready'}`),
+    statuses
+      .filter(({ head }) => head > 0)
+      .map(({ head, ready }) => `${head} ${ready ? 'ready' : 'not ready'}`),
     ['64 not ready', '128 not ready', '192 not ready', '200 not ready', '200 ready'],
   )
   await close()
@@ -170,21 +172,21 @@ test('a replica reconnects to a lost feed and resumes at its position', async ()
   await feed.begin()
   const frames = feed.branch(undefined, '', 4)
   await publish(feed, frames.slice(0, 2))
-  const { line, clock, look, ask, news, close } = follow(feed)
+  const { line, clock, look, ask, notifications, close } = follow(feed)
   await clock.advance(10)
   line.cut()
   await clock.advance(10_000)
   ask({ kind: 'askFeedEnd', nonce: 1 })
   await clock.advance(0)
-  assert.deepEqual(news.at(-1), { kind: 'feedEnd', nonce: 1, next: undefined })
+  assert.deepEqual(notifications.at(-1), { kind: 'feedEnd', nonce: 1, next: undefined })
   await publish(feed, frames.slice(2))
-  line.mend()
+  line.repair()
   await clock.advance(10_000)
   assert.deepEqual(look().head, refAt(last(frames)))
   assert.equal(line.opened, 2)
   ask({ kind: 'askFeedEnd', nonce: 2 })
   await clock.advance(0)
-  assert.deepEqual(news.at(-1), { kind: 'feedEnd', nonce: 2, next: (await feed.log.bounds()).next })
+  assert.deepEqual(notifications.at(-1), { kind: 'feedEnd', nonce: 2, next: (await feed.log.bounds()).next })
   await close()
 })
 
@@ -194,15 +196,15 @@ test('a replica that has received no new block detects a stalled chain from its 
   const chain = feed.branch(undefined, '', 4) // with timestamps 12 s apart
   await publish(feed, chain)
   const { clock, value, close } = follow(feed)
-  const beat = async (seconds: number): Promise<void> => {
+  const heartbeat = async (seconds: number): Promise<void> => {
     for (let i = 0; i < seconds; i++) {
-      await feed.say('m1', beatAt(refAt(last(chain))))
+      await feed.publish('m1', heartbeatAt(refAt(last(chain))))
       await clock.advance(1_000)
     }
   }
-  await beat(58)
+  await heartbeat(58)
   assert.equal(value('chain_stalled'), 0)
-  await beat(5)
+  await heartbeat(5)
   assert.equal(value('chain_stalled'), 1)
   await close()
 })
@@ -211,7 +213,7 @@ test('a held-back head is applied when the hold expires, even if no further reco
   const feed = new Feed()
   await feed.begin()
   await publish(feed, feed.branch(undefined, '', 4))
-  const { clock, look, board, close } = follow(feed)
+  const { clock, look, sharedStatus, close } = follow(feed)
   await clock.advance(10)
   const short = feed.branch(undefined, 'short', 2)
   await publish(feed, short)
@@ -219,7 +221,7 @@ test('a held-back head is applied when the hold expires, even if no further reco
   assert.equal(look().head.number, 4)
   await clock.advance(60_000)
   assert.deepEqual(look().head, refAt(last(short)))
-  assert.equal(board.applied(), (await feed.log.bounds()).next)
+  assert.equal(sharedStatus.applied(), (await feed.log.bounds()).next)
   await close()
 })
 
@@ -227,17 +229,17 @@ test('a held-back head is not reported as applied after a reconnect', async () =
   const feed = new Feed()
   await feed.begin()
   await publish(feed, feed.branch(undefined, '', 4))
-  const { clock, line, look, board, close } = follow(feed)
+  const { clock, line, look, sharedStatus, close } = follow(feed)
   await clock.advance(10)
-  const before = board.applied()
+  const before = sharedStatus.applied()
   await publish(feed, feed.branch(undefined, 'short', 2))
   await clock.advance(10)
   line.cut()
-  line.mend()
+  line.repair()
   await clock.advance(500)
   assert.equal(line.opened, 2)
   assert.equal(look().head.number, 4)
-  assert.equal(board.applied(), before)
+  assert.equal(sharedStatus.applied(), before)
   await close()
 })
 
@@ -262,7 +264,7 @@ test('indexing is delayed after a block regardless of heartbeats, but not postpo
   for (let i = 0; i < 4; i++) {
     await clock.advance(20)
     assert.deepEqual(look(), { head: refAt(frames[0] as Frame), historyFrom: 0, indexed: 0 })
-    await feed.say('m1', beatAt(refAt(frames[0] as Frame)))
+    await feed.publish('m1', heartbeatAt(refAt(frames[0] as Frame)))
   }
   await clock.advance(30)
   assert.equal(look().indexed, 1)
@@ -297,7 +299,7 @@ test('a replica pauses without exiting while the disk is full, and resumes when 
   for (const frame of frames.slice(2)) {
     await clock.advance(2_000)
     await publish(feed, [frame])
-    await feed.say('m1', beatAt(refAt(frame)))
+    await feed.publish('m1', heartbeatAt(refAt(frame)))
   }
   await clock.advance(2_000)
   assert.equal(look().head.number, 0)
@@ -322,15 +324,15 @@ test('a replica pauses without exiting while the disk is full, and resumes when 
 test('an unreachable feed is logged once, with the duration of the silence, and once when it recovers', async () => {
   const feed = new Feed()
   await feed.begin()
-  const { clock, close, line, lines, value, board, ready } = follow(feed)
+  const { clock, close, line, lines, value, sharedStatus, ready } = follow(feed)
   await clock.advance(10)
   const known = lines.length
   line.cut()
   await clock.advance(60_000)
   assert.equal(value('condition{code="feed/unreachable"}'), 1)
-  assert.ok(board.silentSeconds() >= 59)
+  assert.ok(sharedStatus.silentSeconds() >= 59)
   assert.equal(ready(), 'ready', 'until --stale-after')
-  line.mend()
+  line.repair()
   await clock.advance(5_500)
   assert.deepEqual(lines.slice(known), [
     'the feed is unreachable or rejects the connection: retrying [feed/unreachable]',
@@ -350,13 +352,13 @@ test('followFeed throws a Fault that retrying cannot fix', async () => {
 
 test('a replica continues after a feed gap and follows the later blocks', async () => {
   const { feed, last: newest } = await feedWithGap()
-  const { clock, look, ready, news, store, close } = follow(feed)
+  const { clock, look, ready, notifications, store, close } = follow(feed)
   await clock.advance(10)
   assert.equal(ready(), 'ready')
   assert.deepEqual(look().head, refAt(newest))
-  const cuts = news.flatMap((one) => (one.kind === 'moved' ? (one.moves ?? []) : []))
+  const cuts = notifications.flatMap((one) => (one.kind === 'moved' ? (one.moves ?? []) : []))
   assert.equal(cuts.filter(({ change }) => change === 'cut').length, 1)
-  await feed.say('m1', headAt(newest, newest))
+  await feed.publish('m1', headAt(newest, newest))
   await clock.advance(10)
   const snapshot = store.snapshot()
   assert.deepEqual(snapshot.heads.finalized, refAt(newest))

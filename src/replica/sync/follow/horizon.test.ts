@@ -10,7 +10,7 @@ import {
   blockSecondsInStore,
   blocksWithHistory,
   oldestKept,
-  stampedBlockMs,
+  headerBlockTimeMs,
 } from './horizon.ts'
 
 /** A chain of 1,000 blocks, 12 s apart, finalized up to 930, with history from 100. */
@@ -54,7 +54,7 @@ test('an archive prunes nothing and applies every block with its history', () =>
 test('headerBlockTimeMs returns the median gap between timestamps if it is a plausible block time', () => {
   /** The chain halted for an hour after block 995. */
   const stamped = (seconds: number, chainFrom = 0) =>
-    stampedBlockMs({
+    headerBlockTimeMs({
       ...snapshot,
       chainFrom,
       header: (n) => ({ timestamp: seconds * n + (n > 995 ? 3_600 : 0) }) as Header,
@@ -75,7 +75,7 @@ test('without a measured block time, a one-day window covers a chain with 200 ms
 test('blockSecondsInFeed measures the block time from the last frames, unless one is corrupt', async () => {
   const feed = new Feed()
   const parts = feed.branch(undefined, '', 11).flatMap((frame) => partsOf(frame))
-  await feed.say(
+  await feed.publish(
     'm1',
     ...parts,
     ...parts.slice(-1).map((part) => ({ ...part, bytes: part.bytes.subarray(0, 99) })),

@@ -4,13 +4,13 @@
  * to be undone. This file also measures the block time, which converts time to blocks.
  */
 import type { Header } from '#chain/header/header.ts'
-import { isBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
+import { isPlausibleBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { Horizon } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import { readTo } from '#replica/sync/read-ahead/read-to.ts'
+import { readRange } from '#replica/sync/read-ahead/read-to.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
@@ -94,7 +94,7 @@ export function blockSecondsInStore(snapshot: Reads): number | undefined {
  * Returns the block time for timers: the median gap between recent headers, which a chain halt does not skew.
  * Undefined if the timestamps are unusable.
  */
-export function stampedBlockMs(snapshot: Reads): number | undefined {
+export function headerBlockTimeMs(snapshot: Reads): number | undefined {
   const { number } = snapshot.heads.head
   const times: number[] = []
   for (let n = Math.max(snapshot.chainFrom, number - MEDIAN_BLOCKS) + 1; n <= number; n++) {
@@ -102,7 +102,7 @@ export function stampedBlockMs(snapshot: Reads): number | undefined {
     if (header !== undefined) times.push(1_000 * header.timestamp)
   }
   const ms = medianGapMs(times) ?? 0
-  return isBlockTime(ms) ? ms : undefined
+  return isPlausibleBlockTime(ms) ? ms : undefined
 }
 
 /**
@@ -111,12 +111,12 @@ export function stampedBlockMs(snapshot: Reads): number | undefined {
  */
 export async function blockSecondsInFeed(
   range: { readonly from: number; readonly end: number },
-  { feed, compress }: { readonly feed: RecordLog; readonly compress: Compress },
+  { feed, compress }: { readonly feed: RecordLog; readonly compress: Compressor },
   signal: AbortSignal,
 ): Promise<number | undefined> {
   let first: Uint8Array | undefined
   let last: Uint8Array | undefined
-  for await (const records of readTo(
+  for await (const records of readRange(
     feed,
     Math.max(range.from, range.end - SAMPLE_RECORDS),
     range.end,
@@ -131,9 +131,9 @@ export async function blockSecondsInFeed(
   try {
     const [older, newer] = [first, last].map((bytes) => bytes && decodeFrame(bytes, compress).block.header)
     return blockSecondsBetween(older, newer)
-  } catch (thrown) {
-    if (thrown instanceof Fault) return undefined // the applier reports a bad frame if it needs it
-    throw thrown
+  } catch (error) {
+    if (error instanceof Fault) return undefined // the applier reports a bad frame if it needs it
+    throw error
   }
 }
 

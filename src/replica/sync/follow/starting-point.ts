@@ -4,7 +4,7 @@
  * validated against its feed, and the fork-choice state is restored at the stored position.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { hashText } from '#chain/codec/rlp-fields.ts'
+import { toBlockHash } from '#chain/codec/rlp-fields.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { Lookup } from '#chain/state-view.ts'
@@ -22,13 +22,13 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-progress.ts'
-import { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
-import { branchesAt, planIn, type SwitchPlan } from '#store/progress/switch-plan.ts'
+import { SideChainStore } from '#replica/sync/side-chain/side-shelf.ts'
+import { commonAncestorNumber, readPlan, type CommitPlan } from '#store/progress/switch-plan.ts'
 
 /** The state of the store when sync starts. */
 export interface StartingPoint {
   readonly machine: FeedMachine
-  readonly shelf: SideShelf
+  readonly sideChain: SideChainStore
   /** The next feed position to read. */
   readonly position: number
   readonly decidedAt: number
@@ -38,7 +38,7 @@ export interface StartingPoint {
   /** The last block whose logs are in the index. */
   readonly indexed: number
   /** The plan of an unfinished multi-transaction commit. */
-  readonly plan?: SwitchPlan | undefined
+  readonly plan?: CommitPlan | undefined
 }
 
 /**
@@ -47,7 +47,7 @@ export interface StartingPoint {
  *
  * @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old, feed/foreign, store/foreign
  */
-export async function startingPointOf(
+export async function prepareStore(
   store: Store,
   genesis: Genesis | undefined,
   log: RecordLog,
@@ -55,9 +55,10 @@ export async function startingPointOf(
 ): Promise<StartingPoint> {
   store.finishRestart()
   // Also covers a kill between creating the store and writing its first feed state.
-  if (store.identity() === undefined || !hasFeedState(store)) await makeStore(store, genesis, log, signal)
+  if (store.identity() === undefined || !hasFeedState(store))
+    await initialiseFromFeed(store, genesis, log, signal)
   await matchFeed(store, genesis, log)
-  return standingIn(store)
+  return readStartingPoint(store)
 }
 
 /**
@@ -65,7 +66,7 @@ export async function startingPointOf(
  * is read from its start instead, because that also yields all blocks.
  * @throws Fault state-sync/no-source, feed/foreign
  */
-export async function joinTrimmed(
+export async function joinTrimmedFeed(
   store: Store,
   { feed, fetch }: { readonly feed: RecordLog; readonly fetch: FetchJoinPoint },
   signal: AbortSignal,
@@ -83,7 +84,7 @@ export async function joinTrimmed(
 }
 
 /** Reads the starting point from an initialised store, without checking it against the feed. */
-export function standingIn(store: Store): StartingPoint {
+export function readStartingPoint(store: Store): StartingPoint {
   return inSnapshot(store, restore)
 }
 
@@ -91,7 +92,7 @@ function hasFeedState(store: Store): boolean {
   return inSnapshot(store, (snapshot) => snapshot.machine() !== undefined)
 }
 
-async function makeStore(
+async function initialiseFromFeed(
   store: Store,
   genesis: Genesis | undefined,
   log: RecordLog,
@@ -118,7 +119,7 @@ async function makeStore(
     const heads = machine.heads()
     assert(heads !== undefined, 'a feed has heads after its generation record')
     store.commit((writer) => {
-      writer.setMarks({ safe: heads.safe, finalized: heads.finalized, verified: heads.head })
+      writer.setFinality({ safe: heads.safe, finalized: heads.finalized, verified: heads.head })
       writer.setMachine(1, state)
     })
     return
@@ -140,14 +141,14 @@ function initialise(
     readonly feed: string
   },
 ): void {
-  const { chainId, base, living, networkId } = generation
+  const { chainId, base, startBlock, networkId } = generation
   const header = headerFromRlp(generation.baseHeader)
   const identity = {
     ...{ cluster, chainId, generation: generation.generation, feed },
     ...(networkId !== undefined && { networkId: String(networkId) }),
   }
-  if (living !== undefined) {
-    const { chainConfig, hashesBelow } = living
+  if (startBlock !== undefined) {
+    const { chainConfig, hashesBelow } = startBlock
     const { genesisHash } = generation
     return store.initialise({ ...identity, genesisHash, chainConfig }, { header, hashesBelow })
   }
@@ -218,21 +219,21 @@ function restore(snapshot: Snapshot): StartingPoint {
   const stored = snapshot.machine()
   assert(stored !== undefined, 'an initialised store has fork-choice state')
   const { decidedAt, machine: bytes } = decodeFeedProgress(stored)
-  const plan = planIn(snapshot)
+  const plan = readPlan(snapshot)
   const machine = restoreFeedMachine(bytes, canonicalOf(snapshot, plan))
   const { position, sequence, heads, historyFrom, indexed } = snapshot
-  const beside = machine.side().map(({ block }) => block.hash)
-  const shelf = new SideShelf(snapshot, beside, machine.unfinished())
-  return { machine, shelf, position, decidedAt, sequence, heads, historyFrom, indexed, plan }
+  const sideHashes = machine.side().map(({ block }) => block.hash)
+  const sideChain = new SideChainStore(snapshot, sideHashes, machine.unfinished())
+  return { machine, sideChain, position, decidedAt, sequence, heads, historyFrom, indexed, plan }
 }
 
 /**
  * Returns the canonical chain as fork choice sees it. During a multi-transaction commit, this is the
  * resulting chain.
  */
-function canonicalOf(snapshot: Snapshot, plan: SwitchPlan | undefined): BlockRef[] {
+function canonicalOf(snapshot: Snapshot, plan: CommitPlan | undefined): BlockRef[] {
   const { head, finalized } = snapshot.heads
-  const kept = plan === undefined ? head.number : branchesAt(plan)
+  const kept = plan === undefined ? head.number : commonAncestorNumber(plan)
   const added = plan?.apply ?? []
   const from = Math.max(0, rememberedFrom(finalized.number, kept + added.length))
   // Not `hashAt`: a store that started at a join point has only the hashes of the older blocks.
@@ -240,6 +241,6 @@ function canonicalOf(snapshot: Snapshot, plan: SwitchPlan | undefined): BlockRef
   const hash = new Uint8Array(32)
   const canonical: BlockRef[] = []
   for (let number = kept; number >= from && state.blockHash(number, hash) === Lookup.found; number--)
-    canonical.push({ number, hash: hashText(hash) })
+    canonical.push({ number, hash: toBlockHash(hash) })
   return [...canonical.reverse(), ...added]
 }

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { createThinning, type SettledBlock } from './survey.ts'
+import { createThinning, type FinalizedBlock } from './survey.ts'
 
 test('thinning a day of 200 ms blocks visits each entry only a few times', () => {
   const [thin, blocks] = [createThinning(undefined), 432_000]
-  let settled: SettledBlock[] = []
+  let settled: FinalizedBlock[] = []
   let looks = 0
   for (let number = 1; number <= blocks && looks < 3 * blocks; number++) {
     settled.push({ position: number, block: { number, hash: '0x' as BlockHash } })

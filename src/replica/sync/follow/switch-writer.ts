@@ -11,21 +11,25 @@ import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { FeedHeads, FeedMachine } from '#feed/fork-choice/machine.ts'
 import type { Heads } from '#store/identity.ts'
 import type { Store, StoreWriter } from '#store/store.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
-import type { PendingSwitch } from '#replica/sync/commit/pending-switch.ts'
-import { areMore } from '#replica/sync/commit/commit-size.ts'
-import type { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
+import type { PendingHeadChange } from '#replica/sync/commit/pending-switch.ts'
+import { exceedsRowLimit } from '#replica/sync/commit/commit-size.ts'
+import type { SideChainStore } from '#replica/sync/side-chain/side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
-import { type Blocks, type Switched, switchBlocks } from '#replica/sync/commit/store-switch.ts'
-import { putPlan, removePlan, type SwitchPlan } from '#store/progress/switch-plan.ts'
-import type { WholeFrames } from '#replica/sync/side-chain/whole-frames.ts'
+import {
+  type HeadChangeBlocks,
+  type UndoApplyResult,
+  undoAndApply,
+} from '#replica/sync/commit/store-switch.ts'
+import { putPlan, removePlan, type CommitPlan } from '#store/progress/switch-plan.ts'
+import type { UnappliedFrames } from '#replica/sync/side-chain/whole-frames.ts'
 import { Fault } from '#lib/fault.ts'
 
 /** Rows of successive heads batched into one transaction: about one mainnet block (decision 19). */
@@ -33,24 +37,24 @@ export const BATCHED_ROWS_MAX = 4_000
 /** Rows per transaction, because LMDB's dirty page list is bounded. A larger reorg takes several. */
 export const ROWS_PER_COMMIT_MAX = 30_000
 
-export interface SwitchWriterOptions {
+export interface CommitWriterOptions {
   readonly prove: Level
   /** Overrides the row limit of one transaction, for tests and the simulation. */
   readonly commitRowsMax?: number
 }
 
-export interface SwitchWriterParts {
+export interface CommitWriterDeps {
   readonly store: Store
-  readonly board: Board
-  readonly compress: Compress
+  readonly sharedStatus: SharedStatus
+  readonly compress: Compressor
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: ApplierMetrics
-  readonly frames: WholeFrames
+  readonly frames: UnappliedFrames
 }
 
 /** How far the applier has read the feed. */
-interface Read {
+interface ReadProgress {
   /** The next position to read. */
   readonly position: number
   readonly decidedAt: number
@@ -58,41 +62,41 @@ interface Read {
 }
 
 /** A committed head change. */
-export interface Made {
+export interface Committed {
   readonly kind: 'committed'
   readonly from: BlockRef
   readonly heads: Heads
 }
 
 type Outcome =
-  | Made
+  | Committed
   | { readonly kind: 'planned' }
   | { readonly kind: 'wrongRoot'; readonly number: number; readonly why: string }
 
 /** Rolls back a transaction that would grow too large. */
 class TooLarge extends Error {}
 
-export class SwitchWriter {
-  readonly #options: SwitchWriterOptions
-  readonly #parts: SwitchWriterParts
+export class CommitWriter {
+  readonly #options: CommitWriterOptions
+  readonly #deps: CommitWriterDeps
   readonly #machine: FeedMachine
-  readonly #shelf: SideShelf
+  readonly #sideChain: SideChainStore
   #sequence: number
   #heads: Heads
   /** The position at which the heads in the store were decided. */
   #servedAt: number
   /** The plan of a partly committed head change. */
-  #plan: SwitchPlan | undefined
+  #plan: CommitPlan | undefined
 
-  constructor(options: SwitchWriterOptions, parts: SwitchWriterParts, standing: StartingPoint) {
+  constructor(options: CommitWriterOptions, deps: CommitWriterDeps, start: StartingPoint) {
     this.#options = options
-    this.#parts = parts
-    this.#machine = standing.machine
-    this.#shelf = standing.shelf
-    this.#sequence = standing.sequence
-    this.#heads = standing.heads
-    this.#servedAt = standing.decidedAt
-    this.#plan = standing.plan
+    this.#deps = deps
+    this.#machine = start.machine
+    this.#sideChain = start.sideChain
+    this.#sequence = start.sequence
+    this.#heads = start.heads
+    this.#servedAt = start.decidedAt
+    this.#plan = start.plan
   }
 
   head(): BlockRef {
@@ -105,7 +109,7 @@ export class SwitchWriter {
    * Returns the row count at which the applier should commit: at most half a transaction, so that the next
    * block still fits. Falling back to a plan would stop serving.
    */
-  gatheredRowsMax(): number {
+  bufferedRowsMax(): number {
     return Math.min(BATCHED_ROWS_MAX, this.#rowsMax() / 2)
   }
 
@@ -113,110 +117,110 @@ export class SwitchWriter {
    * Commits a head change, or stores its plan if it is too large. After `planned`, the caller must call
    * `finishPlan`. After `wrongRoot`, the store is unchanged.
    */
-  write(pending: PendingSwitch, read: Read): Outcome {
+  write(pending: PendingHeadChange, read: ReadProgress): Outcome {
     try {
       return this.#writeAtOnce(pending, read)
-    } catch (thrown) {
-      if (thrown instanceof Fault && thrown.code === 'store/state-root')
-        return { kind: 'wrongRoot', number: Number(thrown.detail['number']), why: thrown.message }
-      if (!(thrown instanceof TooLarge)) throw thrown
+    } catch (error) {
+      if (error instanceof Fault && error.code === 'store/state-root')
+        return { kind: 'wrongRoot', number: Number(error.detail['number']), why: error.message }
+      if (!(error instanceof TooLarge)) throw error
       this.#writePlan(pending, read)
       return { kind: 'planned' }
     }
   }
 
   /** Carries out the planned head change to its end. Returns undefined if there is no plan. */
-  finishPlan(decidedAt: number): Made | undefined {
+  finishPlan(decidedAt: number): Committed | undefined {
     while (this.#plan !== undefined) {
       let plan = this.#plan
       const { head, safe, finalized } = this.#decidedHeads()
       let { verified } = this.#heads
       let isDone = false
       this.commit((writer) => {
-        const made = this.#switch(writer, plan)
-        ;({ verified, isDone } = made)
-        writer.setMarks({ safe, finalized, verified })
+        const result = this.#undoAndApply(writer, plan)
+        ;({ verified, isDone } = result)
+        writer.setFinality({ safe, finalized, verified })
         if (isDone) removePlan(writer)
-        else if (made.plan !== plan) {
-          plan = { ...made.plan, from: plan.from, decidedAt: plan.decidedAt }
+        else if (result.plan !== plan) {
+          plan = { ...result.plan, from: plan.from, decidedAt: plan.decidedAt }
           putPlan(writer, plan)
         }
       })
       this.#heads = { ...this.#heads, verified }
       this.#plan = isDone ? undefined : plan
-      if (isDone) return this.#made({ head, safe, finalized, verified }, decidedAt)
+      if (isDone) return this.#committed({ head, safe, finalized, verified }, decidedAt)
     }
     return undefined
   }
 
   commit(change: (writer: StoreWriter) => void): void {
-    const startedMs = this.#parts.clock.nowMs()
+    const startedMs = this.#deps.clock.nowMs()
     // Raise the sequence before the commit, so that a reader whose snapshot has an older one can detect that
     // a newer one may exist.
-    this.#parts.board.setSequence(this.#sequence + 1)
-    this.#sequence = this.#parts.store.commit(change)
-    this.#parts.metrics.commitDuration.observe((this.#parts.clock.nowMs() - startedMs) / 1_000)
+    this.#deps.sharedStatus.setSequence(this.#sequence + 1)
+    this.#sequence = this.#deps.store.commit(change)
+    this.#deps.metrics.commitDuration.observe((this.#deps.clock.nowMs() - startedMs) / 1_000)
   }
 
   #rowsMax(): number {
     return this.#options.commitRowsMax ?? ROWS_PER_COMMIT_MAX
   }
 
-  #writeAtOnce(pending: PendingSwitch, read: Read): Made {
-    const known = pending.apply.map((block) => this.#parts.frames.decoded(block))
-    if (areMore(known, this.#rowsMax())) throw new TooLarge() // without trying
+  #writeAtOnce(pending: PendingHeadChange, read: ReadProgress): Committed {
+    const known = pending.apply.map((block) => this.#deps.frames.decoded(block))
+    if (exceedsRowLimit(known, this.#rowsMax())) throw new TooLarge() // without trying
     const { head, safe, finalized } = this.#decidedHeads()
     let { verified } = this.#heads
     this.commit((writer) => {
-      const switched = this.#switch(writer, pending.blocks())
-      if (!switched.isDone) throw new TooLarge()
-      verified = switched.verified
-      this.#shelf.write(writer, pending.gone())
-      writer.setMarks({ safe, finalized, verified })
+      const result = this.#undoAndApply(writer, pending.blocks())
+      if (!result.isDone) throw new TooLarge()
+      verified = result.verified
+      this.#sideChain.write(writer, pending.obsoleteAfter())
+      writer.setFinality({ safe, finalized, verified })
       this.#writeFeedState(writer, read)
     })
-    return this.#made({ head, safe, finalized, verified }, read.decidedAt)
+    return this.#committed({ head, safe, finalized, verified }, read.decidedAt)
   }
 
   /**
    * Writes the first of several transactions: everything except the undoing and applying of blocks. After it,
    * the head change always completes.
    */
-  #writePlan(pending: PendingSwitch, read: Read): void {
+  #writePlan(pending: PendingHeadChange, read: ReadProgress): void {
     const { safe, finalized } = this.#decidedHeads()
     const plan = { ...pending.blocks(), from: this.#heads, decidedAt: this.#servedAt }
-    const gone = pending.goneBefore()
-    this.#parts.log.info('head change is too large for one transaction: not serving until it is committed', {
+    const obsolete = pending.obsoleteBefore()
+    this.#deps.log.info('head change is too large for one transaction: not serving until it is committed', {
       undo: plan.undo.length,
       apply: plan.apply.length,
     })
     this.commit((writer) => {
-      this.#shelf.write(writer, gone)
+      this.#sideChain.write(writer, obsolete)
       putPlan(writer, plan)
-      writer.setMarks({ safe, finalized, verified: this.#heads.verified })
+      writer.setFinality({ safe, finalized, verified: this.#heads.verified })
       this.#writeFeedState(writer, read)
     })
-    this.#shelf.written(gone)
+    this.#sideChain.written(obsolete)
     this.#plan = plan
   }
 
-  #writeFeedState(writer: StoreWriter, { position, decidedAt, lastRecord }: Read): void {
+  #writeFeedState(writer: StoreWriter, { position, decidedAt, lastRecord }: ReadProgress): void {
     if (lastRecord === undefined) return // set once any record has been processed
     const state = { decidedAt, lastDigest: keccak256(lastRecord), machine: this.#machine.encode() }
     writer.setMachine(position, encodeFeedProgress(state))
   }
 
-  #switch(writer: StoreWriter, blocks: Blocks): Switched {
-    const frameOf = (block: BlockRef): Frame => this.#parts.frames.read(block, writer)
+  #undoAndApply(writer: StoreWriter, blocks: HeadChangeBlocks): UndoApplyResult {
+    const frameOf = (block: BlockRef): Frame => this.#deps.frames.read(block, writer)
     const isEnough = (level: Level): boolean => isProven(level, this.#options.prove, this.#machine.agree())
-    const parts = { compress: this.#parts.compress, isProven: isEnough, frameOf }
-    const made = switchBlocks(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
+    const parts = { compress: this.#deps.compress, isProven: isEnough, frameOf }
+    const result = undoAndApply(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
     const { head } = this.#decidedHeads()
-    assert(!made.isDone || writer.head().hash === head.hash, "the store's head matches fork choice")
-    return made
+    assert(!result.isDone || writer.head().hash === head.hash, "the store's head matches fork choice")
+    return result
   }
 
-  #made(heads: Heads, decidedAt: number): Made {
+  #committed(heads: Heads, decidedAt: number): Committed {
     const from = this.#heads.head
     this.#heads = heads
     this.#servedAt = decidedAt

@@ -8,7 +8,7 @@ const READ_BYTES = 8_000_000
 /**
  * Yields the records from position `from` up to but excluding `end`, in the batches that the feed returns.
  */
-export async function* readTo(
+export async function* readRange(
   feed: RecordLog,
   from: number,
   end: number,

@@ -6,28 +6,28 @@
  * makes no decisions and keeps no state. If it fails, a new reader (restarted.ts) or the applier itself
  * continues after the last delivered record.
  */
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import { buffersOfRows, bytesOfRows } from '#store/rows/block-rows.ts'
-import { type Reader, type ReadyRecord, readyRecord, type Stretch } from './ready-frame.ts'
-import { readTo } from './read-to.ts'
+import { type Reader, type PreparedRecord, prepareRecord, type FeedRange } from './ready-frame.ts'
+import { readRange } from './read-to.ts'
 
 /** Read size with several readers. Bytes past the end of a run belong to another reader and are wasted. */
 const RUN_READ_BYTES = 1_000_000
 /** Size of one message. It may be exceeded by one record. */
 const MESSAGE_BYTES = 512 * 1024
 /** Smaller arrays are copied, which costs less than transferring them. */
-const HANDED_OVER_BYTES_MIN = 4_096
+const TRANSFER_BYTES_MIN = 4_096
 
-export interface ReaderNews {
-  readonly records: readonly ReadyRecord[]
+export interface ReaderBatch {
+  readonly records: readonly PreparedRecord[]
   /** The bytes that these records count against the limit. */
   readonly bytes: number
 }
-export interface ReaderOrder {
+export interface ReaderAck {
   /** The size of a message that the applier has consumed. */
-  readonly takenBytes: number
+  readonly consumedBytes: number
 }
 
 /**
@@ -36,34 +36,34 @@ export interface ReaderOrder {
  * @throws whatever the feed throws
  */
 export async function readAhead(
-  stretch: Stretch,
+  range: FeedRange,
   parts: {
     readonly feed: RecordLog
-    readonly compress: Compress
-    readonly box: Mailbox<ReaderNews, ReaderOrder>
+    readonly compress: Compressor
+    readonly box: Mailbox<ReaderBatch, ReaderAck>
   },
   signal: AbortSignal,
 ): Promise<void> {
-  const { share } = stretch
+  const { share } = range
   const { feed, compress, box } = parts
-  const aheadBytesMax = stretch.aheadBytesMax / (share?.of ?? 1)
+  const aheadBytesMax = range.aheadBytesMax / (share?.of ?? 1)
   let aheadBytes = 0
   let wake: (() => void) | undefined
-  box.onMessage(({ takenBytes }) => {
-    aheadBytes -= takenBytes
+  box.onMessage(({ consumedBytes }) => {
+    aheadBytes -= consumedBytes
     wake?.()
   })
   signal.addEventListener('abort', () => wake?.(), { once: true })
-  const hasRoom = async (): Promise<void> => {
+  const waitForCapacity = async (): Promise<void> => {
     while (aheadBytes >= aheadBytesMax && !signal.aborted) {
       const { promise, resolve } = Promise.withResolvers<void>()
       wake = resolve
       await promise
     }
   }
-  for await (const records of recordsOf(feed, stretch, signal))
-    for (const message of messagesOf(records, (record) => readyRecord(record, stretch, compress))) {
-      await hasRoom()
+  for await (const records of recordsOf(feed, range, signal))
+    for (const message of messagesOf(records, (record) => prepareRecord(record, range, compress))) {
+      await waitForCapacity()
       if (signal.aborted) return
       aheadBytes += message.bytes
       box.post(message, buffersIn(message))
@@ -72,20 +72,20 @@ export async function readAhead(
 
 async function* recordsOf(
   feed: RecordLog,
-  { from, end, share }: Stretch,
+  { from, end, share }: FeedRange,
   signal: AbortSignal,
 ): AsyncGenerator<readonly LogRecord[]> {
-  if (share === undefined) return yield* readTo(feed, from, end, signal)
+  if (share === undefined) return yield* readRange(feed, from, end, signal)
   const { index, of, runRecords } = share
   for (let at = from + index * runRecords; at < end && !signal.aborted; at += of * runRecords)
-    yield* readTo(feed, at, Math.min(end, at + runRecords), signal, RUN_READ_BYTES)
+    yield* readRange(feed, at, Math.min(end, at + runRecords), signal, RUN_READ_BYTES)
 }
 
 /**
  * Merges several readers of one range into one. They are read round-robin, `runRecords` records from each,
  * which restores feed order.
  */
-export function inTurn(readers: readonly Reader[], runRecords: number): Reader {
+export function interleaveReaders(readers: readonly Reader[], runRecords: number): Reader {
   let taken = 0
   return {
     async next() {
@@ -101,9 +101,9 @@ export function inTurn(readers: readonly Reader[], runRecords: number): Reader {
 
 function* messagesOf(
   records: readonly LogRecord[],
-  ready: (record: LogRecord) => ReadyRecord,
-): Generator<ReaderNews> {
-  let gathered: ReadyRecord[] = []
+  ready: (record: LogRecord) => PreparedRecord,
+): Generator<ReaderBatch> {
+  let gathered: PreparedRecord[] = []
   let bytes = 0
   for (const [i, record] of records.entries()) {
     // Copy the bytes: a batch from the feed shares one buffer, which would be cloned in full with each
@@ -118,9 +118,9 @@ function* messagesOf(
   }
 }
 
-function buffersIn({ records }: ReaderNews): ArrayBuffer[] {
+function buffersIn({ records }: ReaderBatch): ArrayBuffer[] {
   return records.flatMap(({ bytes, frame }) => [
-    ...(bytes.length >= HANDED_OVER_BYTES_MIN ? [bytes.buffer as ArrayBuffer] : []),
+    ...(bytes.length >= TRANSFER_BYTES_MIN ? [bytes.buffer as ArrayBuffer] : []),
     ...(frame?.kind === 'good' ? buffersOfRows(frame.rows) : []),
   ])
 }
@@ -132,16 +132,16 @@ function buffersIn({ records }: ReaderNews): ArrayBuffer[] {
  * @param ended settles when the thread sends no more messages
  * @param end stops the thread
  */
-export function readerAt(
-  box: Mailbox<ReaderOrder, ReaderNews>,
+export function connectReader(
+  box: Mailbox<ReaderAck, ReaderBatch>,
   { ended, end }: { readonly ended: Promise<void>; readonly end: () => Promise<void> },
   signal: AbortSignal,
 ): Reader {
-  const waiting: ReaderNews[] = []
+  const queue: ReaderBatch[] = []
   let isOver = signal.aborted
   let wake: (() => void) | undefined
-  box.onMessage((news) => {
-    waiting.push(news)
+  box.onMessage((batch) => {
+    queue.push(batch)
     wake?.()
   })
   const over = (): void => {
@@ -152,14 +152,14 @@ export function readerAt(
   signal.addEventListener('abort', over, { once: true })
   return {
     async next() {
-      while (waiting.length === 0 && !isOver) {
+      while (queue.length === 0 && !isOver) {
         const { promise, resolve } = Promise.withResolvers<void>()
         wake = resolve
         await promise
       }
-      const news = waiting.shift()
-      if (news !== undefined) box.post({ takenBytes: news.bytes })
-      return news?.records
+      const batch = queue.shift()
+      if (batch !== undefined) box.post({ consumedBytes: batch.bytes })
+      return batch?.records
     },
     close: end,
   }

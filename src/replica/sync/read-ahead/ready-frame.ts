@@ -4,33 +4,33 @@
  */
 import type { Part } from '#chain/part.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
-import type { WholeFrame } from '#feed/fork-choice/effects.ts'
-import { checkForStore, type StoreNeeds } from '#replica/sync/side-chain/check-for-store.ts'
+import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
+import { verifyFrameForStore, type FrameRequirements } from '#replica/sync/side-chain/check-for-store.ts'
 import { type BlockRows, blockRows } from '#store/rows/block-rows.ts'
-import { heldOf } from '#store/rows/held-frame.ts'
+import { trimFrame } from '#store/rows/held-frame.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 
-export type ReadyFrame =
+export type PreparedFrame =
   | { readonly kind: 'good'; readonly rows: BlockRows }
   | { readonly kind: 'bad'; readonly why: string }
 
 /** A record, with its prepared frame if the record holds a complete one that a reader has verified. */
-export interface ReadyRecord extends LogRecord {
-  readonly frame?: ReadyFrame
+export interface PreparedRecord extends LogRecord {
+  readonly frame?: PreparedFrame
 }
 
 /** Reads a range of the feed ahead of the applier. */
 export interface Reader {
   /** Returns the next batch of records, or undefined once no more will come, for any reason. */
-  next(): Promise<readonly ReadyRecord[] | undefined>
+  next(): Promise<readonly PreparedRecord[] | undefined>
   /** Stops the reader, even before the end of its range. */
   close(): Promise<void>
 }
 
 /** The feed positions from `from` up to but excluding `end`, with the checks that the replica requires. */
-export interface Stretch extends StoreNeeds {
+export interface FeedRange extends FrameRequirements {
   readonly from: number
   readonly end: number
   /** The part that the store holds; undefined means `all`. */
@@ -41,38 +41,42 @@ export interface Stretch extends StoreNeeds {
   readonly share?: { readonly index: number; readonly of: number; readonly runRecords: number }
 }
 
-type Wishes = Pick<Stretch, 'verify' | 'hasHoles' | 'holds'>
+type PrepareOptions = Pick<FeedRange, 'verify' | 'hasPartialState' | 'holds'>
 
-export type StartReader = (stretch: Stretch, signal: AbortSignal) => Promise<Reader>
+export type StartReader = (range: FeedRange, signal: AbortSignal) => Promise<Reader>
 
 /** Verifies a frame, and returns its store rows or the reason why it is bad. */
-export function readyFrame(
+export function prepareFrame(
   bytes: Uint8Array,
-  named: WholeFrame,
-  wishes: Wishes,
-  compress: Compress,
-): ReadyFrame {
-  const verdict = checkForStore(bytes, named, wishes, compress)
+  named: CompleteFrame,
+  options: PrepareOptions,
+  compress: Compressor,
+): PreparedFrame {
+  const verdict = verifyFrameForStore(bytes, named, options, compress)
   return verdict.kind === 'good'
-    ? { kind: 'good', rows: blockRows(heldOf(verdict.frame, wishes.holds ?? 'all'), compress) }
+    ? { kind: 'good', rows: blockRows(trimFrame(verdict.frame, options.holds ?? 'all'), compress) }
     : verdict
 }
 
 /** Prepares the frame of a record that holds a complete frame. Other records pass unchanged. */
-export function readyRecord(record: LogRecord, wishes: Wishes, compress: Compress): ReadyRecord {
+export function prepareRecord(
+  record: LogRecord,
+  options: PrepareOptions,
+  compress: Compressor,
+): PreparedRecord {
   const { producer, body } = decoded(record) ?? {}
   if (producer === undefined || body?.kind !== 'framePart' || body.count !== 1) return record
   const { block, parent, frameDigest, deltaHash, level } = body
   const named = { block, parent, producer, frameDigest, deltaHash, level }
-  return { ...record, frame: readyFrame(body.bytes, named, wishes, compress) }
+  return { ...record, frame: prepareFrame(body.bytes, named, options, compress) }
 }
 
 /** Returns undefined for an undecodable record. The applier reports it when it reaches it. */
 function decoded({ bytes }: LogRecord): ReturnType<typeof decodeRecord> | undefined {
   try {
     return decodeRecord(bytes)
-  } catch (thrown) {
-    if (thrown instanceof Fault) return undefined
-    throw thrown
+  } catch (error) {
+    if (error instanceof Fault) return undefined
+    throw error
   }
 }

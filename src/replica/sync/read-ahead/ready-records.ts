@@ -5,31 +5,31 @@
 import { assert } from '#lib/assert.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { Reader, ReadyRecord, Stretch } from './ready-frame.ts'
-import { readTo } from './read-to.ts'
+import type { Reader, PreparedRecord, FeedRange } from './ready-frame.ts'
+import { readRange } from './read-to.ts'
 
-export class ReadyRecords {
-  readonly #stretch: Stretch
+export class RecordStream {
+  readonly #range: FeedRange
   readonly #feed: RecordLog
   readonly #log: Logger
   readonly #signal: AbortSignal
   #reader: Reader | undefined
-  #here: AsyncIterator<readonly ReadyRecord[]> | undefined
-  #piece: readonly ReadyRecord[] = []
+  #localReader: AsyncIterator<readonly PreparedRecord[]> | undefined
+  #batch: readonly PreparedRecord[] = []
   #taken = 0
   #next: number
 
   constructor(
-    stretch: Stretch,
+    range: FeedRange,
     { feed, log, reader }: { feed: RecordLog; log: Logger; reader: Reader | undefined },
     signal: AbortSignal,
   ) {
-    this.#stretch = stretch
+    this.#range = range
     this.#feed = feed
     this.#log = log
     this.#reader = reader
     this.#signal = signal
-    this.#next = stretch.from
+    this.#next = range.from
   }
 
   /** Returns the position of the next record. */
@@ -38,8 +38,8 @@ export class ReadyRecords {
   }
 
   /** Returns the next record if it is already buffered. */
-  take(): ReadyRecord | undefined {
-    const record = this.#piece[this.#taken]
+  take(): PreparedRecord | undefined {
+    const record = this.#batch[this.#taken]
     if (record === undefined) return undefined
     assert(record.position === this.#next, 'records arrive in order, exactly once')
     this.#taken++
@@ -48,12 +48,12 @@ export class ReadyRecords {
   }
 
   /** Waits for the next record. Returns undefined after the last one, or if the signal is aborted. */
-  async wait(): Promise<ReadyRecord | undefined> {
-    while (this.#taken === this.#piece.length) {
-      if (this.#signal.aborted || this.#next >= this.#stretch.end) return undefined
-      const piece = await this.#more()
-      if (piece === undefined) return undefined
-      this.#piece = piece
+  async wait(): Promise<PreparedRecord | undefined> {
+    while (this.#taken === this.#batch.length) {
+      if (this.#signal.aborted || this.#next >= this.#range.end) return undefined
+      const batch = await this.#nextBatch()
+      if (batch === undefined) return undefined
+      this.#batch = batch
       this.#taken = 0
     }
     return this.take()
@@ -61,21 +61,21 @@ export class ReadyRecords {
 
   async close(): Promise<void> {
     await this.#reader?.close()
-    await this.#here?.return?.()
+    await this.#localReader?.return?.()
   }
 
-  async #more(): Promise<readonly ReadyRecord[] | undefined> {
+  async #nextBatch(): Promise<readonly PreparedRecord[] | undefined> {
     if (this.#reader !== undefined) {
-      const piece = await this.#reader.next()
-      if (piece !== undefined || this.#signal.aborted) return piece
+      const batch = await this.#reader.next()
+      if (batch !== undefined || this.#signal.aborted) return batch
       this.#log.warn('read-ahead thread stopped: continuing catch-up without reader threads', {
         position: this.#next,
       })
       await this.#reader.close()
       this.#reader = undefined
     }
-    this.#here ??= readTo(this.#feed, this.#next, this.#stretch.end, this.#signal)
-    const { done, value } = await this.#here.next()
+    this.#localReader ??= readRange(this.#feed, this.#next, this.#range.end, this.#signal)
+    const { done, value } = await this.#localReader.next()
     return done === true ? undefined : value
   }
 }

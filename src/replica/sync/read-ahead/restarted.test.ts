@@ -5,9 +5,9 @@ import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { readerHere } from '#replica/sync/testing/reader.ts'
+import { inProcessReader } from '#replica/sync/testing/reader.ts'
 import type { Reader, StartReader } from './ready-frame.ts'
-import { restarted, RESTARTS_MAX } from './restarted.ts'
+import { withRestarts, RESTARTS_MAX } from './restarted.ts'
 
 const { signal } = new AbortController()
 
@@ -18,7 +18,7 @@ async function feedOf(records: number) {
 }
 
 /** Creates a clock that advances only while a task sleeps, and by a fixed time for each call to a reader. */
-function hastyClock(askedMs = 0) {
+function fastClock(askedMs = 0) {
   let nowMs = 0
   const sleeps: number[] = []
   const clock: Clock = {
@@ -48,7 +48,10 @@ function dyingAfter(feed: Awaited<ReturnType<typeof feedOf>>, deaths: readonly n
   const start: StartReader = (stretch, until) => {
     from.push(stretch.from)
     const messagesMax = deaths[attempt++]
-    return readerHere(feed, { readers, ...(messagesMax !== undefined && { messagesMax }) })(stretch, until)
+    return inProcessReader(feed, { readers, ...(messagesMax !== undefined && { messagesMax }) })(
+      stretch,
+      until,
+    )
   }
   return { start, from }
 }
@@ -64,15 +67,15 @@ test('withRestarts delivers every record once and in order, wherever a reader di
     fc.asyncProperty(story, async ({ records, from, readers, deaths }) => {
       const feed = await feedOf(from + records)
       const { start, from: begun } = dyingAfter(feed, deaths, readers)
-      const { clock, sleeps } = hastyClock()
+      const { clock, sleeps } = fastClock()
       const stretch = {
         from,
         end: from + records,
         verify: 'digest',
-        hasHoles: false,
+        hasPartialState: false,
         aheadBytesMax: 1_000,
       } as const
-      const reader = await restarted(start, { clock, log: silent })(stretch, signal)
+      const reader = await withRestarts(start, { clock, log: silent })(stretch, signal)
       assert.deepEqual(
         await positionsOf(reader),
         Array.from({ length: records }, (_, i) => from + i),
@@ -89,17 +92,23 @@ test('withRestarts delivers every record once and in order, wherever a reader di
 })
 
 test('withRestarts gives up after the last attempt, and resets the count after a stable run', async () => {
-  const stretch = { from: 0, end: 200, verify: 'digest', hasHoles: false, aheadBytesMax: 1_000 } as const
+  const stretch = {
+    from: 0,
+    end: 200,
+    verify: 'digest',
+    hasPartialState: false,
+    aheadBytesMax: 1_000,
+  } as const
   const always = Array.from({ length: 100 }, () => 1)
   for (const [askedMs, isGivenUp] of [
     [0, true],
     [30_000, false],
   ] as const) {
     const { start, from } = dyingAfter(await feedOf(stretch.end), always, 1)
-    const { clock, sleeps } = hastyClock(askedMs)
-    const said: unknown[] = []
-    const log = { ...silent, warn: (_: string, fields?: object) => void said.push(fields) }
-    const reader = await restarted(start, { clock, log, why: () => 'the feed is unreachable' })(
+    const { clock, sleeps } = fastClock(askedMs)
+    const logged: unknown[] = []
+    const log = { ...silent, warn: (_: string, fields?: object) => void logged.push(fields) }
+    const reader = await withRestarts(start, { clock, log, why: () => 'the feed is unreachable' })(
       stretch,
       signal,
     )
@@ -107,15 +116,15 @@ test('withRestarts gives up after the last attempt, and resets the count after a
     assert.equal(positions.length < stretch.end, isGivenUp)
     if (isGivenUp) assert.equal(from.length, 1 + RESTARTS_MAX)
     else assert.ok(sleeps.length > RESTARTS_MAX && sleeps.every((ms) => ms === 100), String(sleeps))
-    assert.deepEqual(said[0], { position: 3, reason: 'the feed is unreachable', pauseMs: 100 })
+    assert.deepEqual(logged[0], { position: 3, reason: 'the feed is unreachable', pauseMs: 100 })
   }
 })
 
 test('withRestarts does not restart a reader that was closed or aborted', async () => {
-  const stretch = { from: 0, end: 9, verify: 'digest', hasHoles: false, aheadBytesMax: 1_000 } as const
+  const stretch = { from: 0, end: 9, verify: 'digest', hasPartialState: false, aheadBytesMax: 1_000 } as const
   const feed = await feedOf(stretch.end)
   const closed = dyingAfter(feed, [1], 1)
-  const reader = await restarted(closed.start, { clock: hastyClock().clock, log: silent })(stretch, signal)
+  const reader = await withRestarts(closed.start, { clock: fastClock().clock, log: silent })(stretch, signal)
   await reader.close()
   await positionsOf(reader)
   assert.equal(closed.from.length, 1)
@@ -123,7 +132,7 @@ test('withRestarts does not restart a reader that was closed or aborted', async 
   const given = dyingAfter(feed, [0], 1)
   const stop = new AbortController()
   const clock = createVirtualClock()
-  const pausing = await restarted(given.start, { clock, log: silent })(stretch, stop.signal)
+  const pausing = await withRestarts(given.start, { clock, log: silent })(stretch, stop.signal)
   const rest = positionsOf(pausing)
   await clock.advance(99)
   stop.abort()

@@ -13,9 +13,9 @@ export const RESTARTS_MAX = 6
 /** Doubles each time. Six attempts take 6.3 s, enough for a feed host or a broker to come back. */
 const PAUSE_MS_FIRST = 100
 /** A reader that ran this long failed for a new reason. A busy applier notices a failure sooner than this. */
-const STEADY_MS = 30_000
+const STABLE_MS = 30_000
 
-export interface RestartParts {
+export interface RestartDeps {
   readonly clock: Clock
   readonly log: Logger
   /** Returns why the last reader stopped. */
@@ -26,23 +26,23 @@ export interface RestartParts {
  * Wraps `start` so that a reader that stops before the end of its range is restarted, with exponential
  * backoff. After the last attempt, `next` returns undefined.
  */
-export function restarted(start: StartReader, { clock, log, why }: RestartParts): StartReader {
-  return async (stretch, signal) => {
-    let reader = await start(stretch, signal)
+export function withRestarts(start: StartReader, { clock, log, why }: RestartDeps): StartReader {
+  return async (range, signal) => {
+    let reader = await start(range, signal)
     let startedMs = clock.nowMs()
-    let next = stretch.from
+    let next = range.from
     let tries = 0
     let isClosed = false
     /** Restarts the reader. Returns false if it gives up. */
-    const again = async (): Promise<boolean> => {
-      if (clock.nowMs() - startedMs >= STEADY_MS) tries = 0
+    const restart = async (): Promise<boolean> => {
+      if (clock.nowMs() - startedMs >= STABLE_MS) tries = 0
       if (tries === RESTARTS_MAX) return false
       const pauseMs = PAUSE_MS_FIRST * 2 ** tries++
       log.warn('read-ahead stopped early: restarting it', { position: next, reason: why?.(), pauseMs })
       await reader.close()
       await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: no more records follow
       if (signal.aborted || isClosed) return false
-      reader = await start({ ...stretch, from: next }, signal)
+      reader = await start({ ...range, from: next }, signal)
       startedMs = clock.nowMs()
       return true
     }
@@ -51,8 +51,8 @@ export function restarted(start: StartReader, { clock, log, why }: RestartParts)
         for (;;) {
           const records = await reader.next()
           next += records?.length ?? 0
-          if (records !== undefined || isClosed || signal.aborted || next >= stretch.end) return records
-          if (!(await again())) return undefined
+          if (records !== undefined || isClosed || signal.aborted || next >= range.end) return records
+          if (!(await restart())) return undefined
         }
       },
       async close() {

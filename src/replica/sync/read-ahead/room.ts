@@ -5,7 +5,7 @@ import type { Memory } from '#io/memory.ts'
 /** Share of free memory for catch-up: two thirds for the batch, the rest for read-ahead. */
 const FREE_MEMORY_PERCENT = 30
 
-export interface CatchUpRoom {
+export interface CatchUpBudget {
   /** Limit on the bytes of changes in one batch. */
   readonly batchBytesMax: number
   /** Limit on the bytes that all readers together may read ahead. */
@@ -21,10 +21,10 @@ const BATCH_BYTES_MAX = 192_000_000
 /** Read-ahead data waiting for the applier, plus at most one message per reader thread. */
 const AHEAD_BYTES_MAX = 256_000_000
 
-export function catchUpRoom(memory: Pick<Memory, 'read'> | undefined): CatchUpRoom {
-  const room = memory === undefined ? Number.POSITIVE_INFINITY : SHARE * freeBytes(memory.read())
+export function catchUpBudget(memory: Pick<Memory, 'read'> | undefined): CatchUpBudget {
+  const budget = memory === undefined ? Number.POSITIVE_INFINITY : SHARE * freeBytes(memory.read())
   return {
-    batchBytesMax: Math.min(BATCH_BYTES_MAX, Math.max(BATCH_BYTES_MIN, (room * 2) / 3)),
-    aheadBytesMax: Math.min(AHEAD_BYTES_MAX, Math.max(AHEAD_BYTES_MIN, room / 3)),
+    batchBytesMax: Math.min(BATCH_BYTES_MAX, Math.max(BATCH_BYTES_MIN, (budget * 2) / 3)),
+    aheadBytesMax: Math.min(AHEAD_BYTES_MAX, Math.max(AHEAD_BYTES_MIN, budget / 3)),
   }
 }

@@ -1,22 +1,22 @@
 /** Verifies a frame before a replica applies it. The applier and catch-up batches share this check. */
-import type { Compress } from '#io/compress.ts'
-import type { WholeFrame } from '#feed/fork-choice/effects.ts'
-import { checkFrame, type FrameVerdict, type Verify } from '#feed/codec/frame-check.ts'
+import type { Compressor } from '#io/compress.ts'
+import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
+import { checkFrame, type FrameVerdict, type VerifyMode } from '#feed/codec/frame-check.ts'
 
-export interface StoreNeeds {
-  readonly verify: Verify
+export interface FrameRequirements {
+  readonly verify: VerifyMode
   /** The store started without state, so each frame must carry the values that its block overwrites. */
-  readonly hasHoles: boolean
+  readonly hasPartialState: boolean
 }
 
-export function checkForStore(
+export function verifyFrameForStore(
   bytes: Uint8Array,
-  named: WholeFrame,
-  { verify, hasHoles }: StoreNeeds,
-  compress: Compress,
+  named: CompleteFrame,
+  { verify, hasPartialState }: FrameRequirements,
+  compress: Compressor,
 ): FrameVerdict {
   const verdict = checkFrame(bytes, named, verify, compress)
-  if (verdict.kind === 'bad' || !hasHoles) return verdict
+  if (verdict.kind === 'bad' || !hasPartialState) return verdict
   const { before, delta } = verdict.frame
   if (before === undefined) return { kind: 'bad', why: 'frame lacks the values from before the block' }
   if (delta.cleared.length > 0)

@@ -10,7 +10,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes, fromHex, fromUtf8, utf8 } from '#lib/bytes.ts'
-import { voidRemoved } from '#store/progress/removed-blocks.ts'
+import { invalidateRemoved } from '#store/progress/removed-blocks.ts'
 
 /** Reads side-chain rows from a snapshot or a transaction. */
 interface SideReader {
@@ -27,9 +27,9 @@ interface Unfinished {
   stored: number
 }
 
-export class SideShelf {
+export class SideChainStore {
   readonly #frames = new Map<BlockHash, Uint8Array>()
-  readonly #refused = new Map<BlockHash, string>()
+  readonly #rejected = new Map<BlockHash, string>()
   readonly #unfinished = new Map<string, Unfinished>()
   /** Stored rows that are no longer needed. */
   #stale: Uint8Array[] = []
@@ -41,10 +41,10 @@ export class SideShelf {
    * @param sideHashes the non-canonical blocks in the stored fork-choice state
    * @param unfinished for each producer, how many parts of its incomplete frame fork choice has seen
    */
-  constructor(reader: SideReader, beside: readonly BlockHash[], unfinished: ReadonlyMap<string, number>) {
-    for (const hash of beside) {
-      const why = reader.side(refusalKey(hash))
-      if (why !== undefined) this.#refused.set(hash, fromUtf8(why))
+  constructor(reader: SideReader, sideHashes: readonly BlockHash[], unfinished: ReadonlyMap<string, number>) {
+    for (const hash of sideHashes) {
+      const why = reader.side(rejectionKey(hash))
+      if (why !== undefined) this.#rejected.set(hash, fromUtf8(why))
     }
     for (const [producer, stored] of unfinished) {
       const parts = Array.from({ length: stored }, (_, index) => {
@@ -84,14 +84,14 @@ export class SideShelf {
    * Records why a frame failed verification, in place of the frame. The reason survives restarts for as long
    * as the block stays in the side-chain store.
    */
-  refuse(hash: BlockHash, why: string): void {
-    this.#refused.set(hash, why)
+  reject(hash: BlockHash, why: string): void {
+    this.#rejected.set(hash, why)
   }
-  whyRefused(hash: BlockHash): string | undefined {
-    return this.#refused.get(hash)
+  rejectionReason(hash: BlockHash): string | undefined {
+    return this.#rejected.get(hash)
   }
-  hasRefused(): boolean {
-    return this.#refused.size > 0
+  hasRejected(): boolean {
+    return this.#rejected.size > 0
   }
   frame(hash: BlockHash, reader: SideReader): Uint8Array | undefined {
     return this.#frames.get(hash) ?? reader.side(fromHex(hash))
@@ -110,8 +110,8 @@ export class SideShelf {
     this.#voidFrom = Math.min(from, this.#voidFrom ?? from)
     for (const { hash } of blocks) {
       this.#frames.delete(hash)
-      this.#refused.delete(hash)
-      this.#stale.push(fromHex(hash), refusalKey(hash))
+      this.#rejected.delete(hash)
+      this.#stale.push(fromHex(hash), rejectionKey(hash))
     }
   }
 
@@ -124,20 +124,20 @@ export class SideShelf {
    * Writes everything except the frames in `obsolete`, which are now canonical or no longer needed. Call
    * `written` after the commit.
    */
-  write(writer: SideWriter, gone: ReadonlySet<BlockHash>): void {
-    if (this.#voidFrom !== undefined) voidRemoved(writer, this.#voidFrom)
+  write(writer: SideWriter, obsolete: ReadonlySet<BlockHash>): void {
+    if (this.#voidFrom !== undefined) invalidateRemoved(writer, this.#voidFrom)
     for (const key of this.#stale) writer.removeSide(key)
     for (const [producer, { parts, stored }] of this.#unfinished)
       for (let index = stored; index < parts.length; index++)
         writer.putSide(partKey(producer, index), parts[index] as Uint8Array)
-    for (const hash of gone) if (!this.#frames.has(hash)) writer.removeSide(fromHex(hash))
-    for (const [hash, bytes] of this.#frames) if (!gone.has(hash)) writer.putSide(fromHex(hash), bytes)
-    for (const [hash, why] of this.#refused)
-      if (gone.has(hash)) writer.removeSide(refusalKey(hash))
-      else writer.putSide(refusalKey(hash), utf8(why))
+    for (const hash of obsolete) if (!this.#frames.has(hash)) writer.removeSide(fromHex(hash))
+    for (const [hash, bytes] of this.#frames) if (!obsolete.has(hash)) writer.putSide(fromHex(hash), bytes)
+    for (const [hash, why] of this.#rejected)
+      if (obsolete.has(hash)) writer.removeSide(rejectionKey(hash))
+      else writer.putSide(rejectionKey(hash), utf8(why))
   }
-  written(gone: ReadonlySet<BlockHash>): void {
-    for (const hash of gone) this.#refused.delete(hash)
+  written(obsolete: ReadonlySet<BlockHash>): void {
+    for (const hash of obsolete) this.#rejected.delete(hash)
     this.#stale = []
     this.#voidFrom = undefined
     this.#newBytes = 0
@@ -146,7 +146,7 @@ export class SideShelf {
   }
 }
 
-function refusalKey(hash: BlockHash): Uint8Array {
+function rejectionKey(hash: BlockHash): Uint8Array {
   return concatBytes(fromHex(hash), utf8('!'))
 }
 

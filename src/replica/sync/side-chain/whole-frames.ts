@@ -6,55 +6,55 @@
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import { assert } from '#lib/assert.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
-import type { WholeFrame } from '#feed/fork-choice/effects.ts'
+import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 import type { Store, StoreWriter } from '#store/store.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
-import type { Verify } from '#feed/codec/frame-check.ts'
-import { checkForStore } from './check-for-store.ts'
-import type { SideShelf } from './side-shelf.ts'
+import type { VerifyMode } from '#feed/codec/frame-check.ts'
+import { verifyFrameForStore } from './check-for-store.ts'
+import type { SideChainStore } from './side-shelf.ts'
 
-interface WholeFramesParts {
-  readonly store: Pick<Store, 'hasHoles'>
-  readonly compress: Compress
+interface UnappliedFramesDeps {
+  readonly store: Pick<Store, 'hasPartialState'>
+  readonly compress: Compressor
   readonly log: Logger
   readonly metrics: Pick<ApplierMetrics, 'framesRejected'>
 }
 
-export class WholeFrames {
-  readonly #shelf: SideShelf
-  readonly #verify: Verify
-  readonly #parts: WholeFramesParts
+export class UnappliedFrames {
+  readonly #sideChain: SideChainStore
+  readonly #verify: VerifyMode
+  readonly #deps: UnappliedFramesDeps
   readonly #decoded = new Map<string, Frame>()
 
-  constructor(shelf: SideShelf, verify: Verify, parts: WholeFramesParts) {
-    this.#shelf = shelf
+  constructor(sideChain: SideChainStore, verify: VerifyMode, deps: UnappliedFramesDeps) {
+    this.#sideChain = sideChain
     this.#verify = verify
-    this.#parts = parts
+    this.#deps = deps
   }
 
   /**
    * Assembles and verifies a frame whose last part has arrived. A bad frame is logged, and the reason is kept
    * in the side-chain store.
    */
-  keep(named: WholeFrame): void {
-    const { store, compress, log, metrics } = this.#parts
+  add(named: CompleteFrame): void {
+    const { store, compress, log, metrics } = this.#deps
     const { block, producer } = named
-    const bytes = this.#shelf.takeParts(producer)
-    const verdict = checkForStore(
+    const bytes = this.#sideChain.takeParts(producer)
+    const verdict = verifyFrameForStore(
       bytes,
       named,
-      { verify: this.#verify, hasHoles: store.hasHoles() },
+      { verify: this.#verify, hasPartialState: store.hasPartialState() },
       compress,
     )
     if (verdict.kind === 'good') {
-      this.#shelf.putFrame(block.hash, bytes)
+      this.#sideChain.putFrame(block.hash, bytes)
       this.#decoded.set(block.hash, verdict.frame)
       return
     }
-    this.#shelf.refuse(block.hash, verdict.why)
+    this.#sideChain.reject(block.hash, verdict.why)
     metrics.framesRejected.add(1)
     const facts = { code: 'replica/bad-frame', block: describeBlock(block), producer, why: verdict.why }
     log.error('frame failed verification and will not be applied', facts)
@@ -64,9 +64,9 @@ export class WholeFrames {
    * Rejects a descendant of a bad frame. Nothing is committed during a halt, so keeping such frames would
    * exhaust memory.
    */
-  skip({ block, producer }: WholeFrame): void {
-    this.#shelf.dropParts(producer)
-    this.#shelf.refuse(block.hash, 'an ancestor failed verification')
+  skip({ block, producer }: CompleteFrame): void {
+    this.#sideChain.dropParts(producer)
+    this.#sideChain.reject(block.hash, 'an ancestor failed verification')
   }
 
   /** Returns the cached frame, or undefined if it arrived before the last commit. */
@@ -77,9 +77,9 @@ export class WholeFrames {
   read(block: BlockRef, writer: StoreWriter): Frame {
     const decoded = this.decoded(block)
     if (decoded !== undefined) return decoded
-    const bytes = this.#shelf.frame(block.hash, writer)
+    const bytes = this.#sideChain.frame(block.hash, writer)
     assert(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
-    return decodeFrame(bytes, this.#parts.compress)
+    return decodeFrame(bytes, this.#deps.compress)
   }
 
   committed(): void {

@@ -4,13 +4,13 @@
  */
 import { assert } from '#lib/assert.ts'
 import type { Store } from '#store/store.ts'
-import type { Board } from '#store/progress/shared-status.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 
-export function announcedStore(store: Store, board: Board): Store {
+export function announcedStore(store: Store, sharedStatus: SharedStatus): Store {
   const check = (): void => {
     const snapshot = store.snapshot()
     snapshot.release()
-    assert(board.sequence() > snapshot.sequence, 'the shared sequence is raised before the commit')
+    assert(sharedStatus.sequence() > snapshot.sequence, 'the shared sequence is raised before the commit')
   }
   return {
     ...store,

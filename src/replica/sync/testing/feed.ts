@@ -2,19 +2,19 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
 import { toHex } from '#lib/bytes.ts'
-import type { Compress } from '#io/compress.ts'
+import type { Compressor } from '#io/compress.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
-import type { FramePart, LivingBase, RecordBody } from '#feed/records/records.ts'
+import type { FramePart, StartBlock, RecordBody } from '#feed/records/records.ts'
 import { type ChainBuilder, createChainBuilder } from '#store/testing/frame-builder.ts'
 import { encodeFrame, splitFrame } from '#feed/codec/frame.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
 
 /** A codec that does not compress. */
-export const stored: Compress = {
+export const stored: Compressor = {
   codec: 'stored',
   compress: (raw) => raw,
-  expand: (_codec, bytes) => bytes,
+  decompress: (_codec, bytes) => bytes,
 }
 
 export const word = (n: number): Uint8Array => Uint8Array.from({ length: 32 }, (_, i) => (i === 31 ? n : 0))
@@ -37,9 +37,9 @@ export class Feed {
    * Publishes the generation record.
    * @param startBlock makes it an attached feed, whose replicas start without state
    */
-  async begin(agree = 1, goesBack = false, living?: LivingBase): Promise<void> {
+  async begin(agree = 1, goesBack = false, startBlock?: StartBlock): Promise<void> {
     const { header, config } = this.chain.genesis
-    await this.say('m1', {
+    await this.publish('m1', {
       kind: 'generation',
       chainId: config.chainId,
       genesisHash: header.hash,
@@ -48,11 +48,11 @@ export class Feed {
       baseHeader: header.rlp,
       baseStateRoot: toHex(header.stateRoot),
       settings: { agree, ...(goesBack && { goesBack }) },
-      ...(living && { living }),
+      ...(startBlock && { startBlock }),
     })
   }
   /** Appends the records of one producer. */
-  async say(producer: string, ...bodies: readonly RecordBody[]): Promise<void> {
+  async publish(producer: string, ...bodies: readonly RecordBody[]): Promise<void> {
     const records = bodies.map((body) => {
       const sequence = 1 + (this.#sequences.get(producer) ?? 0)
       this.#sequences.set(producer, sequence)
@@ -128,6 +128,6 @@ export function headAt(frame: Frame, finalized?: Frame): RecordBody {
   return { kind: 'headEvent', head: refOf(frame.block.header), checked: [], ...marks }
 }
 
-export function beatAt(head: BlockRef): RecordBody {
+export function heartbeatAt(head: BlockRef): RecordBody {
   return { kind: 'beat', phase: 'serving', head, client: { id: 'c', version: 'v' } }
 }

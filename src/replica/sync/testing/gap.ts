@@ -9,7 +9,7 @@ import { address, Feed, headAt, partsOf, word } from './feed.ts'
 /** Returns the start block fields for the first block of a chain. */
 function baseOf({ genesis: { header } }: ChainBuilder) {
   const hashesBelow = word(header.number % 256)
-  return { base: refOf(header), baseHeader: header.rlp, living: { chainConfig: '{}', hashesBelow } }
+  return { base: refOf(header), baseHeader: header.rlp, startBlock: { chainConfig: '{}', hashesBelow } }
 }
 
 /** Builds blocks that each change one slot and carry its previous value. */
@@ -34,17 +34,18 @@ export async function feedWithGap(
   const [old, young] = [createChainBuilder({ number: 300 }), createChainBuilder({ number: 500 })]
   const feed = new Feed(old)
   const { header, config } = old.genesis
-  await feed.say('m1', {
+  await feed.publish('m1', {
     ...{ kind: 'generation', chainId: config.chainId, generation: 1, settings: { agree: 1 } },
     ...{ genesisHash: header.hash, baseStateRoot: toHex(header.stateRoot), ...baseOf(old) },
   })
   const before = blocks(old, 6)
-  for (const frame of before.slice(0, 4)) await feed.say('m1', ...partsOf(frame), headAt(frame, before[0]))
-  if (beforeGap !== undefined) await feed.say('m1', ...beforeGap(before[3] as Frame))
-  await feed.say('m1', ...partsOf(before[4] as Frame), ...partsOf(before[5] as Frame, 2).slice(0, 1))
+  for (const frame of before.slice(0, 4))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame, before[0]))
+  if (beforeGap !== undefined) await feed.publish('m1', ...beforeGap(before[3] as Frame))
+  await feed.publish('m1', ...partsOf(before[4] as Frame), ...partsOf(before[5] as Frame, 2).slice(0, 1))
   const after = refOf((before[3] as Frame).block.header)
-  await feed.say('m1', { kind: 'rebase', after, ...baseOf(young) })
+  await feed.publish('m1', { kind: 'rebase', after, ...baseOf(young) })
   const since = blocks(young, 3)
-  for (const frame of since) await feed.say('m1', ...partsOf(frame), headAt(frame))
+  for (const frame of since) await feed.publish('m1', ...partsOf(frame), headAt(frame))
   return { feed, last: since[2] as Frame }
 }

@@ -7,7 +7,7 @@ import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import type { RecordBody } from '#feed/records/records.ts'
 import { dumpTables } from '#store/testing/dump.ts'
-import { beatAt, Feed, headAt, partsOf } from './feed.ts'
+import { heartbeatAt, Feed, headAt, partsOf } from './feed.ts'
 
 /** One step of a history: the leader undoes `depth` blocks and builds `depth + 1` new ones. */
 export interface Step {
@@ -21,7 +21,7 @@ export interface Step {
 }
 
 /** Publishes a history to the feed. */
-export async function tell(feed: Feed, plan: readonly Step[]): Promise<void> {
+export async function publishHistory(feed: Feed, plan: readonly Step[]): Promise<void> {
   await feed.begin()
   const chain: Frame[] = []
   for (const [step, { depth, parts, sibling }] of plan.entries()) {
@@ -29,17 +29,17 @@ export async function tell(feed: Feed, plan: readonly Step[]): Promise<void> {
     chain.splice(chain.length - back)
     for (let i = 0; i <= back; i++) {
       chain.push(feed.block(chain.at(-1), `s${step}`, step * 3 + i))
-      await feed.say('m1', ...partsOf(chain.at(-1) as Frame, parts))
+      await feed.publish('m1', ...partsOf(chain.at(-1) as Frame, parts))
     }
     const other = feed.block(chain.at(-2), `sibling${step}`, step)
     const [half, rest] = partsOf(other, 2) as [RecordBody, RecordBody]
-    if (sibling !== 'none') await feed.say('m2', half, beatAt(refOf(other.block.header)))
-    await feed.say('m1', headAt(chain.at(-1) as Frame, chain.at(-7)))
+    if (sibling !== 'none') await feed.publish('m2', half, heartbeatAt(refOf(other.block.header)))
+    await feed.publish('m1', headAt(chain.at(-1) as Frame, chain.at(-7)))
     if (sibling === 'none') continue
-    await feed.say('m2', rest, headAt(other), ...partsOf(chain.at(-1) as Frame, 2))
+    await feed.publish('m2', rest, headAt(other), ...partsOf(chain.at(-1) as Frame, 2))
     if (sibling === 'ignored') continue
     chain.splice(-1, 1, other)
-    if (sibling === 'followed') await feed.say('m1', headAt(other))
+    if (sibling === 'followed') await feed.publish('m1', headAt(other))
   }
 }
 /** Generates histories of 3 to `maxLength` steps. */

@@ -5,13 +5,13 @@
 import type { Mailbox } from '#io/mailbox.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import {
-  inTurn,
+  interleaveReaders,
   readAhead,
-  type ReaderNews,
-  type ReaderOrder,
-  readerAt,
+  type ReaderBatch,
+  type ReaderAck,
+  connectReader,
 } from '#replica/sync/read-ahead/reader.ts'
-import type { Reader, StartReader, Stretch } from '#replica/sync/read-ahead/ready-frame.ts'
+import type { Reader, StartReader, FeedRange } from '#replica/sync/read-ahead/ready-frame.ts'
 import { stored } from './feed.ts'
 
 /** Small, so that the readers alternate often. */
@@ -25,34 +25,30 @@ export interface ReaderFaults {
   readonly readers?: number
 }
 
-export function readerHere(
+export function inProcessReader(
   feed: RecordLog,
   { messagesMax = Number.POSITIVE_INFINITY, aheadBytesMax = 1, readers = 1 }: ReaderFaults = {},
 ): StartReader {
-  const start = (stretch: Stretch, signal: AbortSignal): Reader => {
+  const start = (range: FeedRange, signal: AbortSignal): Reader => {
     const stop = new AbortController()
     let left = messagesMax
-    const [box, orders] = mailboxPair<ReaderNews, ReaderOrder>(() => {
+    const [box, acks] = mailboxPair<ReaderBatch, ReaderAck>(() => {
       if (left === 0) stop.abort()
       return left-- > 0
     })
-    const running = readAhead(
-      stretch,
-      { feed, compress: stored, box },
-      AbortSignal.any([signal, stop.signal]),
-    )
+    const running = readAhead(range, { feed, compress: stored, box }, AbortSignal.any([signal, stop.signal]))
     const end = async (): Promise<void> => {
       stop.abort()
       await running
     }
-    return readerAt(orders, { ended: running, end }, signal)
+    return connectReader(acks, { ended: running, end }, signal)
   }
-  return async (stretch, signal) =>
-    inTurn(
+  return async (range, signal) =>
+    interleaveReaders(
       Array.from({ length: readers }, (_, index) =>
         start(
           {
-            ...stretch,
+            ...range,
             aheadBytesMax: readers * aheadBytesMax,
             share: { index, of: readers, runRecords: RUN_RECORDS },
           },
@@ -66,23 +62,19 @@ export function readerHere(
 /** @param mayPass decides whether each message from the first mailbox is delivered */
 function mailboxPair<A, B>(mayPass: () => boolean): [Mailbox<A, B>, Mailbox<B, A>] {
   const handlers: [(message: B) => void, (message: A) => void] = [() => {}, () => {}]
-  const send = <T>(
-    message: T,
-    handedOver: readonly ArrayBuffer[] | undefined,
-    to: (copy: T) => void,
-  ): void => {
-    const copy = structuredClone(message, { transfer: [...(handedOver ?? [])] })
+  const send = <T>(message: T, transfer: readonly ArrayBuffer[] | undefined, to: (copy: T) => void): void => {
+    const copy = structuredClone(message, { transfer: [...(transfer ?? [])] })
     void Promise.resolve().then(() => to(copy))
   }
   return [
     {
-      post: (message, handedOver) => {
-        if (mayPass()) send(message, handedOver, (copy: A) => handlers[1](copy))
+      post: (message, transfer) => {
+        if (mayPass()) send(message, transfer, (copy: A) => handlers[1](copy))
       },
       onMessage: (handler) => (handlers[0] = handler),
     },
     {
-      post: (message, handedOver) => send(message, handedOver, (copy: B) => handlers[0](copy)),
+      post: (message, transfer) => send(message, transfer, (copy: B) => handlers[0](copy)),
       onMessage: (handler) => (handlers[1] = handler),
     },
   ]

@@ -2,7 +2,7 @@
  * Size-limited cache of the most recently read headers and receipts, as JSON text. A reorg needs most of them
  * again.
  */
-export class KeptParts {
+export class BlockPartCache {
   readonly #charactersMax: number
   readonly #texts = new Map<string, string>()
   #characters = 0
@@ -19,7 +19,7 @@ export class KeptParts {
    * Inserts a text and evicts the oldest ones. The new text stays even if it exceeds the limit, because an
    * event is waiting for it.
    */
-  keep(key: string, text: string): void {
+  set(key: string, text: string): void {
     this.#drop(key)
     this.#texts.set(key, text)
     this.#characters += text.length

@@ -1,21 +1,21 @@
 /** Ordered queue of the block events of one subscription kind, together with the consumers of that kind. */
-import type { BlockChange, ServedPlace } from './served-move.ts'
+import type { BlockChange, ServedPosition } from './served-move.ts'
 
 /**
  * The data of a block that an event needs: `header` is a `newHeads` result, and `receipts` the result of
  * `eth_getBlockReceipts`.
  */
-export type Part = 'header' | 'receipts'
+export type BlockPart = 'header' | 'receipts'
 
 export interface BlockEvent extends BlockChange {
   /** Sequence number of the head move that caused the event. */
   readonly move: number
-  readonly from: ServedPlace
-  readonly to: ServedPlace
+  readonly from: ServedPosition
+  readonly to: ServedPosition
 }
 
 /** One result and the consumers that should receive it. */
-export interface Told {
+export interface Delivery {
   readonly ids: readonly string[]
   /** JSON text: the `result` of a notification, or one element of a filter's changes. */
   readonly result: string
@@ -24,47 +24,47 @@ export interface Told {
 }
 
 /** Indexes the consumers of one kind by their criteria, and matches events against them. */
-export interface Audience<Wanted> {
-  add(id: string, wanted: Wanted): void
+export interface Matcher<Criteria> {
+  add(id: string, criteria: Criteria): void
   delete(id: string): void
   /**
    * Returns the results of an event with their recipients, among the consumers for which `isDue` is true.
    *
    * @param json the header or receipts of the event's block
    */
-  tell(event: BlockEvent, json: string, isDue: (id: string) => boolean): readonly Told[]
+  match(event: BlockEvent, json: string, isDue: (id: string) => boolean): readonly Delivery[]
 }
 
-export class Lane<Wanted> {
+export class EventQueue<Wanted> {
   /** The part of a block that this queue's events need. */
-  readonly part: Part
-  readonly #audience: Audience<Wanted>
+  readonly part: BlockPart
+  readonly #matcher: Matcher<Wanted>
   /** For each consumer, the last move before it was opened. */
   readonly #openedAt = new Map<string, number>()
   /** That move for the newest consumer. Events of later moves are due for all consumers. */
   #lastOpenedAt = 0
   #events: BlockEvent[] = []
 
-  constructor(audience: Audience<Wanted>, part: Part) {
-    this.#audience = audience
+  constructor(matcher: Matcher<Wanted>, part: BlockPart) {
+    this.#matcher = matcher
     this.part = part
   }
 
-  open(id: string, wanted: Wanted, move: number): void {
+  open(id: string, criteria: Wanted, move: number): void {
     this.#openedAt.set(id, move)
     this.#lastOpenedAt = move
-    this.#audience.add(id, wanted)
+    this.#matcher.add(id, criteria)
   }
 
   close(id: string): void {
-    if (this.#openedAt.delete(id)) this.#audience.delete(id)
+    if (this.#openedAt.delete(id)) this.#matcher.delete(id)
   }
 
-  queue(event: BlockEvent): void {
+  enqueue(event: BlockEvent): void {
     if (this.#openedAt.size > 0) this.#events.push(event)
   }
 
-  waiting(): number {
+  size(): number {
     return this.#events.length
   }
 
@@ -76,12 +76,12 @@ export class Lane<Wanted> {
   }
 
   /** Removes the first event and returns its deliveries. */
-  tell(json: string): readonly Told[] {
+  dequeue(json: string): readonly Delivery[] {
     const event = this.#events.shift()
     if (event === undefined) return []
     const isDue = (id: string): boolean =>
       this.#lastOpenedAt < event.move || (this.#openedAt.get(id) as number) < event.move
-    return this.#audience.tell(event, json, isDue).filter(({ ids }) => ids.length > 0)
+    return this.#matcher.match(event, json, isDue).filter(({ ids }) => ids.length > 0)
   }
 
   /** Closes the consumers that wait for the first event. */

@@ -69,12 +69,12 @@ test('Lineage.between returns the difference between any two chains, however rep
       const lineage = createLineage(1_000)
       // Two replicas together report each decision once. The others start late and skip heads.
       const each = movesOf(chains, 0, 1)
-      const told = [
+      const reported = [
         each.slice(split),
         ...others.map(({ first, every }) => movesOf(chains, first, every)),
         each.slice(0, split),
       ]
-      for (const moves of told) for (const move of moves) lineage.learn(move)
+      for (const moves of reported) for (const move of moves) lineage.addMove(move)
       for (const from of chains)
         for (const to of chains)
           assert.deepEqual(lineage.between(headOf(from), headOf(to)), changeOf(from, to))
@@ -90,18 +90,18 @@ test('Lineage.between reports an unknown parent, never a wrong change, if moves 
       const lineage = createLineage(blocksMax)
       for (const { first, every } of some)
         for (const move of movesOf(chains, first, every))
-          lineage.learn(move.position % 5 === 4 ? { ...move, change: 'cut' } : move)
+          lineage.addMove(move.position % 5 === 4 ? { ...move, change: 'cut' } : move)
       for (const from of chains)
         for (const to of chains) {
           let change = lineage.between(headOf(from), headOf(to))
           if ('parentless' in change) cuts++
           else if (from !== to) known++
           // Each requested header advances the search by one block.
-          for (let asked = 0; 'parentless' in change; asked++) {
-            assert.ok(asked <= from.length + to.length)
+          for (let reads = 0; 'parentless' in change; reads++) {
+            assert.ok(reads <= from.length + to.length)
             const { number, hash } = change.parentless
             const chain = [from, to].find((one) => one[number - 7]?.hash === hash) as Chain
-            lineage.learnParent(hash, chain[number - 8] as BlockRef)
+            lineage.addParent(hash, chain[number - 8] as BlockRef)
             if (blocksMax < from.length + to.length) break // the parent would be evicted again
             change = lineage.between(headOf(from), headOf(to))
           }
@@ -118,10 +118,10 @@ test('Lineage.headAt returns the feed position that last made a block the head',
     number: [7, 8, 9, 8][i] as number,
     hash: hash as BlockHash,
   })) as [BlockRef, BlockRef, BlockRef, BlockRef]
-  lineage.learn({ position: 3, change: { join, removed: [], added: [one, two] } })
-  lineage.learn({ position: 5, change: { join, removed: [two, one], added: [other] } })
-  lineage.learn({ position: 8, change: { join, removed: [other], added: [one, two] } })
-  lineage.learn({ position: 3, change: { join, removed: [], added: [one, two] } })
+  lineage.addMove({ position: 3, change: { join, removed: [], added: [one, two] } })
+  lineage.addMove({ position: 5, change: { join, removed: [two, one], added: [other] } })
+  lineage.addMove({ position: 8, change: { join, removed: [other], added: [one, two] } })
+  lineage.addMove({ position: 3, change: { join, removed: [], added: [one, two] } })
   assert.deepEqual(
     [one, two, other].map(({ hash }) => lineage.headAt(hash)),
     [undefined, 8, 5],

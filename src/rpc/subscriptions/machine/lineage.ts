@@ -14,14 +14,14 @@ import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
 
 export interface Lineage {
-  learn(move: HeadMove): void
+  addMove(move: HeadMove): void
   /** Records a parent that `between` reported as unknown. */
-  learnParent(block: BlockHash, parent: BlockRef): void
+  addParent(block: BlockHash, parent: BlockRef): void
   between(from: BlockRef, to: BlockRef): HeadChange | UnknownParent
   /** Returns the feed position that last made this block the head, or undefined if no recorded move did. */
   headAt(block: BlockHash): number | undefined
   /** Returns true if a recorded move added this block, as the head or below it. */
-  isNamed(block: BlockHash): boolean
+  wasAdded(block: BlockHash): boolean
 }
 
 /**
@@ -37,23 +37,23 @@ export function createLineage(blocksMax: number): Lineage {
   const parents = new LRUCache<BlockHash, BlockRef>({ max: blocksMax })
   /** 0 for a block that was added below a head. */
   const headAt = new LRUCache<BlockHash, number>({ max: blocksMax })
-  const learnParent: Lineage['learnParent'] = (block, parent) => void parents.set(block, parent)
-  const learnBranch = (blocks: readonly BlockRef[], join: BlockRef): void => {
-    for (const [i, { hash }] of blocks.entries()) learnParent(hash, blocks[i - 1] ?? join)
+  const addParent: Lineage['addParent'] = (block, parent) => void parents.set(block, parent)
+  const addBranch = (blocks: readonly BlockRef[], join: BlockRef): void => {
+    for (const [i, { hash }] of blocks.entries()) addParent(hash, blocks[i - 1] ?? join)
   }
   return {
-    learnParent,
-    learn({ position, change }) {
+    addParent,
+    addMove({ position, change }) {
       if (change === 'cut') return
-      learnBranch(change.removed.toReversed(), change.join)
-      learnBranch(change.added, change.join)
+      addBranch(change.removed.toReversed(), change.join)
+      addBranch(change.added, change.join)
       for (const { hash } of change.added) headAt.set(hash, headAt.peek(hash) ?? 0)
       const { hash } = change.added.at(-1) ?? change.join
       // A replica that connects later reports older moves again.
       headAt.set(hash, Math.max(position, headAt.peek(hash) ?? 0))
     },
     headAt: (block) => headAt.peek(block) || undefined,
-    isNamed: (block) => headAt.has(block),
+    wasAdded: (block) => headAt.has(block),
     between(from, to) {
       const removed: BlockRef[] = []
       const added: BlockRef[] = []

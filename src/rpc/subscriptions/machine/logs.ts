@@ -4,7 +4,7 @@
  * Consumers with equal criteria form a group. Each log is compared only with the groups that filter by its
  * address or by no address, so many subscribers to a few contracts are cheap.
  */
-import type { Audience, Told } from './lane.ts'
+import type { Matcher, Delivery } from './lane.ts'
 
 /** The filter of a log consumer. Hex is in lower case. */
 export interface LogCriteria {
@@ -35,34 +35,34 @@ interface Group {
 
 const ANY_ADDRESS = ''
 
-export function createLogs(): Audience<LogCriteria> {
+export function createLogMatcher(): Matcher<LogCriteria> {
   const groups = new Map<string, Group>()
   const groupOf = new Map<string, string>()
   const byAddress = new Map<string, Set<Group>>()
 
   const addressesOf = ({ addresses }: LogCriteria): readonly string[] =>
     addresses.length === 0 ? [ANY_ADDRESS] : addresses
-  const begin = (criteria: LogCriteria): Group => {
+  const createGroup = (criteria: LogCriteria): Group => {
     const topics = criteria.topics.map((any) => new Set(any))
     const group = { criteria, topics, ids: new Set<string>() }
     for (const address of addressesOf(criteria)) {
-      const named = byAddress.get(address) ?? new Set()
-      byAddress.set(address, named.add(group))
+      const candidates = byAddress.get(address) ?? new Set()
+      byAddress.set(address, candidates.add(group))
     }
     return group
   }
-  const end = (group: Group): void => {
+  const removeGroup = (group: Group): void => {
     for (const address of addressesOf(group.criteria)) {
-      const named = byAddress.get(address)
-      named?.delete(group)
-      if (named?.size === 0) byAddress.delete(address)
+      const candidates = byAddress.get(address)
+      candidates?.delete(group)
+      if (candidates?.size === 0) byAddress.delete(address)
     }
   }
   return {
     add(id, { addresses, topics, fromBlock, toBlock }) {
       const criteria = { addresses, topics, fromBlock, toBlock }
       const key = JSON.stringify(criteria)
-      const group = groups.get(key) ?? begin(criteria)
+      const group = groups.get(key) ?? createGroup(criteria)
       group.ids.add(id)
       groups.set(key, group)
       groupOf.set(id, key)
@@ -74,25 +74,25 @@ export function createLogs(): Audience<LogCriteria> {
       group.ids.delete(id)
       if (group.ids.size > 0) return
       groups.delete(key)
-      end(group)
+      removeGroup(group)
     },
-    tell({ block, isRemoved }, json, isDue) {
-      const told: Told[] = []
+    match({ block, isRemoved }, json, isDue) {
+      const deliveries: Delivery[] = []
       // A thousand logs may each go to ten thousand consumers, so logs with the same groups share their list.
       const lists = new Map<string, readonly string[]>()
       for (const log of logsIn(json)) {
-        const named = [...(byAddress.get(log.address) ?? []), ...(byAddress.get(ANY_ADDRESS) ?? [])]
-        const wanting = named.filter((group) => matches(group, log, block.number))
-        if (wanting.length === 0) continue
-        const key = wanting.map((group) => group.ids.values().next().value).join()
-        const ids = lists.get(key) ?? wanting.flatMap((group) => [...group.ids].filter(isDue))
+        const candidates = [...(byAddress.get(log.address) ?? []), ...(byAddress.get(ANY_ADDRESS) ?? [])]
+        const matching = candidates.filter((group) => matches(group, log, block.number))
+        if (matching.length === 0) continue
+        const key = matching.map((group) => group.ids.values().next().value).join()
+        const ids = lists.get(key) ?? matching.flatMap((group) => [...group.ids].filter(isDue))
         lists.set(key, ids)
-        told.push({
+        deliveries.push({
           ...{ ids, result: JSON.stringify({ ...log, removed: isRemoved }) },
           logIndex: Number(log.logIndex),
         })
       }
-      return told
+      return deliveries
     },
   }
 }

@@ -2,35 +2,35 @@
  * Matcher for `transactionReceipts` subscriptions. A consumer receives one result per new head, with all its
  * receipts or those of selected transactions.
  */
-import type { Audience, Told } from './lane.ts'
+import type { Matcher, Delivery } from './lane.ts'
 
 export interface ReceiptCriteria {
   /** Hashes in lower case; an empty list means all transactions. */
   readonly transactions: readonly string[]
 }
 
-export function createReceipts(): Audience<ReceiptCriteria> {
+export function createReceiptMatcher(): Matcher<ReceiptCriteria> {
   const all = new Set<string>()
-  const choosing = new Map<string, ReadonlySet<string>>()
+  const filtered = new Map<string, ReadonlySet<string>>()
   return {
     add(id, { transactions }) {
       if (transactions.length === 0) all.add(id)
-      else choosing.set(id, new Set(transactions))
+      else filtered.set(id, new Set(transactions))
     },
     delete(id) {
       all.delete(id)
-      choosing.delete(id)
+      filtered.delete(id)
     },
-    tell(_, json, isDue) {
+    match(_, json, isDue) {
       if (json === '[]') return []
-      const told: Told[] = [{ ids: [...all].filter(isDue), result: json }]
-      if (choosing.size === 0) return told
+      const deliveries: Delivery[] = [{ ids: [...all].filter(isDue), result: json }]
+      if (filtered.size === 0) return deliveries
       const receipts = JSON.parse(json) as readonly { readonly transactionHash: string }[]
-      for (const [id, wanted] of choosing) {
+      for (const [id, wanted] of filtered) {
         const chosen = receipts.filter(({ transactionHash }) => wanted.has(transactionHash))
-        if (chosen.length > 0 && isDue(id)) told.push({ ids: [id], result: JSON.stringify(chosen) })
+        if (chosen.length > 0 && isDue(id)) deliveries.push({ ids: [id], result: JSON.stringify(chosen) })
       }
-      return told
+      return deliveries
     },
   }
 }

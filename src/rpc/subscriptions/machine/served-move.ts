@@ -6,8 +6,8 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange } from '#chain/block/head-move.ts'
 
 export interface ServedMove {
-  readonly from: ServedPlace
-  readonly to: ServedPlace
+  readonly from: ServedPosition
+  readonly to: ServedPosition
   readonly change: HeadChange
   /**
    * The added blocks that were at some point the cluster's head, oldest first. geth reports one head per fork
@@ -17,7 +17,7 @@ export interface ServedMove {
 }
 
 /** A served head, and the feed position at which it was served. */
-export interface ServedPlace {
+export interface ServedPosition {
   readonly position: number
   readonly head: BlockRef
 }
@@ -32,7 +32,7 @@ export interface BlockChange {
  * Returns the blocks and heads to report for a move. `blocks` lists the removed blocks and then the added
  * ones, each oldest first.
  */
-export function toldOf({ change, heads }: Pick<ServedMove, 'change' | 'heads'>): {
+export function reportedBlocks({ change, heads }: Pick<ServedMove, 'change' | 'heads'>): {
   /** The blocks whose logs are reported. */
   readonly blocks: readonly BlockChange[]
   readonly heads: readonly BlockRef[]

@@ -3,15 +3,15 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange } from '#chain/block/head-move.ts'
-import type { Part } from './lane.ts'
-import type { ServedMove, ServedPlace } from './served-move.ts'
+import type { BlockPart } from './lane.ts'
+import type { ServedMove, ServedPosition } from './served-move.ts'
 import {
   createSubscriptions,
-  type Interest,
+  type SubscriptionFilter,
   step,
   type SubscriptionEffect,
   type SubscriptionInput,
-  WAITING_BLOCKS_MAX,
+  QUEUED_BLOCKS_MAX,
 } from './subscriptions.ts'
 
 /**
@@ -34,11 +34,11 @@ function changeOf(from: Chain, to: Chain): HeadChange {
 
 function moveOf(from: Chain, to: Chain): ServedMove {
   const [old, young] = [from, to].map((chain) => ({ position: 0, head: blockOf(chain.at(-1) as string) }))
-  return { from: old as ServedPlace, to: young as ServedPlace, change: changeOf(from, to), heads: [] }
+  return { from: old as ServedPosition, to: young as ServedPosition, change: changeOf(from, to), heads: [] }
 }
 
 /** Each block has two transactions, with two logs and one log. */
-function partOf(part: Part, name: string): string {
+function partOf(part: BlockPart, name: string): string {
   if (part === 'header') return JSON.stringify(`header ${name}`)
   const log = (index: number) => ({
     ...{
@@ -56,8 +56,8 @@ function partOf(part: Part, name: string): string {
   ])
 }
 
-const ALL_LOGS: Interest = { kind: 'logs', addresses: [], topics: [] }
-const ALL_RECEIPTS: Interest = { kind: 'receipts', transactions: [] }
+const ALL_LOGS: SubscriptionFilter = { kind: 'logs', addresses: [], topics: [] }
+const ALL_RECEIPTS: SubscriptionFilter = { kind: 'receipts', transactions: [] }
 
 /** Abbreviates a result: `+4.1` is log 1 of block 4, and `-4.1` is its removal. */
 function short(result: string): string {
@@ -67,26 +67,26 @@ function short(result: string): string {
   return `${value.removed ? '-' : '+'}${value.blockHash}.${value.logIndex}`
 }
 
-function createRig(consumers: Readonly<Record<string, Interest>> = {}) {
+function createRig(consumers: Readonly<Record<string, SubscriptionFilter>> = {}) {
   const view = createSubscriptions()
-  const told = new Map<string, string[]>()
-  const reads: { readonly block: BlockRef; readonly part: Part }[] = []
+  const received = new Map<string, string[]>()
+  const reads: { readonly block: BlockRef; readonly part: BlockPart }[] = []
   const lost: (SubscriptionEffect & { kind: 'lose' })[] = []
   const take = (input: SubscriptionInput): void => {
     for (const effect of step(view, input)) {
       if (effect.kind === 'read') reads.push(effect)
       else if (effect.kind === 'lose') lost.push(effect)
-      else for (const id of effect.ids) told.get(id)?.push(short(effect.result))
+      else for (const id of effect.ids) received.get(id)?.push(short(effect.result))
     }
   }
   const rig = {
     take,
-    told: (id: string) => told.get(id),
+    received: (id: string) => received.get(id),
     reads,
     lost,
-    open(id: string, interest: Interest) {
-      told.set(id, [])
-      take({ kind: 'opened', id, interest })
+    open(id: string, interest: SubscriptionFilter) {
+      received.set(id, [])
+      take({ kind: 'opened', id, filter: interest })
     },
     /** @param heads names of added blocks; by default the last one */
     move(from: Chain, to: Chain, heads: Chain = to.slice(-1)) {
@@ -111,7 +111,7 @@ const EVERY_KIND = {
   heads: { kind: 'headers' },
   logs: ALL_LOGS,
   receipts: ALL_RECEIPTS,
-} as const satisfies Record<string, Interest>
+} as const satisfies Record<string, SubscriptionFilter>
 
 const changes = {
   'the next block': {
@@ -145,15 +145,15 @@ for (const [title, { from, to, ...expected }] of Object.entries(changes))
     const rig = createRig(EVERY_KIND)
     rig.move(chainOf(from), chainOf(to))
     rig.answer()
-    for (const [id, events] of Object.entries(expected)) assert.deepEqual(rig.told(id), events, id)
+    for (const [id, events] of Object.entries(expected)) assert.deepEqual(rig.received(id), events, id)
   })
 
 test('step emits every intermediate head of the cluster, and no other block', () => {
   const rig = createRig(EVERY_KIND)
   rig.move(chainOf('0'), chainOf('0 1 2 3 4'), ['2', '4'])
   rig.answer()
-  assert.deepEqual(rig.told('heads'), ['header 2', 'header 4'])
-  assert.deepEqual(rig.told('receipts'), ['first of 2, second of 2', 'first of 4, second of 4'])
+  assert.deepEqual(rig.received('heads'), ['header 2', 'header 4'])
+  assert.deepEqual(rig.received('receipts'), ['first of 2, second of 2', 'first of 4, second of 4'])
 })
 
 test('step emits a removed log that differs from the original only in `removed`', () => {
@@ -170,7 +170,7 @@ test('step emits a removed log that differs from the original only in `removed`'
           json: partOf('receipts', effect.block.hash),
         })
   }
-  take({ kind: 'opened', id: 'a', interest: { ...ALL_LOGS, addresses: ['0x01'] } as Interest })
+  take({ kind: 'opened', id: 'a', filter: { ...ALL_LOGS, addresses: ['0x01'] } as SubscriptionFilter })
   take({ kind: 'moved', ...moveOf(['0'], ['0', '1']) })
   take({ kind: 'moved', ...moveOf(['0', '1'], ['0', '1b-']) })
   const [first, removed] = results as [object, object]
@@ -192,11 +192,11 @@ test('step filters new and removed logs by address, topics and block bounds', ()
   rig.move(chainOf('0'), chainOf('0 1 2'))
   rig.move(chainOf('0 1 2'), chainOf('0'))
   rig.answer()
-  assert.deepEqual(rig.told('address'), ['+1.1', '+1.2', '+2.1', '+2.2', '-1.1', '-1.2', '-2.1', '-2.2'])
-  assert.deepEqual(rig.told('topic'), ['+1.0', '+1.2', '+2.0', '+2.2', '-1.0', '-1.2', '-2.0', '-2.2'])
-  assert.deepEqual(rig.told('any topic must exist'), [])
-  assert.deepEqual(rig.told('from'), ['+2.0', '-2.0'])
-  assert.deepEqual(rig.told('to'), ['+1.0', '-1.0'])
+  assert.deepEqual(rig.received('address'), ['+1.1', '+1.2', '+2.1', '+2.2', '-1.1', '-1.2', '-2.1', '-2.2'])
+  assert.deepEqual(rig.received('topic'), ['+1.0', '+1.2', '+2.0', '+2.2', '-1.0', '-1.2', '-2.0', '-2.2'])
+  assert.deepEqual(rig.received('any topic must exist'), [])
+  assert.deepEqual(rig.received('from'), ['+2.0', '-2.0'])
+  assert.deepEqual(rig.received('to'), ['+1.0', '-1.0'])
 })
 
 test('step emits only the receipts of selected transactions, and nothing if a block has none', () => {
@@ -204,7 +204,7 @@ test('step emits only the receipts of selected transactions, and nothing if a bl
   rig.move(chainOf('0'), chainOf('0 1'))
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
   rig.answer()
-  assert.deepEqual(rig.told('chosen'), ['second of 2'])
+  assert.deepEqual(rig.received('chosen'), ['second of 2'])
 })
 
 test('step reads a block once, and only if a consumer needs it', () => {
@@ -229,8 +229,8 @@ test('step sends a new consumer only later moves, even while older ones are pend
   rig.open('young', ALL_LOGS)
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
   rig.answer()
-  assert.deepEqual(rig.told('old'), ['+1.0', '+1.1', '+1.2', '+2.0', '+2.1', '+2.2'])
-  assert.deepEqual(rig.told('young'), ['+2.0', '+2.1', '+2.2'])
+  assert.deepEqual(rig.received('old'), ['+1.0', '+1.1', '+1.2', '+2.0', '+2.1', '+2.2'])
+  assert.deepEqual(rig.received('young'), ['+2.0', '+2.1', '+2.2'])
 })
 
 test('step closes only the consumers that wait for an unreadable block', () => {
@@ -243,7 +243,10 @@ test('step closes only the consumers that wait for an unreadable block', () => {
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
   rig.answer()
   assert.deepEqual(rig.lost, [{ kind: 'lose', ids: ['logs'], why: 'unreadable' }])
-  assert.deepEqual([rig.told('logs'), rig.told('young')?.length, rig.told('heads')?.length], [[], 3, 2])
+  assert.deepEqual(
+    [rig.received('logs'), rig.received('young')?.length, rig.received('heads')?.length],
+    [[], 3, 2],
+  )
 })
 
 test('step closes consumers instead of leaving a gap if the path is unknown or the queue overflows', () => {
@@ -252,7 +255,7 @@ test('step closes consumers instead of leaving a gap if the path is unknown or t
   assert.deepEqual(jumped.lost.flatMap(({ ids }) => ids).toSorted(), Object.keys(EVERY_KIND).toSorted())
 
   const behind = createRig({ logs: ALL_LOGS })
-  const long = Array.from({ length: WAITING_BLOCKS_MAX + 2 }, (_, number) => String(number))
+  const long = Array.from({ length: QUEUED_BLOCKS_MAX + 2 }, (_, number) => String(number))
   behind.move(long.slice(0, 1), long.slice(0, -1))
   assert.deepEqual(behind.lost, [])
   behind.move(long.slice(0, -1), long)
@@ -320,7 +323,7 @@ test("step delivers each consumer's events in order, however late the blocks are
         }
       }
       rig.answer()
-      for (const [id, events] of expected) assert.deepEqual(rig.told(id), events)
+      for (const [id, events] of expected) assert.deepEqual(rig.received(id), events)
     }),
   )
 })

@@ -4,24 +4,24 @@
  * from their blocks alone, in a fixed order.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { BlockChange, ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
-import { invalid } from '#rpc/decode/geth-hex.ts'
+import type { BlockChange, ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
+import { invalidArgument } from '#rpc/decode/geth-hex.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 
 export interface Cursor extends BlockChange {
   /** The served heads between which the event lies. */
-  readonly from: ServedPlace
-  readonly to: ServedPlace
+  readonly from: ServedPosition
+  readonly to: ServedPosition
   /** 0 for an event that concerns a whole block. */
   readonly logIndex: number
 }
 
 /** Returns the cursor that follows all events up to and including this head. */
-export function cursorAt(place: ServedPlace): Cursor {
-  return { from: place, to: place, block: place.head, isRemoved: false, logIndex: BEHIND_ALL_LOGS }
+export function cursorAt(served: ServedPosition): Cursor {
+  return { from: served, to: served, block: served.head, isRemoved: false, logIndex: AFTER_ALL_LOGS }
 }
-export const BEHIND_ALL_LOGS = 999_999_999
+export const AFTER_ALL_LOGS = 999_999_999
 
 /** The result of a notification that carries only a cursor. */
 export const NO_EVENT = new Uint8Array(0)
@@ -36,7 +36,7 @@ const BLOCK = '(\\d{1,15})(0x[0-9a-f]{64})'
 const TEXT = new RegExp(`^(\\d{1,16})-(\\d{1,16})-([01])-(\\d{1,9})-${BLOCK}-${BLOCK}-${BLOCK}$`)
 
 /** Parses the output of {@link cursorText}. Returns undefined for any other string. */
-export function cursorIn(text: string): Cursor | undefined {
+export function parseCursor(text: string): Cursor | undefined {
   const [, from, to, added, logIndex, ...blocks] = TEXT.exec(text) ?? []
   if (blocks.length === 0) return undefined
   const block = (at: number): BlockRef => ({
@@ -66,8 +66,8 @@ export function isAfter(event: Cursor, other: Cursor): boolean {
  * @throws RpcFailure if it is not a valid cursor
  */
 export function cursorParam(text: string, index: number): Cursor {
-  const cursor = cursorIn(text)
-  if (cursor === undefined) throw invalid(index, 'not a valid subscription or page cursor')
+  const cursor = parseCursor(text)
+  if (cursor === undefined) throw invalidArgument(index, 'not a valid subscription or page cursor')
   return cursor
 }
 

@@ -8,11 +8,11 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
-import type { Interest } from '#rpc/subscriptions/machine/subscriptions.ts'
+import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
+import type { SubscriptionFilter } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { resultText } from '#rpc/errors.ts'
 import { createChainEvents, CURSOR_AGE_BLOCKS_MAX } from '#rpc/subscriptions/chain-events.ts'
-import { type Cursor, cursorIn, cursorText, NO_EVENT } from './cursor.ts'
+import { type Cursor, parseCursor, cursorText, NO_EVENT } from './cursor.ts'
 import { BLOCK_READ_TIMEOUT_MS, subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 
@@ -62,7 +62,7 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
         log: silent,
         metrics: createEventMetrics(createMeterRegistry()),
       },
-      async ask(body) {
+      async request(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
         if (replicas.isAway) return undefined
         replicas.reads++
@@ -91,7 +91,7 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
     ...{ ...events, replicas, clock },
     serve(position: number) {
       const [from, to] = [chains[position - 1] ?? [], chains[position] as Chain]
-      if (position > 0) events.learn({ position, change: changeOf(from, to) })
+      if (position > 0) events.addMove({ position, change: changeOf(from, to) })
       const head = to.at(-1) as BlockRef
       events.served({ position, head, safe: head, finalized: head })
     },
@@ -100,8 +100,8 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
 
 const settle = () => new Promise((later) => setImmediate(later))
 
-const LOGS: Interest = { kind: 'logs', addresses: [], topics: [] }
-const HEADS: Interest = { kind: 'headers' }
+const LOGS: SubscriptionFilter = { kind: 'logs', addresses: [], topics: [] }
+const HEADS: SubscriptionFilter = { kind: 'headers' }
 
 for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
   test(`a ${name} subscription resumes after any cursor, even on a gateway that served other heads`, async () => {
@@ -111,8 +111,8 @@ for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
         const [first, second] = [gatewayOf(chains, scope), gatewayOf(chains, scope)]
         const all: { readonly text: string; readonly at: Cursor }[] = []
         const consumer = (to: { text: string; at: Cursor }[]) => ({
-          tell: (result: Uint8Array, at: Cursor) => void to.push({ text: fromUtf8(result), at }),
-          lost: assert.fail,
+          notify: (result: Uint8Array, at: Cursor) => void to.push({ text: fromUtf8(result), at }),
+          onLost: assert.fail,
         })
         first.serve(0)
         first.open('a', interest, consumer(all))
@@ -120,19 +120,23 @@ for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
         await settle()
 
         const chosen = all[stop % all.length] as (typeof all)[number]
-        const cursor = cursorIn(cursorText(chosen.at)) as Cursor
-        const heard = all.slice(0, (stop % all.length) + 1)
+        const cursor = parseCursor(cursorText(chosen.at)) as Cursor
+        const received = all.slice(0, (stop % all.length) + 1)
         const later = Math.min(cursor.to.position + ahead, chains.length - 1)
         for (let position = 0; position <= later; position++) second.serve(position)
-        const resumed = second.resume('b', interest, consumer(heard), cursor)
+        const resumed = second.resume('b', interest, consumer(received), cursor)
         for (let position = later + 1; position < chains.length; position++) second.serve(position)
         assert.equal(await resumed, 'resumed')
         await settle()
         // The second gateway may have skipped heads, including blocks that were added and removed again.
         const start = chains[0] as Chain
-        if (interest === LOGS) assert.deepEqual(chainIn(start, heard), chainIn(start, all))
-        else assert.equal(heard.at(-1)?.text, all.at(-1)?.text)
-        assert.equal(new Set(heard.map(({ at }) => cursorText(at))).size, heard.length, 'nothing comes twice')
+        if (interest === LOGS) assert.deepEqual(chainIn(start, received), chainIn(start, all))
+        else assert.equal(received.at(-1)?.text, all.at(-1)?.text)
+        assert.equal(
+          new Set(received.map(({ at }) => cursorText(at))).size,
+          received.length,
+          'nothing comes twice',
+        )
         await scope.close()
       }),
       { numRuns: 50 },
@@ -181,7 +185,7 @@ test('resume after a drover_getLogs page reports the removal of the page’s blo
   await gateway.resume(
     'a',
     LOGS,
-    { tell: (_, at) => void removed.push(at.isRemoved), lost: assert.fail },
+    { notify: (_, at) => void removed.push(at.isRemoved), onLost: assert.fail },
     cursor,
   )
   assert.deepEqual(removed, [true, true, false, false])
@@ -201,7 +205,7 @@ test('resume returns later for a future cursor and unknown for one from another 
     ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
     ...{ block: block(2), isRemoved: false, logIndex: 0 },
   }
-  const consumer = { tell: assert.fail, lost: assert.fail }
+  const consumer = { notify: assert.fail, onLost: assert.fail }
   assert.equal(await gateway.resume('a', LOGS, consumer, cursor), 'later')
   gateway.serve(1)
   const stranger = { position: 1, head: { number: 2, hash: `0x${'ee'.repeat(32)}` as BlockHash } }
@@ -223,7 +227,7 @@ test('resume limits the size of the missed events', async () => {
     ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
     ...{ block: block(2), isRemoved: false, logIndex: 1 },
   }
-  assert.equal(await gateway.resume('a', LOGS, { tell() {}, lost: assert.fail }, cursor), 'unknown')
+  assert.equal(await gateway.resume('a', LOGS, { notify() {}, onLost: assert.fail }, cursor), 'unknown')
   await scope.close()
 })
 
@@ -240,7 +244,7 @@ test('resume limits the number of missed blocks', async () => {
     ...{ from: { position: 0, head: block(0) }, to: { position: 1, head: block(1) } },
     ...{ block: block(1), isRemoved: false, logIndex: 0 },
   }
-  const resume = (id: string) => gateway.resume(id, LOGS, { tell() {}, lost: assert.fail }, cursor)
+  const resume = (id: string) => gateway.resume(id, LOGS, { notify() {}, onLost: assert.fail }, cursor)
   for (const position of [0, 1, 2]) gateway.serve(position)
   assert.equal(await resume('a'), 'resumed')
   gateway.serve(3)
@@ -262,10 +266,10 @@ test('resume limits concurrent replays, and one caller cannot take the whole quo
   }
   const most = subscriptionLimits.resumingMax.value
   const resume = (_: unknown, i: number) =>
-    gateway.resume(String(i), LOGS, { tell() {}, lost: assert.fail }, cursor)
+    gateway.resume(String(i), LOGS, { notify() {}, onLost: assert.fail }, cursor)
   const flood = Promise.all(Array.from({ length: most + 3 }, resume))
   assert.equal(
-    await gateway.resume('other', LOGS, { tell() {}, lost: assert.fail, client: 2 }, cursor),
+    await gateway.resume('other', LOGS, { notify() {}, onLost: assert.fail, client: 2 }, cursor),
     'resumed',
   )
   assert.equal((await flood).filter((outcome) => outcome === 'resumed').length, most * 0.8)
@@ -287,13 +291,13 @@ test('resume on a gateway that started later reports each new head after the cur
     ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
     ...{ block: block(2), isRemoved: false, logIndex: 0 },
   }
-  const told: number[] = []
+  const received: number[] = []
   const consumer = {
-    tell: (_: Uint8Array, at: Cursor) => void told.push(at.block.number),
-    lost: assert.fail,
+    notify: (_: Uint8Array, at: Cursor) => void received.push(at.block.number),
+    onLost: assert.fail,
   }
   assert.equal(await gateway.resume('a', HEADS, consumer, cursor), 'resumed')
-  assert.deepEqual(told, [3, 4, 5])
+  assert.deepEqual(received, [3, 4, 5])
   await scope.close()
 })
 
@@ -308,29 +312,29 @@ test('a subscription also receives cursors without events, and none overtakes an
     chain.map((_, i) => chain.slice(0, i + 1)),
     scope,
   )
-  const told: string[] = []
+  const received: string[] = []
   const cursors: Cursor[] = []
-  const tell = (result: Uint8Array, at: Cursor): void => {
-    told.push(`${result === NO_EVENT ? 'cursor' : 'head'} ${at.block.number}`)
+  const notify = (result: Uint8Array, at: Cursor): void => {
+    received.push(`${result === NO_EVENT ? 'cursor' : 'head'} ${at.block.number}`)
     if (result === NO_EVENT) cursors.push(at)
   }
   gateway.serve(0)
-  gateway.open('a', HEADS, { tell, lost: assert.fail, wantsCursors: true })
+  gateway.open('a', HEADS, { notify, onLost: assert.fail, wantsCursors: true })
   for (let position = 1; position <= age + 1; position++) gateway.serve(position)
   await settle()
-  assert.deepEqual(told.splice(0), [
+  assert.deepEqual(received.splice(0), [
     'cursor 0',
     ...chain.slice(1, -1).map(({ number }) => `head ${number}`),
     `cursor ${age + 1}`,
   ])
   gateway.close('a')
   gateway.serve(age + 2)
-  await gateway.resume('b', HEADS, { tell, lost: assert.fail }, cursors[1] as Cursor)
-  assert.deepEqual(told, [`head ${age + 2}`])
+  await gateway.resume('b', HEADS, { notify, onLost: assert.fail }, cursors[1] as Cursor)
+  assert.deepEqual(received, [`head ${age + 2}`])
 })
 
 test('parseCursor rejects malformed strings', () => {
-  for (const text of ['', 'x', '1-2-3', `${'9'.repeat(99)}-1-1-1`]) assert.equal(cursorIn(text), undefined)
+  for (const text of ['', 'x', '1-2-3', `${'9'.repeat(99)}-1-1-1`]) assert.equal(parseCursor(text), undefined)
 })
 
 /** Creates a gateway that has served `count` heads, and a cursor at the first. */
@@ -344,9 +348,12 @@ function afterHeads(count: number, scope: Scope) {
     scope,
   )
   for (const { number } of chain) gateway.serve(number)
-  const [from, to] = chain.map((head) => ({ position: head.number, head })) as [ServedPlace, ServedPlace]
+  const [from, to] = chain.map((head) => ({ position: head.number, head })) as [
+    ServedPosition,
+    ServedPosition,
+  ]
   const cursor = { from, to, block: to.head, isRemoved: false, logIndex: 0 }
-  return { gateway, resume: () => gateway.resume('a', LOGS, { tell() {}, lost: assert.fail }, cursor) }
+  return { gateway, resume: () => gateway.resume('a', LOGS, { notify() {}, onLost: assert.fail }, cursor) }
 }
 
 test('resume does not report a cursor as unknown while no replica responds', async () => {

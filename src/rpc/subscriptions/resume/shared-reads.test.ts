@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { KEPT_CHARACTERS_MAX } from '#rpc/subscriptions/machine/subscriptions.ts'
+import { CACHE_CHARACTERS_MAX } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { shareReads } from './shared-reads.ts'
 
@@ -20,7 +20,7 @@ test('shareReads coalesces concurrent reads of a block, and reads it again later
 
 test('shareReads does not cache beyond its size limit', async () => {
   const clock = createVirtualClock()
-  const large = 'x'.repeat(KEPT_CHARACTERS_MAX + 1)
+  const large = 'x'.repeat(CACHE_CHARACTERS_MAX + 1)
   let reads = 0
   const blocks = shareReads({ part: async () => (reads++, large) }, clock)
   const read = () => blocks.part('0x01' as BlockHash, 'receipts')

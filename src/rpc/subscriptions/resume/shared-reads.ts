@@ -2,11 +2,11 @@
  * Coalesces and briefly caches the block reads of resuming subscribers. When a gateway fails, thousands of
  * its subscribers resume on another one and have all missed the same blocks.
  */
-import { KEPT_CHARACTERS_MAX } from '#rpc/subscriptions/machine/subscriptions.ts'
+import { CACHE_CHARACTERS_MAX } from '#rpc/subscriptions/machine/subscriptions.ts'
 import type { BlockReader } from '#rpc/subscriptions/read-block.ts'
 import type { Clock } from '#io/clock.ts'
 
-const KEPT_MS = 2_000
+const CACHE_TTL_MS = 2_000
 
 export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pick<BlockReader, 'part'> {
   const reads = new Map<string, Promise<string | undefined>>()
@@ -14,7 +14,7 @@ export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pic
   let sinceMs = 0
   return {
     async part(block, part) {
-      if (characters > KEPT_CHARACTERS_MAX || clock.nowMs() - sinceMs > KEPT_MS) {
+      if (characters > CACHE_CHARACTERS_MAX || clock.nowMs() - sinceMs > CACHE_TTL_MS) {
         reads.clear()
         characters = 0
         sinceMs = clock.nowMs()

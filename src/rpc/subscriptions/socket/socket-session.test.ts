@@ -10,12 +10,12 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { errorText, resultText } from '#rpc/errors.ts'
 import { createGate } from '#rpc/gate.ts'
 import { rpcLimits } from '#rpc/limits.ts'
-import type { AnswerBody } from '#rpc/subscriptions/answer-texts.ts'
+import type { BodyHandler } from '#rpc/subscriptions/answer-texts.ts'
 import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { HELD_BYTES_MAX } from './socket-subscriptions.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
-import { sessionParts, SocketSession } from './socket-session.ts'
+import { sessionDeps, SocketSession } from './socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
 
 const MAX = subscriptionLimits.unreadNotificationsBytesMax.value
@@ -32,7 +32,7 @@ interface Call {
 }
 
 /** Each method's result is its name. */
-const echo: AnswerBody = (body) => {
+const echo: BodyHandler = (body) => {
   const read: Call | Call[] = JSON.parse(fromUtf8(body))
   const calls = [read].flat().filter(({ id }) => id !== undefined)
   return { jsons: calls.map(({ id, method }) => resultText(String(id), JSON.stringify(method))) }
@@ -47,13 +47,13 @@ function rig({ answer = echo, callerRequestsMax = 10_000, extraData = '0x' } = {
   const events = createChainEvents(
     {
       ...{ clock, log: silent, metrics },
-      ask: async () => ({ batch: false, items: [{ kind: 'encoded', parts: [header] }] }),
+      request: async () => ({ batch: false, items: [{ kind: 'encoded', parts: [header] }] }),
     },
     scope,
   )
   const gate = createGate({ callerRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, refused() {} })
-  const parts = { answer, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
-  const shared = sessionParts(parts)
+  const deps = { handle: answer, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
+  const shared = sessionDeps(deps)
   let ended = 0
   const open = () => {
     const socket = createTestSocket()
@@ -64,7 +64,7 @@ function rig({ answer = echo, callerRequestsMax = 10_000, extraData = '0x' } = {
   events.served({ position, head: block(1), safe: block(0), finalized: block(0) })
   const grow = async (): Promise<void> => {
     const [join, head] = [block(position), block(position + 1)]
-    events.learn({ position: ++position, change: { join, removed: [], added: [head] } })
+    events.addMove({ position: ++position, change: { join, removed: [], added: [head] } })
     events.served({ position, head, safe: block(0), finalized: block(0) })
     await settle()
   }
@@ -82,50 +82,52 @@ const notificationsOf = (got: readonly unknown[], id: string) =>
 test('SocketSession responds to requests and batches, but not to notifications', async () => {
   const { open, scope } = rig()
   const socket = open()
-  socket.say(call(1, 'a'))
-  socket.say([call(2, 'b'), { jsonrpc: '2.0', method: 'silent' }, call(3, 'c')])
-  socket.say({ jsonrpc: '2.0', method: 'silent' })
-  socket.say([{ jsonrpc: '2.0', method: 'silent' }])
+  socket.emitMessage(call(1, 'a'))
+  socket.emitMessage([call(2, 'b'), { jsonrpc: '2.0', method: 'silent' }, call(3, 'c')])
+  socket.emitMessage({ jsonrpc: '2.0', method: 'silent' })
+  socket.emitMessage([{ jsonrpc: '2.0', method: 'silent' }])
   await settle()
-  assert.deepEqual(socket.got, [result(1, 'a'), [result(2, 'b'), result(3, 'c')]])
+  assert.deepEqual(socket.received, [result(1, 'a'), [result(2, 'b'), result(3, 'c')]])
   await scope.close()
 })
 
 test('SocketSession sends each new head until the caller unsubscribes', async () => {
   const { open, grow, scope } = rig()
   const [socket, other] = [open(), open()]
-  socket.say(call(1, 'eth_subscribe', 'newHeads'))
+  socket.emitMessage(call(1, 'eth_subscribe', 'newHeads'))
   await settle()
-  const id = idIn(socket.got)
+  const id = idIn(socket.received)
   assert.match(id, /^0x[1-9a-f][0-9a-f]{10,31}$/)
   await grow()
-  const [notification] = notificationsOf(socket.got, id) as { params: { result: Record<string, unknown> } }[]
+  const [notification] = notificationsOf(socket.received, id) as {
+    params: { result: Record<string, unknown> }
+  }[]
   assert.equal(notification?.params.result['number'], '0x1')
   assert.equal(notification.params.result['slotNumber'], null)
   assert.ok(!('size' in notification.params.result))
-  other.say(call(2, 'eth_unsubscribe', id))
-  socket.say(call(3, 'eth_unsubscribe', id))
-  socket.say(call(4, 'eth_unsubscribe', id))
+  other.emitMessage(call(2, 'eth_unsubscribe', id))
+  socket.emitMessage(call(3, 'eth_unsubscribe', id))
+  socket.emitMessage(call(4, 'eth_unsubscribe', id))
   await settle()
   const missing = { code: -32000, message: 'subscription not found' }
-  assert.deepEqual(other.got, [{ jsonrpc: '2.0', id: 2, error: missing }])
-  assert.deepEqual(socket.got.slice(-2), [result(3, true), { jsonrpc: '2.0', id: 4, error: missing }])
+  assert.deepEqual(other.received, [{ jsonrpc: '2.0', id: 2, error: missing }])
+  assert.deepEqual(socket.received.slice(-2), [result(3, true), { jsonrpc: '2.0', id: 4, error: missing }])
   await grow()
-  assert.equal(notificationsOf(socket.got, id).length, 1)
+  assert.equal(notificationsOf(socket.received, id).length, 1)
   await scope.close()
 })
 
 test("SocketSession starts a batch's subscriptions before its reads, and responds before the first event", async () => {
   const slow = Promise.withResolvers<void>()
   const { open, grow, scope } = rig({
-    answer: async (body, asker) => {
+    answer: async (body, caller) => {
       await slow.promise
-      return echo(body, asker)
+      return echo(body, caller)
     },
   })
   const socket = open()
   const invalid = { jsonrpc: '1.0', id: 7 }
-  socket.say([
+  socket.emitMessage([
     call(1, 'a'),
     call(2, 'eth_subscribe', 'newHeads'),
     invalid,
@@ -133,10 +135,10 @@ test("SocketSession starts a batch's subscriptions before its reads, and respond
     call(4, 'b'),
   ])
   await grow()
-  assert.equal(socket.got.length, 0)
+  assert.equal(socket.received.length, 0)
   slow.resolve()
   await settle()
-  const [answers, ...events] = socket.got as [{ id: number; result: string }[], ...unknown[]]
+  const [answers, ...events] = socket.received as [{ id: number; result: string }[], ...unknown[]]
   assert.deepEqual(
     answers.map(({ id }) => id),
     [1, 2, 7, 3, 4],
@@ -149,21 +151,23 @@ test("SocketSession starts a batch's subscriptions before its reads, and respond
 test('SocketSession sends cursors on request and resumes after one', async () => {
   const { open, grow, scope } = rig()
   const [first, second] = [open(), open()]
-  first.say(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
+  first.emitMessage(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
   await settle()
   await grow()
-  const { params } = first.got[2] as { params: { cursor: string } }
+  const { params } = first.received[2] as { params: { cursor: string } }
   await grow()
-  second.say(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
+  second.emitMessage(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
   await settle()
   await grow()
   assert.deepEqual(
-    second.got.map((message) => (message as { method?: string }).method),
+    second.received.map((message) => (message as { method?: string }).method),
     [undefined, 'eth_subscription', 'drover_cursor', 'eth_subscription'],
   )
-  for (const cursor of ['x', 7, null]) second.say(call(3, 'eth_subscribe', 'logs', { cursor }))
+  for (const cursor of ['x', 7, null]) second.emitMessage(call(3, 'eth_subscribe', 'logs', { cursor }))
   await settle()
-  const errors = second.got.slice(4).map((message) => (message as { error: { code: number } }).error.code)
+  const errors = second.received
+    .slice(4)
+    .map((message) => (message as { error: { code: number } }).error.code)
   assert.deepEqual(
     errors.toSorted((a, b) => a - b),
     [-32602, -32602, -32602],
@@ -173,22 +177,22 @@ test('SocketSession sends cursors on request and resumes after one', async () =>
 
 test('SocketSession calls `sent` once a response is written, and not if the caller left before', async () => {
   let sent = 0
-  const answer: AnswerBody = async (body, asker) => ({ ...(await echo(body, asker)), sent: () => sent++ })
+  const answer: BodyHandler = async (body, caller) => ({ ...(await echo(body, caller)), sent: () => sent++ })
   const { open, scope } = rig({ answer })
   const socket = open()
-  socket.say(call(1, 'a'))
+  socket.emitMessage(call(1, 'a'))
   await settle()
   assert.equal(sent, 1)
   socket.unread = 10
-  socket.say(call(2, 'b'))
+  socket.emitMessage(call(2, 'b'))
   await settle()
   assert.equal(sent, 1)
   socket.unread = 0
-  socket.say(call(3, 'c'))
+  socket.emitMessage(call(3, 'c'))
   assert.equal(sent, 2, 'before the next request is answered')
-  const gone = open()
-  gone.say(call(4, 'd'))
-  gone.leave()
+  const disconnected = open()
+  disconnected.emitMessage(call(4, 'd'))
+  disconnected.disconnect()
   await settle()
   assert.equal(sent, 3)
   await scope.close()
@@ -197,42 +201,42 @@ test('SocketSession calls `sent` once a response is written, and not if the call
 test('SocketSession sends events but no response for eth_subscribe without an id', async () => {
   const { open, grow, scope } = rig()
   const socket = open()
-  socket.say({ jsonrpc: '2.0', method: 'eth_subscribe', params: ['newHeads'] })
+  socket.emitMessage({ jsonrpc: '2.0', method: 'eth_subscribe', params: ['newHeads'] })
   await grow()
-  assert.equal(socket.got.length, 1)
+  assert.equal(socket.received.length, 1)
   await scope.close()
 })
 
 test('SocketSession closes and counts a caller with too many unread events, but not for a long response', async () => {
   const { open, grow, scope, meter } = rig({ extraData: `0x${'00'.repeat(MAX / 4)}` })
   const socket = open()
-  socket.say(call(1, 'eth_subscribe', 'newHeads'))
+  socket.emitMessage(call(1, 'eth_subscribe', 'newHeads'))
   await settle()
   socket.unread = 2 * MAX
   await grow()
   assert.deepEqual(socket.closed, []) // half of these bytes are events; the rest may be a long response
-  socket.say(call(2, 'an answer is no sign that the client reads'))
+  socket.emitMessage(call(2, 'an answer is no sign that the client reads'))
   await settle()
   await grow()
   assert.deepEqual(socket.closed, [[1013, 'notifications are not read fast enough']])
   assert.match(meter.render(), /drover_websocket_disconnects_total\{reason="slow"\} 1/)
-  const { length } = socket.got
+  const { length } = socket.received
   await grow()
-  assert.equal(socket.got.length, length)
+  assert.equal(socket.received.length, length)
   await scope.close()
 })
 
 test('SocketSession sends a whole replay at once without closing the caller as slow', async () => {
   const { open, grow, scope } = rig({ extraData: `0x${'00'.repeat(MAX / 4 - 260)}` })
   const [first, second] = [open(), open()]
-  first.say(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
+  first.emitMessage(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
   await settle()
   for (let i = 0; i < 3; i++) await grow()
-  const { params } = first.got[2] as { params: { cursor: string } }
+  const { params } = first.received[2] as { params: { cursor: string } }
   second.unread = 2 * MAX
-  second.say(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
+  second.emitMessage(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
   await settle()
-  assert.equal(notificationsOf(second.got, (second.got[0] as { result: string }).result).length, 3)
+  assert.equal(notificationsOf(second.received, (second.received[0] as { result: string }).result).length, 3)
   assert.deepEqual(second.closed, [])
   await scope.close()
 })
@@ -244,7 +248,7 @@ test('SocketSession limits the events held back for a slow batch', async () => {
   })
   const socket = open()
   const most = HELD_BYTES_MAX / (MAX / 2)
-  socket.say([call(1, 'slow'), call(2, 'eth_subscribe', 'newHeads')])
+  socket.emitMessage([call(1, 'slow'), call(2, 'eth_subscribe', 'newHeads')])
   for (let i = 1; i < most; i++) await grow()
   assert.deepEqual(socket.closed, [])
   await grow()
@@ -255,10 +259,10 @@ test('SocketSession limits the events held back for a slow batch', async () => {
 test('SocketSession still responds to an invalid call when over a limit', async () => {
   const { open, scope } = rig({ answer: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
-  socket.say(call(1, 'slow'))
-  socket.say({ jsonrpc: '2.0', id: 2 })
+  socket.emitMessage(call(1, 'slow'))
+  socket.emitMessage({ jsonrpc: '2.0', id: 2 })
   await settle()
-  assert.deepEqual(socket.got, [
+  assert.deepEqual(socket.received, [
     { jsonrpc: '2.0', id: 2, error: { code: -32600, message: 'invalid request' } },
   ])
   await scope.close()
@@ -267,11 +271,14 @@ test('SocketSession still responds to an invalid call when over a limit', async 
 test('SocketSession rejects each call with its own id when over a limit', async () => {
   const { open, scope } = rig({ answer: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
-  socket.say(call(1, 'slow'))
-  socket.say([call(2, 'a'), call(3, 'b')])
+  socket.emitMessage(call(1, 'slow'))
+  socket.emitMessage([call(2, 'a'), call(3, 'b')])
   await settle()
   assert.deepEqual(
-    (socket.got[0] as { id: number; error: { code: number } }[]).map(({ id, error }) => [id, error.code]),
+    (socket.received[0] as { id: number; error: { code: number } }[]).map(({ id, error }) => [
+      id,
+      error.code,
+    ]),
     [
       [2, -32005],
       [3, -32005],
@@ -284,13 +291,13 @@ test('SocketSession limits the subscriptions per connection', async () => {
   const { open, scope } = rig()
   const socket = open()
   const max = subscriptionLimits.subscriptionsMax.value
-  for (let i = 0; i <= max; i++) socket.say(call(i, 'eth_subscribe', 'syncing'))
+  for (let i = 0; i <= max; i++) socket.emitMessage(call(i, 'eth_subscribe', 'syncing'))
   await settle()
   assert.match(
-    JSON.stringify(socket.got),
+    JSON.stringify(socket.received),
     /"id":4096,"error":{"code":-32005,"message":"too many subscriptions/,
   )
-  assert.equal(socket.got.filter((one) => 'result' in (one as object)).length, max)
+  assert.equal(socket.received.filter((one) => 'result' in (one as object)).length, max)
   await scope.close()
 })
 
@@ -302,24 +309,24 @@ test("SocketSession counts long criteria towards the caller's quota until it uns
     rpcLimits.callerSubscriptionsBytesMax.value / (JSON.stringify(wide).length + 512),
   )
   const [first, second] = [open(), open()]
-  for (let i = 0; i < fitting; i++) first.say(wide)
-  second.say(wide)
+  for (let i = 0; i < fitting; i++) first.emitMessage(wide)
+  second.emitMessage(wide)
   await settle()
-  assert.equal(first.got.filter((one) => 'result' in (one as object)).length, fitting)
-  assert.match(JSON.stringify(second.got), /-32005.*too many subscriptions of one client/)
-  first.leave()
-  second.say(wide)
+  assert.equal(first.received.filter((one) => 'result' in (one as object)).length, fitting)
+  assert.match(JSON.stringify(second.received), /-32005.*too many subscriptions of one client/)
+  first.disconnect()
+  second.emitMessage(wide)
   await settle()
-  assert.ok('result' in (second.got[1] as object))
+  assert.ok('result' in (second.received[1] as object))
   await scope.close()
 })
 
 test('SocketSession responds to invalid JSON and then closes the connection', async () => {
   const { open, scope } = rig()
   const socket = open()
-  socket.say('{"id":')
+  socket.emitMessage('{"id":')
   await settle()
-  assert.deepEqual(socket.got, [
+  assert.deepEqual(socket.received, [
     { jsonrpc: '2.0', id: null, error: { code: -32700, message: 'parse error' } },
   ])
   assert.deepEqual(socket.closed, [[1000, '']])
@@ -329,26 +336,26 @@ test('SocketSession responds to invalid JSON and then closes the connection', as
 test('SocketSession completes in-flight requests on drain and then closes', async () => {
   const slow = Promise.withResolvers<void>()
   const { open, scope, ended } = rig({
-    answer: async (body, asker) => {
+    answer: async (body, caller) => {
       await slow.promise
-      return echo(body, asker)
+      return echo(body, caller)
     },
   })
   const [busy, idle] = [open(), open()]
-  busy.say(call(1, 'a'))
+  busy.emitMessage(call(1, 'a'))
   for (const socket of [busy, idle]) socket.drain()
-  busy.say(call(2, 'too late'))
+  busy.emitMessage(call(2, 'too late'))
   assert.deepEqual([busy.closed, idle.closed], [[], [[1001, 'server is shutting down']]])
   slow.resolve()
   await settle()
-  assert.deepEqual([busy.got, busy.closed], [[result(1, 'a')], [[1001, 'server is shutting down']]])
-  for (const socket of [busy, idle]) socket.leave()
+  assert.deepEqual([busy.received, busy.closed], [[result(1, 'a')], [[1001, 'server is shutting down']]])
+  for (const socket of [busy, idle]) socket.disconnect()
   assert.equal(ended(), 2)
   await scope.close()
 })
 
 /** Odd blocks have two transactions. Block 3 cannot be traced, and the first trace must be retried. */
-function tracedChain(parentOf = (number: number) => `0x${number - 1}`): AnswerBody {
+function tracedChain(parentOf = (number: number) => `0x${number - 1}`): BodyHandler {
   let traces = 0
   return (body) => {
     const {
@@ -373,36 +380,36 @@ test('traceChain waits for its reader, and sends the blocks with transactions an
   const { open, clock, scope } = rig({ answer: tracedChain() })
   const socket = open()
   socket.unread = 1
-  socket.say(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  socket.emitMessage(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
   await settle()
-  socket.say(call(2, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  socket.emitMessage(call(2, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
   await clock.advance(1_000)
-  assert.match(JSON.stringify(socket.got.at(-1)), /traceChain subscription is already running/)
+  assert.match(JSON.stringify(socket.received.at(-1)), /traceChain subscription is already running/)
   socket.unread = 0
   await clock.advance(1_000)
   assert.deepEqual(
-    socket.got.slice(2).map((one) => (one as { params: { result: unknown } }).params.result),
+    socket.received.slice(2).map((one) => (one as { params: { result: unknown } }).params.result),
     [
       { block: '0x1', hash: '0x1', traces: [] },
       { block: '0x3', hash: '0x3', traces: [{ txHash: 'a', error: 'no state' }, null] },
       { block: '0x4', hash: '0x4', traces: [] },
     ],
   )
-  socket.say(call(3, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  socket.emitMessage(call(3, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
   await settle()
-  socket.say(call(4, 'debug_unsubscribe', idIn(socket.got)))
+  socket.emitMessage(call(4, 'debug_unsubscribe', idIn(socket.received)))
   await clock.advance(1_000)
-  assert.deepEqual([socket.got.at(-1), socket.closed], [result(4, true), []])
+  assert.deepEqual([socket.received.at(-1), socket.closed], [result(4, true), []])
   await scope.close()
 })
 
 test('traceChain never continues on another branch', async () => {
   const { open, clock, scope } = rig({ answer: tracedChain(() => '0xff') })
   const socket = open()
-  socket.say(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  socket.emitMessage(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
   await settle()
   await clock.advance(1_000)
-  assert.equal(socket.got.length, 2)
+  assert.equal(socket.received.length, 2)
   assert.match(JSON.stringify(socket.closed), /1013/)
   await scope.close()
 })
@@ -410,12 +417,12 @@ test('traceChain never continues on another branch', async () => {
 test('SocketSession rejects newPendingTransactions on a replica and points to a gateway', async () => {
   const { open, scope } = rig()
   const socket = open()
-  socket.say(call(1, 'eth_subscribe', 'newPendingTransactions'))
+  socket.emitMessage(call(1, 'eth_subscribe', 'newPendingTransactions'))
   await settle()
   const error = {
     code: -32601,
     message: 'pending transactions are not available on a replica: subscribe at a gateway',
   }
-  assert.deepEqual(socket.got, [{ jsonrpc: '2.0', id: 1, error }])
+  assert.deepEqual(socket.received, [{ jsonrpc: '2.0', id: 1, error }])
   await scope.close()
 })

@@ -6,8 +6,8 @@
  * buffer stays bounded.
  */
 import type { Burst } from '#chain/block/head-context.ts'
-import { type Parts, sizeOf } from '#lib/bytes.ts'
-import { Room } from '#lib/fairness/room.ts'
+import { type Deps, sizeOf } from '#lib/bytes.ts'
+import { FairShareQuota } from '#lib/fairness/room.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -17,11 +17,11 @@ import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { MessageGate, RpcGate } from '#rpc/gate.ts'
 import {
-  type AnswerBody,
+  type BodyHandler,
   asMessage,
   bodyOf,
   callsIn,
-  refusalTexts,
+  rejectionTexts,
   textsOf,
 } from '#rpc/subscriptions/answer-texts.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
@@ -32,7 +32,7 @@ import {
   createSocketSubscriptions,
   isSubscriptionCall,
   type SocketSubscriptions,
-  type SubscriptionAnswer,
+  type SubscriptionResponse,
 } from './socket-subscriptions.ts'
 
 /** Incomplete large responses across all WebSockets; more are rejected with -32005. */
@@ -44,7 +44,7 @@ const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error'
  * WebSocket close codes and reasons. The codes are from RFC 6455 §7.4.1, except 1013 (try again later) from
  * the IANA registry.
  */
-const FAREWELLS = {
+const CLOSE_FRAMES = {
   slow: [1013, 'notifications are not read fast enough'],
   missed: [1013, 'notifications were missed, subscribe again'],
   failed: [1011, 'a request failed'],
@@ -52,8 +52,8 @@ const FAREWELLS = {
   malformed: [1000, ''], // as in geth: the next message may be the remainder of a malformed one
 } as const satisfies Record<CloseReason, readonly [code: number, text: string]>
 
-export interface SocketParts {
-  readonly answer: AnswerBody
+export interface SocketDeps {
+  readonly handle: BodyHandler
   /**
    * Charges the caller for a call that a subscription makes on its behalf. Returns an error to reject the
    * call.
@@ -74,36 +74,36 @@ export interface SocketParts {
   readonly metrics: EventMetrics
 }
 
-interface SessionParts extends SocketParts {
-  readonly collected: Room
-  readonly together: WebSocketServer['together']
+interface SessionDeps extends SocketDeps {
+  readonly bufferQuota: FairShareQuota
+  readonly together: WebSocketServer['batchWrites']
   /** Sessions that queued notifications in this event loop turn. */
   readonly notified: SocketSession[]
 }
 
 /** Extends `deps` with the state that all sessions of a server share. */
-export function sessionParts(
-  parts: SocketParts,
-  together: SessionParts['together'] = (run) => run(),
-): SessionParts {
-  return { ...parts, together, collected: new Room(BUFFERED_BYTES_MAX), notified: [] }
+export function sessionDeps(
+  deps: SocketDeps,
+  together: SessionDeps['together'] = (run) => run(),
+): SessionDeps {
+  return { ...deps, together, bufferQuota: new FairShareQuota(BUFFERED_BYTES_MAX), notified: [] }
 }
 
 type Calls = Extract<Body, { kind: 'calls' }>
 /** A response that the session produces itself, or undefined for a call that goes to the handler. */
-type Own = SubscriptionAnswer | undefined
+type LocalResponse = SubscriptionResponse | undefined
 
 export class SocketSession {
   readonly #socket: ServedWebSocket
   readonly #gate: MessageGate
-  readonly #parts: SessionParts
+  readonly #deps: SessionDeps
   readonly #subscriptions: SocketSubscriptions
-  readonly #gone = new AbortController()
+  readonly #disconnected = new AbortController()
   /** The `sent` callbacks of responses that the operating system may not have accepted yet. */
   #sent: (() => void)[] = []
   /** Shared by the messages that arrive in this turn. */
   #burst: Burst | undefined
-  #underWay = 0
+  #inFlight = 0
   #isDraining = false
   #isClosed = false
   /**
@@ -114,30 +114,30 @@ export class SocketSession {
   /** The socket's unread bytes after the last write. */
   #unreadBytes = 0
   /** Notifications of this turn. They are sent together, because a write has a high fixed cost. */
-  #unsent: Parts[] | undefined
+  #unsent: Deps[] | undefined
 
   /** @param onClose called once, when the connection is closed */
-  constructor(socket: ServedWebSocket, gate: MessageGate, parts: SessionParts, ended: () => void) {
+  constructor(socket: ServedWebSocket, gate: MessageGate, deps: SessionDeps, onClose: () => void) {
     this.#socket = socket
     this.#gate = gate
-    this.#parts = parts
+    this.#deps = deps
     this.#subscriptions = createSocketSubscriptions({
-      ...parts,
+      ...deps,
       gate,
       send: this.#notify.bind(this),
-      mayBegin:
-        parts.isCurrent &&
-        (async () => (await parts.isCurrent?.(this.#gone.signal)) === true && !this.#isClosed),
-      lost: () => this.#close('missed'),
+      canStart:
+        deps.isCurrent &&
+        (async () => (await deps.isCurrent?.(this.#disconnected.signal)) === true && !this.#isClosed),
+      onLost: () => this.#close('missed'),
       traces: {
-        clock: parts.clock,
-        ask: (call, signal) => this.#askFor(call, signal),
+        clock: deps.clock,
+        request: (call, signal) => this.#requestFor(call, signal),
         isReady: () => socket.unreadBytes() === 0,
-        tell: (notification) => this.#send(notification),
+        notify: (notification) => this.#send(notification),
       },
     })
     socket.onMessage((bytes) => {
-      if (!this.#isDraining && !this.#isClosed) void this.#take(bytes)
+      if (!this.#isDraining && !this.#isClosed) void this.#onMessage(bytes)
     })
     socket.onDraining(() => {
       this.#isDraining = true
@@ -145,13 +145,13 @@ export class SocketSession {
     })
     socket.onLost(() => {
       this.#isClosed = true
-      this.#gone.abort('connection lost')
+      this.#disconnected.abort('connection lost')
       this.#subscriptions.closeAll()
-      ended()
+      onClose()
     })
   }
 
-  async #take(bytes: Uint8Array): Promise<void> {
+  async #onMessage(bytes: Uint8Array): Promise<void> {
     this.#confirm()
     const body = readBody(bytes)
     if (body.kind === 'refused') {
@@ -159,19 +159,20 @@ export class SocketSession {
       if (body.json === PARSE_ERROR) this.#close('malformed')
       return
     }
-    const refusal = this.#gate.enter(bytes.length)
-    if (refusal !== undefined) return this.#send(asMessage(refusalTexts(body.items, refusal), body.batch))
-    this.#underWay++
+    const rejection = this.#gate.enter(bytes.length)
+    if (rejection !== undefined)
+      return this.#send(asMessage(rejectionTexts(body.items, rejection), body.batch))
+    this.#inFlight++
     try {
-      await this.#answer(body, bytes)
-    } catch (thrown) {
-      this.#parts.log.error('a request over a WebSocket failed', {
-        error: messageOf(thrown),
-        code: faultCode(thrown),
+      await this.#handle(body, bytes)
+    } catch (error) {
+      this.#deps.log.error('a request over a WebSocket failed', {
+        error: messageOf(error),
+        code: faultCode(error),
       })
       this.#close('failed') // otherwise the caller would wait for a response forever
     } finally {
-      this.#underWay--
+      this.#inFlight--
       this.#gate.left(bytes.length)
       this.#endIfDrained()
     }
@@ -181,27 +182,27 @@ export class SocketSession {
    * Handles one message. Its subscriptions start before its other calls are executed, so that no block falls
    * between them.
    */
-  async #answer({ batch, items }: Calls, bytes: Uint8Array): Promise<void> {
-    const begun = items.map(async (item): Promise<Own> => {
-      if (item.kind === 'refused') return { json: item.json, granted: undefined }
-      return isSubscriptionCall(item.call) ? this.#subscriptions.answer(item.call) : undefined
+  async #handle({ batch, items }: Calls, bytes: Uint8Array): Promise<void> {
+    const started = items.map(async (item): Promise<LocalResponse> => {
+      if (item.kind === 'refused') return { json: item.json, newId: undefined }
+      return isSubscriptionCall(item.call) ? this.#subscriptions.handle(item.call) : undefined
     })
-    const burst = this.#burstNow()
-    const own = await Promise.all(begun)
-    const granted = own.flatMap((answer) => answer?.granted ?? [])
+    const burst = this.#currentBurst()
+    const own = await Promise.all(started)
+    const newIds = own.flatMap((response) => response?.newId ?? [])
     const others = callsIn(items.filter((_, i) => own[i] === undefined))
     const body = others.length === items.length ? bytes : bodyOf(others, batch)
-    const asker = { signal: this.#gone.signal, client: this.#gate.client, burst }
-    const answer = others.length === 0 ? { jsons: [] } : await this.#parts.answer(body, asker)
-    const { texts, sent } = await textsOf(answer, others, { ...asker, room: this.#parts.collected })
-    const joined = items.flatMap((item, i): readonly Parts[] => {
+    const caller = { signal: this.#disconnected.signal, client: this.#gate.client, burst }
+    const response = others.length === 0 ? { jsons: [] } : await this.#deps.handle(body, caller)
+    const { texts, sent } = await textsOf(response, others, { ...caller, quota: this.#deps.bufferQuota })
+    const joined = items.flatMap((item, i): readonly Deps[] => {
       const mine = own[i]
       if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
     })
     this.#send(asMessage(joined, batch))
     // These notifications count as part of the response, because resuming from a cursor may produce many.
-    for (const notification of this.#subscriptions.release(granted)) this.#send(notification)
+    for (const notification of this.#subscriptions.release(newIds)) this.#send(notification)
     if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
   }
@@ -210,14 +211,14 @@ export class SocketSession {
    * Executes a call on behalf of a subscription. It counts towards the caller's limits until its response is
    * complete.
    */
-  async #askFor(call: Call, signal: AbortSignal): Promise<Parts> {
+  async #requestFor(call: Call, signal: AbortSignal): Promise<Deps> {
     const body = bodyOf([call], false)
-    const error = this.#parts.charge?.(body) ?? this.#gate.enter(body.length)
+    const error = this.#deps.charge?.(body) ?? this.#gate.enter(body.length)
     if (error !== undefined) return [errorText(call.idText, error)]
     try {
-      const asker = { signal, client: this.#gate.client }
-      const answer = await this.#parts.answer(body, asker)
-      const { texts } = await textsOf(answer, [call], { ...asker, room: this.#parts.collected })
+      const caller = { signal, client: this.#gate.client }
+      const response = await this.#deps.handle(body, caller)
+      const { texts } = await textsOf(response, [call], { ...caller, quota: this.#deps.bufferQuota })
       return asMessage(texts, false)
     } finally {
       this.#gate.left(body.length)
@@ -228,7 +229,7 @@ export class SocketSession {
    * Returns the burst of this turn. A later message must not join it, because its caller may have seen a
    * newer head elsewhere.
    */
-  #burstNow(): Burst {
+  #currentBurst(): Burst {
     if (this.#burst === undefined) void Promise.resolve().then(() => (this.#burst = undefined))
     return (this.#burst ??= { head: undefined })
   }
@@ -238,14 +239,14 @@ export class SocketSession {
     for (const sent of this.#sent.splice(0)) sent()
   }
 
-  #send(message: Parts): void {
+  #send(message: Deps): void {
     if (message.length === 0 || this.#isClosed) return
     this.#flush()
     this.#write([message])
     this.#countUnread()
   }
 
-  #write(messages: readonly Parts[]): void {
+  #write(messages: readonly Deps[]): void {
     const readBytes = this.#unreadBytes && Math.max(0, this.#unreadBytes - this.#socket.unreadBytes())
     this.#notifiedBytes = Math.max(0, this.#notifiedBytes - readBytes)
     this.#socket.send(...messages)
@@ -257,17 +258,17 @@ export class SocketSession {
     this.#notifiedBytes = Math.min(this.#notifiedBytes, this.#unreadBytes)
   }
 
-  #notify(notification: Parts): void {
+  #notify(notification: Deps): void {
     if (this.#isClosed) return
     this.#notifiedBytes += sizeOf(notification)
     if (this.#unsent !== undefined) return void this.#unsent.push(notification)
     this.#unsent = [notification]
-    if (this.#parts.notified.push(this) === 1) void Promise.resolve().then(() => this.#flushAll())
+    if (this.#deps.notified.push(this) === 1) void Promise.resolve().then(() => this.#flushAll())
   }
 
   #flushAll(): void {
-    const sessions = this.#parts.notified.splice(0).filter((session) => session.#unsent !== undefined)
-    this.#parts.together(() => {
+    const sessions = this.#deps.notified.splice(0).filter((session) => session.#unsent !== undefined)
+    this.#deps.together(() => {
       for (const session of sessions) session.#writeUnsent()
     })
     for (const session of sessions) session.#closeIfSlow()
@@ -291,16 +292,16 @@ export class SocketSession {
   }
 
   #endIfDrained(): void {
-    if (this.#isDraining && this.#underWay === 0) this.#close('draining')
+    if (this.#isDraining && this.#inFlight === 0) this.#close('draining')
   }
 
   #close(reason: CloseReason): void {
     if (this.#isClosed) return
     this.#isClosed = true
     this.#flush()
-    this.#parts.metrics.disconnects.add(1, { reason })
+    this.#deps.metrics.disconnects.add(1, { reason })
     this.#subscriptions.closeAll()
-    const [code, text] = FAREWELLS[reason]
+    const [code, text] = CLOSE_FRAMES[reason]
     this.#socket.close(code, text)
   }
 }

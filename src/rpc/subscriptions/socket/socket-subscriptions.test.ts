@@ -8,12 +8,12 @@ import { createSocketSubscriptions, HELD_BYTES_MAX } from './socket-subscription
 
 test('a replay that exceeds the shared buffer gets a retryable error, and its connection stays open', async () => {
   const block = { number: 1, hash: `0x${'1'.repeat(64)}` } as BlockRef
-  const place = { position: 1, head: block }
-  const at = { from: place, to: place, block, isRemoved: false, logIndex: 0 }
+  const served = { position: 1, head: block }
+  const at = { from: served, to: served, block, isRemoved: false, logIndex: 0 }
   const missed = new Uint8Array(0.4 * HELD_BYTES_MAX)
   const events: Partial<ChainEvents> = {
-    async resume(_id, _interest, { tell }) {
-      tell(missed, at)
+    async resume(_id, _interest, { notify }) {
+      notify(missed, at)
       return 'resumed'
     },
     close() {},
@@ -21,12 +21,12 @@ test('a replay that exceeds the shared buffer gets a retryable error, and its co
   }
   const subscriptions = createSocketSubscriptions({
     ...{ events: events as ChainEvents, random: createPrng(1), traces: {} as never },
-    ...{ send: () => assert.fail('it is held'), lost: assert.fail },
+    ...{ send: () => assert.fail('it is held'), onLost: assert.fail },
     gate: { client: 'a' as never, subscribe: () => undefined, ended() {} },
   })
   const params = ['logs', { cursor: cursorText(at) }]
   const resume = () =>
-    subscriptions.answer({
+    subscriptions.handle({
       idText: '1',
       method: 'eth_subscribe',
       params,
@@ -35,6 +35,6 @@ test('a replay that exceeds the shared buffer gets a retryable error, and its co
     })
   const answers = await Promise.all([resume(), resume(), resume()])
   assert.match(String(answers[2].json), /-32005/)
-  assert.equal(subscriptions.release(answers.flatMap(({ granted }) => granted ?? [])).length, 2)
-  assert.notEqual((await resume()).granted, undefined)
+  assert.equal(subscriptions.release(answers.flatMap(({ newId }) => newId ?? [])).length, 2)
+  assert.notEqual((await resume()).newId, undefined)
 })

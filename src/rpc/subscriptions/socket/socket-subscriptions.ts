@@ -2,11 +2,16 @@
  * Manages the subscriptions of one WebSocket. The response with a subscription's id must precede its first
  * notification, so notifications are held back until that response has been sent.
  */
-import { type Parts, sizeOf, toHex, utf8 } from '#lib/bytes.ts'
+import { type Deps, sizeOf, toHex, utf8 } from '#lib/bytes.ts'
 import type { Random } from '#io/random.ts'
-import type { Interest } from '#rpc/subscriptions/machine/subscriptions.ts'
-import { cursorWish } from '#rpc/decode/cursor-wish.ts'
-import { type Subscribed, subscribed, type TracedChain, unsubscribed } from '#rpc/decode/subscription.ts'
+import type { SubscriptionFilter } from '#rpc/subscriptions/machine/subscriptions.ts'
+import { splitCursorOption } from '#rpc/decode/cursor-wish.ts'
+import {
+  type SubscriptionRequest,
+  decodeSubscribe,
+  type TraceChainRequest,
+  decodeUnsubscribe,
+} from '#rpc/decode/subscription.ts'
 import type { Call } from '#rpc/envelope.ts'
 import type { MessageGate } from '#rpc/gate.ts'
 import { errorText, failed, resultText, RpcFailure } from '#rpc/errors.ts'
@@ -22,7 +27,7 @@ import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
 import {
   openTraceChain,
-  type TraceChainParts,
+  type TraceChainDeps,
   type TraceReader,
 } from '#rpc/subscriptions/trace/trace-chain.ts'
 
@@ -43,58 +48,58 @@ export interface SocketSubscriptions {
    * Handles a call for which `isSubscriptionCall` is true. A subscription starts immediately, but its
    * response may be delayed.
    */
-  answer(call: Call): Promise<SubscriptionAnswer>
+  handle(call: Call): Promise<SubscriptionResponse>
   /**
    * Marks the response with these new subscription ids as sent, and returns the notifications that were held
    * back for them.
    */
-  release(granted: readonly string[]): readonly Parts[]
+  release(newIds: readonly string[]): readonly Deps[]
   closeAll(): void
 }
 
-export interface SubscriptionAnswer {
+export interface SubscriptionResponse {
   /** The response object, or undefined if the call was a notification. */
   readonly json: string | undefined
   /** The id of a new subscription. */
-  readonly granted: string | undefined
+  readonly newId: string | undefined
 }
 
-interface Granted {
+interface SubscriptionResult {
   /** JSON text. */
   readonly result: string
-  readonly granted: string | undefined
+  readonly newId: string | undefined
 }
 
-export interface SocketSubscriptionsParts {
+export interface SocketSubscriptionsDeps {
   readonly events: ChainEvents
   readonly pending?: PendingEvents | undefined
   /**
    * Resolves with false if other gateways may have served later heads, in which case the first events would
    * go backwards.
    */
-  readonly mayBegin?: (() => Promise<boolean>) | undefined
+  readonly canStart?: (() => Promise<boolean>) | undefined
   readonly random: Random
   readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
-  readonly send: (notification: Parts) => void
-  readonly lost: Consumer['lost']
+  readonly send: (notification: Deps) => void
+  readonly onLost: Consumer['onLost']
   /** Used by `traceChain`, whose notifications are as large as responses. */
-  readonly traces: Omit<TraceChainParts, 'signal'> & TraceReader
+  readonly traces: Omit<TraceChainDeps, 'signal'> & TraceReader
 }
 
 export function createSocketSubscriptions({
   events,
   pending,
-  mayBegin,
+  canStart,
   random,
   gate,
   send,
-  lost,
+  onLost,
   traces,
-}: SocketSubscriptionsParts): SocketSubscriptions {
+}: SocketSubscriptionsDeps): SocketSubscriptions {
   /** The function that ends each subscription, by id. */
   const open = new Map<string, () => void>()
   /** Notifications of subscriptions whose ids have not been sent to the caller yet. */
-  const held = new Map<string, Parts[]>()
+  const held = new Map<string, Deps[]>()
   let heldBytes = 0
   /** Ids of the `traceChain` subscriptions that have not yet sent their last block. */
   const tracing = new Set<string>()
@@ -103,52 +108,52 @@ export function createSocketSubscriptions({
    * others.
    */
   const replays = new Map<string, 'running' | 'overflowed'>()
-  const hold = (id: string, notification: Parts, waiting: Parts[]): void => {
+  const hold = (id: string, notification: Deps, waiting: Deps[]): void => {
     if (replays.get(id) === 'overflowed') return
     waiting.push(notification)
     heldBytes += sizeOf(notification)
     if (heldBytes <= HELD_BYTES_MAX) return
-    if (!replays.has(id)) return lost('behind')
+    if (!replays.has(id)) return onLost('behind')
     // Closing the connection would not help: the caller would resume all its subscriptions together again.
     replays.set(id, 'overflowed')
-    letGo(id)
+    takeHeld(id)
     held.set(id, [])
   }
-  const letGo = (id: string): readonly Parts[] => {
+  const takeHeld = (id: string): readonly Deps[] => {
     const waiting = held.get(id) ?? []
     held.delete(id)
     heldBytes -= waiting.reduce((sum, notification) => sum + sizeOf(notification), 0)
     return waiting
   }
 
-  const subscribe = async ({ method, params: given, requestText }: Call): Promise<Granted> => {
-    const { params, cursor } = cursorWish(given)
-    const wanted = subscribed(method, params)
-    const behind = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
-    if (wanted.kind === 'newPendingTransactions' && pending === undefined)
+  const subscribe = async ({ method, params: given, requestText }: Call): Promise<SubscriptionResult> => {
+    const { params, cursor } = splitCursorOption(given)
+    const request = decodeSubscribe(method, params)
+    const resumeAfter = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
+    if (request.kind === 'newPendingTransactions' && pending === undefined)
       throw failed(
         'methodNotFound',
         'pending transactions are not available on a replica: subscribe at a gateway',
       )
-    if (mayBegin !== undefined && wanted.kind !== 'newPendingTransactions' && !(await mayBegin()))
+    if (canStart !== undefined && request.kind !== 'newPendingTransactions' && !(await canStart()))
       throw failed('limit', 'gateway cannot confirm the current head, try again')
     if (open.size >= SUBSCRIPTIONS_MAX)
       throw failed('limit', `too many subscriptions on this connection (max ${SUBSCRIPTIONS_MAX})`)
-    if (wanted.kind === 'traceChain' && tracing.size >= TRACE_CHAINS_MAX)
+    if (request.kind === 'traceChain' && tracing.size >= TRACE_CHAINS_MAX)
       throw failed(
         'limit',
         'a traceChain subscription is already running on this connection: wait for it to finish, or unsubscribe',
       )
     const callBytes = requestText.length // retaining the text itself would keep its whole message in memory
-    const refusal = gate.subscribe(callBytes)
-    if (refusal !== undefined) throw new RpcFailure(refusal)
+    const rejection = gate.subscribe(callBytes)
+    if (rejection !== undefined) throw new RpcFailure(rejection)
     const id = randomId(random)
     held.set(id, [])
-    if (wanted.kind === 'traceChain') return traceChain(id, wanted, callBytes)
+    if (request.kind === 'traceChain') return traceChain(id, request, callBytes)
     // A copy this short lives on V8's heap, which halves its memory use.
     const own = utf8(`${id}","result":`).slice()
     let mayBeHeld = true
-    const tell = (result: Uint8Array, at?: Cursor): void => {
+    const notify = (result: Uint8Array, at?: Cursor): void => {
       const after = cursor === undefined || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
       const notification =
         result === NO_EVENT ? [startOf('drover_cursor', id), after] : [START, own, result, after]
@@ -157,18 +162,22 @@ export function createSocketSubscriptions({
       if (waiting === undefined) send(notification)
       else hold(id, notification, waiting)
     }
-    const consumer = { tell, lost, owner: open, client: gate.client, wantsCursors: cursor !== undefined }
-    const stop = behind !== undefined ? () => events.close(id) : begin(id, wanted, consumer)
+    const consumer = { notify, onLost, owner: open, client: gate.client, wantsCursors: cursor !== undefined }
+    const stop = resumeAfter !== undefined ? () => events.close(id) : start(id, request, consumer)
     open.set(id, () => {
       stop()
       gate.ended(callBytes)
     })
-    if (behind !== undefined) await resume(id, wanted as ChainWish, consumer, behind)
+    if (resumeAfter !== undefined) await resume(id, request as ChainSubscription, consumer, resumeAfter)
     // Wait, so that the caller is notified of the next transaction that it sends.
-    if (wanted.kind === 'newPendingTransactions') await pending?.begun()
-    return { result: JSON.stringify(id), granted: id }
+    if (request.kind === 'newPendingTransactions') await pending?.whenActive()
+    return { result: JSON.stringify(id), newId: id }
   }
-  const traceChain = async (id: string, wanted: TracedChain, callBytes: number): Promise<Granted> => {
+  const traceChain = async (
+    id: string,
+    request: TraceChainRequest,
+    callBytes: number,
+  ): Promise<SubscriptionResult> => {
     const ended = new AbortController()
     tracing.add(id)
     open.set(id, () => {
@@ -176,67 +185,72 @@ export function createSocketSubscriptions({
       tracing.delete(id)
       gate.ended(callBytes)
     })
-    const tellAll = await openTraceChain(wanted, { ...traces, signal: ended.signal }).catch(
-      (thrown: unknown) => {
+    const sendAll = await openTraceChain(request, { ...traces, signal: ended.signal }).catch(
+      (error: unknown) => {
         end(id)
-        throw thrown
+        throw error
       },
     )
-    tellAll({
+    sendAll({
       isReady: () => !held.has(id) && traces.isReady(),
-      tell: (result) => traces.tell([startOf('debug_subscription', id), ',"result":', ...result, END]),
+      notify: (result) => traces.notify([startOf('debug_subscription', id), ',"result":', ...result, END]),
     }).then(
       () => tracing.delete(id),
-      () => ended.signal.aborted || lost('unreadable'),
+      () => ended.signal.aborted || onLost('unreadable'),
     )
-    return { result: JSON.stringify(id), granted: id }
+    return { result: JSON.stringify(id), newId: id }
   }
-  const begin = (
+  const start = (
     id: string,
-    wanted: Subscribed,
-    consumer: Consumer & { tell(result: Uint8Array): void },
+    request: SubscriptionRequest,
+    consumer: Consumer & { notify(result: Uint8Array): void },
   ): (() => void) => {
     // Accepted but never notified, as on a geth that is driven by the Engine API.
-    if (wanted.kind === 'syncing') return () => {}
-    if (wanted.kind === 'newPendingTransactions')
-      return (pending as PendingEvents).open(wanted.full ? 'whole' : 'hash', consumer)
-    events.open(id, interestOf(wanted), consumer)
+    if (request.kind === 'syncing') return () => {}
+    if (request.kind === 'newPendingTransactions')
+      return (pending as PendingEvents).open(request.full ? 'whole' : 'hash', consumer)
+    events.open(id, filterOf(request), consumer)
     return () => events.close(id)
   }
-  const resume = async (id: string, wanted: ChainWish, consumer: Consumer, cursor: Cursor): Promise<void> => {
+  const resume = async (
+    id: string,
+    request: ChainSubscription,
+    consumer: Consumer,
+    cursor: Cursor,
+  ): Promise<void> => {
     replays.set(id, 'running')
-    const outcome = await events.resume(id, interestOf(wanted), consumer, cursor)
-    const isCrowded = replays.get(id) === 'overflowed'
+    const outcome = await events.resume(id, filterOf(request), consumer, cursor)
+    const isOverflowed = replays.get(id) === 'overflowed'
     replays.delete(id)
-    if (outcome === 'resumed' && !isCrowded) return
+    if (outcome === 'resumed' && !isOverflowed) return
     end(id)
     const finalized = events.finalized()
-    if (outcome === 'later' || isCrowded || finalized === undefined)
+    if (outcome === 'later' || isOverflowed || finalized === undefined)
       throw failed('limit', 'this cursor cannot be served now, try again')
     throw unknownCursor(finalized)
   }
   const end = (id: string): boolean => {
     open.get(id)?.()
-    letGo(id)
+    takeHeld(id)
     return open.delete(id)
   }
-  const unsubscribe = ({ params }: Call): Granted => {
-    if (!end(unsubscribed(params))) throw failed('server', 'subscription not found')
-    return { result: 'true', granted: undefined }
+  const unsubscribe = ({ params }: Call): SubscriptionResult => {
+    if (!end(decodeUnsubscribe(params))) throw failed('server', 'subscription not found')
+    return { result: 'true', newId: undefined }
   }
   return {
-    async answer(call) {
+    async handle(call) {
       try {
         const isNew = call.method.endsWith('_subscribe')
-        const { result, granted } = isNew ? await subscribe(call) : unsubscribe(call)
-        return { json: call.notification ? undefined : resultText(call.idText, result), granted }
-      } catch (thrown) {
-        if (!(thrown instanceof RpcFailure)) throw thrown
-        const json = call.notification ? undefined : errorText(call.idText, thrown.error)
-        return { json, granted: undefined }
+        const { result, newId } = isNew ? await subscribe(call) : unsubscribe(call)
+        return { json: call.notification ? undefined : resultText(call.idText, result), newId }
+      } catch (error) {
+        if (!(error instanceof RpcFailure)) throw error
+        const json = call.notification ? undefined : errorText(call.idText, error.error)
+        return { json, newId: undefined }
       }
     },
-    release: (granted) => granted.flatMap(letGo),
+    release: (newIds) => newIds.flatMap(takeHeld),
     closeAll() {
       for (const id of [...open.keys()]) end(id)
     },
@@ -247,18 +261,18 @@ function startOf(method: string, id: string): string {
   return `{"jsonrpc":"2.0","method":"${method}","params":{"subscription":"${id}"`
 }
 
-function interestOf(wanted: ChainWish): Interest {
-  switch (wanted.kind) {
+function filterOf(request: ChainSubscription): SubscriptionFilter {
+  switch (request.kind) {
     case 'newHeads':
       return { kind: 'headers' }
     case 'logs':
-      return wanted
+      return request
     case 'transactionReceipts':
-      return { kind: 'receipts', transactions: wanted.transactions }
+      return { kind: 'receipts', transactions: request.transactions }
   }
 }
 
-type ChainWish = Exclude<Subscribed, { kind: 'syncing' | 'newPendingTransactions' }>
+type ChainSubscription = Exclude<SubscriptionRequest, { kind: 'syncing' | 'newPendingTransactions' }>
 
 /** Generates a subscription or filter id as geth does: 128 random bits in hex, without leading zeros. */
 export function randomId(random: Random): string {

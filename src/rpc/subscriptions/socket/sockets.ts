@@ -7,33 +7,33 @@ import {
   offersUpgrade,
 } from '#io/net/http.ts'
 import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
-import { sessionParts, type SocketParts, SocketSession } from './socket-session.ts'
+import { sessionDeps, type SocketDeps, SocketSession } from './socket-session.ts'
 
 /** Hook that may replace the socket and dependencies of a new session, based on its upgrade request. */
 type SocketGuard = (
   request: HttpRequest,
-  ...own: [ServedWebSocket, SocketParts]
-) => [ServedWebSocket, SocketParts]
+  ...own: [ServedWebSocket, SocketDeps]
+) => [ServedWebSocket, SocketDeps]
 
 /**
  * Wraps an HTTP handler so that a WebSocket upgrade on `/` opens a session. All other requests go to `http`.
  */
 export function withSockets(
   http: HttpHandler,
-  parts: SocketParts,
+  deps: SocketDeps,
   server: WebSocketServer,
   guard: SocketGuard = (_request, ...own) => own,
 ): HttpHandler<HttpResponse | HttpUpgrade> {
-  const { connections } = parts.metrics
-  const shared = sessionParts(parts, server.together)
+  const { connections } = deps.metrics
+  const shared = sessionDeps(deps, server.batchWrites)
   let open = 0
   return (request) => {
     if (request.target !== '/' || !offersUpgrade(request, 'websocket')) return http(request)
     return server.accept(request, (socket) => {
       connections.set(++open)
-      const gate = parts.gate.messagesOf(request)
-      const [guarded, own] = guard(request, socket, parts)
-      new SocketSession(guarded, gate, own === parts ? shared : { ...shared, ...own }, () =>
+      const gate = deps.gate.messagesOf(request)
+      const [guarded, own] = guard(request, socket, deps)
+      new SocketSession(guarded, gate, own === deps ? shared : { ...shared, ...own }, () =>
         connections.set(--open),
       )
     })

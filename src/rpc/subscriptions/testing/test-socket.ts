@@ -4,13 +4,13 @@ import type { ServedWebSocket } from '#io/net/web-socket.ts'
 
 export interface TestSocket extends ServedWebSocket {
   /** The messages sent to the caller, parsed. */
-  readonly got: unknown[]
+  readonly received: unknown[]
   readonly closed: (readonly [code: number, reason: string])[]
   /** Number of bytes that the caller has not read. */
   unread: number
-  say(message: unknown): void
+  emitMessage(message: unknown): void
   drain(): void
-  leave(): void
+  disconnect(): void
 }
 
 /** The upgrade request that opens a test WebSocket. */
@@ -21,19 +21,20 @@ export function createTestSocket(): TestSocket {
   let onLost = (): void => {}
   let onDraining = (): void => {}
   const socket: TestSocket = {
-    got: [],
+    received: [],
     closed: [],
     unread: 0,
     send: (...messages) =>
-      void socket.got.push(...messages.map((one) => JSON.parse(fromUtf8(joinParts(one))))),
+      void socket.received.push(...messages.map((one) => JSON.parse(fromUtf8(joinParts(one))))),
     unreadBytes: () => socket.unread,
     onMessage: (handler) => void (onMessage = handler),
     onLost: (handler) => void (onLost = handler),
     onDraining: (handler) => void (onDraining = handler),
     close: (code, reason) => void socket.closed.push([code, reason]),
-    say: (message) => onMessage(utf8(typeof message === 'string' ? message : JSON.stringify(message))),
+    emitMessage: (message) =>
+      onMessage(utf8(typeof message === 'string' ? message : JSON.stringify(message))),
     drain: () => onDraining(),
-    leave: () => onLost(),
+    disconnect: () => onLost(),
   }
   return socket
 }

@@ -7,10 +7,10 @@
  * block.
  */
 import { BLOCK_READ_TIMEOUT_MS } from '#rpc/subscriptions/limits.ts'
-import { fromUtf8, joinParts, type Parts, utf8 } from '#lib/bytes.ts'
+import { fromUtf8, joinParts, type Deps, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
-import type { NumberPlace } from '#rpc/decode/params.ts'
-import type { TracedChain } from '#rpc/decode/subscription.ts'
+import type { NumberSelector } from '#rpc/decode/params.ts'
+import type { TraceChainRequest } from '#rpc/decode/subscription.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { CODE, failed, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
@@ -22,9 +22,9 @@ const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 /** geth's numeric values of block tags, which appear in its error messages. */
 const TAG_NUMBERS = { pending: -1, latest: -2, finalized: -3, safe: -4, earliest: -5 } as const
 
-export interface TraceChainParts {
+export interface TraceChainDeps {
   /** Executes a call within the subscriber's own request limits and returns the complete response. */
-  readonly ask: (call: Call, signal: AbortSignal) => Promise<Parts>
+  readonly request: (call: Call, signal: AbortSignal) => Promise<Deps>
   readonly clock: Clock
   /** Aborted when the subscription ends. */
   readonly signal: AbortSignal
@@ -33,7 +33,7 @@ export interface TraceChainParts {
 export interface TraceReader {
   /** Returns true if the caller has received the subscription id and read everything sent so far. */
   isReady(): boolean
-  tell(result: Parts): void
+  notify(result: Deps): void
 }
 
 interface Block {
@@ -51,43 +51,46 @@ interface Block {
  * @throws RpcFailure
  */
 export async function openTraceChain(
-  { start, end, config }: TracedChain,
-  parts: TraceChainParts,
+  { start, end, config }: TraceChainRequest,
+  deps: TraceChainDeps,
 ): Promise<(reader: TraceReader) => Promise<void>> {
-  const from = Number((await blockAt(start, parts)).number)
-  const to = Number((await blockAt(end, parts)).number)
+  const from = Number((await blockAt(start, deps)).number)
+  const to = Number((await blockAt(end, deps)).number)
   if (from >= to)
-    throw failed('server', `end block (#${shown(end)}) needs to come after start block (#${shown(start)})`)
-  return async ({ isReady, tell }) => {
+    throw failed(
+      'server',
+      `end block (#${displayNumber(end)}) needs to come after start block (#${displayNumber(start)})`,
+    )
+  return async ({ isReady, notify }) => {
     let parent: Block | undefined
     for (let number = from + 1; number <= to; number++) {
       // Yield even after a block without transactions, so that other requests can run.
-      do await parts.clock.sleep(isReady() ? 0 : UNREAD_PAUSE_MS, parts.signal)
+      do await deps.clock.sleep(isReady() ? 0 : UNREAD_PAUSE_MS, deps.signal)
       while (!isReady())
-      const block = await patiently(() => blockAt({ kind: 'number', number }, parts), parts)
+      const block = await withRetry(() => blockAt({ kind: 'number', number }, deps), deps)
       if (parent !== undefined && block.parentHash !== parent.hash)
         throw failed('server', `block #${number - 1} is no longer canonical`)
       parent = block
       // As in geth, the last block is always sent, which signals that the range is complete.
       if (block.transactions.length === 0 && number < to) continue
-      const traces = await tracesOf(block, config, parts)
-      parts.signal.throwIfAborted()
-      tell([`{"block":"${block.number}","hash":"${block.hash}","traces":`, traces, '}'])
+      const traces = await tracesOf(block, config, deps)
+      deps.signal.throwIfAborted()
+      notify([`{"block":"${block.number}","hash":"${block.hash}","traces":`, traces, '}'])
     }
   }
 }
 
-async function blockAt(place: NumberPlace, parts: TraceChainParts): Promise<Block> {
-  const name = place.kind === 'tag' ? place.tag : quantityText(place.number)
+async function blockAt(selector: NumberSelector, deps: TraceChainDeps): Promise<Block> {
+  const name = selector.kind === 'tag' ? selector.tag : quantityText(selector.number)
   const block = JSON.parse(
-    fromUtf8(await resultOf('eth_getBlockByNumber', [name, false], parts)),
+    fromUtf8(await resultOf('eth_getBlockByNumber', [name, false], deps)),
   ) as Block | null
-  if (block === null) throw failed('server', `block #${shown(place)} not found`)
+  if (block === null) throw failed('server', `block #${displayNumber(selector)} not found`)
   return block
 }
 
-function shown(place: NumberPlace): number | bigint {
-  return place.kind === 'tag' ? TAG_NUMBERS[place.tag] : (place.exact ?? place.number)
+function displayNumber(selector: NumberSelector): number | bigint {
+  return selector.kind === 'tag' ? TAG_NUMBERS[selector.tag] : (selector.exact ?? selector.number)
 }
 
 /**
@@ -97,26 +100,26 @@ function shown(place: NumberPlace): number | bigint {
 async function tracesOf(
   { hash, transactions }: Block,
   config: unknown,
-  parts: TraceChainParts,
+  deps: TraceChainDeps,
 ): Promise<Uint8Array> {
   try {
-    return await patiently(() => resultOf('debug_traceBlockByHash', [hash, config], parts), parts)
-  } catch (thrown) {
-    if (!(thrown instanceof RpcFailure)) throw thrown
+    return await withRetry(() => resultOf('debug_traceBlockByHash', [hash, config], deps), deps)
+  } catch (error) {
+    if (!(error instanceof RpcFailure)) throw error
     return utf8(
-      JSON.stringify(transactions.map((txHash, i) => (i === 0 ? { txHash, error: thrown.message } : null))),
+      JSON.stringify(transactions.map((txHash, i) => (i === 0 ? { txHash, error: error.message } : null))),
     )
   }
 }
 
-async function patiently<T>(read: () => Promise<T>, { clock, signal }: TraceChainParts): Promise<T> {
+async function withRetry<T>(read: () => Promise<T>, { clock, signal }: TraceChainDeps): Promise<T> {
   const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
   for (;;) {
     try {
       return await read()
-    } catch (thrown) {
-      const mayPass = thrown instanceof RpcFailure && thrown.error.code === CODE.limit
-      if (!mayPass || clock.nowMs() > untilMs) throw thrown
+    } catch (error) {
+      const isRetryable = error instanceof RpcFailure && error.error.code === CODE.limit
+      if (!isRetryable || clock.nowMs() > untilMs) throw error
       await clock.sleep(RETRY_PAUSE_MS, signal)
     }
   }
@@ -130,11 +133,11 @@ async function patiently<T>(read: () => Promise<T>, { clock, signal }: TraceChai
 async function resultOf(
   method: string,
   params: readonly unknown[],
-  { ask, signal }: TraceChainParts,
+  { request, signal }: TraceChainDeps,
 ): Promise<Uint8Array> {
   const requestText = JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
   const call = { idText: '1', method, params, requestText, notification: false }
-  const bytes = joinParts(await ask(call, signal))
+  const bytes = joinParts(await request(call, signal))
   if (String.fromCharCode(...bytes.subarray(0, BEFORE.length)) === BEFORE)
     return bytes.subarray(BEFORE.length, -AFTER.length)
   throw new RpcFailure((JSON.parse(fromUtf8(bytes)) as { readonly error: RpcError }).error)

@@ -4,7 +4,7 @@
  */
 import type { TestContext } from 'node:test'
 import { installCommittedCore } from '#cli/shared/core.ts'
-import { lifeIn } from '#sim/control/run-seed.ts'
+import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { checksum } from '#sim/storage/checksum.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'
 import { pump } from '#sim/testing/pump.ts'
@@ -12,13 +12,13 @@ import { createWorld } from '#sim/world/world.ts'
 
 installCommittedCore()
 
-export function stage(t: TestContext, seed = 1) {
+export function createSimFixture(t: TestContext, seed = 1) {
   const world = createWorld(seed, 'short')
   t.after(pump(world).stop)
-  const life = lifeIn(world, 'test')
+  const incarnation = startIdleProcess(world, 'test')
   const newDisk = () => {
     const hardware = createSimDisk(world.random)
-    return { ...life, checksum, hardware, disk: hardware.open(life) }
+    return { ...incarnation, checksum, hardware, disk: hardware.open(incarnation) }
   }
-  return { world, life, newDisk }
+  return { world, incarnation, newDisk }
 }

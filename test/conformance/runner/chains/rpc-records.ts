@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { blockFromJson, receiptFromJson } from '#chain/block/block-json.ts'
 import type { Block } from '#chain/block/frame.ts'
-import { commitToReceipts, stateRoot } from '#chain/block/roots.ts'
+import { receiptsRootAndBloom, stateRoot } from '#chain/block/roots.ts'
 import { blockDifference, executionDifference, receiptsDifference } from '#chain/block/verify-block.ts'
 import { commitStateCalls, STATE_SYNC } from '#chain/bor/state-sync.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
@@ -64,7 +64,7 @@ export function judgeRpcRecord(record: RpcRecord, dir: string): Verdict {
       why: 'it has no block: state syncs before Madhugiri are not part of any block, so the execution client serves them',
     }
   else if (block['stateRoot'] === undefined)
-    assert.equal(toHex(commitToReceipts(receipts.map(receiptOf)).root), block['receiptsRoot'])
+    assert.equal(toHex(receiptsRootAndBloom(receipts.map(receiptOf)).root), block['receiptsRoot'])
   else if (record.system === undefined) judgeBlock(block, receipts, config)
   else if (FROM_GENESIS.includes(Number(block['number']))) executeFromGenesis(Number(block['number']), dir)
   else judgeStateSync(headerFromJson(block), record.system.at(-1) as RecordedCall, dir)

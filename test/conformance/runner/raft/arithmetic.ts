@@ -2,27 +2,27 @@
  * Runs etcd's data-driven tests for quorums and membership changes. Their output is compared byte for byte.
  */
 import {
-  changed,
-  type ChangeRefusal,
+  applyMembershipChange,
+  type MembershipChangeError,
   type MembershipChange,
   membersOf,
   NO_MEMBERS,
   reachedByQuorum,
   tally,
 } from '#control/raft/membership.ts'
-import { type Progress, seated } from '#control/raft/progress.ts'
+import { type Progress, progressForMembers } from '#control/raft/progress.ts'
 import { type Case, valuesOf } from './cases.ts'
-import { membershipText, progressLines, readSeats } from './notation.ts'
+import { membershipText, progressLines, parseRoleAssignments } from './notation.ts'
 
 const OUTCOMES = { won: 'VoteWon', lost: 'VoteLost', open: 'VotePending' }
-const REFUSALS = {
+const REJECTIONS = {
   joint: 'config is already joint',
   notJoint: "can't leave a non-joint config",
   noOldVoter: "can't make a zero-voter config joint",
   noVoter: 'removed all voters',
   severalVoters: 'more than one voter changed without entering joint config',
-} satisfies Record<ChangeRefusal, string>
-export const WAYS: Record<string, MembershipChange['way']> = {
+} satisfies Record<MembershipChangeError, string>
+export const TRANSITIONS: Record<string, MembershipChange['transition']> = {
   simple: 'direct',
   'enter-joint': 'enter',
   'leave-joint': 'leave',
@@ -32,12 +32,12 @@ export function playQuorum(one: Case): string[] {
   const idsOf = (name: string): number[] => valuesOf(one, name).map(Number).filter(Number.isInteger)
   const halves = { voters: idsOf('cfg'), outgoing: idsOf('cfgj') }
   const ids = [...new Set([...halves.voters, ...halves.outgoing])]
-  const said = valuesOf(one, one.verb === 'vote' ? 'votes' : 'idx').flatMap((word, i) =>
+  const reported = valuesOf(one, one.verb === 'vote' ? 'votes' : 'idx').flatMap((word, i) =>
     word === '_' ? [] : [[ids[i] ?? 0, word] as const],
   )
   if (one.verb === 'vote')
-    return [OUTCOMES[tally(halves, new Map(said.map(([id, word]) => [id, word === 'y'])))]]
-  const indexes = new Map(said.map(([id, word]) => [id, Number(word)]))
+    return [OUTCOMES[tally(halves, new Map(reported.map(([id, word]) => [id, word === 'y'])))]]
+  const indexes = new Map(reported.map(([id, word]) => [id, Number(word)]))
   const indexOf = (id: number): number => indexes.get(id) ?? 0
   const committed = String(reachedByQuorum(halves, indexOf)).replace('Infinity', '∞')
   if (ids.length === 0) return [`<empty majority quorum>${committed}`]
@@ -57,13 +57,16 @@ export function createChangePlayer(): (one: Case) => string[] {
   let lastIndex = -1
   return (one) => {
     lastIndex++
-    const way = valuesOf(one, 'autoleave')[0] === 'true' ? 'through' : WAYS[one.verb]
+    const way = valuesOf(one, 'autoleave')[0] === 'true' ? 'through' : TRANSITIONS[one.verb]
     if (way === undefined) throw new Error('unknown command')
-    const after = changed(membership, { way, seats: readSeats(one.input) })
+    const after = applyMembershipChange(membership, {
+      transition: way,
+      assignments: parseRoleAssignments(one.input),
+    })
     if (after === 'joint' && way === 'direct') return ["can't apply simple config change in joint config"]
-    if (typeof after === 'string') return [REFUSALS[after]]
+    if (typeof after === 'string') return [REJECTIONS[after]]
     membership = after
-    progress = seated(progress, membersOf(membership), lastIndex)
+    progress = progressForMembers(progress, membersOf(membership), lastIndex)
     return [membershipText(membership), ...progressLines(progress, membership)]
   }
 }

@@ -1,10 +1,10 @@
 /** Converts between our Raft values and the notation of etcd's test files. */
-import type { Effects, Receipt } from '#control/raft/effects.ts'
-import { type Membership, type Seat, seatOf } from '#control/raft/membership.ts'
-import type { Body, Entry, EntryId, Message, SnapshotMark } from '#control/raft/messages.ts'
+import type { Effects, StoredEvent } from '#control/raft/effects.ts'
+import { type Membership, type RoleAssignment, memberRoleOf } from '#control/raft/membership.ts'
+import type { Body, Entry, EntryId, Message, SnapshotMetadata } from '#control/raft/messages.ts'
 import { isWindowFull, type Progress, type Window } from '#control/raft/progress.ts'
 
-const SEATS: Record<string, Seat['as']> = { v: 'voter', l: 'learner', r: 'removed' }
+const MEMBER_ROLES: Record<string, RoleAssignment['as']> = { v: 'voter', l: 'learner', r: 'removed' }
 const FLOWS = { probing: 'StateProbe', streaming: 'StateReplicate', snapshot: 'StateSnapshot' }
 export const ROLES = {
   follower: 'StateFollower',
@@ -29,10 +29,10 @@ const MESSAGES = {
 } satisfies Record<Body['kind'], string>
 
 /** Parses role assignments such as `v1 l2 r3`. An update (`u4`) changes no role. */
-export function readSeats(text: string): Seat[] {
-  return [...text.matchAll(/([vlr])(\d+)/g)].map(([, letter = '', id]) => ({
+export function parseRoleAssignments(text: string): RoleAssignment[] {
+  return [...text.matchAll(/([vlr])(\d+)/g)].map(([, code = '', id]) => ({
     id: Number(id),
-    as: SEATS[letter] as Seat['as'],
+    as: MEMBER_ROLES[code] as RoleAssignment['as'],
   }))
 }
 
@@ -83,7 +83,7 @@ export function writeText(id: number, { hardState, entries, install }: Effects):
   return `${id}->AppendThread MsgStorageAppend Term:${term} ${logText()}${what}`
 }
 
-export function receiptText(id: number, { term, last, installed }: Receipt): string {
+export function receiptText(id: number, { term, last, installed }: StoredEvent): string {
   return `AppendThread->${id} MsgStorageAppendResp Term:${term} ${logText(last)}${attached(installed)}`
 }
 
@@ -106,12 +106,12 @@ export function progressLines(
   window?: Window,
 ): string[] {
   return [...all].map(([id, progress]) => {
-    const { flow, match, next, isWaiting, isActive } = progress
+    const { flow, match, next, isPaused, isActive } = progress
     const full = window && isWindowFull(progress, window) ? '[full]' : ''
     return spaced(
       `${id}: ${FLOWS[flow.kind]} match=${match} next=${next}`,
-      seatOf(membership, id) === 'learner' && 'learner',
-      flow.kind === 'snapshot' ? `paused pendingSnap=${flow.index}` : isWaiting && 'paused',
+      memberRoleOf(membership, id) === 'learner' && 'learner',
+      flow.kind === 'snapshot' ? `paused pendingSnap=${flow.index}` : isPaused && 'paused',
       !isActive && 'inactive',
       flow.kind === 'streaming' && flow.inFlight.length > 0 && `inflight=${flow.inFlight.length}${full}`,
     )
@@ -128,7 +128,7 @@ export function membershipText(membership: Membership): string {
   )
 }
 
-function markText({ index, term, membership }: SnapshotMark): string {
+function markText({ index, term, membership }: SnapshotMetadata): string {
   const { voters, outgoing, learners, demoted } = listsOf(membership)
   const lists = `Voters:[${voters}] VotersOutgoing:[${outgoing}] Learners:[${learners}] LearnersNext:[${demoted}]`
   return `Index:${index} Term:${term} ConfState:${lists} AutoLeave:${membership.leavesByItself}`
@@ -144,6 +144,6 @@ function listsOf({ voters, outgoing, learners }: Membership) {
 }
 
 const spaced = (...words: (string | false)[]): string => words.filter(Boolean).join(' ')
-const attached = (mark?: SnapshotMark): string => (mark ? `\nSnapshot: ${markText(mark)}` : '')
+const attached = (mark?: SnapshotMetadata): string => (mark ? `\nSnapshot: ${markText(mark)}` : '')
 const logText = (id?: EntryId): string => `Log:${id?.term ?? 0}/${id?.index ?? 0}`
 const field = (name: string, value: number): string => (value === 0 ? '' : ` ${name}:${value}`)

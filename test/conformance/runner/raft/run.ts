@@ -5,12 +5,12 @@
 import { readdirSync } from 'node:fs'
 import { messageOf } from '#lib/fault.ts'
 import type { Verdict } from '#test/conformance/runner/run.ts'
-import { createChangePlayer, playQuorum, WAYS } from './arithmetic.ts'
+import { createChangePlayer, playQuorum, TRANSITIONS } from './arithmetic.ts'
 import { type Case, readCases } from './cases.ts'
 import { Script } from './script.ts'
 
 /** Matches the log lines of etcd's implementation, which are not compared. */
-const PROSE = /^(ok$|$|(DEBUG|INFO|WARN|ERROR) |raft: cannot step)/
+const LOG_LINE = /^(ok$|$|(DEBUG|INFO|WARN|ERROR) |raft: cannot step)/
 
 export function raftFiles(dir: string): string[] {
   return readdirSync(dir, { recursive: true, encoding: 'utf8' })
@@ -23,19 +23,19 @@ export function judgeRaftFile(text: string): Verdict {
   const verb = cases[0]?.verb
   if (verb === undefined) return { kind: 'skipped', why: 'it has no command' }
   if (verb === 'committed' || verb === 'vote') return judge(cases, playQuorum)
-  if (verb in WAYS) return judge(cases, createChangePlayer())
+  if (verb in TRANSITIONS) return judge(cases, createChangePlayer())
   const script = new Script()
   return judge(
-    cases.map((one) => ({ ...one, expected: meaningOf(one.expected) })),
-    (one) => meaningOf(script.play(one)),
+    cases.map((one) => ({ ...one, expected: significantLines(one.expected) })),
+    (one) => significantLines(script.play(one)),
   )
 }
 
-function meaningOf(lines: readonly string[]): string[] {
+function significantLines(lines: readonly string[]): string[] {
   return lines
     .flatMap((line) => line.split('\n'))
     .map((line) => line.trim())
-    .filter((line) => !PROSE.test(line))
+    .filter((line) => !LOG_LINE.test(line))
 }
 
 function judge(cases: readonly Case[], play: (one: Case) => readonly string[]): Verdict {
@@ -44,8 +44,8 @@ function judge(cases: readonly Case[], play: (one: Case) => readonly string[]): 
       const lines = play(one)
       const at = [...lines, undefined].findIndex((line, i) => line !== one.expected[i])
       if (at >= 0) throw new Error(`expected "${one.expected[at] ?? ''}", got "${lines[at] ?? ''}"`)
-    } catch (thrown) {
-      return { kind: 'failed', why: `line ${one.line}, ${one.verb}: ${messageOf(thrown)}` }
+    } catch (error) {
+      return { kind: 'failed', why: `line ${one.line}, ${one.verb}: ${messageOf(error)}` }
     }
   }
   return { kind: 'passed' }

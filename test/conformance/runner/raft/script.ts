@@ -2,29 +2,29 @@
  * Runs an interaction test against a Raft cluster, command by command, and prints the results in etcd's
  * notation.
  */
-import { type MembershipChange, seatOf } from '#control/raft/membership.ts'
+import { type MembershipChange, memberRoleOf } from '#control/raft/membership.ts'
 import { propose } from '#control/raft/proposals.ts'
 import type { Proposal } from '#control/raft/replication.ts'
 import { type Case, operandsOf, valuesOf } from './cases.ts'
-import { progressLines, readSeats, ROLES, section } from './notation.ts'
-import { type Letter, letterOf, ScriptedMember } from './scripted-member.ts'
+import { progressLines, parseRoleAssignments, ROLES, section } from './notation.ts'
+import { type Envelope, envelopeOf, ScriptedMember } from './scripted-member.ts'
 
 const ROUNDS_MAX = 10_000
 const DROPPED = 'raft proposal dropped'
 
 export class Script {
   readonly #members: ScriptedMember[] = []
-  #letters: Letter[] = []
+  #inFlight: Envelope[] = []
   #level = 'debug'
 
   play(one: Case): string[] {
-    const lines = this.#tell(one) ?? this.#act(one)
+    const lines = this.#runWithOutput(one) ?? this.#act(one)
     const level = valuesOf(one, 'log-level')[0] ?? this.#level
     return level.toLowerCase() === 'none' ? lines.filter((line) => line === DROPPED) : lines
   }
 
   /** Runs a command that has output. Returns undefined for any other command. */
-  #tell(one: Case): string[] | undefined {
+  #runWithOutput(one: Case): string[] | undefined {
     const [first, second = ''] = operandsOf(one)
     switch (one.verb) {
       case 'stabilize':
@@ -58,14 +58,14 @@ export class Script {
       }
       case 'send-snapshot': {
         const { term, snapshot: mark } = this.#member(first).raft
-        const letter = letterOf({
+        const envelope = envelopeOf({
           from: Number(first),
           to: Number(second),
           term,
           body: { kind: 'snapshot', mark },
         })
-        this.#letters.push(letter)
-        return [letter.text]
+        this.#inFlight.push(envelope)
+        return [envelope.text]
       }
     }
     return undefined
@@ -82,7 +82,7 @@ export class Script {
       'add-nodes': () => {
         for (let i = 0; i < Number(first); i++)
           this.#members.push(
-            new ScriptedMember(this.#members.length + 1, one, (letter) => this.#letters.push(letter)),
+            new ScriptedMember(this.#members.length + 1, one, (envelope) => this.#inFlight.push(envelope)),
           )
       },
       campaign: () => member().step({ kind: 'campaign' }),
@@ -120,11 +120,13 @@ export class Script {
 
   #deliverNamed(one: Case): string[] {
     const [type] = valuesOf(one, 'type')
-    const isFor = (id: string, { to, text }: Letter): boolean =>
+    const isFor = (id: string, { to, text }: Envelope): boolean =>
       to === Number(id) && (type === undefined || text.split(' ')[1] === type)
     const lines = one.words.flatMap(({ name, values }) => {
-      if (name !== 'drop') return this.#take((letter) => isFor(name, letter)).map(this.#deliver)
-      const dropped = values.flatMap((id) => this.#take((letter) => isFor(id, letter) && !letter.isLocal))
+      if (name !== 'drop') return this.#take((envelope) => isFor(name, envelope)).map(this.#deliver)
+      const dropped = values.flatMap((id) =>
+        this.#take((envelope) => isFor(id, envelope) && !envelope.isLocal),
+      )
       return dropped.map(({ text }) => `dropped: ${text}`)
     })
     return lines.length > 0 ? lines : ['no messages']
@@ -137,13 +139,13 @@ export class Script {
     )
   }
 
-  #take(isWanted: (letter: Letter) => boolean): Letter[] {
-    const taken = this.#letters.filter(isWanted)
-    this.#letters = this.#letters.filter((letter) => !isWanted(letter))
+  #take(isWanted: (envelope: Envelope) => boolean): Envelope[] {
+    const taken = this.#inFlight.filter(isWanted)
+    this.#inFlight = this.#inFlight.filter((envelope) => !isWanted(envelope))
     return taken
   }
 
-  readonly #deliver = ({ to, event, text }: Letter): string => {
+  readonly #deliver = ({ to, event, text }: Envelope): string => {
     this.#member(to).step(event)
     return text
   }
@@ -156,14 +158,17 @@ export class Script {
 }
 
 function stateLine({ id, raft: { role, membership, term, leader } }: ScriptedMember): string {
-  const seat = seatOf(membership, id) === 'voter' ? 'Voter' : 'Non-Voter'
-  return `${id}: ${ROLES[role.kind]} (${seat}) Term:${term} Lead:${leader}`
+  const memberRole = memberRoleOf(membership, id) === 'voter' ? 'Voter' : 'Non-Voter'
+  return `${id}: ${ROLES[role.kind]} (${memberRole}) Term:${term} Lead:${leader}`
 }
 
 function changeOf(one: Case): Proposal {
   const count = one.input.match(/\S+/g)?.length ?? 0
-  const ways: Record<string, MembershipChange['way']> = { explicit: 'enter', implicit: 'through' }
+  const ways: Record<string, MembershipChange['transition']> = { explicit: 'enter', implicit: 'through' }
   const way = ways[valuesOf(one, 'transition')[0] ?? ''] ?? (['leave', 'direct'] as const)[count] ?? 'through'
   const type = valuesOf(one, 'v1')[0] === 'true' ? 'EntryConfChange' : 'EntryConfChangeV2'
-  return { data: `${type} ${one.input}`.trim(), change: { way, seats: readSeats(one.input) } }
+  return {
+    data: `${type} ${one.input}`.trim(),
+    change: { transition: way, assignments: parseRoleAssignments(one.input) },
+  }
 }

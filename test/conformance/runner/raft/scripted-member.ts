@@ -20,7 +20,7 @@ import {
   writeText,
 } from './notation.ts'
 
-export interface Letter {
+export interface Envelope {
   readonly to: number
   readonly text: string
   readonly event: RaftEvent
@@ -30,11 +30,11 @@ export interface Letter {
 
 interface Job {
   readonly text: string
-  readonly answers: readonly Letter[]
+  readonly responses: readonly Envelope[]
   work(): void
 }
 
-export function letterOf(message: Message): Letter {
+export function envelopeOf(message: Message): Envelope {
   const { from, to } = message
   return { to, text: messageText(message), event: { kind: 'received', message }, isLocal: from === to }
 }
@@ -43,11 +43,11 @@ export class ScriptedMember {
   readonly id: number
   readonly raft: Raft
   readonly jobs: Record<'append' | 'apply', Job[]> = { append: [], apply: [] }
-  readonly #post: (letter: Letter) => void
+  readonly #post: (envelope: Envelope) => void
   #disk: readonly Entry[] = []
   #shownRole: string
 
-  constructor(id: number, added: Case, post: (letter: Letter) => void) {
+  constructor(id: number, added: Case, post: (envelope: Envelope) => void) {
     const numbers = (name: string): number[] =>
       valuesOf(added, name)
         .map(Number)
@@ -98,30 +98,30 @@ export class ScriptedMember {
     const job = this.jobs[thread].shift()
     if (job === undefined) return [`no ${thread} work to perform`]
     job.work()
-    job.answers.forEach(this.#post)
-    return ['Processing:', job.text, 'Responses:', ...job.answers.map(({ text }) => text)]
+    job.responses.forEach(this.#post)
+    return ['Processing:', job.text, 'Responses:', ...job.responses.map(({ text }) => text)]
   }
 
   #carryOut(effects: Effects): string[] {
     const [write, apply] = [this.#writeJob(effects), this.#applyJob(effects)]
-    const sent = effects.send.map(letterOf)
+    const sent = effects.send.map(envelopeOf)
     const queued: string[] = []
     if (this.raft.options.storage === 'background') {
       this.jobs.append.push(...write)
       this.jobs.apply.push(...apply)
-      for (const { text, answers } of [...write, ...apply])
+      for (const { text, responses } of [...write, ...apply])
         queued.push(
           text +
             listText(
               'Responses',
-              answers.map((answer) => answer.text),
+              responses.map((answer) => answer.text),
             ),
         )
     } else {
       for (const job of write) job.work()
-      for (const letter of [...apply, ...write].flatMap(({ answers }) => answers)) {
-        if (letter.isLocal) this.step(letter.event)
-        else sent.push(letter)
+      for (const envelope of [...apply, ...write].flatMap(({ responses }) => responses)) {
+        if (envelope.isLocal) this.step(envelope.event)
+        else sent.push(envelope)
       }
     }
     sent.forEach(this.#post)
@@ -130,14 +130,14 @@ export class ScriptedMember {
 
   #writeJob(effects: Effects): Job[] {
     const { entries, install, hardState, afterSync, receipt } = effects
-    const answers = afterSync.map(letterOf)
+    const responses = afterSync.map(envelopeOf)
     if (receipt)
-      answers.push({ to: this.id, text: receiptText(this.id, receipt), event: receipt, isLocal: true })
+      responses.push({ to: this.id, text: receiptText(this.id, receipt), event: receipt, isLocal: true })
     const work = (): void => {
       const replaced = install ? 0 : (entries[0]?.index ?? Infinity)
       this.#disk = [...this.#disk.filter(({ index }) => index < replaced), ...entries]
     }
-    return hardState || answers.length > 0 ? [{ text: writeText(this.id, effects), answers, work }] : []
+    return hardState || responses.length > 0 ? [{ text: writeText(this.id, effects), responses, work }] : []
   }
 
   #applyJob({ apply }: Effects): Job[] {
@@ -145,8 +145,8 @@ export class ScriptedMember {
     if (index === undefined) return []
     const what = `Term:0 Log:0/0${entriesText(apply)}`
     const text = `ApplyThread->${this.id} MsgStorageApplyResp ${what}`
-    const answers: Letter[] = [{ to: this.id, text, event: { kind: 'applied', index }, isLocal: true }]
-    return [{ text: `${this.id}->ApplyThread MsgStorageApply ${what}`, answers, work() {} }]
+    const responses: Envelope[] = [{ to: this.id, text, event: { kind: 'applied', index }, isLocal: true }]
+    return [{ text: `${this.id}->ApplyThread MsgStorageApply ${what}`, responses, work() {} }]
   }
 
   #role(): string {

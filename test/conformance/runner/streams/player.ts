@@ -47,7 +47,7 @@ export class Player {
     if (step.import !== undefined) await this.#engine('engine_newPayloadV4', payloadOf(step.import))
     if (step.head !== undefined) await this.#moveHead(step as Step & { head: Hex })
     if (step.send !== undefined) await this.#send(step.on ?? 'http', step.send)
-    await this.#quiet(step.got?.length ?? 0)
+    await this.#waitUntilIdle(step.got?.length ?? 0)
     const sent = new Map(listOf(step.send).map(({ id, method }) => [id, method]))
     return this.#inbox.splice(0).map(([on, text]) => {
       for (const { id, result } of listOf(JSON.parse(text)))
@@ -95,13 +95,13 @@ export class Player {
   }
 
   /** Waits for `expected` messages or a timeout, and then until no message has arrived for a while. */
-  async #quiet(hoped: number): Promise<void> {
+  async #waitUntilIdle(expected: number): Promise<void> {
     const endMs = performance.now() + MESSAGES_WAIT_MS
     let [count, sinceMs] = [-1, 0]
     for (; ; await sleep(10)) {
       const nowMs = performance.now()
       if (this.#inbox.length !== count) [count, sinceMs] = [this.#inbox.length, nowMs]
-      if ((count >= hoped || nowMs > endMs) && nowMs - sinceMs >= QUIET_MS) return
+      if ((count >= expected || nowMs > endMs) && nowMs - sinceMs >= QUIET_MS) return
     }
   }
 }

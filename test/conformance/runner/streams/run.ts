@@ -25,7 +25,7 @@ export type Subject = (typeof SUBJECTS)[number]
 const GAS_LIMIT = 60_000_000
 const SHOWN_CHARACTERS = 600
 /** A gateway starts listening before any replica has a head that it can serve. */
-const ANSWER_WAIT_MS = 60_000
+const RESPONSE_WAIT_MS = 60_000
 
 const REWINDS = "the head of Drover's feed never moves back to an ancestor"
 const OF_GATEWAYS = 'only gateways receive pending transactions and keep filters'
@@ -88,7 +88,7 @@ export async function playScenario(dir: string, file: string, subject: Subject):
       })
     const intended = subject === 'geth' ? undefined : INTENDED[name]
     const server = serverOf(subject, node, cluster)
-    await waitFor('the server answers', ANSWER_WAIT_MS, () => result(server.http, 'eth_blockNumber'))
+    await waitFor('the server answers', RESPONSE_WAIT_MS, () => result(server.http, 'eth_blockNumber'))
     const player = new Player(server, node)
     const why = await firstDifference(file, player, intended?.ids ?? [])
     if (why !== undefined) return { name, kind: 'failed', why }
@@ -111,8 +111,8 @@ async function startClient(dir: string, genesisFile: string): Promise<GethNode> 
   const jwtSecret = randomBytes(32).toString('hex')
   const jwtFile = join(dir, 'jwt.hex')
   writeFileSync(jwtFile, jwtSecret)
-  const place = { geth: GETH, dir: join(dir, 'geth'), genesisFile, jwtSecret, jwtFile }
-  const node = new GethNode({ ...place, gasLimit: GAS_LIMIT, args: [] })
+  const nodeOptions = { geth: GETH, dir: join(dir, 'geth'), genesisFile, jwtSecret, jwtFile }
+  const node = new GethNode({ ...nodeOptions, gasLimit: GAS_LIMIT, args: [] })
   await node.init()
   await node.start()
   return node

@@ -1,9 +1,9 @@
 /** The library compatibility workload (user.ts), written with ethers. */
 import { Contract, JsonRpcProvider, Wallet, WebSocketProvider } from 'ethers'
 import { erc20Abi } from 'viem'
-import type { Task, User } from './user.ts'
+import type { Task, LibraryWorkload } from './user.ts'
 
-export const ethers: User = {
+export const ethers: LibraryWorkload = {
   async read(task) {
     const { holder, hash } = task
     const { provider, token } = connect(task)
@@ -26,10 +26,10 @@ export const ethers: User = {
   },
   async send(task) {
     const { token } = connect(task)
-    const heard = Promise.withResolvers<bigint>()
-    await token.once('Approval', (_owner, _spender, value) => heard.resolve(value))
+    const received = Promise.withResolvers<bigint>()
+    await token.once('Approval', (_owner, _spender, value) => received.resolve(value))
     const { status, gasUsed } = await (await token.getFunction('approve')(task.holder, 7)).wait()
-    return { status, gasUsed, heard: await heard.promise }
+    return { status, gasUsed, received: await received.promise }
   },
 }
 

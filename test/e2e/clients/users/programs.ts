@@ -8,12 +8,12 @@ import { promisify } from 'node:util'
 import { erc20Abi } from 'viem'
 import { LIBRARIES } from '#test/support/needs.ts'
 import { scaled } from '#test/support/wait.ts'
-import type { Results, Task, User } from './user.ts'
+import type { Results, Task, LibraryWorkload } from './user.ts'
 
 const CAST = join(LIBRARIES, 'node_modules', '@foundry-rs', 'cast-linux-amd64', 'bin', 'cast')
 const RUN_MS_MAX = scaled(120_000)
 
-export const cast: User = {
+export const cast: LibraryWorkload = {
   async read({ url, token, holder, hash }) {
     const results: Results = {}
     for (const line of [
@@ -42,7 +42,7 @@ export const cast: User = {
   },
 }
 
-export const web3Py: User = {
+export const web3Py: LibraryWorkload = {
   read: (task) => runPython('read', task),
   send: (task) => runPython('send', task),
 }
@@ -59,7 +59,7 @@ function runCast(line: string, url: string): Promise<string> {
   })
 }
 
-async function runPython(part: keyof User, task: Task): Promise<Results> {
+async function runPython(part: keyof LibraryWorkload, task: Task): Promise<Results> {
   const words = [join(import.meta.dirname, 'web3-py.py'), part, JSON.stringify({ ...task, abi: erc20Abi })]
   return JSON.parse(await run('python3', words, { PYTHONPATH: join(LIBRARIES, 'python') }))
 }

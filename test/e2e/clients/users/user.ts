@@ -18,7 +18,7 @@ export interface Task {
 /** Results by name. They are compared as JSON. */
 export type Results = Record<string, unknown>
 
-export interface User {
+export interface LibraryWorkload {
   /** Runs read calls while no blocks are produced. One of the calls reverts. */
   read(task: Task): Promise<Results>
   /**

@@ -2,9 +2,9 @@
 import { createWalletClient, erc20Abi as abi, http, publicActions, webSocket } from 'viem'
 import { privateKeyToAccount } from 'viem/accounts'
 import { localhost } from 'viem/chains'
-import type { Task, User } from './user.ts'
+import type { Task, LibraryWorkload } from './user.ts'
 
-export const viem: User = {
+export const viem: LibraryWorkload = {
   async read(task) {
     const { token: address, holder, hash } = task
     const client = clientFor(task)
@@ -35,18 +35,18 @@ export const viem: User = {
   async send(task) {
     const { token: address, holder } = task
     const client = clientFor(task)
-    const [heard, ready] = [Promise.withResolvers<unknown>(), Promise.withResolvers<void>()]
+    const [received, ready] = [Promise.withResolvers<unknown>(), Promise.withResolvers<void>()]
     const stop = client.watchContractEvent({
-      ...{ abi, address, onError: heard.reject },
+      ...{ abi, address, onError: received.reject },
       onLogs(logs) {
         ready.resolve()
-        for (const { eventName, args } of logs) if (eventName === 'Approval') heard.resolve(args.value)
+        for (const { eventName, args } of logs) if (eventName === 'Approval') received.resolve(args.value)
       },
     })
     await ready.promise
     const hash = await client.writeContract({ abi, address, functionName: 'approve', args: [holder, 7n] })
     const { status, gasUsed } = await client.waitForTransactionReceipt({ hash })
-    return { status, gasUsed, heard: await heard.promise.finally(stop) }
+    return { status, gasUsed, received: await received.promise.finally(stop) }
   },
 }
 

@@ -3,9 +3,9 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { erc20Abi } from 'viem'
 import { LIBRARIES } from '#test/support/needs.ts'
-import type { Task, User } from './user.ts'
+import type { Task, LibraryWorkload } from './user.ts'
 
-export const web3Js: User = {
+export const web3Js: LibraryWorkload = {
   async read(task) {
     const { holder, hash } = task
     const { eth, token, from } = connect(task)
@@ -30,11 +30,11 @@ export const web3Js: User = {
   },
   async send(task) {
     const { token, from } = connect(task)
-    const heard = Promise.withResolvers<{ data: string } | undefined>()
-    if (task.url.startsWith('ws')) token.events.Approval().on('data', heard.resolve)
-    else heard.resolve(undefined)
+    const received = Promise.withResolvers<{ data: string } | undefined>()
+    if (task.url.startsWith('ws')) token.events.Approval().on('data', received.resolve)
+    else received.resolve(undefined)
     const { status, gasUsed } = await token.methods.approve(task.holder, 7).send({ from })
-    return { status, gasUsed, heard: (await heard.promise)?.data }
+    return { status, gasUsed, received: (await received.promise)?.data }
   },
 }
 

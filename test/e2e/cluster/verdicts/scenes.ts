@@ -13,7 +13,7 @@ import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { BLOCK_TIME_MS, PATIENCE_MS, type Stage, TRIM_SECRET } from './stage.ts'
+import { BLOCK_TIME_MS, TIMEOUT_MS, type VerdictFixture, TRIM_SECRET } from './stage.ts'
 
 /** More code than EIP-170 allows. */
 const DEPLOYS_28_KB = '0x6170005ff3'
@@ -23,10 +23,10 @@ const BLOCKS_BEHIND_MIN = 100
 const TRIES_MAX = 5
 const THROTTLE = { runsMs: 30, pausesMs: 170 }
 const MAINTENANCE_MS = 1_000
-const WELL = /^Healthy$/
+const HEALTHY = /^Healthy$/
 const OLD_BLOCK = /^Reads are served at block [\d,]+/
 
-export interface Scene {
+export interface VerdictCase {
   /** The verdict to wait for before the case starts. Default: the healthy verdict. */
   readonly after?: RegExp
   /** Injects the fault, and resolves once it is in effect. */
@@ -40,19 +40,19 @@ export interface Scene {
    * True if `drover status` cannot be compared: no gateway responds, the gateway cannot see the state, or the
    * state passes quickly.
    */
-  readonly isOnlyOnPage?: boolean
+  readonly isDashboardOnly?: boolean
 }
 
-type Scenes = Readonly<Record<string, Scene>>
+type VerdictCases = Readonly<Record<string, VerdictCase>>
 
 /** Returns the cases, in the order in which they must run. */
-export function scenesOf(stage: Stage): Scenes {
+export function verdictCases(fixture: VerdictFixture): VerdictCases {
   return {
-    ...absences(stage),
-    ...shortages(stage),
-    ...heldHead(stage),
-    ...backlogs(stage),
-    ...lasting(stage),
+    ...outages(fixture),
+    ...shortages(fixture),
+    ...stalledHead(fixture),
+    ...backlogs(fixture),
+    ...permanentFailures(fixture),
   }
 }
 
@@ -61,30 +61,30 @@ export function scenesOf(stage: Stage): Scenes {
  *
  * @param seen runs while the state lasts, and receives the time from the start of the state to its verdict
  */
-export async function play(
-  scene: Scene,
-  { page }: Stage,
+export async function runVerdictCase(
+  verdictCase: VerdictCase,
+  { page }: VerdictFixture,
   seen: (verdict: Verdict, ms: number) => unknown,
 ): Promise<void> {
-  await page.says(scene.after ?? WELL)
+  await page.waitForVerdict(verdictCase.after ?? HEALTHY)
   try {
-    await scene.begin()
-    const fromMs = performance.now() + (scene.lastsMs ?? 0)
-    const verdict = await page.says(scene.title, scene.effect ?? /./)
+    await verdictCase.begin()
+    const fromMs = performance.now() + (verdictCase.lastsMs ?? 0)
+    const verdict = await page.waitForVerdict(verdictCase.title, verdictCase.effect ?? /./)
     await seen(verdict, Math.round(performance.now() - fromMs))
   } finally {
-    await scene.end?.()
+    await verdictCase.end?.()
   }
 }
 
-function absences(stage: Stage): Scenes {
-  const { cluster, miner, anvil } = stage
-  const { r1, r2, r3, gateway } = membersOf(stage)
+function outages(fixture: VerdictFixture): VerdictCases {
+  const { cluster, miner, anvil } = fixture
+  const { r1, r2, r3, gateway } = membersOf(fixture)
   const signalClient = (signal: NodeJS.Signals) => () => process.kill(anvil.pid as number, signal)
   const twoAnswer = /2 of 3 replicas are serving\.$/
   return {
-    'the gateway is paused': { ...pause(gateway), title: /^Gateway is down$/, isOnlyOnPage: true },
-    'the gateway is killed': { ...kill(gateway), title: /^Gateway is down$/, isOnlyOnPage: true },
+    'the gateway is paused': { ...pause(gateway), title: /^Gateway is down$/, isDashboardOnly: true },
+    'the gateway is killed': { ...kill(gateway), title: /^Gateway is down$/, isDashboardOnly: true },
     'a replica is paused': { ...pause(r2), title: /^Replica r2 is down$/, effect: twoAnswer },
     'a replica is killed': { ...kill(r2), title: /^Replica r2 is down$/, effect: twoAnswer },
     'all replicas are paused': { ...pause(r1, r2, r3), title: /^No replica is available$/ },
@@ -110,9 +110,9 @@ function absences(stage: Stage): Scenes {
   }
 }
 
-function shortages(stage: Stage): Scenes {
-  const { cluster, disk, dir } = stage
-  const { r1, r2 } = membersOf(stage)
+function shortages(fixture: VerdictFixture): VerdictCases {
+  const { cluster, disk, dir } = fixture
+  const { r1, r2 } = membersOf(fixture)
   const atWork = join(dir, 'at-work')
   let maintenance: Promise<unknown> | undefined
   return {
@@ -120,7 +120,7 @@ function shortages(stage: Stage): Scenes {
       'the disk of a replica is full': {
         async begin() {
           disk.fill()
-          await logs(r1, 'store/disk-low') // the store has spare capacity of its own for a while
+          await waitForLog(r1, 'store/disk-low') // the store has spare capacity of its own for a while
         },
         ...{ end: () => disk.empty(), title: /^r1: the disk is full$/ },
       },
@@ -137,7 +137,7 @@ function shortages(stage: Stage): Scenes {
           ...['--alert-after', `${MAINTENANCE_MS}ms`],
           ...['--', 'sh', '-c', 'while [ -e "$0" ]; do sleep 0.1; done', atWork],
         )
-        await logs(cluster.master, 'maintenance started')
+        await waitForLog(cluster.master, 'maintenance started')
       },
       async end() {
         rmSync(atWork)
@@ -152,43 +152,43 @@ function shortages(stage: Stage): Scenes {
  * Stalls the served head: one replica of three is not a majority, and this gateway has no master to confirm
  * its head.
  */
-function heldHead(stage: Stage): Scenes {
-  const { r2, r3, gateway } = membersOf(stage)
+function stalledHead(fixture: VerdictFixture): VerdictCases {
+  const { r2, r3, gateway } = membersOf(fixture)
   const withoutMasters = restart(gateway, gateway.args.toSpliced(gateway.args.indexOf('--masters'), 2))
   const two = pause(r2, r3)
   return {
     'too few replicas confirm a new head': {
       async begin() {
         await withoutMasters.begin()
-        await waitFor('all replicas to be routable', PATIENCE_MS, async () => {
-          const { replicas } = await fetchStatus(stage.cluster.gateway.url)
+        await waitFor('all replicas to be routable', TIMEOUT_MS, async () => {
+          const { replicas } = await fetchStatus(fixture.cluster.gateway.url)
           return replicas.every(({ routable }) => routable) || undefined
         })
         two.begin()
-        await stage.anvil.mine()
+        await fixture.anvil.mine()
       },
       async end() {
         two.end()
         await withoutMasters.end()
       },
-      ...{ title: /^gateway: the served head is stalled/, effect: OLD_BLOCK, isOnlyOnPage: true },
+      ...{ title: /^gateway: the served head is stalled/, effect: OLD_BLOCK, isDashboardOnly: true },
     },
   }
 }
 
-function backlogs(stage: Stage): Scenes {
-  const { cluster, anvil } = stage
-  const [masters, r2] = [pause(...cluster.masters), pause(membersOf(stage).r2)]
+function backlogs(fixture: VerdictFixture): VerdictCases {
+  const { cluster, anvil } = fixture
+  const [masters, r2] = [pause(...cluster.masters), pause(membersOf(fixture).r2)]
   // At full speed the replica could catch up between two dashboard updates.
-  const slowR2 = throttle(membersOf(stage).r2)
+  const slowR2 = throttle(membersOf(fixture).r2)
   const mine = () => anvil.rpc('anvil_mine', `0x${BLOCKS_MISSED.toString(16)}`)
   const published = () =>
-    waitFor('the masters to publish all blocks', PATIENCE_MS, async () => {
+    waitFor('the masters to publish all blocks', TIMEOUT_MS, async () => {
       const mined = Number(await anvil.rpc('eth_blockNumber'))
       return mined - Number(await result(cluster.gateway.url, 'eth_blockNumber')) < 3 || undefined
     })
   const lagOfR2 = () =>
-    waitFor('r2 to reconnect', PATIENCE_MS, async () => {
+    waitFor('r2 to reconnect', TIMEOUT_MS, async () => {
       const { head, replicas } = await fetchStatus(cluster.gateway.url)
       const line = replicas[1]
       if (line === undefined || line.phase === 'away') return undefined
@@ -206,7 +206,7 @@ function backlogs(stage: Stage): Scenes {
       ...{
         title: /^Masters are catching up/,
         effect: /the execution client is [\d,]+ blocks? ahead/,
-        isOnlyOnPage: true,
+        isDashboardOnly: true,
       },
     },
     'a replica has missed many blocks': {
@@ -221,13 +221,13 @@ function backlogs(stage: Stage): Scenes {
         }
       },
       end: slowR2.end,
-      ...{ after: /^Replica r2 is down$/, title: /^Replica r2 is catching up/, isOnlyOnPage: true },
+      ...{ after: /^Replica r2 is down$/, title: /^Replica r2 is catching up/, isDashboardOnly: true },
     },
   }
 }
 
 /** Returns the cases that the cluster does not recover from, in order of increasing severity. */
-function lasting({ cluster, anvil }: Stage): Scenes {
+function permanentFailures({ cluster, anvil }: VerdictFixture): VerdictCases {
   const short = /^r1, r2 and r3: feed retention is low$/
   const refused = /^Masters stalled$/
   return {
@@ -255,13 +255,13 @@ function lasting({ cluster, anvil }: Stage): Scenes {
   }
 }
 
-function membersOf({ cluster }: Stage) {
+function membersOf({ cluster }: VerdictFixture) {
   const replica = (at: number) => cluster.replicas[at]?.process as DroverProcess
   return { r1: replica(0), r2: replica(1), r3: replica(2), gateway: cluster.gateway.process }
 }
 
 function kill(member: DroverProcess) {
-  return { begin: () => member.kill('SIGKILL'), end: () => member.start(PATIENCE_MS) }
+  return { begin: () => member.kill('SIGKILL'), end: () => member.start(TIMEOUT_MS) }
 }
 
 function pause(...members: readonly DroverProcess[]) {
@@ -294,11 +294,11 @@ function throttle(member: DroverProcess) {
 function restart(member: DroverProcess, args: readonly string[]) {
   const other = new DroverProcess(...args)
   return {
-    begin: () => member.stop().then(() => other.start(PATIENCE_MS)),
-    end: () => other.stop().then(() => member.start(PATIENCE_MS)),
+    begin: () => member.stop().then(() => other.start(TIMEOUT_MS)),
+    end: () => other.stop().then(() => member.start(TIMEOUT_MS)),
   }
 }
 
-function logs(member: DroverProcess, text: string): Promise<true> {
-  return waitFor(`"${text}" in the log`, PATIENCE_MS, () => member.log.includes(text) || undefined)
+function waitForLog(member: DroverProcess, text: string): Promise<true> {
+  return waitFor(`"${text}" in the log`, TIMEOUT_MS, () => member.log.includes(text) || undefined)
 }

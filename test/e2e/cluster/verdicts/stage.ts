@@ -10,16 +10,16 @@ import { waitFor } from '#test/support/wait.ts'
 export const BLOCK_TIME_MS = 1_000
 export const TRIM_SECRET = 'of operators alone'
 /** Timeout for any step, generous enough for a busy machine. */
-export const PATIENCE_MS = 120_000
+export const TIMEOUT_MS = 120_000
 const DISK_MB = 48
 
-export interface Stage extends Rig {
-  readonly page: Page
+export interface VerdictFixture extends Rig {
+  readonly page: DashboardClient
   /** The disk of r1, or undefined if this machine cannot mount one. */
   readonly disk: SmallDisk | undefined
 }
 
-export async function openStage(): Promise<Stage> {
+export async function openVerdictFixture(): Promise<VerdictFixture> {
   let disk: SmallDisk | undefined
   const rig = await openRig({
     ...{ blockTimeMs: BLOCK_TIME_MS, masters: 2, replicas: 3 },
@@ -36,18 +36,18 @@ export async function openStage(): Promise<Stage> {
     ...operators.map((url, i) => `m${i + 1}=${url}`),
   ]
   try {
-    const page = await openPage([
+    const page = await openDashboard([
       ...['--gateway', gateway.url, '--feed', feedAddress],
       ...['--client', rig.anvil.webSocket, '--metrics', metrics.join()],
     ])
     return { ...rig, page, disk, close: () => page.close().then(rig.close) }
-  } catch (thrown) {
+  } catch (error) {
     await rig.close()
-    throw thrown
+    throw error
   }
 }
 
-export interface Page {
+export interface DashboardClient {
   /** The PID of the dashboard process. */
   readonly pid: number
   /**
@@ -55,28 +55,28 @@ export interface Page {
    *
    * @throws on timeout, listing the verdicts that appeared instead
    */
-  says(title: RegExp, effect?: RegExp): Promise<Verdict>
+  waitForVerdict(title: RegExp, effect?: RegExp): Promise<Verdict>
   close(): Promise<void>
 }
 
 /** Starts a dashboard, and reads its stream as a browser does. */
-export async function openPage(args: readonly string[]): Promise<Page> {
+export async function openDashboard(args: readonly string[]): Promise<DashboardClient> {
   const dashboard = new DroverProcess('dashboard', '--port', '0', ...args)
-  const { url } = (await dashboard.start(PATIENCE_MS)) as { readonly url: string }
+  const { url } = (await dashboard.start(TIMEOUT_MS)) as { readonly url: string }
   const closed = new AbortController()
   const verdicts = [(await readDocument(url)).verdict]
   const reading = followDocument(url, ({ verdict }) => verdicts.push(verdict), { signal: closed.signal })
   return {
     pid: dashboard.pid as number,
-    async says(title, effect = /^/) {
+    async waitForVerdict(title, effect = /^/) {
       verdicts.splice(0, verdicts.length - 1)
       try {
-        return await waitFor(`${title} and ${effect}`, PATIENCE_MS, () =>
+        return await waitFor(`${title} and ${effect}`, TIMEOUT_MS, () =>
           verdicts.find((one) => title.test(one.title) && effect.test(one.effect)),
         )
       } catch (cause) {
-        const said = new Set(verdicts.map((one) => `${one.title}. ${one.effect}`))
-        throw new Error(`the dashboard showed: ${[...said].join('\n')}`, { cause })
+        const shown = new Set(verdicts.map((one) => `${one.title}. ${one.effect}`))
+        throw new Error(`the dashboard showed: ${[...shown].join('\n')}`, { cause })
       }
     },
     async close() {

@@ -3,7 +3,7 @@
  */
 import type { Prng } from '#lib/prng.ts'
 import type { Hex, Withdrawal } from '#test/e2e/geth/devnet.ts'
-import type { Part } from './vectors.ts'
+import type { VectorContent } from './vectors.ts'
 
 const PARTS_MAX = 6
 
@@ -20,7 +20,7 @@ export function mixture(names: readonly string[], prng: Prng): string[] {
   return order
 }
 
-export function together(parts: readonly Part[]): {
+export function combineVectors(parts: readonly VectorContent[]): {
   txs: Hex[]
   withdrawals: Withdrawal[]
   feeRecipient?: Hex

@@ -77,7 +77,7 @@ export function createProver(genesisText: string): Prover {
       }
       store.commit((writer) => {
         writer.apply(frame)
-        writer.setMarks({ safe: refOf(header), finalized: refOf(header), verified: refOf(header) })
+        writer.setFinality({ safe: refOf(header), finalized: refOf(header), verified: refOf(header) })
         writer.pruneHistory(Math.max(0, header.number - 64), 100_000)
       })
       parent = header

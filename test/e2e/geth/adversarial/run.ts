@@ -10,10 +10,10 @@ import { toHex as hexOf } from '#lib/bytes.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
-import { mixture, together } from './mixture.ts'
+import { mixture, combineVectors } from './mixture.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { createProver, type Prover } from './prover.ts'
-import { createVectors, type Part } from './vectors.ts'
+import { createVectors, type VectorContent } from './vectors.ts'
 
 export interface Outcome {
   readonly blocks: number
@@ -63,12 +63,12 @@ export async function runAdversarial(options: {
     for (let number = 1; number <= options.blocks; number++) {
       const names = number === 1 ? [] : mixture(vectors.names, prng.child(`block ${number}`))
       for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1)
-      const parts: Part[] = number === 1 ? [await vectors.setup()] : []
+      const parts: VectorContent[] = number === 1 ? [await vectors.setup()] : []
       // One at a time, because each vector signs with the next nonce.
       for (const name of names) parts.push(await vectors.make(name))
       const what = `seed ${options.seed}, block ${number}: ${names.join(' + ')}`
       try {
-        const block = await net.produce(together(parts))
+        const block = await net.produce(combineVectors(parts))
         tally.requests += block.requests.length
         const raw = (await rpc('debug_getRawBlock', block.hash)) as Hex
         const header = prover.prove(raw)

@@ -6,10 +6,10 @@
 import { getContractAddress } from 'viem'
 import type { Prng } from '#lib/prng.ts'
 import { type Alloc, type Hex, toHex, type Withdrawal } from '#test/e2e/geth/devnet.ts'
-import { contract, fund, type Request, Wallet } from '#test/e2e/geth/wallet.ts'
+import { contract, fund, type TransactionRequest, Wallet } from '#test/e2e/geth/wallet.ts'
 
 /** The content that one vector adds to a block. */
-export interface Part {
+export interface VectorContent {
   readonly txs: readonly Hex[]
   readonly withdrawals?: readonly Withdrawal[]
   readonly feeRecipient?: Hex
@@ -18,11 +18,11 @@ export interface Part {
 export interface Vectors {
   readonly alloc: Alloc
   /** Returns the content of the first block, which deploys the contracts that all vectors need. */
-  setup(): Promise<Part>
+  setup(): Promise<VectorContent>
   readonly names: readonly string[]
-  make(name: string): Promise<Part>
+  make(name: string): Promise<VectorContent>
   /** Returns a function that resets the senders' nonces to this point, for blocks that replace others. */
-  mark(): () => void
+  saveNonces(): () => void
 }
 
 const ETHER = 10n ** 18n
@@ -30,7 +30,7 @@ const DEPOSITS: Hex = '0x00000000219ab540356cbb839cbe05303d7705fa'
 const DEPOSIT_EVENT = '649bbc62d0e31342afea4e5cd82d4049e7e1ee912fc0889aa790803be39038c5'
 const WITHDRAWAL_REQUESTS: Hex = '0x00000961ef480eb55e80d19ad83579a64c007002'
 const CONSOLIDATION_REQUESTS: Hex = '0x0000bbddc7ce488642fb579f8b00f3a590007251'
-const SLOT_KEEPER: Hex = '0x000000000000000000000000000000000000517e'
+const SLOT_RECORDER: Hex = '0x000000000000000000000000000000000000517e'
 const ZERO: Hex = `0x${'00'.repeat(20)}`
 
 /** @param nonceOf returns an account's nonce in the state before the block */
@@ -60,9 +60,9 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
       salt: from,
       bytecode: contract('Bomb').bytecode,
     }).toLowerCase() as Hex
-  const run = (fn: string, args: readonly unknown[] = [], more: Request = {}): Promise<Hex> =>
+  const run = (fn: string, args: readonly unknown[] = [], more: TransactionRequest = {}): Promise<Hex> =>
     w.call('Vectors', vectors, fn, args, { gas: 3_000_000n, ...more })
-  const one = async (raw: Promise<Hex>): Promise<Part> => ({ txs: [await raw] })
+  const one = async (raw: Promise<Hex>): Promise<VectorContent> => ({ txs: [await raw] })
   const credit = (address: Hex, gwei: number): Withdrawal => ({
     index: toHex(++made),
     validatorIndex: '0x1',
@@ -77,7 +77,7 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
   const request = (to: Hex, data: Hex, value = 1n): Promise<Hex> => w.sign({ to, value, data, gas: 300_000n })
   const exit = (amount: number): Hex => `0x${'11'.repeat(48)}${amount.toString(16).padStart(16, '0')}`
 
-  const table: Record<string, () => Promise<Part>> = {
+  const table: Record<string, () => Promise<VectorContent>> = {
     'only the system calls': async () => ({ txs: [] }),
     'a transfer, the tip to a new beneficiary': async () => ({
       txs: [await w.sign({ to: fresh(), value: 1n })],
@@ -166,7 +166,7 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
     'value to a precompile': () =>
       one(w.sign({ to: '0x0000000000000000000000000000000000000004', value: 1n, gas: 50_000n })),
     'value to a missing account, then reverted': () => one(run('sendThenRevert', [fresh()], { value: 1n })),
-    'the beacon chain’s slot number is stored': () => one(w.sign({ to: SLOT_KEEPER, gas: 300_000n })),
+    'the beacon chain’s slot number is stored': () => one(w.sign({ to: SLOT_RECORDER, gas: 300_000n })),
     'slots are set and reverted': () => one(run('setRevert')),
     'slots are set': () => one(run('setAB', [5n, 6n])),
     'a slot is cleared, another changed': () => one(run('setAB', [0n, BigInt(prng.between(1, 9))])),
@@ -226,7 +226,7 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
     alloc: {
       ...fund(w, eoa, eoa2, eoa3),
       [DEPOSITS]: { balance: '0x0', code: depositContract },
-      [SLOT_KEEPER]: { balance: '0x0', code: slotKeeper },
+      [SLOT_RECORDER]: { balance: '0x0', code: slotRecorderCode },
     },
     async setup() {
       const contracts = [
@@ -239,8 +239,8 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
       return { txs: contracts.map(({ raw }) => raw) }
     },
     names: Object.keys(table),
-    make: (name) => (table[name] as () => Promise<Part>)(),
-    mark() {
+    make: (name) => (table[name] as () => Promise<VectorContent>)(),
+    saveNonces() {
       const wallets = [w, eoa, eoa2, eoa3]
       const nonces = wallets.map(({ nonce }) => nonce)
       return () => {
@@ -251,7 +251,7 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
 }
 
 /** SLOTNUM NUMBER SSTORE STOP. SLOTNUM (EIP-7843) does not exist before Amsterdam. */
-const slotKeeper: Hex = '0x4b435500'
+const slotRecorderCode: Hex = '0x4b435500'
 
 /** Emits its call data as an event. */
 const depositContract: Hex = `0x365f5f37${`7f${DEPOSIT_EVENT}`}365fa100`
@@ -261,7 +261,7 @@ function depositEvent(index: number): Hex {
   const word = (n: number): string => n.toString(16).padStart(64, '0')
   const field = (bytes: number, fill: string): string =>
     word(bytes) + fill.repeat(bytes).padEnd(64 * Math.ceil(bytes / 32), '0')
-  const places = [160, 256, 320, 384, 512].map(word).join('')
+  const offsets = [160, 256, 320, 384, 512].map(word).join('')
   const fields = [field(48, 'a1'), field(32, 'b2'), field(8, 'c3'), field(96, 'd4')].join('')
-  return `0x${places}${fields}${word(8)}${index.toString(16).padStart(16, '0').padEnd(64, '0')}`
+  return `0x${offsets}${fields}${word(8)}${index.toString(16).padStart(16, '0').padEnd(64, '0')}`
 }

@@ -4,9 +4,9 @@
  * blocks.
  */
 import { createPrng, type Prng } from '#lib/prng.ts'
-import { mixture, together } from '#test/e2e/geth/adversarial/mixture.ts'
-import { createVectors, type Part } from '#test/e2e/geth/adversarial/vectors.ts'
-import type { BlockMaker, BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
+import { mixture, combineVectors } from '#test/e2e/geth/adversarial/mixture.ts'
+import { createVectors, type VectorContent } from '#test/e2e/geth/adversarial/vectors.ts'
+import type { BlockProducer, BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
 import type { Scenario } from '#test/e2e/geth/scenario.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import type { World } from './world.ts'
@@ -27,11 +27,11 @@ export function safeLag(finalityLag: number): number {
   return Math.ceil(finalityLag / 2)
 }
 
-export function createLivingChain({ world, seed, finalityLag, payments }: ChainOptions): Scenario {
+export function createAttachedScenario({ world, seed, finalityLag, payments }: ChainOptions): Scenario {
   const prng = createPrng(seed)
   const chain: BuiltBlock[] = []
   const undo: (() => void)[] = []
-  let builder: BlockMaker | undefined
+  let builder: BlockProducer | undefined
   let made = 0
   const rpc = async (method: string, ...params: unknown[]): Promise<unknown> => {
     const [node] = builder?.nodes ?? []
@@ -43,9 +43,9 @@ export function createLivingChain({ world, seed, finalityLag, payments }: ChainO
   )
   const traffic = createTraffic(world, prng.child('traffic'), payments)
 
-  const parts = async (): Promise<Part[]> => {
+  const parts = async (): Promise<VectorContent[]> => {
     if (chain.length === 0) return [await vectors.setup(), await traffic.setup()]
-    const drawn: Part[] = []
+    const drawn: VectorContent[] = []
     // One at a time, because each vector signs with the next nonce.
     for (const name of mixture(vectors.names, prng.child(`block ${++made}`)))
       drawn.push(await vectors.make(name))
@@ -53,13 +53,13 @@ export function createLivingChain({ world, seed, finalityLag, payments }: ChainO
   }
   const add = async (): Promise<BuiltBlock> => {
     if (builder === undefined) throw new Error('the chain has no builder node')
-    const marks = [vectors.mark(), traffic.mark()]
+    const marks = [vectors.saveNonces(), traffic.mark()]
     undo.push(() => marks.forEach((reset) => reset()))
     const behind = (distance: number): Hex | undefined => chain.at(-distance)?.hash
     const finality =
       finalityLag === undefined ? {} : { safe: behind(safeLag(finalityLag)), finalized: behind(finalityLag) }
     const parent = chain.at(-1)?.hash ?? (await genesisHash(rpc))
-    const block = await builder.produce({ ...together(await parts()), ...finality, parent })
+    const block = await builder.produce({ ...combineVectors(await parts()), ...finality, parent })
     chain.push(block)
     return block
   }
@@ -86,14 +86,19 @@ function createTraffic(world: World, prng: Prng, payments: number) {
   const payer = new Wallet('payer')
   const store = async (i: number): Promise<Hex> => {
     const args = [BigInt(prng.between(0, world.slotsEach)), 1n, i === 0 ? 0n : BigInt(prng.between(1, 1e9))]
-    return payer.call('Burner', world.keeper(prng.between(0, world.keepers - 1)), 'store', args)
+    return payer.call(
+      'Burner',
+      world.storageContract(prng.between(0, world.storageContracts - 1)),
+      'store',
+      args,
+    )
   }
   return {
     alloc: fund(payer),
-    async setup(): Promise<Part> {
+    async setup(): Promise<VectorContent> {
       return { txs: [await payer.call('Token', world.token, 'mint', [payer.address, 10n ** 24n])] }
     },
-    async part(): Promise<Part> {
+    async part(): Promise<VectorContent> {
       const txs: Hex[] = []
       for (let i = 0; i < payments; i++) {
         const to = world.holder(prng.between(0, 2 * world.holders))

@@ -11,14 +11,14 @@ import { toHex } from '#test/e2e/geth/devnet.ts'
 import { startProxy } from '#test/e2e/geth/lying/proxy.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer, result, resultsOf } from '#test/support/json-rpc.ts'
+import { rpcCall, result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { startLivingRig } from './rig.ts'
+import { startAttachedRig } from './rig.ts'
 
 const WAIT_MS = 120_000
 const BLOCKS = 14
-const LIED_ABOUT = 5
+const FALSIFIED_BLOCK = 5
 /** Pads a response to the size of the receipts of a large mainnet block. */
 const PADDING = `"padding":"${'0'.repeat(3_000_000)}",`
 
@@ -26,7 +26,7 @@ test(
   'a replica serves backfilled blocks, receipts and logs like geth after geth has stopped',
   needs('geth'),
   async (t) => {
-    const rig = await startLivingRig({
+    const rig = await startAttachedRig({
       accounts: 20,
       slots: 200,
       seed: 'history',
@@ -35,13 +35,13 @@ test(
     })
     let isLying = true
     const proxy = await startProxy(rig.client.node.http, (json, { method }) => {
-      if (method !== 'eth_getBlockReceipts' || !json.includes(`"blockNumber":"${toHex(LIED_ABOUT)}"`))
+      if (method !== 'eth_getBlockReceipts' || !json.includes(`"blockNumber":"${toHex(FALSIFIED_BLOCK)}"`))
         return json
       return isLying ? json.replace('"status":"0x1"', '"status":"0x0"') : json.replace('{', `{${PADDING}`)
     })
     const dir = mkdtempSync(join(tmpdir(), 'drover-history-'))
     const socket = (name: string): string => `unix:${join(dir, `${name}.sock`)}`
-    const place = (id: string) => [
+    const memberArgs = (id: string) => [
       '--id',
       id,
       '--datadir',
@@ -61,7 +61,7 @@ test(
       '--listen',
       socket('feed'),
     )
-    const master = new DroverProcess('master', ...place('m1'), '--port', '0', '--client', proxy.url)
+    const master = new DroverProcess('master', ...memberArgs('m1'), '--port', '0', '--client', proxy.url)
     const copying = [
       '--masters',
       socket('m1'),
@@ -74,7 +74,7 @@ test(
     ]
     const replica = new DroverProcess(
       'replica',
-      ...place('r1'),
+      ...memberArgs('r1'),
       ...copying,
       '--port',
       port,
@@ -97,7 +97,7 @@ test(
       await (await fetch(`${url}/metrics`)).text(),
       /^drover_replica_backfill_remaining_blocks 6$/m,
     )
-    assert.equal((await answer(url, 'eth_getBlockReceipts', [toHex(LIED_ABOUT)])).error?.code, -32005)
+    assert.equal((await rpcCall(url, 'eth_getBlockReceipts', [toHex(FALSIFIED_BLOCK)])).error?.code, -32005)
     await replica.kill('SIGKILL')
     isLying = false
     await rig.network.block()
@@ -111,16 +111,16 @@ test(
     await rig.client.stop()
     await rig.client.node.stop()
 
-    const calls = await questions(rig.twin, rig.world.token)
+    const calls = await requestsFor(rig.twin, rig.world.token)
     assert.ok(calls.length > 300, `only ${calls.length} requests`)
     const [ours, theirs] = [await resultsOf(url, calls, 50), await resultsOf(rig.twin, calls, 50)]
     for (const [i, call] of calls.entries()) assert.deepEqual(ours[i], theirs[i], JSON.stringify(call))
-    assert.equal((await answer(url, 'debug_traceBlockByNumber', ['0x2'])).error?.code, -32005)
-    assert.equal((await answer(url, 'eth_getBalance', [rig.world.token, '0x2'])).error?.code, -32005)
+    assert.equal((await rpcCall(url, 'debug_traceBlockByNumber', ['0x2'])).error?.code, -32005)
+    assert.equal((await rpcCall(url, 'eth_getBalance', [rig.world.token, '0x2'])).error?.code, -32005)
   },
 )
 
-async function questions(geth: string, address: string): Promise<[string, unknown[]][]> {
+async function requestsFor(geth: string, address: string): Promise<[string, unknown[]][]> {
   const unknown = `0x${'12'.repeat(32)}`
   const calls: [string, unknown[]][] = [
     ['eth_getLogs', [{ fromBlock: 'earliest' }]],

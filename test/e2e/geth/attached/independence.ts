@@ -14,10 +14,17 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { summary } from '#test/differential/attached/command.ts'
-import type { Question } from '#test/differential/attached/question.ts'
-import { createLivingJudge } from '#test/differential/attached/run.ts'
-import { COPIED, type Pool, type PoolMember, startPool, TRIM_SECRET, untilWhole } from './pool.ts'
-import { type LivingRig, startLivingRig } from './rig.ts'
+import type { Query } from '#test/differential/attached/question.ts'
+import { createAttachedRunner } from '#test/differential/attached/run.ts'
+import {
+  SYNC_PROGRESS_METRIC,
+  type Pool,
+  type PoolMember,
+  startPool,
+  TRIM_SECRET,
+  untilStateSynced,
+} from './pool.ts'
+import { type AttachedRig, startAttachedRig } from './rig.ts'
 
 const FINALITY_LAG = 9
 const HISTORY = 20
@@ -32,14 +39,14 @@ export interface Sizes {
   readonly kills: number
   readonly requests: number
   /** How members discover each other and the replica with the full state. */
-  readonly findsBy: 'options' | 'gossip'
+  readonly discovery: 'options' | 'gossip'
 }
 
 /** Runs one step, which returns a one-line summary. */
-export type Play = (name: string, scene: () => Promise<string>) => Promise<void>
+export type RunStep = (name: string, step: () => Promise<string>) => Promise<void>
 
-interface Stage {
-  readonly rig: LivingRig
+interface Context {
+  readonly rig: AttachedRig
   readonly pool: Pool
   readonly gateway: PoolMember
   /** The first replica syncs from the execution client. */
@@ -49,18 +56,19 @@ interface Stage {
   trimmedTo: number
 }
 
-export async function playIndependence(
-  { accounts, kills, requests, findsBy }: Sizes,
-  play: Play,
+export async function runStateSyncSteps(
+  { accounts, kills, requests, discovery }: Sizes,
+  runStep: RunStep,
 ): Promise<void> {
   await using stack = new AsyncDisposableStack()
-  const rig = await startLivingRig({
+  const rig = await startAttachedRig({
     ...{ accounts, slots: 3 * accounts, seed: 'whole', history: HISTORY, finalityLag: FINALITY_LAG },
     ...{ blockTimeMs: 400, payments: 1, args: ['--maxpeers', '0'] },
   })
   stack.defer(rig.stop)
-  const fromFirst = (linkOf: Pool['linkOf']) => (findsBy === 'options' ? ['--state-from', linkOf('r1')] : [])
-  const pool = await startPool(rig.socket, fromFirst, findsBy)
+  const fromFirst = (linkOf: Pool['linkOf']) =>
+    discovery === 'options' ? ['--state-from', linkOf('r1')] : []
+  const pool = await startPool(rig.socket, fromFirst, discovery)
   stack.defer(pool.stop)
   const gateway = await pool.gateway(['r1', 'r2'])
   const r1 = await pool.replica(
@@ -73,30 +81,37 @@ export async function playIndependence(
     '--join-point-interval',
     '1s',
   )
-  const stage: Stage = { rig, pool, gateway, replicas: [r1], fromFirst: fromFirst(pool.linkOf), trimmedTo: 0 }
-  const scenes = {
-    'state sync completes despite kills and reorgs': () => copyInTrouble(stage, kills),
-    'a new replica starts on a trimmed feed': () => joinTrimmed(stage),
-    "a master fills a gap using a replica's state": () => fillGap(stage),
-    'with the execution client stopped, responses match its archive node': () =>
-      withoutClient(stage, requests),
-    'each store and its synced state have the state root of the newest header': () => checkRoots(stage),
-    'a lone replica that has lost its store starts at its own join point': () => loseStore(stage),
+  const context: Context = {
+    rig,
+    pool,
+    gateway,
+    replicas: [r1],
+    fromFirst: fromFirst(pool.linkOf),
+    trimmedTo: 0,
   }
-  for (const [name, scene] of Object.entries(scenes))
-    await play(name, () =>
-      scene().catch((cause: unknown) => {
+  const steps = {
+    'state sync completes despite kills and reorgs': () => syncUnderFaults(context, kills),
+    'a new replica starts on a trimmed feed': () => joinTrimmed(context),
+    "a master fills a gap using a replica's state": () => fillGap(context),
+    'with the execution client stopped, responses match its archive node': () =>
+      withoutClient(context, requests),
+    'each store and its synced state have the state root of the newest header': () => checkRoots(context),
+    'a lone replica that has lost its store starts at its own join point': () => loseStore(context),
+  }
+  for (const [name, step] of Object.entries(steps))
+    await runStep(name, () =>
+      step().catch((cause: unknown) => {
         throw new Error(`${String(cause)}\n${pool.logs()}`, { cause })
       }),
     )
 }
 
-async function copyInTrouble({ rig, pool, replicas: [r1] }: Stage, kills: number): Promise<string> {
+async function syncUnderFaults({ rig, pool, replicas: [r1] }: Context, kills: number): Promise<string> {
   const prng = createPrng('kills')
   const shares: number[] = []
   const share = (isFar: (now: number) => boolean): Promise<number> =>
     waitFor('state sync to progress', WAIT_MS, () =>
-      r1.metric(COPIED).then((now) => (isFar(now) ? now : undefined)),
+      r1.metric(SYNC_PROGRESS_METRIC).then((now) => (isFar(now) ? now : undefined)),
     )
   rig.network.begin()
   for (let kill = 1; kill <= kills; kill++) {
@@ -107,9 +122,9 @@ async function copyInTrouble({ rig, pool, replicas: [r1] }: Stage, kills: number
     assert.ok((await share((now) => now >= 0)) >= reached, 'state sync must resume where it stopped')
     shares.push(Math.floor(100 * reached))
     await rig.network.reorg(8 - ((kill - 1) % 8))
-    if (kill === 2) await outwaitState(rig, r1)
+    if (kill === 2) await pauseUntilStatePruned(rig, r1)
   }
-  await untilWhole(r1)
+  await untilStateSynced(r1)
   assert.match(pool.master.process.log, /added the syncing replica as a trusted peer/)
   assert.equal(
     r1.process.log.match(/starting state sync|resetting the store|read-ahead stopped early/g)?.length,
@@ -122,28 +137,28 @@ async function copyInTrouble({ rig, pool, replicas: [r1] }: Stage, kills: number
  * Pauses the replica in the middle of state sync, until the execution client has pruned every state that the
  * replica has seen.
  */
-async function outwaitState(rig: LivingRig, { metric, process }: PoolMember): Promise<void> {
-  assert.ok((await metric(COPIED)) < 1, 'state sync must still be in progress')
+async function pauseUntilStatePruned(rig: AttachedRig, { metric, process }: PoolMember): Promise<void> {
+  assert.ok((await metric(SYNC_PROGRESS_METRIC)) < 1, 'state sync must still be in progress')
   process.signal('SIGSTOP')
   for (const until = rig.network.chain.length + GAP_BLOCKS; rig.network.chain.length < until; )
     await sleep(100)
   process.signal('SIGCONT')
 }
 
-async function joinTrimmed(stage: Stage): Promise<string> {
-  const { rig, pool, gateway, replicas } = stage
+async function joinTrimmed(context: Context): Promise<string> {
+  const { rig, pool, gateway, replicas } = context
   const trim = ['feed', 'trim', '--feed', pool.feed, '--trim-secret', TRIM_SECRET, '--accept-history-loss']
   const dropped = await waitFor('the feed to drop its oldest records', WAIT_MS, async () => {
     await sleep(1_000)
-    stage.trimmedTo = (await fetchStatus(gateway.url)).replicas[0]?.joinFrom ?? 0
-    if (stage.trimmedTo === 0) return undefined
-    const before = ['--before', `${stage.trimmedTo}`, '--ignore-replicas', '--ignore-masters']
+    context.trimmedTo = (await fetchStatus(gateway.url)).replicas[0]?.joinFrom ?? 0
+    if (context.trimmedTo === 0) return undefined
+    const before = ['--before', `${context.trimmedTo}`, '--ignore-replicas', '--ignore-masters']
     const { output } = await DroverProcess.run(...trim, ...before)
     return /^[1-9].*/.exec(output)?.[0]
   })
   const r2 = await pool.replica(
     'r2',
-    ...stage.fromFirst,
+    ...context.fromFirst,
     '--block-history',
     'all',
     '--sync-duty-cycle',
@@ -151,31 +166,31 @@ async function joinTrimmed(stage: Stage): Promise<string> {
   )
   replicas.push(r2)
   await rig.network.reorg(8)
-  await untilWhole(r2)
+  await untilStateSynced(r2)
   await waitFor('older blocks from r1', WAIT_MS, () => /fromReplicas\W+[1-9]/.exec(r2.process.log)?.[0])
   return dropped
 }
 
-async function fillGap(stage: Stage): Promise<string> {
-  const { rig, pool } = stage
+async function fillGap(context: Context): Promise<string> {
+  const { rig, pool } = context
   await rig.network.quiet()
-  await untilLevel(stage)
+  await waitForSync(context)
   await waitFor("the master's next checkpoint, which the trimmed feed has", WAIT_MS, async () => {
-    const [place] = await fetchMasterPlaces([pool.master.url], undefined)
-    return (place?.kind === 'kept' && place.needsFrom >= stage.trimmedTo) || undefined
+    const [checkpoint] = await fetchMasterPlaces([pool.master.url], undefined)
+    return (checkpoint?.kind === 'kept' && checkpoint.needsFrom >= context.trimmedTo) || undefined
   })
   await pool.master.process.kill('SIGKILL')
   await rig.network.reorg(3)
   for (let i = 0; i < GAP_BLOCKS; i++) await rig.network.block()
-  await rig.inStep()
+  await rig.waitForSync()
   await pool.master.process.start()
-  await untilLevel(stage)
+  await waitForSync(context)
   assert.match(pool.master.process.log, /executing them on a replica's/)
   assert.doesNotMatch(pool.master.process.log, /skipping the feed ahead to a newer block/)
   return `the master was down for a reorg and ${GAP_BLOCKS} blocks`
 }
 
-async function untilLevel({ rig, gateway, replicas }: Stage): Promise<void> {
+async function waitForSync({ rig, gateway, replicas }: Context): Promise<void> {
   for (const tag of ['latest', 'safe', 'finalized']) {
     const hashAt = async (url: string) =>
       ((await result(url, 'eth_getHeaderByNumber', [tag])) as { hash: string }).hash
@@ -185,20 +200,20 @@ async function untilLevel({ rig, gateway, replicas }: Stage): Promise<void> {
   }
 }
 
-async function withoutClient({ rig, gateway, replicas }: Stage, requests: number): Promise<string> {
+async function withoutClient({ rig, gateway, replicas }: Context, requests: number): Promise<string> {
   for (const { metric } of replicas)
     await waitFor('the older blocks', WAIT_MS, async () => (await metric(BLOCKS_LEFT)) === 0 || undefined)
   await rig.client.node.stop('SIGINT')
-  const said: string[] = []
+  const lines: string[] = []
   const older = rig.network.chain.length
-  const judge = await createLivingJudge({ rig, url: gateway.url, older }, (line) => said.push(line))
+  const judge = await createAttachedRunner({ rig, url: gateway.url, older }, (line) => lines.push(line))
   const startedMs = performance.now()
   const report = await judge.run({
     requests,
     seed: 'whole',
     isLeftOut: (question) => needsClient(question, rig),
   })
-  assert.deepEqual([report.different, report.moved], [0, 0], said.join('\n'))
+  assert.deepEqual([report.different, report.moved], [0, 0], lines.join('\n'))
   return summary(report, requests, performance.now() - startedMs)
 }
 
@@ -206,14 +221,14 @@ async function withoutClient({ rig, gateway, replicas }: Stage, requests: number
  * Returns true if a request needs the execution client: proofs and state roots need a trie, and a transaction
  * that is in no block may be in the client's pool.
  */
-async function needsClient({ method, params }: Question, { twin }: LivingRig): Promise<boolean> {
+async function needsClient({ method, params }: Query, { twin }: AttachedRig): Promise<boolean> {
   if (method === 'eth_getProof' || method === 'eth_simulateV1') return true
   return (
     method.endsWith('TransactionByHash') && (await result(twin, 'eth_getTransactionReceipt', params)) === null
   )
 }
 
-async function checkRoots({ rig, replicas }: Stage): Promise<string> {
+async function checkRoots({ rig, replicas }: Context): Promise<string> {
   const { stateRoot } = (await result(rig.twin, 'eth_getHeaderByNumber', ['latest'])) as { stateRoot: string }
   let line = ''
   for (const { process, dataPath } of replicas) {
@@ -224,10 +239,10 @@ async function checkRoots({ rig, replicas }: Stage): Promise<string> {
   return line
 }
 
-async function loseStore(stage: Stage): Promise<string> {
-  const [r1] = stage.replicas
+async function loseStore(context: Context): Promise<string> {
+  const [r1] = context.replicas
   rmSync(join(r1.dataPath, 'store'), { recursive: true })
   await r1.process.start()
-  await untilLevel({ ...stage, replicas: [r1] })
+  await waitForSync({ ...context, replicas: [r1] })
   return 'the replica reached the head'
 }

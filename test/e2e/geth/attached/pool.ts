@@ -10,7 +10,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 export const TRIM_SECRET = 'the secret for trimming'
-export const COPIED = 'drover_replica_state_sync_progress_ratio'
+export const SYNC_PROGRESS_METRIC = 'drover_replica_state_sync_progress_ratio'
 
 export interface PoolMember {
   readonly process: DroverProcess
@@ -42,13 +42,13 @@ export interface Pool {
 export async function startPool(
   socket: string,
   masterOptions: (linkOf: Pool['linkOf']) => readonly string[] = () => [],
-  findsBy: 'options' | 'gossip' = 'options',
+  discovery: 'options' | 'gossip' = 'options',
 ): Promise<Pool> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-pool-'))
   const linkOf = (id: string): string => `unix:${join(dir, `${id}.link`)}`
   const feed = linkOf('feed')
   const finding = (...options: string[]): string[] =>
-    findsBy === 'gossip' ? ['--join', linkOf('gossip')] : options
+    discovery === 'gossip' ? ['--join', linkOf('gossip')] : options
   const processes: DroverProcess[] = []
   const start = async (...words: readonly string[]): Promise<DroverProcess> => {
     const process = new DroverProcess(...words)
@@ -58,7 +58,7 @@ export async function startPool(
   }
   const member = async (role: string, id: string, options: readonly string[]): Promise<PoolMember> => {
     const [port, link, dataPath] = [await freePort(), linkOf(id), join(dir, id)]
-    const place = role === 'gateway' ? [] : ['--id', id, '--datadir', dataPath, '--link', link]
+    const memberArgs = role === 'gateway' ? [] : ['--id', id, '--datadir', dataPath, '--link', link]
     const url = `http://127.0.0.1:${port}`
     const metric = async (name: string): Promise<number> =>
       Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(await (await fetch(`${url}/metrics`)).text())?.[1])
@@ -67,7 +67,7 @@ export async function startPool(
       link,
       dataPath,
       metric,
-      process: await start(role, '--port', `${port}`, ...place, ...options),
+      process: await start(role, '--port', `${port}`, ...memberArgs, ...options),
     }
   }
   const stop = async (): Promise<void> => {
@@ -76,8 +76,8 @@ export async function startPool(
   }
   try {
     const trimmed = ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET]
-    const overlay = findsBy === 'gossip' ? ['--gossip-listen', linkOf('gossip')] : []
-    await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed, ...overlay)
+    const gossipArgs = discovery === 'gossip' ? ['--gossip-listen', linkOf('gossip')] : []
+    await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed, ...gossipArgs)
     const master = await member('master', 'm1', [
       '--client',
       `ipc:${socket}`,
@@ -104,16 +104,16 @@ export async function startPool(
         ),
       logs: () => processes.map(({ args, log }) => `${args[0]}:\n${log.slice(-3_000)}`).join('\n'),
     }
-  } catch (thrown) {
+  } catch (error) {
     await stop()
-    throw thrown
+    throw error
   }
 }
 
-export async function untilWhole(replica: PoolMember): Promise<void> {
+export async function untilStateSynced(replica: PoolMember): Promise<void> {
   await waitFor(
     'state sync to complete',
     300_000,
-    async () => (await replica.metric(COPIED)) === 1 || undefined,
+    async () => (await replica.metric(SYNC_PROGRESS_METRIC)) === 1 || undefined,
   )
 }

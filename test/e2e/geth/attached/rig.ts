@@ -4,18 +4,18 @@
  * cluster attached to the default node must respond like the archive at the same block.
  */
 import type { BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
-import type { FedClient } from '#test/e2e/geth/fed-client.ts'
+import type { DrivenClient } from '#test/e2e/geth/fed-client.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { createLivingChain, safeLag } from './chain.ts'
+import { createAttachedScenario, safeLag } from './chain.ts'
 import { createWorld, type World } from './world.ts'
 
 const FINALITY_LAG = 32
 const BLOCK_TIME_MS = 1_000
 const CAUGHT_UP_MS = 120_000
-const SAY_EVERY_BLOCKS = 50
+const LOG_EVERY_BLOCKS = 50
 
-export interface LivingOptions {
+export interface AttachedRigOptions {
   readonly accounts: number
   readonly slots: number
   readonly seed: number | string
@@ -27,20 +27,20 @@ export interface LivingOptions {
   /** Extra options for both nodes. */
   readonly args?: readonly string[]
   readonly payments?: number
-  readonly say?: (line: string) => void
+  readonly log?: (line: string) => void
 }
 
-export interface BlockName {
+export interface BlockId {
   readonly number: number
   readonly hash: Hex
 }
 
-export interface LivingRig {
+export interface AttachedRig {
   readonly world: World
   /** Builds blocks on demand (`block`, `reorg`) or at a steady rate (`begin`, `quiet`). */
   readonly network: Network
   /** The default node. It can be restarted, killed, or cut off from new blocks. */
-  readonly client: FedClient
+  readonly client: DrivenClient
   /** Path of the default node's geth.ipc. */
   readonly socket: string
   /** URL of the archive node. */
@@ -49,16 +49,16 @@ export interface LivingRig {
   /** Returns the hash of block `number` on the branch that ends at `head`, or undefined if there is none. */
   ancestor(head: Hex, number: number): Hex | undefined
   /** Returns the block that the chain announced as safe or finalized together with this head. */
-  markAt(head: BlockName, tag: 'safe' | 'finalized'): BlockName | undefined
+  finalityAt(head: BlockId, tag: 'safe' | 'finalized'): BlockId | undefined
   /** Waits until the default node has every block. */
-  inStep(): Promise<void>
+  waitForSync(): Promise<void>
   stop(): Promise<void>
 }
 
-export async function startLivingRig(options: LivingOptions): Promise<LivingRig> {
-  const { finalityLag = FINALITY_LAG, payments = 4, say = () => {} } = options
+export async function startAttachedRig(options: AttachedRigOptions): Promise<AttachedRig> {
+  const { finalityLag = FINALITY_LAG, payments = 4, log = () => {} } = options
   const world = createWorld(options)
-  const scenario = createLivingChain({
+  const scenario = createAttachedScenario({
     ...{ world, payments, seed: options.seed },
     finalityLag: finalityLag === 'none' ? undefined : finalityLag,
   })
@@ -66,8 +66,8 @@ export async function startLivingRig(options: LivingOptions): Promise<LivingRig>
     ...{ clients: 1, kind: 'ordinary', blockTimeMs: options.blockTimeMs ?? BLOCK_TIME_MS, scenario },
     args: options.args ?? [],
   })
-  const client = network.clients[0] as FedClient
-  const inStep = async (): Promise<void> => {
+  const client = network.clients[0] as DrivenClient
+  const waitForSync = async (): Promise<void> => {
     await waitFor(
       'the execution client to import all blocks',
       CAUGHT_UP_MS,
@@ -77,21 +77,21 @@ export async function startLivingRig(options: LivingOptions): Promise<LivingRig>
   try {
     for (let made = 1; made <= options.history; made++) {
       await network.block()
-      if (made % SAY_EVERY_BLOCKS === 0) say(`${made} blocks of history`)
+      if (made % LOG_EVERY_BLOCKS === 0) log(`${made} blocks of history`)
     }
-    await inStep()
-  } catch (thrown) {
+    await waitForSync()
+  } catch (error) {
     const state = client.describe()
     await network.stop()
-    throw new Error(`cannot build the chain history: ${state}`, { cause: thrown })
+    throw new Error(`cannot build the chain history: ${state}`, { cause: error })
   }
   const ancestor = (head: Hex, number: number): Hex | undefined => ancestorOf(network.blocks, head, number)
   return {
-    ...{ world, network, client, inStep, ancestor },
+    ...{ world, network, client, waitForSync, ancestor },
     socket: client.node.ipc,
     twin: network.builder.http,
     genesisFile: network.net.genesisFile,
-    markAt(head, tag) {
+    finalityAt(head, tag) {
       if (finalityLag === 'none') return undefined
       const number = head.number - (tag === 'safe' ? safeLag(finalityLag) : finalityLag)
       const hash = number < 1 ? undefined : ancestor(head.hash, number)

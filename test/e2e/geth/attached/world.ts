@@ -8,23 +8,23 @@ import '#test/support/core.ts'
 import type { Alloc, Hex } from '#test/e2e/geth/devnet.ts'
 import { contract } from '#test/e2e/geth/wallet.ts'
 
-const KEEPERS = 100
+const STORAGE_CONTRACTS = 100
 const TOKEN: Hex = '0x00000000000000000000000000000000000070c3'
 
 export interface World {
   readonly alloc: Alloc
   /** Number of accounts that hold ether and the token. */
   readonly holders: number
-  readonly keepers: number
+  readonly storageContracts: number
   /** Number of slots in each storage contract. */
   readonly slotsEach: number
   readonly token: Hex
   /** Returns the address of a holder. Accounts with an index of `holders` or more do not exist at genesis. */
   holder(index: number): Hex
   /** Returns the address of a `Burner` contract whose mapping has `slotsEach` values. */
-  keeper(index: number): Hex
+  storageContract(index: number): Hex
   balanceSlot(holder: Hex): Hex
-  keeperSlot(index: number): Hex
+  storageSlot(index: number): Hex
 }
 
 /**
@@ -33,14 +33,14 @@ export interface World {
  * @param sizes.slots the total number of slots, including one token balance per account
  */
 export function createWorld(sizes: { readonly accounts: number; readonly slots: number }): World {
-  const slotsEach = Math.max(1, Math.floor((sizes.slots - sizes.accounts) / KEEPERS))
+  const slotsEach = Math.max(1, Math.floor((sizes.slots - sizes.accounts) / STORAGE_CONTRACTS))
   const hash = (hex: string): Hex => toHex(keccak256(fromHex(`0x${hex}`)))
   const world = {
-    ...{ holders: sizes.accounts, keepers: KEEPERS, slotsEach, token: TOKEN },
+    ...{ holders: sizes.accounts, storageContracts: STORAGE_CONTRACTS, slotsEach, token: TOKEN },
     holder: (index: number): Hex => `0x${hash(word(index)).slice(26)}`,
-    keeper: (index: number): Hex => `0x${(0xeee000 + index).toString(16).padStart(40, '0')}`,
+    storageContract: (index: number): Hex => `0x${(0xeee000 + index).toString(16).padStart(40, '0')}`,
     balanceSlot: (holder: Hex): Hex => hash(word(BigInt(holder)) + word(0)),
-    keeperSlot: (index: number): Hex => hash(word(index) + word(0)),
+    storageSlot: (index: number): Hex => hash(word(index) + word(0)),
   }
   return { ...world, alloc: allocOf(world) }
 }
@@ -53,11 +53,11 @@ function allocOf(world: Omit<World, 'alloc'>): Alloc {
     alloc[holder] = { balance: `0x${(10n ** 18n + BigInt(i)).toString(16)}` }
     balances[world.balanceSlot(holder)] = `0x${word(1_000_000 + i)}`
   }
-  const slots = Array.from({ length: world.slotsEach }, (_, i) => [world.keeperSlot(i), `0x${word(i + 1)}`])
+  const slots = Array.from({ length: world.slotsEach }, (_, i) => [world.storageSlot(i), `0x${word(i + 1)}`])
   const storage = Object.fromEntries(slots) as Record<string, string>
   const code = contract('Burner').runtime
-  for (let i = 0; i < world.keepers; i++)
-    alloc[world.keeper(i)] = { balance: '0x0', nonce: '0x1', code, storage }
+  for (let i = 0; i < world.storageContracts; i++)
+    alloc[world.storageContract(i)] = { balance: '0x0', nonce: '0x1', code, storage }
   alloc[world.token] = { balance: '0x0', nonce: '0x1', code: contract('Token').runtime, storage: balances }
   return alloc
 }

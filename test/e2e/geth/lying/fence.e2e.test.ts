@@ -13,7 +13,7 @@ import { startProxy } from './proxy.ts'
 import { DOUBLE, LIES, PAYER, startWorld } from './world.ts'
 
 const WAIT_MS = 90_000
-const QUESTIONS = [
+const REQUESTS = [
   ['eth_getBalance', [PAYER, '0x2']],
   ['eth_getBalance', [DOUBLE, 'latest']],
   ['eth_getBlockByNumber', ['0x2', true]],
@@ -51,7 +51,7 @@ test(
     await world.pay()
     await reaches(plain.url, 2)
     assert.ok(
-      JSON.stringify(await resultsOf(plain.url, QUESTIONS)).includes(DOUBLE),
+      JSON.stringify(await resultsOf(plain.url, REQUESTS)).includes(DOUBLE),
       'the falsified block must be served and cached',
     )
     await logs(proving.process, 'replica/bad-frame')
@@ -72,11 +72,11 @@ test(
       DroverProcess.run('fence', 'm1', '--from', from, '--master', cluster.operators[1] ?? '')
     assert.match((await fence('3')).output, /block 2 would stay on the chain.*fence\/rejected/)
     assert.equal((await fence('2')).code, 0)
-    assert.equal(await liar.ended(), 1)
+    assert.equal(await liar.waitForExit(), 1)
     assert.match(liar.log, /master\/fenced/)
     for (const at of [plain.url, proving.url, url]) {
       await reaches(at, 3)
-      assert.deepEqual(await resultsOf(at, QUESTIONS), await resultsOf(geth, QUESTIONS))
+      assert.deepEqual(await resultsOf(at, REQUESTS), await resultsOf(geth, REQUESTS))
     }
     await logs(plain.process, 'no block is disputed any more')
   },

@@ -16,11 +16,11 @@ import { type Logger, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
-import type { WholeFrame } from '#feed/fork-choice/effects.ts'
+import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
 import { createFeedMachine } from '#feed/fork-choice/machine.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { joinHalves } from '#sim/cluster/master-halves.ts'
+import { createInlineFollower } from '#sim/cluster/master-halves.ts'
 import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -34,7 +34,7 @@ import { LIES, startWorld } from './world.ts'
 
 const PAGE = new URL('../../../../docs/proof.md', import.meta.url)
 const TABLE = /^\| the client … \|.*\n(?:\|.*\n)+/m
-const LIED_ABOUT = 2
+const FALSIFIED_BLOCK = 2
 
 interface Setup {
   readonly level: string
@@ -89,7 +89,7 @@ test(
       const proxy = await startProxy(net.nodes[0]?.http ?? '', lie)
       await result(proxy.url, 'eth_getBlockReceipts', ['latest'])
       proxy.stop()
-      assert.equal(proxy.told(), 1, 'a master that requested receipts would receive this lie')
+      assert.equal(proxy.falsified(), 1, 'a master that requested receipts would receive this lie')
     }
   },
 )
@@ -100,10 +100,10 @@ test(
  */
 async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   const feed = createMemoryRecordLog()
-  const judged = judgeOf(feed)
+  const judged = createFeedReader(feed)
   const lies = setup.level === 'agreed' ? [lie, undefined] : [lie]
   const proxies = await Promise.all(
-    lies.map((told) => startProxy(net.nodes[0]?.http ?? '', told, setup.fixed)),
+    lies.map((ownLie) => startProxy(net.nodes[0]?.http ?? '', ownLie, setup.fixed)),
   )
   let isRefused = false
   const note: Logger['error'] = (message, facts) => {
@@ -119,10 +119,10 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   try {
     return await waitFor(`the end of ${setup.level} by ${setup.source}`, 60_000, async () => {
       const { head, isDisputed, frame } = await judged()
-      const told = proxies[0]?.told()
-      if (head === LIED_ABOUT) return { told, frame }
-      if (isDisputed) return { told, stop: 'disputed' }
-      return isRefused && head === LIED_ABOUT - 1 ? { told, stop: 'refused' } : undefined
+      const falsified = proxies[0]?.falsified()
+      if (head === FALSIFIED_BLOCK) return { told: falsified, frame }
+      if (isDisputed) return { told: falsified, stop: 'disputed' }
+      return isRefused && head === FALSIFIED_BLOCK - 1 ? { told: falsified, stop: 'refused' } : undefined
     })
   } finally {
     abort.abort()
@@ -131,10 +131,10 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
 }
 
 /** Returns a function that reads the new records and reports what fork choice has decided. */
-function judgeOf(feed: RecordLog) {
+function createFeedReader(feed: RecordLog) {
   const machine = createFeedMachine()
   let next = 0
-  let frame: WholeFrame | undefined
+  let frame: CompleteFrame | undefined
   return async () => {
     for (const { bytes } of await feed.read(next, { maxBytes: 1e9 }))
       for (const effect of machine.step(next++, decodeRecord(bytes)))
@@ -166,8 +166,8 @@ async function runMaster(
           store: openStore(memoryKeyValue(), { compress: stored, trie: setup.store === 'trie' }),
           genesis: parseGenesis(readFileSync(net.genesisFile, 'utf8')),
         }
-  const master = joinHalves(
-    { id: url, clientId: url, cluster: 'lied-to', heartbeatMs: 500, agree, liesFrom: undefined },
+  const master = createInlineFollower(
+    { id: url, clientId: url, cluster: 'lied-to', heartbeatMs: 500, agree, forgeFrom: undefined },
     {
       ...{ ...state, client, clock, random, log, compress: stored },
       metrics: createMasterMetrics(createMeterRegistry()),

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
-import type { RpcAnswer } from '#test/support/json-rpc.ts'
+import type { JsonRpcResponse } from '#test/support/json-rpc.ts'
 
 interface Call {
   readonly id: unknown
@@ -19,7 +19,7 @@ export type Lie = (json: string, call: Call) => string
 export interface Proxy {
   readonly url: string
   /** Returns the number of results that the lie has changed. */
-  told(): number
+  falsified(): number
   stop(): void
 }
 
@@ -33,7 +33,7 @@ export async function startProxy(
   lie: Lie = (truth) => truth,
   fixed: Readonly<Record<string, object>> = {},
 ): Promise<Proxy> {
-  let told = 0
+  let falsified = 0
   const http = createHttpClient() // fetch takes much more CPU
   const respond = async (call: Call): Promise<object> => {
     const { id, method } = call
@@ -42,12 +42,12 @@ export async function startProxy(
       ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(call) },
       ...{ timeoutMs: 60_000, responseBytesMax: 1e8 },
     })
-    const real = JSON.parse(fromUtf8(body)) as RpcAnswer
+    const real = JSON.parse(fromUtf8(body)) as JsonRpcResponse
     if (real.error !== undefined) return real
     const truth = JSON.stringify(real.result)
-    const said = lie(truth, call)
-    if (said !== truth) told++
-    return { ...real, result: JSON.parse(said) }
+    const forged = lie(truth, call)
+    if (forged !== truth) falsified++
+    return { ...real, result: JSON.parse(forged) }
   }
   const server = createServer((request, response) => {
     json(request)
@@ -60,7 +60,7 @@ export async function startProxy(
   await once(server.listen(0, '127.0.0.1'), 'listening')
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    told: () => told,
+    falsified: () => falsified,
     stop() {
       server.close().closeAllConnections()
       http.close()

@@ -10,21 +10,21 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
 
 /** Applies one input line to a machine, and returns its effects as text. */
-export type Talk = (line: string) => readonly string[]
+export type ScriptStep = (line: string) => readonly string[]
 
-export function replay(name: string, start: () => Talk): void {
+export function replay(name: string, start: () => ScriptStep): void {
   const file = join(import.meta.dirname, '..', 'testdata', `${name}.txt`)
   const before = readFileSync(file, 'utf8')
-  let talk = start()
+  let step = start()
   let input = ''
   const out: string[] = []
   for (const line of before.split('\n')) {
     if (line.startsWith('  ')) continue // previously recorded output
-    if (line.startsWith('==')) talk = start()
+    if (line.startsWith('==')) step = start()
     out.push(line)
     if (line === '----') {
-      const said = talk(input)
-      out.push(...(said.length > 0 ? said : ['nothing']).map((effect) => `  ${effect}`))
+      const effects = step(input)
+      out.push(...(effects.length > 0 ? effects : ['nothing']).map((effect) => `  ${effect}`))
     }
     input = line
   }

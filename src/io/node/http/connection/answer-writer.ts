@@ -1,24 +1,28 @@
 /** Serializes responses for one connection: the head, and the body framing (Content-Length or chunked). */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
-import type { HttpResponse, WholeBody } from '#io/net/http.ts'
+import type { Deps } from '#lib/bytes.ts'
+import type { HttpResponse, BufferedBody } from '#io/net/http.ts'
 import { StreamPump, type StreamSink } from '#io/net/stream-pump.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
-import type { Refusal } from '#io/node/http/message/request-reader.ts'
-import type { ResponseFacts, ResponseHeadWriter } from '#io/node/http/message/response-head.ts'
+import type { Rejection } from '#io/node/http/message/request-reader.ts'
+import type { ResponseHeadFields, ResponseHeadWriter } from '#io/node/http/message/response-head.ts'
 import { lengthOf, type ResponseSender } from './response-sender.ts'
 
 const PLAIN = { 'content-type': 'text/plain' }
-export const FAILED: HttpResponse<WholeBody> = { status: 500, headers: PLAIN, body: 'internal error' }
+export const INTERNAL_ERROR: HttpResponse<BufferedBody> = {
+  status: 500,
+  headers: PLAIN,
+  body: 'internal error',
+}
 const LAST_CHUNK = '0\r\n\r\n'
 
-interface StreamedAnswer extends Pick<StreamSink, 'over' | 'end' | 'broke'> {
+interface StreamedResponse extends Pick<StreamSink, 'over' | 'end' | 'broke'> {
   readonly head: string
   readonly isChunked: boolean
   sent(): void
 }
 
-export class AnswerWriter {
+export class ResponseWriter {
   readonly #outbox: ResponseSender
   readonly #host: { readonly writeHead: ResponseHeadWriter; readonly dateSeconds: number }
 
@@ -31,11 +35,11 @@ export class AnswerWriter {
   }
 
   /** Writes a buffered response. An invalid header turns it into a 500. */
-  put(response: HttpResponse<WholeBody>, head: RequestHead, stays: boolean): void {
+  put(response: HttpResponse<BufferedBody>, head: RequestHead, keepAlive: boolean): void {
     const bodyBytes = lengthOf(response.body)
-    const connection = stays ? (head.minorVersion === 0 ? 'keep-alive' : undefined) : 'close'
-    const text = this.headOf(response, bodyBytes, connection)
-    if (text === undefined) this.put(FAILED, head, stays)
+    const connection = keepAlive ? (head.minorVersion === 0 ? 'keep-alive' : undefined) : 'close'
+    const text = this.renderHead(response, bodyBytes, connection)
+    if (text === undefined) this.put(INTERNAL_ERROR, head, keepAlive)
     else if (bodyBytes === 0 || isBodiless(response.status, head)) {
       this.#outbox.putText(text)
       response.taken?.()
@@ -43,7 +47,7 @@ export class AnswerWriter {
   }
 
   /** Prepares a streamed response. Sending starts with the first `pull` on the returned pump. */
-  stream(stream: ByteStream, { head, isChunked, sent, over, end, broke }: StreamedAnswer): StreamPump {
+  stream(stream: ByteStream, { head, isChunked, sent, over, end, broke }: StreamedResponse): StreamPump {
     return new StreamPump(stream, {
       begin: () => this.#outbox.putText(head),
       send: (parts, taken) => {
@@ -60,15 +64,15 @@ export class AnswerWriter {
     })
   }
 
-  refuse({ status, text }: Refusal): void {
-    this.#outbox.putText(`${this.headOf({ status, headers: PLAIN }, text.length, 'close')}${text}`)
+  reject({ status, text }: Rejection): void {
+    this.#outbox.putText(`${this.renderHead({ status, headers: PLAIN }, text.length, 'close')}${text}`)
   }
 
   /** Renders the response head. Returns undefined if a header is invalid. */
-  headOf(
+  renderHead(
     { status, headers }: Pick<HttpResponse, 'status' | 'headers'>,
-    bodyBytes: ResponseFacts['bodyBytes'],
-    connection: ResponseFacts['connection'],
+    bodyBytes: ResponseHeadFields['bodyBytes'],
+    connection: ResponseHeadFields['connection'],
   ): string | undefined {
     const { dateSeconds, writeHead } = this.#host
     try {
@@ -84,7 +88,7 @@ export function isBodiless(status: number, { method }: RequestHead): boolean {
 }
 
 /** Frames parts as one chunk. Empty parts yield nothing, because an empty chunk would end the body. */
-function chunkOf(parts: Parts): Parts {
+function chunkOf(parts: Deps): Deps {
   const bytes = lengthOf(parts)
   return bytes === 0 ? [] : [`${bytes.toString(16)}\r\n`, ...parts, '\r\n']
 }

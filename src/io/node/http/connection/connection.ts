@@ -13,32 +13,32 @@
  */
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 import { viewOf } from '#io/node/http/message/kept-bytes.ts'
 import type { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
-import { Refusal, RequestReader } from '#io/node/http/message/request-reader.ts'
-import type { TurnTaker } from '#io/node/http/message/turns.ts'
-import { type HttpResponse, type HttpUpgrade, isStream, type WholeBody } from '#io/net/http.ts'
+import { Rejection, RequestReader } from '#io/node/http/message/request-reader.ts'
+import type { BatchedConnection } from '#io/node/http/message/turns.ts'
+import { type HttpResponse, type HttpUpgrade, isStream, type BufferedBody } from '#io/net/http.ts'
 import type { StreamPump } from '#io/net/stream-pump.ts'
-import { Upgraded } from '#io/net/upgraded.ts'
-import { AnswerWriter, FAILED } from './answer-writer.ts'
+import { UpgradedConnection } from '#io/net/upgraded.ts'
+import { ResponseWriter, INTERNAL_ERROR } from './answer-writer.ts'
 import { Deadline } from './deadline.ts'
-import type { ConnectionHost, HttpAnswer } from './host.ts'
+import type { ConnectionHost, HttpResult } from './host.ts'
 import { ReadAhead } from './read-ahead.ts'
 import { RequestIntake } from './request-intake.ts'
 import { ResponseSender } from './response-sender.ts'
-import { giveUp, sendStreamed } from './streamed-answer.ts'
+import { discardResponse, sendStreamed } from './streamed-answer.ts'
 import { upgradedSocket, upgradeHead } from './upgrade.ts'
 
 type Phase = 'head' | 'body' | 'handling' | 'upgraded' | 'ended' | 'closed'
 
 /** Larger reads are processed immediately, because bytes that wait for a batch are not counted as held. */
 const TURN_BYTES_MAX = 4_096
-const LATE = new Refusal(408, 'request timed out')
-const TOO_MUCH = new Refusal(503, 'too much request data in flight, try again')
+const REQUEST_TIMEOUT = new Rejection(408, 'request timed out')
+const OVERLOADED = new Rejection(503, 'too much request data in flight, try again')
 
-export class HttpConnection implements TurnTaker {
+export class HttpConnection implements BatchedConnection {
   readonly openedMs: number
   readonly #socket: Socket
   readonly #host: ConnectionHost
@@ -47,16 +47,16 @@ export class HttpConnection implements TurnTaker {
   readonly #ahead: ReadAhead
   readonly #intake: RequestIntake
   readonly #outbox: ResponseSender
-  readonly #writer: AnswerWriter
+  readonly #writer: ResponseWriter
   #streamed: StreamPump | undefined
-  #upgraded: Upgraded | undefined
+  #upgraded: UpgradedConnection | undefined
   #remote: string | undefined
   #pumping = false
   /** True once the client has half-closed the connection. */
-  #sentAll = false
+  #isHalfClosed = false
   readonly #deadline: Deadline
   #endedMs = 0
-  #heardMs: number
+  #lastReadMs: number
   /** True if the bytes after the current request were discarded, so its response must be the last. */
   #droppedRest = false
 
@@ -67,10 +67,10 @@ export class HttpConnection implements TurnTaker {
     this.#ahead = new ReadAhead(socket, this.#reader, host)
     this.#outbox = new ResponseSender(socket, (changeBytes) => {
       host.onUnread(changeBytes)
-      if (this.#outbox.unreadBytes === 0) this.#onTaken()
-      else if (changeBytes > 0 && this.#phase === 'upgraded') this.#limitTaking()
+      if (this.#outbox.unreadBytes === 0) this.#onAllSent()
+      else if (changeBytes > 0 && this.#phase === 'upgraded') this.#setWriteDeadline()
     })
-    this.#writer = new AnswerWriter(this.#outbox, host)
+    this.#writer = new ResponseWriter(this.#outbox, host)
     this.#deadline = new Deadline(host)
     this.#intake = new RequestIntake(this, onFirstRequest, {
       host,
@@ -79,7 +79,7 @@ export class HttpConnection implements TurnTaker {
       outbox: this.#outbox,
       deadline: this.#deadline,
     })
-    this.openedMs = this.#heardMs = host.nowMs
+    this.openedMs = this.#lastReadMs = host.nowMs
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
     socket.on('drain', () => this.#onDrain())
     socket.on('end', () => this.#onEnd())
@@ -88,7 +88,7 @@ export class HttpConnection implements TurnTaker {
   }
 
   get remote(): string {
-    this.#remote ??= withoutMapping(this.#socket.remoteAddress ?? '')
+    this.#remote ??= unmapAddress(this.#socket.remoteAddress ?? '')
     return this.#remote
   }
   get heldBytes(): number {
@@ -99,12 +99,12 @@ export class HttpConnection implements TurnTaker {
     return this.#outbox.unreadBytes
   }
   /** The time of the last bytes from the client, or Infinity while a request is being handled. */
-  get quietSinceMs(): number {
-    return this.#phase === 'handling' ? Number.POSITIVE_INFINITY : this.#heardMs
+  get idleSinceMs(): number {
+    return this.#phase === 'handling' ? Number.POSITIVE_INFINITY : this.#lastReadMs
   }
   /** True if no request has started and the client has read its responses. */
   get idle(): boolean {
-    return this.#phase === 'head' && this.#reader.waitingBytes === 0 && !this.#outbox.blocked
+    return this.#phase === 'head' && this.#reader.unparsedBytes === 0 && !this.#outbox.blocked
   }
 
   /**
@@ -113,16 +113,16 @@ export class HttpConnection implements TurnTaker {
    */
   sweep(): void {
     if (this.#socket.isPaused()) this.#ahead.count() // the socket may have buffered more on its own
-    if (!this.#deadline.isOver) return
-    const asking = this.#phase === 'body' || (this.#phase === 'head' && this.#reader.waitingBytes > 0)
-    if (asking && !this.#outbox.blocked) this.#refuse(LATE)
+    if (!this.#deadline.isExpired) return
+    const isReceiving = this.#phase === 'body' || (this.#phase === 'head' && this.#reader.unparsedBytes > 0)
+    if (isReceiving && !this.#outbox.blocked) this.#reject(REQUEST_TIMEOUT)
     else this.cut()
   }
 
   /** Frees this connection's buffers, because all connections together use too much memory. */
   drop(): void {
     if (this.#phase === 'upgraded') return this.cut()
-    if (this.#phase !== 'handling') return void this.#refuse(TOO_MUCH)
+    if (this.#phase !== 'handling') return void this.#reject(OVERLOADED)
     // The response announces that it is the last, so the client can retry the rest elsewhere (RFC 9112 §9.6).
     this.#droppedRest = true
     this.#ahead.drop()
@@ -154,19 +154,19 @@ export class HttpConnection implements TurnTaker {
 
   #onData(bytes: Buffer): void {
     if (this.#phase === 'closed') return
-    this.#heardMs = this.#host.nowMs
+    this.#lastReadMs = this.#host.nowMs
     if (this.#phase === 'ended') {
       // Lingering close: discard input for a while, because a reset could destroy the error response.
       if (!this.#outbox.blocked) this.#deadline.forClose(this.#endedMs)
       if ((this.#host.droppableBytes -= bytes.length) < 0) this.#socket.pause()
       return
     }
-    if (this.#phase === 'upgraded') return this.#upgraded?.heard(viewOf(bytes))
+    if (this.#phase === 'upgraded') return this.#upgraded?.receive(viewOf(bytes))
     if (this.#droppedRest) return this.#ahead.count()
     this.#reader.add(bytes)
     if (this.#phase === 'handling' || this.#outbox.blocked) this.#ahead.keep('response')
-    else if (this.#reader.waitingBytes > TURN_BYTES_MAX) this.#pump()
-    else this.#host.turns.add(this)
+    else if (this.#reader.unparsedBytes > TURN_BYTES_MAX) this.#pump()
+    else this.#host.batcher.add(this)
   }
 
   #pump(): void {
@@ -195,33 +195,33 @@ export class HttpConnection implements TurnTaker {
     const taken = this.#phase === 'head' ? this.#intake.takeHead() : this.#intake.takeBody()
     if (taken === 'rejected') return this.#endUnread()
     if (taken === 'head') this.#phase = 'body'
-    if (taken === 'body') this.#ask(this.#intake.request as Request)
+    if (taken === 'body') this.#dispatch(this.#intake.request as Request)
     return taken !== 'nothing'
   }
 
-  #ask(request: Request): void {
+  #dispatch(request: Request): void {
     this.#phase = 'handling'
     this.#deadline.clear()
     try {
-      const answer = this.#host.handler(request)
-      if (answer instanceof Promise) answer.then(this.#answer, this.#fail)
-      else this.#answer(answer)
+      const response = this.#host.handler(request)
+      if (response instanceof Promise) response.then(this.#respond, this.#fail)
+      else this.#respond(response)
     } catch {
       this.#fail() // a bug that the handler has logged; only this request fails
     }
   }
 
-  readonly #fail = (): void => this.#answer(FAILED)
+  readonly #fail = (): void => this.#respond(INTERNAL_ERROR)
 
-  readonly #answer = (answer: HttpAnswer): void => {
-    if (this.#phase !== 'handling') return giveUp(answer) // the client has disconnected meanwhile
+  readonly #respond = (response: HttpResult): void => {
+    if (this.#phase !== 'handling') return discardResponse(response) // the client has disconnected meanwhile
     const head = this.#intake.head as RequestHead
-    if ('upgrade' in answer) return this.#upgrade(answer, head)
-    if (isStream(answer.body)) return this.#stream(answer as HttpResponse<ByteStream>, head)
-    const stays = this.#staysAfter(head)
+    if ('upgrade' in response) return this.#upgrade(response, head)
+    if (isStream(response.body)) return this.#stream(response as HttpResponse<ByteStream>, head)
+    const keepAlive = this.#keepsAlive(head)
     this.#finish()
-    this.#writer.put(answer as HttpResponse<WholeBody>, head, stays)
-    this.#goOn(stays)
+    this.#writer.put(response as HttpResponse<BufferedBody>, head, keepAlive)
+    this.#proceed(keepAlive)
   }
 
   /** Clears the current request once it has a response. */
@@ -233,13 +233,13 @@ export class HttpConnection implements TurnTaker {
     this.#deadline.forClient()
   }
 
-  #staysAfter({ keepAlive }: RequestHead): boolean {
+  #keepsAlive({ keepAlive }: RequestHead): boolean {
     return keepAlive && !this.#host.draining && !this.#droppedRest
   }
 
-  #goOn(stays: boolean): void {
-    if (!stays) this.end()
-    else if (this.#reader.waitingBytes > 0) this.#pump()
+  #proceed(keepAlive: boolean): void {
+    if (!keepAlive) this.end()
+    else if (this.#reader.unparsedBytes > 0) this.#pump()
     else if (!this.#pumping) this.#settle()
   }
 
@@ -247,23 +247,23 @@ export class HttpConnection implements TurnTaker {
   #stream(response: HttpResponse<ByteStream>, head: RequestHead): void {
     sendStreamed(response, head, {
       ...{ socket: this.#socket, host: this.#host, writer: this.#writer, outbox: this.#outbox },
-      ...{ stays: () => this.#staysAfter(head), sent: () => this.#limitTaking(), failed: this.#fail },
+      ...{ stays: () => this.#keepsAlive(head), sent: () => this.#setWriteDeadline(), failed: this.#fail },
       begun: (pump) => (this.#streamed = pump),
-      ended: (stays) => {
+      ended: (keepAlive) => {
         this.#finish()
-        this.#goOn(stays)
+        this.#proceed(keepAlive)
       },
     })
   }
 
   /** Sets a deadline for the client to make progress while it has unread bytes. */
-  #limitTaking(): void {
+  #setWriteDeadline(): void {
     if (this.#outbox.unreadBytes > 0) this.#deadline.forClient()
   }
 
-  #upgrade(answer: HttpUpgrade, head: RequestHead): void {
-    const text = upgradeHead(answer, head, this.#writer)
-    if (text === undefined) return this.#answer(FAILED)
+  #upgrade(response: HttpUpgrade, head: RequestHead): void {
+    const text = upgradeHead(response, head, this.#writer)
+    if (text === undefined) return this.#respond(INTERNAL_ERROR)
     this.#outbox.putText(text)
     this.#finish()
     this.#phase = 'upgraded'
@@ -271,14 +271,14 @@ export class HttpConnection implements TurnTaker {
     const early = this.#reader.clear()
     this.#socket.resume()
     const socket = upgradedSocket(this.#socket, this, this.#sendUpgraded.bind(this))
-    this.#upgraded = new Upgraded(socket, (cause) => this.#host.onBroken(cause))
-    this.#upgraded.start(answer.upgrade)
+    this.#upgraded = new UpgradedConnection(socket, (cause) => this.#host.onBroken(cause))
+    this.#upgraded.start(response.upgrade)
     this.#flush()
     if (early.length > 0) this.#socket.unshift(early)
     if (this.#host.draining) this.drain()
   }
 
-  #sendUpgraded(parts: Parts): boolean {
+  #sendUpgraded(parts: Deps): boolean {
     if (this.#phase !== 'upgraded') return true
     this.#outbox.send(parts)
     return !this.#outbox.blocked
@@ -286,18 +286,18 @@ export class HttpConnection implements TurnTaker {
 
   #settle(): void {
     this.#flush()
-    if (this.#sentAll && !this.#outbox.blocked) this.end()
-    else if (!this.#outbox.blocked) this.#ahead.readOn()
+    if (this.#isHalfClosed && !this.#outbox.blocked) this.end()
+    else if (!this.#outbox.blocked) this.#ahead.resume()
   }
 
   #flush(): void {
     this.#outbox.flush()
     // The client's deadline restarts whenever it reads part of the response.
     if (this.#outbox.blocked) this.#deadline.forClient()
-    else this.#leave()
+    else this.#releaseGate()
   }
 
-  #leave(): void {
+  #releaseGate(): void {
     if (this.#outbox.unreadBytes === 0) this.#intake.leave()
   }
 
@@ -305,25 +305,25 @@ export class HttpConnection implements TurnTaker {
    * Called when all written bytes have been sent. There is no deadline for a handler or socket owner to
    * produce more.
    */
-  #onTaken(): void {
+  #onAllSent(): void {
     if (this.#phase === 'handling' || this.#phase === 'upgraded') this.#deadline.clear()
-    this.#leave()
+    this.#releaseGate()
   }
 
   #onDrain(): void {
     if (this.#phase === 'upgraded') {
-      if (!this.#outbox.drained()) this.#limitTaking()
-      else if (this.#sentAll) this.end()
+      if (!this.#outbox.drained()) this.#setWriteDeadline()
+      else if (this.#isHalfClosed) this.end()
       else this.#upgraded?.drained()
       return
     }
     if (!this.#outbox.blocked) {
       this.#outbox.drained()
-      return this.#leave()
+      return this.#releaseGate()
     }
     this.#deadline.forClient()
     if (!this.#outbox.drained()) return
-    this.#leave()
+    this.#releaseGate()
     if (this.#phase === 'ended') {
       this.#deadline.forClose()
       this.#socket.end()
@@ -332,8 +332,8 @@ export class HttpConnection implements TurnTaker {
   }
 
   #onEnd(): void {
-    this.#host.turns.run() // its last request may be waiting in the batch
-    this.#sentAll = true
+    this.#host.batcher.run() // its last request may be waiting in the batch
+    this.#isHalfClosed = true
     // A half-closed connection looks like a closed one. As with node:http, a client must keep its side open
     // while it waits for a response.
     if (this.#phase === 'handling') this.cut()
@@ -347,7 +347,7 @@ export class HttpConnection implements TurnTaker {
     this.#ahead.close()
     this.#intake.request?.abort()
     this.#intake.request = undefined
-    this.#leave()
+    this.#releaseGate()
     this.#upgraded?.closed()
   }
 
@@ -355,8 +355,8 @@ export class HttpConnection implements TurnTaker {
    * Sends an error response and ends the connection, because the following bytes cannot be trusted to be a
    * request.
    */
-  #refuse(refusal: Refusal): false {
-    this.#writer.refuse(refusal)
+  #reject(rejection: Rejection): false {
+    this.#writer.reject(rejection)
     return this.#endUnread()
   }
 
@@ -372,6 +372,6 @@ export class HttpConnection implements TurnTaker {
  * Strips the prefix of an IPv4-mapped address, which an IPv6 listener reports for IPv4 clients (RFC 4291
  * §2.5.5.2).
  */
-export function withoutMapping(address: string): string {
+export function unmapAddress(address: string): string {
   return address.replace(/^::ffff:(?=\d+\.)/i, '')
 }

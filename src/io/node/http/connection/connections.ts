@@ -5,18 +5,18 @@
  * therefore fill the listener, but cannot lock others out. Eviction samples a few connections round-robin,
  * because a flood triggers it thousands of times a second.
  */
-import { clientOf } from '#lib/fairness/client-of.ts'
+import { callerAddress } from '#lib/fairness/client-of.ts'
 import type { HttpConnection } from './connection.ts'
 
 const CANDIDATES_MAX = 8
 
-type OfClient = Set<HttpConnection>
+type ClientConnections = Set<HttpConnection>
 
 export class Connections {
   readonly #connectionsMax: number
-  readonly #byClient = new Map<string, OfClient>()
+  readonly #byClient = new Map<string, ClientConnections>()
   /** Clients indexed by their number of connections. `#most` is the highest such number. */
-  readonly #bySize = new Map<number, Set<OfClient>>()
+  readonly #bySize = new Map<number, Set<ClientConnections>>()
   #most = 0
   #count = 0
 
@@ -25,21 +25,21 @@ export class Connections {
   }
 
   add(connection: HttpConnection): void {
-    const client = clientOf(connection.remote)
+    const client = callerAddress(connection.remote)
     const own = this.#byClient.get(client) ?? new Set()
     this.#byClient.set(client, own.add(connection))
     this.#resized(own, own.size - 1)
     if (++this.#count <= this.#connectionsMax) return
-    const quietest = this.#candidates().reduce((a, b) => (b.quietSinceMs < a.quietSinceMs ? b : a))
+    const idlest = this.#candidates().reduce((a, b) => (b.idleSinceMs < a.idleSinceMs ? b : a))
     // A connection with a request in progress is evicted only for a client with fewer connections.
-    const loser = Number.isFinite(quietest.quietSinceMs) || own.size + 1 < this.#most ? quietest : connection
+    const victim = Number.isFinite(idlest.idleSinceMs) || own.size + 1 < this.#most ? idlest : connection
     // Remove it now, not on the socket's close event: until then further evictions would pick the same one.
-    this.delete(loser)
-    loser.cut()
+    this.delete(victim)
+    victim.cut()
   }
 
   delete(connection: HttpConnection): void {
-    const client = clientOf(connection.remote)
+    const client = callerAddress(connection.remote)
     const own = this.#byClient.get(client)
     if (own?.delete(connection) !== true) return
     this.#count--
@@ -65,7 +65,7 @@ export class Connections {
    *
    * @param before the previous size, which differs from the current one by 1
    */
-  #resized(own: OfClient, before: number): void {
+  #resized(own: ClientConnections, before: number): void {
     const equals = this.#bySize.get(before)
     if (equals?.delete(own) && equals.size === 0) this.#bySize.delete(before)
     if (own.size > 0) this.#bySize.set(own.size, (this.#bySize.get(own.size) ?? new Set()).add(own))
@@ -73,16 +73,16 @@ export class Connections {
   }
 
   #candidates(): HttpConnection[] {
-    const greediest = takeTurn(
-      this.#bySize.get(this.#most) as Set<OfClient>,
+    const greediest = rotate(
+      this.#bySize.get(this.#most) as Set<ClientConnections>,
       Math.ceil(CANDIDATES_MAX / this.#most),
     )
-    return greediest.flatMap((own) => takeTurn(own, CANDIDATES_MAX))
+    return greediest.flatMap((own) => rotate(own, CANDIDATES_MAX))
   }
 }
 
 /** Returns the first `count` members and moves them to the end of the set. */
-function takeTurn<T>(set: Set<T>, count: number): T[] {
+function rotate<T>(set: Set<T>, count: number): T[] {
   const first: T[] = []
   for (const member of set) if (first.push(member) === count) break
   for (const member of first) {

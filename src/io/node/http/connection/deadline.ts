@@ -15,7 +15,7 @@ export class Deadline {
     this.forHead()
   }
 
-  get isOver(): boolean {
+  get isExpired(): boolean {
     return this.#host.nowMs >= this.#atMs
   }
 

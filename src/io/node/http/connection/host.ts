@@ -2,14 +2,14 @@
 import type { HeadReader } from '#io/node/http/message/head-reader.ts'
 import type { ReaderLimits } from '#io/node/http/message/request-reader.ts'
 import type { ResponseHeadWriter } from '#io/node/http/message/response-head.ts'
-import type { Turns } from '#io/node/http/message/turns.ts'
+import type { RequestBatcher } from '#io/node/http/message/turns.ts'
 import type { HttpGate, HttpHandler, HttpResponse, HttpUpgrade } from '#io/net/http.ts'
 
 export interface ConnectionHost {
-  readonly handler: HttpHandler<HttpAnswer>
+  readonly handler: HttpHandler<HttpResult>
   readonly gate: HttpGate | undefined
   readonly limits: ReaderLimits
-  readonly turns: Turns
+  readonly batcher: RequestBatcher
   readonly readHead: HeadReader
   readonly writeHead: ResponseHeadWriter
   /**
@@ -27,4 +27,4 @@ export interface ConnectionHost {
   onUnread(changeBytes: number): void
 }
 
-export type HttpAnswer = HttpResponse | HttpUpgrade
+export type HttpResult = HttpResponse | HttpUpgrade

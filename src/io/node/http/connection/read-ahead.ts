@@ -22,7 +22,7 @@ export class ReadAhead {
   /** Retains the unparsed bytes. Pauses the socket if the client pipelines too much ahead of a response. */
   keep(until: 'response' | 'moreBytes'): void {
     this.#reader.keep()
-    if (until === 'response' && this.#reader.waitingBytes > this.#host.limits.pipelinedBytesMax)
+    if (until === 'response' && this.#reader.unparsedBytes > this.#host.limits.pipelinedBytesMax)
       this.#socket.pause()
     this.count()
   }
@@ -38,7 +38,7 @@ export class ReadAhead {
   drop(): void {
     this.#reader.clear()
     this.count()
-    this.readOn()
+    this.resume()
   }
 
   /** Stops accounting. The connection discards all further bytes. */
@@ -47,7 +47,7 @@ export class ReadAhead {
     this.drop()
   }
 
-  readOn(): void {
+  resume(): void {
     if (this.#socket.isPaused()) this.#socket.resume()
   }
 }

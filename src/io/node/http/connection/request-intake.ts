@@ -4,11 +4,11 @@
  */
 import { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
-import { Refusal, type RequestReader } from '#io/node/http/message/request-reader.ts'
-import type { HttpResponse, WholeBody } from '#io/net/http.ts'
-import type { AnswerWriter } from './answer-writer.ts'
+import { Rejection, type RequestReader } from '#io/node/http/message/request-reader.ts'
+import type { HttpResponse, BufferedBody } from '#io/net/http.ts'
+import type { ResponseWriter } from './answer-writer.ts'
 import type { Deadline } from './deadline.ts'
-import { GateVisits } from './gate-visits.ts'
+import { AdmittedRequests } from './gate-visits.ts'
 import type { ConnectionHost } from './host.ts'
 import type { ResponseSender } from './response-sender.ts'
 
@@ -18,12 +18,12 @@ const CONTINUE = 'HTTP/1.1 100 Continue\r\n\r\n'
  * `nothing`: more bytes are needed. `skipped`: the next request may follow. `rejected`: the connection must
  * end.
  */
-type Taken = 'head' | 'body' | 'nothing' | 'skipped' | 'rejected'
+type IntakeStep = 'head' | 'body' | 'nothing' | 'skipped' | 'rejected'
 
-interface IntakeParts {
+interface IntakeDeps {
   readonly host: ConnectionHost
   readonly reader: RequestReader
-  readonly writer: AnswerWriter
+  readonly writer: ResponseWriter
   readonly outbox: ResponseSender
   readonly deadline: Deadline
 }
@@ -33,19 +33,19 @@ export class RequestIntake {
   request: Request | undefined
   head: RequestHead | undefined
   readonly #client: { readonly remote: string }
-  readonly #parts: IntakeParts
-  readonly #visits: GateVisits
+  readonly #deps: IntakeDeps
+  readonly #admitted: AdmittedRequests
   #onFirstRequest: (() => void) | undefined
 
-  constructor(client: { readonly remote: string }, onFirstRequest: () => void, parts: IntakeParts) {
+  constructor(client: { readonly remote: string }, onFirstRequest: () => void, deps: IntakeDeps) {
     this.#client = client
     this.#onFirstRequest = onFirstRequest
-    this.#parts = parts
-    this.#visits = new GateVisits(parts.host.gate)
+    this.#deps = deps
+    this.#admitted = new AdmittedRequests(deps.host.gate)
   }
 
-  takeHead(): Taken {
-    const { reader, deadline, outbox } = this.#parts
+  takeHead(): IntakeStep {
+    const { reader, deadline, outbox } = this.#deps
     const wasInHead = reader.isInHead
     const head = reader.takeHead()
     if (head === undefined) {
@@ -53,29 +53,31 @@ export class RequestIntake {
       if (!wasInHead && reader.isInHead) deadline.forHead()
       return 'nothing'
     }
-    if (head instanceof Refusal) return this.#refuse(head)
+    if (head instanceof Rejection) return this.#reject(head)
     const request = new Request(head, this.#client)
-    const refused = this.#visits.enter(request)
-    if (refused !== undefined) return this.#turnAway(head, refused)
+    const gateResponse = this.#admitted.enter(request)
+    if (gateResponse !== undefined) return this.#rejectAtGate(head, gateResponse)
     this.#onFirstRequest?.()
     this.#onFirstRequest = undefined
     this.request = request
     this.head = head
     if (reader.hasBody(head)) return 'head'
     deadline.forBody()
-    if (head.expectsContinue && reader.waitingBytes === 0) outbox.putText(CONTINUE)
+    if (head.expectsContinue && reader.unparsedBytes === 0) outbox.putText(CONTINUE)
     return 'head'
   }
 
-  takeBody(): Taken {
-    const { reader, writer } = this.#parts
+  takeBody(): IntakeStep {
+    const { reader, writer } = this.#deps
     const request = this.request as Request
     const head = this.head as RequestHead
     const body = reader.takeBody(head)
-    if (body instanceof Refusal) return this.#refuse(body)
-    const refused = head.chunked ? this.#visits.grown(request, body?.length ?? reader.bodyBytes) : undefined
-    if (refused !== undefined) {
-      writer.put(refused, head, false)
+    if (body instanceof Rejection) return this.#reject(body)
+    const gateResponse = head.chunked
+      ? this.#admitted.grown(request, body?.length ?? reader.bodyBytes)
+      : undefined
+    if (gateResponse !== undefined) {
+      writer.put(gateResponse, head, false)
       return 'rejected'
     }
     if (body === undefined) return 'nothing'
@@ -85,24 +87,24 @@ export class RequestIntake {
 
   /** Releases all requests but the current one from the gate. Called once all responses have been sent. */
   leave(): void {
-    this.#visits.leave(this.request)
+    this.#admitted.leave(this.request)
   }
 
   /**
    * Sends the gate's error response. If the body has already arrived, skips it and keeps the connection open.
    */
-  #turnAway(head: RequestHead, response: HttpResponse<WholeBody>): Taken {
-    const { reader, writer, host, deadline } = this.#parts
-    const stays = reader.hasBody(head) && head.keepAlive && !host.draining
-    writer.put(response, head, stays)
-    if (!stays) return 'rejected'
+  #rejectAtGate(head: RequestHead, response: HttpResponse<BufferedBody>): IntakeStep {
+    const { reader, writer, host, deadline } = this.#deps
+    const keepAlive = reader.hasBody(head) && head.keepAlive && !host.draining
+    writer.put(response, head, keepAlive)
+    if (!keepAlive) return 'rejected'
     reader.skipBody(head)
     deadline.forClient()
     return 'skipped'
   }
 
-  #refuse(refusal: Refusal): Taken {
-    this.#parts.writer.refuse(refusal)
+  #reject(rejection: Rejection): IntakeStep {
+    this.#deps.writer.reject(rejection)
     return 'rejected'
   }
 }

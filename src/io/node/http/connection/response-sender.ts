@@ -7,11 +7,11 @@
  * requests.
  */
 import type { Socket } from 'node:net'
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
-import { bufferOf, piecesOf } from '#io/node/net/direct/pieces.ts'
+import { bufferOf, coalesceParts } from '#io/node/net/direct/pieces.ts'
 import { flushShortWrites, type ShortWriter, writeShort } from '#io/node/net/direct/short-writes.ts'
-import type { HttpResponse, WholeBody } from '#io/net/http.ts'
+import type { HttpResponse, BufferedBody } from '#io/net/http.ts'
 
 /** Node writes a string up to this size from the stack, and copies a longer one to the heap first. */
 const TEXT_BYTES_MAX = 16_384
@@ -28,9 +28,9 @@ export class ResponseSender implements ShortWriter {
   /** The unwritten remainder of a large response. */
   #rest: Buffer[] = []
   /** Callbacks to run once the bytes of large responses are no longer needed. */
-  #lent: (() => void)[] = []
+  #releaseCallbacks: (() => void)[] = []
   /** Callbacks to run once the OS has accepted these responses in full. */
-  #sent: (() => void)[] = []
+  #sentCallbacks: (() => void)[] = []
   #flushPlanned = false
   isWaiting = false
   #closed = false
@@ -52,23 +52,22 @@ export class ResponseSender implements ShortWriter {
 
   put(
     head: string,
-    { body, taken, sent }: Pick<HttpResponse<WholeBody>, 'body' | 'taken' | 'sent'>,
+    { body, taken, sent }: Pick<HttpResponse<BufferedBody>, 'body' | 'taken' | 'sent'>,
     bodyBytes: number,
   ): void {
     const parts = typeof body === 'string' || body instanceof Uint8Array ? [body] : body
     if (bodyBytes <= TEXT_BYTES_MAX / 2) {
       this.putText(
-        head +
-          (typeof body === 'string' && body.length === bodyBytes ? body : parts.map(oneByteText).join('')),
+        head + (typeof body === 'string' && body.length === bodyBytes ? body : parts.map(toLatin1).join('')),
       )
-      if (sent !== undefined) this.#sent.push(sent)
+      if (sent !== undefined) this.#sentCallbacks.push(sent)
       return taken?.()
     }
     this.flush()
     // Register them after the flush, which would otherwise run them with those of earlier responses.
-    if (taken !== undefined) this.#lent.push(taken)
-    if (sent !== undefined) this.#sent.push(sent)
-    this.#rest = this.direct.writeAll(piecesOf([Buffer.from(head, 'latin1'), ...parts]))
+    if (taken !== undefined) this.#releaseCallbacks.push(taken)
+    if (sent !== undefined) this.#sentCallbacks.push(sent)
+    this.#rest = this.direct.writeAll(coalesceParts([Buffer.from(head, 'latin1'), ...parts]))
     this.#socket.cork()
     this.#writeRest()
     this.#socket.uncork()
@@ -80,19 +79,19 @@ export class ResponseSender implements ShortWriter {
    *
    * @param taken called when the OS has accepted the parts, which must not be modified until then
    */
-  send(parts: Parts, taken?: () => void): void {
+  send(parts: Deps, taken?: () => void): void {
     if (this.isWaiting) flushShortWrites()
     const isClear =
       this.unreadBytes === 0 && !this.blocked && this.#text === '' && this.#socket.writableLength === 0
     if (isClear && writeShort(parts, this)) {
       if (taken === undefined) return
-      this.#lent.push(taken)
+      this.#releaseCallbacks.push(taken)
       return this.#countUnread()
     }
-    if (taken !== undefined) this.#lent.push(taken)
+    if (taken !== undefined) this.#releaseCallbacks.push(taken)
     this.#socket.cork()
     this.#writeText()
-    for (const piece of piecesOf(parts)) this.#keep(piece)
+    for (const piece of coalesceParts(parts)) this.#enqueue(piece)
     this.#writeRest()
     this.#socket.uncork()
     this.#countUnread()
@@ -133,9 +132,9 @@ export class ResponseSender implements ShortWriter {
     this.#closed = true
     this.#text = ''
     this.#rest = []
-    this.#sent = []
+    this.#sentCallbacks = []
     this.#changeUnread(0)
-    this.#giveBack()
+    this.#releaseBodies()
   }
 
   queue(rest: Buffer): void {
@@ -158,7 +157,7 @@ export class ResponseSender implements ShortWriter {
    * Queues a piece. Small pieces are coalesced, because a client that reads nothing can cause any number of
    * them.
    */
-  #keep(piece: Buffer): void {
+  #enqueue(piece: Buffer): void {
     const last = this.#rest.at(-1)
     if (this.blocked && last !== undefined && last.length + piece.length <= TEXT_BYTES_MAX)
       this.#rest[this.#rest.length - 1] = Buffer.concat([last, piece])
@@ -185,14 +184,15 @@ export class ResponseSender implements ShortWriter {
     if (waitingBytes === 0 && this.written) this.blocked = false
     this.#changeUnread(this.#rest.reduce((sum, { length }) => sum + length, waitingBytes))
     if (this.unreadBytes > 0) return
-    this.#giveBack()
-    if (this.#sent.length > 0 && this.#text === '') for (const sent of this.#sent.splice(0)) sent()
+    this.#releaseBodies()
+    if (this.#sentCallbacks.length > 0 && this.#text === '')
+      for (const sent of this.#sentCallbacks.splice(0)) sent()
   }
 
-  #giveBack(): void {
-    if (this.#lent.length === 0) return
-    const lent = this.#lent
-    this.#lent = []
+  #releaseBodies(): void {
+    if (this.#releaseCallbacks.length === 0) return
+    const lent = this.#releaseCallbacks
+    this.#releaseCallbacks = []
     for (const taken of lent) taken()
   }
 
@@ -205,12 +205,12 @@ export class ResponseSender implements ShortWriter {
 }
 
 /** Returns the UTF-8 bytes of a part as a Latin-1 string. ASCII needs no conversion. */
-function oneByteText(part: Uint8Array | string): string {
+function toLatin1(part: Uint8Array | string): string {
   if (typeof part !== 'string') return bufferOf(part).toString('latin1')
   return Buffer.byteLength(part) === part.length ? part : Buffer.from(part).toString('latin1')
 }
 
-export function lengthOf(body: WholeBody): number {
+export function lengthOf(body: BufferedBody): number {
   if (typeof body === 'string') return Buffer.byteLength(body)
   if (body instanceof Uint8Array) return body.length
   let bytes = 0

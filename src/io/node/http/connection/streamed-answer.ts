@@ -7,14 +7,14 @@ import type { ByteStream } from '#lib/byte-stream.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import { type HttpResponse, isStream } from '#io/net/http.ts'
 import type { StreamPump } from '#io/net/stream-pump.ts'
-import { type AnswerWriter, isBodiless } from './answer-writer.ts'
-import type { ConnectionHost, HttpAnswer } from './host.ts'
+import { type ResponseWriter, isBodiless } from './answer-writer.ts'
+import type { ConnectionHost, HttpResult } from './host.ts'
 import type { ResponseSender } from './response-sender.ts'
 
-interface Streaming {
+interface StreamingConnection {
   readonly socket: Socket
   readonly host: ConnectionHost
-  readonly writer: AnswerWriter
+  readonly writer: ResponseWriter
   readonly outbox: ResponseSender
   /** Returns true if the connection can serve another request after this one. */
   stays(): boolean
@@ -29,14 +29,14 @@ interface Streaming {
 export function sendStreamed(
   response: HttpResponse<ByteStream>,
   head: RequestHead,
-  connection: Streaming,
+  connection: StreamingConnection,
 ): void {
   const { socket, writer } = connection
   const isChunked = head.minorVersion === 1
   const stays = isChunked && connection.stays()
-  const text = writer.headOf(response, isChunked ? 'chunked' : undefined, stays ? undefined : 'close')
+  const text = writer.renderHead(response, isChunked ? 'chunked' : undefined, stays ? undefined : 'close')
   if (text === undefined || isBodiless(response.status, head)) {
-    giveUp(response)
+    discardResponse(response)
     if (text === undefined) return connection.failed()
     connection.outbox.putText(text)
     return connection.ended(stays)
@@ -52,12 +52,12 @@ export function sendStreamed(
     },
   })
   connection.begun(pump)
-  pump.ask()
+  pump.pull()
 }
 
 /** Releases the body of a response that will not be sent. */
-export function giveUp(answer: HttpAnswer): void {
-  if ('upgrade' in answer) return
-  if (isStream(answer.body)) answer.body.cancel()
-  answer.taken?.()
+export function discardResponse(response: HttpResult): void {
+  if ('upgrade' in response) return
+  if (isStream(response.body)) response.body.cancel()
+  response.taken?.()
 }

@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import { type HttpUpgrade, offersUpgrade } from '#io/net/http.ts'
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
-import type { AnswerWriter } from './answer-writer.ts'
+import type { ResponseWriter } from './answer-writer.ts'
 
 /**
  * Renders the 101 response head. Returns undefined if the request does not offer the protocol or a header is
@@ -12,10 +12,10 @@ import type { AnswerWriter } from './answer-writer.ts'
 export function upgradeHead(
   { headers, protocol }: HttpUpgrade,
   head: RequestHead,
-  writer: AnswerWriter,
+  writer: ResponseWriter,
 ): string | undefined {
   if (!offersUpgrade(head, protocol)) return undefined
-  return writer.headOf({ status: 101, headers: { ...headers, upgrade: protocol } }, undefined, 'upgrade')
+  return writer.renderHead({ status: 101, headers: { ...headers, upgrade: protocol } }, undefined, 'upgrade')
 }
 
 export function upgradedSocket(

@@ -10,7 +10,7 @@ const SLOTS = 256
  * Longer heads, such as a browser's with cookies, are parsed each time. A listener has 256 slots of this
  * size.
  */
-const REMEMBERED_BYTES_MAX = 1_024
+const CACHED_BYTES_MAX = 1_024
 
 /** Like {@link readRequestHead}, with a cache. */
 export type HeadReader = (bytes: Buffer, from: number, end: number) => RequestHead | number
@@ -19,11 +19,15 @@ export function createHeadReader(limits: Pick<HttpLimits, 'headersMax'>): HeadRe
   const slots: ({ readonly bytes: Buffer; readonly head: RequestHead } | undefined)[] = new Array(SLOTS)
   return (bytes, from, end) => {
     const length = end - from
-    if (length > REMEMBERED_BYTES_MAX) return readRequestHead(bytes, from, end, limits)
+    if (length > CACHED_BYTES_MAX) return readRequestHead(bytes, from, end, limits)
     const slot = slotOf(bytes, from, end)
-    const known = slots[slot]
-    if (known !== undefined && known.bytes.length === length && known.bytes.compare(bytes, from, end) === 0)
-      return known.head
+    const cached = slots[slot]
+    if (
+      cached !== undefined &&
+      cached.bytes.length === length &&
+      cached.bytes.compare(bytes, from, end) === 0
+    )
+      return cached.head
     const head = readRequestHead(bytes, from, end, limits)
     if (typeof head !== 'number') slots[slot] = { bytes: Buffer.from(bytes.subarray(from, end)), head }
     return head

@@ -7,19 +7,19 @@
 const SPARE_BYTES_MAX = 4_096
 
 /** Returns `bytes`, or a copy if they would keep a much larger buffer alive. */
-export function kept(bytes: Buffer): Buffer {
-  return bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX ? bytes : alone(bytes)
+export function retain(bytes: Buffer): Buffer {
+  return bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX ? bytes : copyUnpooled(bytes)
 }
 
 /** Returns a copy that shares its buffer with no other bytes. */
-function alone(bytes: Buffer): Buffer {
-  return joined(bytes, bytes.subarray(bytes.length))
+function copyUnpooled(bytes: Buffer): Buffer {
+  return concatUnpooled(bytes, bytes.subarray(bytes.length))
 }
 
 /**
  * Joins both in a new buffer. Buffer.concat would use a slice of Node's pool, which counts as more memory.
  */
-export function joined(first: Buffer, second: Buffer): Buffer {
+export function concatUnpooled(first: Buffer, second: Buffer): Buffer {
   const both = Buffer.allocUnsafeSlow(first.length + second.length)
   first.copy(both)
   second.copy(both, first.length)

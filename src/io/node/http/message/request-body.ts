@@ -5,7 +5,7 @@
  * malformed ones.
  */
 import type { HttpLimits } from '#io/node/http/limits.ts'
-import { kept, viewOf } from './kept-bytes.ts'
+import { retain, viewOf } from './kept-bytes.ts'
 
 export interface BodyReader {
   /** Consumes the body's bytes, starting at `from`. @returns the offset of the remaining bytes */
@@ -26,7 +26,7 @@ export type BodyLimits = Pick<HttpLimits, 'chunksMax' | 'chunkTextBytesMax'> & {
   readonly bodyBytesMax: number
 }
 
-const CAPACITY_LEAST = 4_096
+const CAPACITY_MIN = 4_096
 const EMPTY = new Uint8Array(0)
 
 /**
@@ -35,13 +35,13 @@ const EMPTY = new Uint8Array(0)
  * @param length within the size limit, which was checked with the head
  */
 export function createSizedBody(length: number): BodyReader {
-  const store = new Store()
+  const store = new GrowingBuffer()
   const reader = readerOf((bytes, from) => {
     const end = Math.min(bytes.length, from + length - store.length)
-    if (store.length === 0 && end - from === length) reader.body = viewOf(kept(bytes.subarray(from, end)))
+    if (store.length === 0 && end - from === length) reader.body = viewOf(retain(bytes.subarray(from, end)))
     else {
       store.add(bytes, from, end, length)
-      store.showIn(reader)
+      store.publishTo(reader)
       if (store.length < length) return end
     }
     reader.state = 'whole'
@@ -51,13 +51,13 @@ export function createSizedBody(length: number): BodyReader {
   return reader
 }
 
-type OwnReader = { -readonly [Field in keyof BodyReader]: BodyReader[Field] }
+type MutableReader = { -readonly [Field in keyof BodyReader]: BodyReader[Field] }
 
 /**
  * No getters: V8 allocates an object literal's getters in the old generation, where they would keep each body
  * alive.
  */
-function readerOf(take: BodyReader['take']): OwnReader {
+function readerOf(take: BodyReader['take']): MutableReader {
   return { take, state: 'more', body: EMPTY, length: 0, heldBytes: 0 }
 }
 
@@ -78,7 +78,7 @@ const TRAILER_LINE = new RegExp(`^${TOKEN}:`)
 const PLAIN_LINE_BYTES = 7
 
 export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }: BodyLimits): BodyReader {
-  const store = new Store()
+  const store = new GrowingBuffer()
   let state: BodyReader['state'] = 'more'
   let expected: Expected = 'size'
   let line = ''
@@ -131,23 +131,21 @@ export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }
       if (left === 0) expected = 'end of data'
     }
     reader.state = state
-    store.showIn(reader)
+    store.publishTo(reader)
     return at
   })
   return reader
 }
 
 /** A buffer that grows by doubling, so that a declared length costs no memory before the bytes arrive. */
-class Store {
+class GrowingBuffer {
   #held: Uint8Array = EMPTY
   length = 0
 
   add(bytes: Buffer, from: number, to: number, lengthMax: number): void {
     const needed = this.length + to - from
     if (needed > this.#held.length) {
-      const grown = new Uint8Array(
-        Math.min(lengthMax, Math.max(CAPACITY_LEAST, this.#held.length * 2, needed)),
-      )
+      const grown = new Uint8Array(Math.min(lengthMax, Math.max(CAPACITY_MIN, this.#held.length * 2, needed)))
       grown.set(this.#held.subarray(0, this.length))
       this.#held = grown
     }
@@ -155,7 +153,7 @@ class Store {
     this.length = needed
   }
 
-  showIn(reader: OwnReader): void {
+  publishTo(reader: MutableReader): void {
     reader.body = this.#held.subarray(0, this.length)
     reader.length = this.length
     reader.heldBytes = this.#held.length

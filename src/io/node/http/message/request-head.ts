@@ -180,19 +180,19 @@ function readFraming(line: RequestLine, headers: Headers): RequestHead | number 
     headers,
     length: lengthText === undefined ? 0 : Number(lengthText),
     chunked: coding !== undefined,
-    keepAlive: staysOpen(headers['connection'], minorVersion),
+    keepAlive: isKeepAlive(headers['connection'], minorVersion),
     minorVersion,
     expectsContinue: expect !== undefined && minorVersion === 1,
   }
 }
 
-function staysOpen(connection: string | undefined, minorVersion: 0 | 1): boolean {
+function isKeepAlive(connection: string | undefined, minorVersion: 0 | 1): boolean {
   if (connection === undefined) return minorVersion === 1
-  const said = connection
+  const options = connection
     .toLowerCase()
     .split(',')
     .map((option) => option.trim())
-  return !said.includes('close') && (minorVersion === 1 || said.includes('keep-alive'))
+  return !options.includes('close') && (minorVersion === 1 || options.includes('keep-alive'))
 }
 
 function is(byte: number | undefined, kind: number): boolean {

@@ -4,7 +4,7 @@
  */
 import type { HttpLimits } from '#io/node/http/limits.ts'
 import type { HeadReader } from './head-reader.ts'
-import { joined, kept, viewOf } from './kept-bytes.ts'
+import { concatUnpooled, retain, viewOf } from './kept-bytes.ts'
 import { type BodyReader, createChunkedBody, createSizedBody } from './request-body.ts'
 import type { RequestHead } from './request-head.ts'
 import { phraseOf } from './response-head.ts'
@@ -13,7 +13,7 @@ import { phraseOf } from './response-head.ts'
  * The error response to an invalid request. The bytes that follow on the connection cannot be trusted to be a
  * request.
  */
-export class Refusal {
+export class Rejection {
   readonly status: number
   readonly text: string
 
@@ -45,7 +45,7 @@ export class RequestReader {
   }
 
   /** Bytes received but not yet parsed. */
-  get waitingBytes(): number {
+  get unparsedBytes(): number {
     return this.#unparsed.length
   }
   /** True if part of a head has arrived. */
@@ -62,12 +62,12 @@ export class RequestReader {
   }
 
   add(bytes: Buffer): void {
-    this.#unparsed = this.#unparsed.length === 0 ? bytes : joined(this.#unparsed, bytes)
+    this.#unparsed = this.#unparsed.length === 0 ? bytes : concatUnpooled(this.#unparsed, bytes)
   }
 
   /** Call this before leaving unparsed bytes for a later turn. */
   keep(): void {
-    if (this.#unparsed.length > 0) this.#unparsed = kept(this.#unparsed)
+    if (this.#unparsed.length > 0) this.#unparsed = retain(this.#unparsed)
   }
 
   /** Removes and returns the buffered bytes. */
@@ -79,21 +79,21 @@ export class RequestReader {
   }
 
   /** Parses the next head. Returns undefined if more bytes are needed. */
-  takeHead(): RequestHead | Refusal | undefined {
+  takeHead(): RequestHead | Rejection | undefined {
     const bytes = this.#unparsed
     const { headBytesMax, bodyBytesMax } = this.#limits
     const from = leadingEmptyLine(bytes)
-    if (from === undefined) return new Refusal(400, 'not an HTTP request')
+    if (from === undefined) return new Rejection(400, 'not an HTTP request')
     if (bytes.length === from) return undefined
     const end = bytes.indexOf(HEAD_END, Math.max(from, this.#searchedBytes - HEAD_END.length + 1))
     if (end < 0 || end - from > headBytesMax) {
       if (bytes.length - from > headBytesMax)
-        return new Refusal(431, `request head exceeds ${headBytesMax} bytes`)
+        return new Rejection(431, `request head exceeds ${headBytesMax} bytes`)
       this.#searchedBytes = bytes.length
       return undefined
     }
     const head = this.#readHead(bytes, from, end)
-    if (typeof head === 'number') return new Refusal(head, phraseOf(head))
+    if (typeof head === 'number') return new Rejection(head, phraseOf(head))
     this.#advance(end + HEAD_END.length)
     this.#searchedBytes = 0
     return head.length > bodyBytesMax ? tooLarge(head, bodyBytesMax) : head
@@ -109,11 +109,11 @@ export class RequestReader {
   }
 
   /** Reads the body of `head`. Returns undefined if more bytes are needed. */
-  takeBody(head: RequestHead): Uint8Array | Refusal | undefined {
+  takeBody(head: RequestHead): Uint8Array | Rejection | undefined {
     if (this.#body === undefined) {
       if (this.hasBody(head)) {
         const all = this.#unparsed
-        const body = viewOf(kept(all.length === head.length ? all : all.subarray(0, head.length)))
+        const body = viewOf(retain(all.length === head.length ? all : all.subarray(0, head.length)))
         this.#advance(head.length)
         return body
       }
@@ -123,7 +123,7 @@ export class RequestReader {
     this.#advance(reader.take(this.#unparsed, 0))
     if (reader.state === 'more') return undefined
     if (reader.state === 413) return tooLarge(head, this.#limits.bodyBytesMax)
-    if (reader.state !== 'whole') return new Refusal(reader.state, 'malformed chunked body')
+    if (reader.state !== 'whole') return new Rejection(reader.state, 'malformed chunked body')
     this.#body = undefined
     return reader.body
   }
@@ -149,6 +149,6 @@ function leadingEmptyLine(bytes: Buffer): number | undefined {
 }
 
 /** Uses geth's wording. */
-function tooLarge({ chunked, length }: RequestHead, bytesMax: number): Refusal {
-  return new Refusal(413, `content length too large (${chunked ? 'chunked' : length}>${bytesMax})`)
+function tooLarge({ chunked, length }: RequestHead, bytesMax: number): Rejection {
+  return new Rejection(413, `content length too large (${chunked ? 'chunked' : length}>${bytesMax})`)
 }

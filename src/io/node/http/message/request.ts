@@ -33,18 +33,18 @@ export class Request implements HttpRequest {
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
       this.#controller = new AbortController()
-      if (this.#aborted) this.#controller.abort(clientGone())
+      if (this.#aborted) this.#controller.abort(clientDisconnected())
     }
     return this.#controller.signal
   }
 
   abort(): void {
     this.#aborted = true
-    this.#controller?.abort(clientGone())
+    this.#controller?.abort(clientDisconnected())
   }
 }
 
-function clientGone(): Fault {
+function clientDisconnected(): Fault {
   return new Fault('net/client-disconnected', 'client disconnected')
 }
 

@@ -28,7 +28,7 @@ export function phraseOf(status: number): string {
   return PHRASES[status] ?? 'Unknown'
 }
 
-export interface ResponseFacts {
+export interface ResponseHeadFields {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   /** Undefined if closing the connection ends the body. */
@@ -42,7 +42,7 @@ export interface ResponseFacts {
   readonly dateSeconds: number
 }
 
-export type ResponseHeadWriter = (facts: ResponseFacts) => string
+export type ResponseHeadWriter = (head: ResponseHeadFields) => string
 
 /** Creates a head renderer, which throws if a header's name or value is invalid. */
 export function createResponseHeadWriter(): ResponseHeadWriter {
@@ -63,16 +63,16 @@ export function createResponseHeadWriter(): ResponseHeadWriter {
     return i === names.length
   }
 
-  return (facts) => {
-    const { status, headers, bodyBytes, connection } = facts
+  return (head) => {
+    const { status, headers, bodyBytes, connection } = head
     if (!sameAsLast(headers)) {
       lines = linesOf(headers, { names, values })
       names = Object.keys(headers)
       values = Object.values(headers)
     }
     lastHeaders = headers
-    if (facts.dateSeconds !== dateSeconds) {
-      dateSeconds = facts.dateSeconds
+    if (head.dateSeconds !== dateSeconds) {
+      dateSeconds = head.dateSeconds
       dateLine = `date: ${new Date(dateSeconds * 1_000).toUTCString()}\r\n`
     }
     const statusLine = status === 200 ? 'HTTP/1.1 200 OK\r\n' : `HTTP/1.1 ${status} ${phraseOf(status)}\r\n`
@@ -82,7 +82,7 @@ export function createResponseHeadWriter(): ResponseHeadWriter {
   }
 }
 
-function lengthLineOf(bodyBytes: ResponseFacts['bodyBytes']): string {
+function lengthLineOf(bodyBytes: ResponseHeadFields['bodyBytes']): string {
   if (bodyBytes === undefined) return ''
   return bodyBytes === 'chunked' ? 'transfer-encoding: chunked\r\n' : `content-length: ${bodyBytes}\r\n`
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { Turns, type TurnTaker } from './turns.ts'
+import { RequestBatcher, type BatchedConnection } from './turns.ts'
 
 /**
  * Each letter of `reads` is a connection that has read data; `s` is slow. In the result a capital is a send,
@@ -9,27 +9,27 @@ import { Turns, type TurnTaker } from './turns.ts'
  */
 async function orderOf(reads: string): Promise<string> {
   let [order, nowMs] = ['', 0]
-  const turns = new Turns({ batchConnectionsMax: 4, batchDelayMaxMs: 1 }, () => nowMs)
-  const takers: Record<string, TurnTaker> = {}
+  const turns = new RequestBatcher({ batchConnectionsMax: 4, batchDelayMaxMs: 1 }, () => nowMs)
+  const connections: Record<string, BatchedConnection> = {}
   for (const name of reads) {
-    takers[name] ??= {
+    connections[name] ??= {
       take() {
         order += name
         if (name === 's') nowMs += 1
       },
       send: () => void (order += name.toUpperCase()),
     }
-    turns.add(takers[name])
+    turns.add(connections[name])
   }
   order += '|'
   await setImmediate()
   return order
 }
 
-for (const [fact, reads, order] of [
+for (const [title, reads, order] of [
   ['RequestBatcher handles connections that read together as one batch', 'abc', '|abcABC'],
   ['RequestBatcher runs a full batch immediately', 'abcde', 'abcdABCD|eE'],
   ['RequestBatcher delays responses for at most one slow request', 'asb', '|asASbB'],
   ['RequestBatcher does not delay a single client', 'aaaa', 'aaAAaAaA|'],
 ] as const)
-  test(fact, async () => assert.equal(await orderOf(reads), order))
+  test(title, async () => assert.equal(await orderOf(reads), order))

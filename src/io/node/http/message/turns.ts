@@ -6,48 +6,48 @@
  */
 import { performance } from 'node:perf_hooks' // the global is a getter
 
-export interface TurnTaker {
+export interface BatchedConnection {
   /** Handles the requests that have been read, and buffers small responses. */
   take(): void
   send(): void
 }
 
-export interface TurnLimits {
+export interface BatchLimits {
   readonly batchConnectionsMax: number
   readonly batchDelayMaxMs: number
 }
 
-export class Turns {
-  readonly #limits: TurnLimits
+export class RequestBatcher {
+  readonly #limits: BatchLimits
   readonly #nowMs: () => number
-  #takers: TurnTaker[] = []
-  #last: TurnTaker | undefined
+  #connections: BatchedConnection[] = []
+  #last: BatchedConnection | undefined
 
-  constructor(limits: TurnLimits, nowMs = (): number => performance.now()) {
+  constructor(limits: BatchLimits, nowMs = (): number => performance.now()) {
     this.#limits = limits
     this.#nowMs = nowMs
   }
 
   /** Adds a connection that has just read data to the batch. */
-  add(taker: TurnTaker): void {
+  add(connection: BatchedConnection): void {
     // A single client gains nothing by waiting.
-    const isRepeated = taker === this.#last
-    this.#last = taker
-    const count = this.#takers.push(taker)
+    const isRepeated = connection === this.#last
+    this.#last = connection
+    const count = this.#connections.push(connection)
     if (isRepeated || count >= this.#limits.batchConnectionsMax) this.run()
     else if (count === 1) setImmediate(this.run)
   }
 
   /** Runs the current batch now. */
   readonly run = (): void => {
-    const takers = this.#takers
-    if (takers.length === 0) return
-    this.#takers = []
+    const connections = this.#connections
+    if (connections.length === 0) return
+    this.#connections = []
     let sinceMs = this.#nowMs()
-    for (let taken = 0, sent = 0; taken < takers.length; ) {
-      takers[taken++]?.take()
-      if (taken < takers.length && this.#nowMs() - sinceMs < this.#limits.batchDelayMaxMs) continue
-      while (sent < taken) takers[sent++]?.send()
+    for (let taken = 0, sent = 0; taken < connections.length; ) {
+      connections[taken++]?.take()
+      if (taken < connections.length && this.#nowMs() - sinceMs < this.#limits.batchDelayMaxMs) continue
+      while (sent < taken) connections[sent++]?.send()
       sinceMs = this.#nowMs()
     }
   }

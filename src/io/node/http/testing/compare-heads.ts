@@ -4,13 +4,13 @@
  * or keep the connection open longer.
  */
 import { readRequestHead } from '#io/node/http/message/request-head.ts'
-import { readByLlhttp } from './llhttp.ts'
+import { parseWithLlhttp } from './llhttp.ts'
 import { headsFrom } from './mutated-heads.ts'
 
 export interface Comparison {
   readonly acceptedByBoth: number
-  readonly refusedByBoth: number
-  readonly refusedByUs: number
+  readonly rejectedByBoth: number
+  readonly rejectedByUs: number
   /** Seed and bytes of each forbidden difference. */
   readonly differences: readonly string[]
 }
@@ -23,8 +23,8 @@ const BODY_BYTES_MAX = 10_000
 export function compareHeads(count: number, seed: number): Comparison {
   const next = headsFrom(seed)
   let acceptedByBoth = 0
-  let refusedByBoth = 0
-  let refusedByUs = 0
+  let rejectedByBoth = 0
+  let rejectedByUs = 0
   const differences: string[] = []
   for (let i = 0; i < count && differences.length < DIFFERENCES_MAX; i++) {
     const bytes = next()
@@ -34,27 +34,27 @@ export function compareHeads(count: number, seed: number): Comparison {
     const body = typeof ours === 'number' ? 'hi' : 'x'.repeat(Math.min(ours.length, BODY_BYTES_MAX))
     const chunked = typeof ours !== 'number' && ours.chunked
     const sent = chunked ? '2\r\nhi\r\n0\r\n\r\n' : body
-    const theirs = readByLlhttp(Buffer.concat([bytes.subarray(0, end + 4), Buffer.from(sent)]))
+    const theirs = parseWithLlhttp(Buffer.concat([bytes.subarray(0, end + 4), Buffer.from(sent)]))
     if (typeof ours === 'number') {
-      if (theirs.refused) refusedByBoth++
-      else refusedByUs++
+      if (theirs.rejected) rejectedByBoth++
+      else rejectedByUs++
       continue
     }
-    const problem = theirs.refused
+    const problem = theirs.rejected
       ? 'accepted by Drover, rejected by llhttp'
       : theirs.upgrade || (typeof ours !== 'number' && ours.length > BODY_BYTES_MAX)
         ? undefined // after an upgrade llhttp leaves the rest to the other protocol
-        : differing(ours.keepAlive, chunked ? 'hi' : body, theirs)
+        : describeDifference(ours.keepAlive, chunked ? 'hi' : body, theirs)
     if (problem === undefined) acceptedByBoth++
     else differences.push(`seed ${seed}, head ${i}: ${problem}: ${JSON.stringify(bytes.toString('latin1'))}`)
   }
-  return { acceptedByBoth, refusedByBoth, refusedByUs, differences }
+  return { acceptedByBoth, rejectedByBoth, rejectedByUs, differences }
 }
 
-function differing(
+function describeDifference(
   keepAlive: boolean,
   body: string,
-  theirs: ReturnType<typeof readByLlhttp>,
+  theirs: ReturnType<typeof parseWithLlhttp>,
 ): string | undefined {
   if (theirs.messages !== 1) return `llhttp parsed ${theirs.messages} requests`
   if (theirs.body !== body) return `llhttp parsed a different body: ${theirs.body}`

@@ -6,7 +6,7 @@ interface Parser {
   initialize(type: number, resource: object, maxHeaderSize: number): void
   execute(bytes: Buffer): number | Error
   close(): void
-  [event: number]: (...facts: never[]) => unknown
+  [event: number]: (...args: never[]) => unknown
 }
 interface ParserKind {
   new (): Parser
@@ -18,16 +18,16 @@ interface ParserKind {
 }
 const { HTTPParser } = createRequire(import.meta.url)('node:_http_common') as { HTTPParser: ParserKind }
 
-export interface Reading {
+export interface LlhttpResult {
   /** True if llhttp found no head or reported an error. */
-  readonly refused: boolean
+  readonly rejected: boolean
   readonly messages: number
   readonly body: string
   readonly keepAlive: boolean
   readonly upgrade: boolean
 }
 
-export function readByLlhttp(bytes: Buffer): Reading {
+export function parseWithLlhttp(bytes: Buffer): LlhttpResult {
   const parser = new HTTPParser()
   parser.initialize(HTTPParser.REQUEST, {}, 16_384)
   let heads = 0
@@ -36,10 +36,10 @@ export function readByLlhttp(bytes: Buffer): Reading {
   let keepAlive = false
   let upgrade = false
   parser[HTTPParser.kOnHeaders | 0] = () => {}
-  parser[HTTPParser.kOnHeadersComplete | 0] = (...facts: unknown[]) => {
+  parser[HTTPParser.kOnHeadersComplete | 0] = (...args: unknown[]) => {
     heads++
-    upgrade = Boolean(facts[7])
-    keepAlive = Boolean(facts[8])
+    upgrade = Boolean(args[7])
+    keepAlive = Boolean(args[8])
     return 0
   }
   parser[HTTPParser.kOnBody | 0] = (part: Buffer) => {
@@ -50,5 +50,5 @@ export function readByLlhttp(bytes: Buffer): Reading {
   }
   const result = parser.execute(bytes)
   parser.close()
-  return { refused: heads === 0 || result instanceof Error, messages, body, keepAlive, upgrade }
+  return { rejected: heads === 0 || result instanceof Error, messages, body, keepAlive, upgrade }
 }

@@ -24,7 +24,7 @@ const FIELDS = [
     'Cookie: a=b',
   ],
 ]
-const STRANGE = [
+const AMBIGUOUS_BYTES = [
   ...['\r', '\n', '\0', ' ', '\t', ':', ',', ';', '\x0b', '\x7f', '\xff', 'A', '0', '+', '-', '"', '\\', '('],
   ...['\r\n', '\n\r', '\r\n ', '\r\n\r\n'],
 ]
@@ -44,7 +44,7 @@ export function headsFrom(seed: number): () => Buffer {
     for (let i = below(4); i > 0; i--) text += `${one(FIELDS)}\r\n`
     for (let i = below(3); i > 0; i--) {
       const at = below(text.length)
-      text = text.slice(0, at) + one(STRANGE) + text.slice(at + below(2))
+      text = text.slice(0, at) + one(AMBIGUOUS_BYTES) + text.slice(at + below(2))
     }
     return Buffer.from(`${text}\r\n`, 'latin1')
   }

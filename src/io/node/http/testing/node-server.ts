@@ -16,8 +16,8 @@ import {
   type HttpServer,
   type HttpUpgrade,
   isStream,
-  type WholeBody,
-  wholeBody,
+  type BufferedBody,
+  bodyToBytes,
   plain,
 } from '#io/net/http.ts'
 import { type HttpLimits, limitValues } from '#io/node/http/limits.ts'
@@ -47,7 +47,7 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
       }
       const onRequest = (request: IncomingMessage, response: ServerResponse): void => {
         if (draining) response.setHeader('connection', 'close')
-        enter(request, response, gate, { handler, bodyBytesMax, onBroken })
+        admit(request, response, gate, { handler, bodyBytesMax, onBroken })
       }
       const server =
         certificate === undefined
@@ -58,8 +58,8 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
       // Disconnect a client that neither sends nor reads for this long, so that unread responses are not held
       // forever.
       server.timeout = all.idleTimeMaxMs
-      const place = { host, port, ...(shared !== undefined && { shared }) }
-      const bound = await listenAt(server, place)
+      const address = { host, port, ...(shared !== undefined && { shared }) }
+      const bound = await listenAt(server, address)
       return {
         host,
         port: bound,
@@ -81,28 +81,28 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
   }
 }
 
-interface Inside {
+interface RequestContext {
   readonly gate?: HttpGate | undefined
   readonly handler: HttpHandler<HttpResponse | HttpUpgrade>
   readonly bodyBytesMax: number
   readonly onBroken: (cause: unknown) => void
 }
 
-function enter(
+function admit(
   request: IncomingMessage,
   response: ServerResponse,
   gate: HttpGate | undefined,
-  inside: Inside,
+  context: RequestContext,
 ): void {
   const head = headOf(request)
   if (head === undefined) return send(response, plain(400, 'Bad Request'))
-  const refused = gate?.enter(head)
-  if (refused !== undefined) {
+  const rejection = gate?.enter(head)
+  if (rejection !== undefined) {
     request.resume()
-    return send(response, refused)
+    return send(response, rejection)
   }
   if (gate !== undefined) response.once('close', () => gate.left(head))
-  void answer(request, response, head, { ...inside, gate })
+  void serve(request, response, head, { ...context, gate })
 }
 
 /** Returns undefined if the request target has no path. */
@@ -113,11 +113,11 @@ function headOf(request: IncomingMessage): HttpHead | undefined {
   return target === undefined ? undefined : { method, target, headers, remote: addressOf(request) }
 }
 
-async function answer(
+async function serve(
   request: IncomingMessage,
   response: ServerResponse,
   head: HttpHead,
-  { handler, gate, bodyBytesMax, onBroken }: Inside,
+  { handler, gate, bodyBytesMax, onBroken }: RequestContext,
 ): Promise<void> {
   const controller = new AbortController()
   response.on('close', () => {
@@ -134,14 +134,14 @@ async function answer(
           : gate?.grown?.(head, bodyBytes),
     )
     if (!(body instanceof Uint8Array)) return send(response, body)
-    const answer = await handler(Object.assign(head, { body, signal: controller.signal }))
-    if ('upgrade' in answer) send(response, plain(501, 'the reference server does not support upgrades'))
-    else if (isStream(answer.body))
-      await sendStream(response, answer, answer.body).catch((cause: unknown) => {
+    const result = await handler(Object.assign(head, { body, signal: controller.signal }))
+    if ('upgrade' in result) send(response, plain(501, 'the reference server does not support upgrades'))
+    else if (isStream(result.body))
+      await sendStream(response, result, result.body).catch((cause: unknown) => {
         onBroken(cause)
         throw cause
       })
-    else send(response, answer as HttpResponse<WholeBody>)
+    else send(response, result as HttpResponse<BufferedBody>)
   } catch {
     // The request body or the response failed, or the handler has a bug that it has logged. Only this request
     // fails.
@@ -156,16 +156,16 @@ async function answer(
  */
 function readBody(
   request: IncomingMessage,
-  refusalOf: (bodyBytes: number) => HttpResponse<WholeBody> | undefined,
-): Promise<Uint8Array | HttpResponse<WholeBody>> {
-  const { promise, resolve, reject } = Promise.withResolvers<Uint8Array | HttpResponse<WholeBody>>()
+  checkSize: (bodyBytes: number) => HttpResponse<BufferedBody> | undefined,
+): Promise<Uint8Array | HttpResponse<BufferedBody>> {
+  const { promise, resolve, reject } = Promise.withResolvers<Uint8Array | HttpResponse<BufferedBody>>()
   const parts: Uint8Array[] = []
-  let refused = refusalOf(Number(request.headers['content-length'] ?? 0))
+  let rejection = checkSize(Number(request.headers['content-length'] ?? 0))
   let length = 0
   request.on('data', (part: Buffer) => {
     length += part.length
-    refused ??= refusalOf(length)
-    if (refused !== undefined) return resolve(refused)
+    rejection ??= checkSize(length)
+    if (rejection !== undefined) return resolve(rejection)
     parts.push(part)
   })
   request.on('end', () =>
@@ -186,16 +186,16 @@ function view(bytes: Uint8Array): Uint8Array {
 }
 
 /** Uses geth's wording. */
-function tooLarge(request: IncomingMessage, bytesMax: number): HttpResponse<WholeBody> {
+function tooLarge(request: IncomingMessage, bytesMax: number): HttpResponse<BufferedBody> {
   const length = request.headers['content-length'] ?? 'chunked'
   return plain(413, `content length too large (${length}>${bytesMax})`)
 }
 
-function send(response: ServerResponse, answer: HttpResponse<WholeBody>): void {
-  const { status, headers, taken, sent } = answer
+function send(response: ServerResponse, result: HttpResponse<BufferedBody>): void {
+  const { status, headers, taken, sent } = result
   if (taken !== undefined) response.once('close', taken)
   if (sent !== undefined) response.once('finish', sent)
-  const bytes = wholeBody(answer)
+  const bytes = bodyToBytes(result)
   const length = status === 204 || status === 304 ? {} : { 'content-length': bytes.length }
   response.writeHead(status, { ...headers, ...length })
   response.end(bytes)
@@ -228,10 +228,10 @@ async function sendStream(
       if (parts === undefined) isOver = true
       else await written(response, joinParts(parts))
     }
-  } catch (thrown) {
+  } catch (error) {
     isOver = true
     if (response.headersSent) response.socket?.resetAndDestroy()
-    throw thrown
+    throw error
   }
   if (!response.headersSent) response.writeHead(status, headers)
   response.end()

@@ -20,7 +20,7 @@ async function rig(t: TestContext) {
 test('DirectWriter never overtakes bytes that are queued in the stream', async (t) => {
   const { near, far, direct } = await (await rig(t))()
   const pieces = Array.from({ length: 200 }, (_, i) => Buffer.alloc(100_001, i))
-  const heard = buffer(far)
+  const received = buffer(far)
   const taken: number[] = []
   for (const [i, piece] of pieces.entries()) {
     taken.push(direct.write(piece))
@@ -28,7 +28,7 @@ test('DirectWriter never overtakes bytes that are queued in the stream', async (
     if (i > 150) await new Promise(setImmediate)
   }
   near.end()
-  assert.ok((await heard).equals(Buffer.concat(pieces)))
+  assert.ok((await received).equals(Buffer.concat(pieces)))
   assert.ok(taken[0] !== 0 && taken.includes(0), 'both ways were used')
 })
 

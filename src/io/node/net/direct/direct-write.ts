@@ -23,7 +23,7 @@ export class DirectWriter {
    * @returns the number of bytes written
    */
   write(data: Uint8Array | string, from = 0, to = data.length): number {
-    if (!this.#isFree()) return 0
+    if (!this.#canWrite()) return 0
     try {
       return typeof data === 'string'
         ? writeSync(this.#fd, data, null, 'latin1')
@@ -35,17 +35,17 @@ export class DirectWriter {
 
   /** Writes the pieces in one system call, and returns the unwritten remainder. */
   writeAll<Piece extends Uint8Array>(pieces: Piece[]): Piece[] {
-    if (!this.#isFree()) return pieces
-    let taken: number
+    if (!this.#canWrite()) return pieces
+    let written: number
     try {
-      taken = writevSync(this.#fd, pieces)
+      written = writevSync(this.#fd, pieces)
     } catch {
       return pieces
     }
     const rest: Piece[] = []
     for (const piece of pieces) {
-      if (taken < piece.length) rest.push(piece.subarray(Math.max(0, taken)) as Piece)
-      taken -= piece.length
+      if (written < piece.length) rest.push(piece.subarray(Math.max(0, written)) as Piece)
+      written -= piece.length
     }
     return rest
   }
@@ -58,15 +58,15 @@ export class DirectWriter {
    * Returns the descriptor for a write in this event loop turn, or -1 if the bytes must go through the
    * stream.
    */
-  freeDescriptor(): number {
-    return this.#isFree() ? this.#fd : -1
+  writableDescriptor(): number {
+    return this.#canWrite() ? this.#fd : -1
   }
 
   /**
    * Checks that the socket is open and has nothing queued. A destroyed socket's descriptor may already be
    * reused.
    */
-  #isFree(): boolean {
+  #canWrite(): boolean {
     const socket = this.#socket
     return this.#fd >= 0 && socket.writable && socket.writableLength === 0 && socket.writableCorked === 0
   }

@@ -4,7 +4,7 @@
  * `batchShortWrites` collects the writes and the native addon spreads them over several CPU cores.
  */
 import { availableParallelism } from 'node:os'
-import type { Parts } from '#lib/bytes.ts'
+import type { Deps } from '#lib/bytes.ts'
 import type { DirectWriter } from './direct-write.ts'
 
 const WRITE_BYTES_MAX = 16_384
@@ -14,7 +14,7 @@ const THREADS_MAX = Math.min(4, availableParallelism())
 const WRITES_PER_THREAD_MIN = 100
 
 /** Part of the native addon (`crates/native/src/sockets.rs`). */
-export interface ManySender {
+export interface BatchSender {
   sendAll(bytes: Uint8Array, writes: Int32Array, threads: number): void
 }
 
@@ -29,21 +29,21 @@ export interface ShortWriter {
 }
 
 const joined = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
-let waiting: { readonly writer: ShortWriter; readonly from: number; readonly to: number }[] = []
+let pending: { readonly writer: ShortWriter; readonly from: number; readonly to: number }[] = []
 let usedBytes = 0
 /** Defined while a batch is being collected. */
-let sender: ManySender | undefined
+let sender: BatchSender | undefined
 
 /**
  * Collects the short writes that `run` makes, and performs them by the time it returns. `run` must not end a
  * socket.
  */
-export function writeTogether(through: ManySender, run: () => void): void {
-  sender = through
+export function batchShortWrites(batchSender: BatchSender, run: () => void): void {
+  sender = batchSender
   try {
     run()
   } finally {
-    while (waiting.length > 0) flushShortWrites()
+    while (pending.length > 0) flushShortWrites()
     sender = undefined
   }
 }
@@ -52,7 +52,7 @@ export function writeTogether(through: ManySender, run: () => void): void {
  * Writes the parts, or adds them to the current batch. Returns false, and writes nothing, if they are too
  * long.
  */
-export function writeShort(parts: Parts, writer: ShortWriter): boolean {
+export function writeShort(parts: Deps, writer: ShortWriter): boolean {
   const from = usedBytes
   let to = from
   for (const part of parts) {
@@ -66,20 +66,20 @@ export function writeShort(parts: Parts, writer: ShortWriter): boolean {
     return true
   }
   writer.isWaiting = true
-  waiting.push({ writer, from, to })
+  pending.push({ writer, from, to })
   usedBytes = to
   if (usedBytes + WRITE_BYTES_MAX > JOINED_BYTES_MAX) flushShortWrites()
   return true
 }
 
 export function flushShortWrites(): void {
-  const all = waiting
-  waiting = []
+  const all = pending
+  pending = []
   usedBytes = 0
   const writes = new Int32Array(3 * all.length)
   all.forEach(({ writer, from, to }, i) => {
     writer.isWaiting = false
-    writes[3 * i] = writer.direct.freeDescriptor()
+    writes[3 * i] = writer.direct.writableDescriptor()
     writes[3 * i + 1] = from
     writes[3 * i + 2] = to
   })
