@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
 import { constants, setPriority } from 'node:os'
-import { compileCacheDir } from '#io/node/disk/own-temp-folder.ts'
+import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { checkCoreHashes } from './crate-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'

@@ -60,7 +60,7 @@ const seeds = wholeFlag(values, 'seeds', 100)
 
 // These load all roles, which takes a second. A wrong flag is reported before that.
 const { runWorlds, runWorldsInParallel } = await import('#test/sim/runner/run-worlds.ts')
-const { createRunOne } = await import('#test/sim/runner/run-here.ts')
+const { createRunOne } = await import('#test/sim/runner/in-process.ts')
 const { runMany } = await import('#test/sim/runner/run-many.ts')
 const { runMutants } = await import('#test/sim/runner/run-mutants.ts')
 

@@ -4,7 +4,7 @@
  */
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
-import { compileCacheDir } from '#io/node/disk/own-temp-folder.ts'
+import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 
 const cache = compileCacheDir()
 if (cache !== undefined) enableCompileCache(cache)

@@ -7,7 +7,7 @@ import type { ClusterStatus } from './contract.ts'
 import { type ClusterDeps, type ClusterSettings, followCluster } from './follow.ts'
 import { createPageHandler, type PageFile } from './page/handler.ts'
 import { createLogin } from './page/login.ts'
-import type { DevControl } from './page/orders.ts'
+import type { DevControl } from './page/dev-commands.ts'
 import { createDocumentStream } from './page/stream.ts'
 
 export interface DashboardDeps extends ClusterDeps {

@@ -5,7 +5,7 @@ import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { type ClusterDeps, followCluster } from './follow.ts'
-import type { GatewayReport } from './gateway-page.ts'
+import type { GatewayReport } from './gateway-report.ts'
 
 /** Follows a gateway that has no members and whose head advances twice a second. */
 function follow(t: TestContext, mode: 'pushes' | 'has no WebSockets') {

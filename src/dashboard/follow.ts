@@ -14,12 +14,12 @@ import type { WebSocketClient } from '#io/net/web-socket.ts'
 import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ClusterStatus, DevCapabilities } from './contract.ts'
-import { createViewModel } from './model/picture.ts'
+import { createViewModel } from './model/view-model.ts'
 import { type ChainClient, followClient } from './source/client.ts'
 import { type FeedSource, followFeed } from './source/feed.ts'
 import { followGateway } from './source/gateway.ts'
 import { followMembers } from './source/links.ts'
-import { scrapeMetrics, type MetricsSource } from './source/meters.ts'
+import { scrapeMetrics, type MetricsSource } from './source/metrics-scraper.ts'
 
 const SECOND_MS = 1_000
 /** An unresponsive member triggers no update, so the verdict is also recomputed on a timer. */

@@ -9,7 +9,7 @@ import type { ByteStream } from '#lib/byte-stream.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Connection } from '#io/net/transport.ts'
-import type { RpcResponse } from '#rpc/answer.ts'
+import type { RpcResponse } from '#rpc/response.ts'
 import {
   decodeToServer,
   encodeToCaller,
@@ -25,7 +25,7 @@ import { createMoveSender } from './moves.ts'
 import { createOutbox } from './outbox.ts'
 import type { LinkHandlerResult, LinkHandler, LinkServerDeps, PendingReader } from './server-deps.ts'
 import { traced } from './traced.ts'
-import { InFlightRequest } from './work.ts'
+import { InFlightRequest } from './in-flight-request.ts'
 
 /** Concurrent requests per link, until their responses are fully sent; more are rejected as overloaded. */
 export const REQUESTS_PER_LINK_MAX = 1_024

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createBufferPool } from '#lib/chunks.ts'
+import { createBufferPool } from '#lib/buffer-pool.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { encodeToServer } from '#link/codec/link.ts'

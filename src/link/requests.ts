@@ -5,8 +5,8 @@
  * connection is lost.
  */
 import type { Burst } from '#chain/block/head-context.ts'
-import type { BufferPool } from '#lib/chunks.ts'
-import type { CallerKey } from '#lib/fairness/room.ts'
+import type { BufferPool } from '#lib/buffer-pool.ts'
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
-import { createBufferPool } from '#lib/chunks.ts'
+import { createBufferPool } from '#lib/buffer-pool.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'

@@ -2,7 +2,7 @@
  * Distributed tracing on the link server: records a span for each request that carries its gateway's
  * `traceparent`.
  */
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { LinkRequest } from '#link/codec/link.ts'

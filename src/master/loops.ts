@@ -15,8 +15,8 @@ import { fetchHead, fetchRef } from './client/fetch.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { Publisher } from './publish/publisher.ts'
 import { isTransientClientError, type Session, setPhase } from './session/session.ts'
-import { isBeyondRevertDepth } from './source/dev-client.ts'
-import type { ChainWalker } from './client/walk.ts'
+import { isBeyondRevertDepth } from './source/dev-node.ts'
+import type { ChainWalker } from './client/chain-walker.ts'
 import { lastSupportedBlock } from './session/next-fork.ts'
 
 /**

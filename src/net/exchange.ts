@@ -5,7 +5,7 @@
  * A response is a zero byte followed by the result, or a one followed by the reason for a rejection.
  */
 import { releaseIfLong, utf8 } from '#lib/bytes.ts'
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
 import { STATE_VERSIONS } from './versions.ts'

@@ -5,7 +5,7 @@
  */
 import { assert } from '#lib/assert.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
 import { outline, type OutlineLimits, trimJson } from './outline.ts'
 import { rpcLimits } from './limits.ts'

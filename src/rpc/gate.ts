@@ -5,9 +5,9 @@
  * requests or bytes in flight. The rejection is a 503 with code -32005, which client libraries retry.
  * Operator endpoints are always admitted.
  */
-import { createCallerResolver } from '#lib/fairness/client-of.ts'
+import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import { Fault } from '#lib/fault.ts'
-import { type CallerKey, toCallerKey } from '#lib/fairness/room.ts'
+import { type CallerKey, toCallerKey } from '#lib/fairness/fair-share-quota.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
 import { json, RETRY_AFTER, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'

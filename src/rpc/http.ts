@@ -6,7 +6,7 @@
  */
 import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
 import type { Deps } from '#lib/bytes.ts'
-import type { ResponseText } from './answer.ts'
+import type { ResponseText } from './response.ts'
 import { CODE, errorText } from './errors.ts'
 import { conditionText } from '#telemetry/condition-table.ts'
 import type { RenderMetrics } from '#io/meter.ts'

@@ -15,10 +15,15 @@ import { readBlockHash } from './rows/chain-rows.ts'
 import type { BaseReader } from './base-state/base.ts'
 import { getParts } from './parts.ts'
 import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, SLOT_KEY_BYTES, Tag } from './rows/rows.ts'
-import { NOT_WIDENED, valueBefore, type Widening } from './bulk/stretches.ts'
+import { NOT_WIDENED, valueBefore, type Widening } from './history/segments.ts'
 import { nextSlot } from './history/next-slot.ts'
 import { mergedTo, type Status } from './meta.ts'
-import { nonZeroSlots, valueAfterLayers, valueBeforeLayers, type DiffLayers } from './diff-layers/waiting.ts'
+import {
+  nonZeroSlots,
+  valueAfterLayers,
+  valueBeforeLayers,
+  type DiffLayers,
+} from './diff-layers/diff-layers.ts'
 
 export function flatState(
   tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,

@@ -32,12 +32,12 @@ import {
   mergedTo,
   NO_DIFF_LAYERS,
 } from './meta.ts'
-import { removeValues } from './diff-layers/waiting-block.ts'
+import { removeValues } from './diff-layers/diff-layer.ts'
 import { putParts, removeParts } from './parts.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
 import { buildTrie } from './trie/build.ts'
-import { NOT_WIDENED } from './bulk/stretches.ts'
-import { BASE_KEY } from './chunks/base-mark.ts'
+import { NOT_WIDENED } from './history/segments.ts'
+import { BASE_KEY } from './chunks/base-marker.ts'
 
 /** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000

@@ -12,7 +12,7 @@ import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from './codec/bytes.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
-import { NOT_WIDENED, type Widening } from './bulk/stretches.ts'
+import { NOT_WIDENED, type Widening } from './history/segments.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 
 /** Schema version of the store's row layouts. */

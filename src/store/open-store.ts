@@ -21,13 +21,13 @@ import {
   readTransactionHashes,
 } from './rows/chain-rows.ts'
 import { readGroup, readGroups } from './rows/body-rows.ts'
-import { BaseLayers, type BaseSources } from './base-state/below.ts'
+import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
-import { readLocalRows } from './base-state/overlay.ts'
+import { readLocalRows } from './base-state/local-layer.ts'
 import { bulkApply, dropAboveHead } from './bulk/bulk-apply.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
-import { countSegments } from './bulk/stretches.ts'
+import { countSegments } from './history/segments.ts'
 import { flatState, statePosition } from './flat-state.ts'
 import { shouldPrune } from './history/pruning.ts'
 import { runsToJoin } from './log-index/log-postings.ts'
@@ -55,8 +55,8 @@ import { proofsOf, trieAt } from './trie/proofs.ts'
 import { sidePrefix, storeWriter, wideningOf, type WriteContext } from './writer.ts'
 import { MERGE_POLICY, type MergePolicy } from './diff-layers/limits.ts'
 import { shouldMerge, flushDiffLayers } from './diff-layers/merge.ts'
-import { type DiffLayers, DiffLayerCache } from './diff-layers/waiting.ts'
-import { readBaseMarker } from './chunks/base-mark.ts'
+import { type DiffLayers, DiffLayerCache } from './diff-layers/diff-layers.ts'
+import { readBaseMarker } from './chunks/base-marker.ts'
 
 export interface StoreOptions extends BaseSources {
   readonly compress: Compressor

@@ -8,7 +8,7 @@
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import { type WasmInstance, newInstance } from './core.ts'
+import { type WasmInstance, newInstance } from './module.ts'
 import {
   decodeChanges,
   decodeOutcome,

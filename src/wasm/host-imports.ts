@@ -6,7 +6,7 @@
 import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import { type WasmImports, type WasmInstance, nativeCode } from './core.ts'
+import { type WasmImports, type WasmInstance, nativeCode } from './module.ts'
 import type { HostState, MissingKey } from './evm-values.ts'
 import { type RunWatcher, dispatchEvents } from './run-watcher.ts'
 

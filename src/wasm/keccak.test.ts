@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { toHex, utf8 } from '#lib/bytes.ts'
-import { hashInstance } from './core.ts'
+import { hashInstance } from './module.ts'
 import { keccak256 } from './keccak.ts'
 
 /** The reference implementation: keccak-256 from the module compiled from Rust. */

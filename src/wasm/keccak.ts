@@ -2,7 +2,7 @@
  * The keccak-256 and SHA-256 hash functions. They run in WebAssembly, except that long keccak inputs use the
  * native addon if it is installed.
  */
-import { hashInstance, keccakInstance, nativeCode } from './core.ts'
+import { hashInstance, keccakInstance, nativeCode } from './module.ts'
 
 /** For shorter input, calling native code costs more than it saves. */
 const NATIVE_BYTES_MIN = 136

@@ -3,7 +3,7 @@
  * installed, and WebAssembly otherwise.
  */
 import { bigintTo, concatBytes } from '#lib/bytes.ts'
-import { hashInstance, nativeCode } from './core.ts'
+import { hashInstance, nativeCode } from './module.ts'
 import { SPEC } from './evm-values.ts'
 
 const ORDER = 0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n

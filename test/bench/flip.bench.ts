@@ -1,5 +1,5 @@
 /** Measures for how long each of three gateways holds new requests when the head moves, by their own histograms. */
-import { holdMsAtMost, holdsAt, startGatewayGroup } from '#test/e2e/cluster/front.ts'
+import { holdMsAtMost, holdsAt, startGatewayGroup } from '#test/e2e/cluster/gateway-group.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openRig } from '#test/e2e/cluster/rig.ts'
 import { wholeFlag } from '#tools/flags.ts'

@@ -19,7 +19,7 @@ import { rpcCall } from '#test/support/json-rpc.ts'
 import { scaled } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
-import { cgroupsMissing, openMemoryCgroup } from './memory-group.ts'
+import { cgroupsMissing, openMemoryCgroup } from './memory-cgroup.ts'
 
 const MB = 1_000_000
 /** The run without a limit comes first, as the baseline for the others. */

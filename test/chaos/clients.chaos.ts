@@ -5,8 +5,8 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
-import { ConsistencyProbe } from '#test/e2e/cluster/hammer.ts'
-import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
+import { ConsistencyProbe } from '#test/e2e/cluster/consistency-probe.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { numberFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'

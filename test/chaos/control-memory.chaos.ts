@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
-import { cgroupsMissing, openMemoryCgroup } from './memory-group.ts'
+import { cgroupsMissing, openMemoryCgroup } from './memory-cgroup.ts'
 
 const LIMIT_BYTES = 128_000_000
 const OVERLOAD = 10

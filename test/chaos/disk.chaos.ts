@@ -14,7 +14,7 @@ import {
   assertReplicasMatchClient,
   waitForNewBlocks,
   assertStoresMatchFreshReplica,
-} from '#test/e2e/cluster/judge.ts'
+} from '#test/e2e/cluster/assertions.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { anvilPath } from '#test/support/needs.ts'

@@ -4,9 +4,9 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Prng } from '#lib/prng.ts'
-import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { type KafkaRig, leadingBrokerOf } from '#test/e2e/cluster/rig.ts'
-import type { DrivenClient } from '#test/e2e/geth/fed-client.ts'
+import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import type { KafkaBroker } from '#test/support/kafka-broker.ts'
 

@@ -7,9 +7,14 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { holdMsAtMost, holdsAt, startGatewayGroup, type TestGatewayGroup } from '#test/e2e/cluster/front.ts'
+import {
+  holdMsAtMost,
+  holdsAt,
+  startGatewayGroup,
+  type TestGatewayGroup,
+} from '#test/e2e/cluster/gateway-group.ts'
 import { CHANGING_ACCOUNT } from '#test/e2e/cluster/geth-rig.ts'
-import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { makeLaterRelease } from '#test/e2e/cluster/later-release.ts'
 import { type KafkaRig, keepLogs, openKafkaRig } from '#test/e2e/cluster/rig.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'

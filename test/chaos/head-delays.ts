@@ -4,7 +4,7 @@
  */
 import type { HeadWatch } from './head-watch.ts'
 import type { Hex } from '#test/e2e/geth/devnet.ts'
-import type { DrivenClient } from '#test/e2e/geth/fed-client.ts'
+import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import type { Network } from '#test/e2e/geth/network.ts'
 import type { FeedTimes } from './feed-times.ts'
 

@@ -5,13 +5,13 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
-import { ConsistencyProbe } from '#test/e2e/cluster/hammer.ts'
+import { ConsistencyProbe } from '#test/e2e/cluster/consistency-probe.ts'
 import {
   assertEachBlockOnce,
   assertReplicasMatchClient,
   waitForNewBlocks,
   assertStoresMatchFreshReplica,
-} from '#test/e2e/cluster/judge.ts'
+} from '#test/e2e/cluster/assertions.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'

@@ -13,7 +13,7 @@ import { waitFor } from '#test/support/wait.ts'
 import { numberFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { startFlood } from './flood.ts'
-import { cgroupsMissing, type MemoryCgroup, openMemoryCgroup } from './memory-group.ts'
+import { cgroupsMissing, type MemoryCgroup, openMemoryCgroup } from './memory-cgroup.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
 import { openRig } from './rig.ts'
 

@@ -4,7 +4,7 @@
  * restart of the gateway may fail a request.
  */
 import { join, resolve } from 'node:path'
-import { waitForNewBlocks } from '#test/e2e/cluster/judge.ts'
+import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
 import type { startCluster } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'

@@ -5,8 +5,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
 import { cpuSeconds } from '#test/bench/pinned-process.ts'
-import { runVerdictCase, verdictCases } from '#test/e2e/cluster/verdicts/scenes.ts'
-import { openDashboard, openVerdictFixture, type DashboardClient } from '#test/e2e/cluster/verdicts/stage.ts'
+import { runVerdictCase, verdictCases } from '#test/e2e/cluster/verdicts/cases.ts'
+import {
+  openDashboard,
+  openVerdictFixture,
+  type DashboardClient,
+} from '#test/e2e/cluster/verdicts/fixture.ts'
 import { startProxy } from '#test/e2e/geth/lying/proxy.ts'
 import { LIES, startWorld } from '#test/e2e/geth/lying/world.ts'
 import { startCluster } from '#test/support/cluster.ts'

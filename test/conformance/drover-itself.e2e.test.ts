@@ -8,7 +8,7 @@ import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
-import { SUITE } from './suite-answerer.ts'
+import { SUITE } from './suite-handler.ts'
 
 function run(env: NodeJS.ProcessEnv, ...more: readonly string[]): string {
   const words = ['tools/conformance.ts', '--suite', SUITE, ...more]

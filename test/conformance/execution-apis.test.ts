@@ -10,7 +10,7 @@ import { needs, testData } from '#test/support/needs.ts'
 import { readResultSchemas } from '#test/conformance/runner/result-schemas.ts'
 import { runRecording } from '#test/conformance/runner/run.ts'
 import { readRecording, suiteFiles } from '#test/conformance/runner/suite.ts'
-import { SUITE, suiteRpcHandler } from './suite-answerer.ts'
+import { SUITE, suiteRpcHandler } from './suite-handler.ts'
 
 const FILES_MIN = 80
 

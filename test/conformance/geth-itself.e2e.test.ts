@@ -9,7 +9,7 @@ import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
 import { startGethOnSuite } from './geth-on-suite.ts'
-import { SUITE } from './suite-answerer.ts'
+import { SUITE } from './suite-handler.ts'
 
 test('geth passes every file of the suite', {
   ...needs('execution-apis', 'execution-apis-schema', 'geth'),

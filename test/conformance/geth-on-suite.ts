@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { GethNode } from '#test/e2e/geth/node.ts'
 import { GETH } from '#test/support/needs.ts'
-import { SUITE } from './suite-answerer.ts'
+import { SUITE } from './suite-handler.ts'
 
 const GAS_LIMIT = 100_000_000
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import test from 'node:test'
-import type { NativeCode } from '#wasm/core.ts'
+import type { NativeCode } from '#wasm/module.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { intrinsicGas } from '#evm/intrinsic-gas.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'

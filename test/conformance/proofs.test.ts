@@ -9,7 +9,7 @@ import { readLeaf } from '#chain/trie/testing/read-proof.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, fromUtf8, joinParts, toHex, trimZeros, utf8 } from '#lib/bytes.ts'
 import { needs } from '#test/support/needs.ts'
-import { suiteRpcHandler } from './suite-answerer.ts'
+import { suiteRpcHandler } from './suite-handler.ts'
 
 const BLOCKS = 54
 const ABSENT = `0x${'77'.repeat(20)}`

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { rpcCall, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { type Block, type Entry, HistoryChecker, type Observation, type Verdict } from './checker.ts'
-import { overHttp, overWebSocket, type ClientTransport } from './ways.ts'
+import { overHttp, overWebSocket, type ClientTransport } from './transports.ts'
 
 const WEB_SOCKET_EVERY = 4
 const RETRY_MS = 20

@@ -11,7 +11,7 @@ import { untilLinked } from '#test/support/linked.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { startGethOnSuite } from '#test/conformance/geth-on-suite.ts'
 import { startSuiteCluster, type SuiteCluster } from '#test/conformance/runner/cluster.ts'
-import type { Urls } from './ask-both.ts'
+import type { Urls } from './node-pair.ts'
 import { type Facts, readFacts } from './facts.ts'
 import { OpDevnet } from '#test/e2e/chains/op-devnet.ts'
 

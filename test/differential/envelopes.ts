@@ -4,8 +4,8 @@
  */
 import { readFileSync } from 'node:fs'
 import { request as httpRequest } from 'node:http'
-import { firstDifference, parseExactly, shown } from '#test/conformance/runner/judge.ts'
-import type { Urls } from './ask-both.ts'
+import { firstDifference, parseExactly, shown } from '#test/conformance/runner/compare.ts'
+import type { Urls } from './node-pair.ts'
 
 interface Envelope {
   readonly method: string

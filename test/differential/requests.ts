@@ -2,7 +2,7 @@
 import type { DrawContext, Draw } from './draw.ts'
 import * as draw from './draw.ts'
 import { Fields, jsonText } from './json-text.ts'
-import { corruptParams } from './spoil.ts'
+import { corruptParams } from './corrupt.ts'
 
 export interface Request {
   readonly method: string

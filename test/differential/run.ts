@@ -3,7 +3,7 @@
  * difference, and reports it with a command that reproduces it.
  */
 import { createPrng } from '#lib/prng.ts'
-import { createNodePair, type By, type Outcome, type NodePair, type Urls } from './ask-both.ts'
+import { createNodePair, type By, type Outcome, type NodePair, type Urls } from './node-pair.ts'
 import type { Deviation } from './deviations.ts'
 import type { Facts } from './facts.ts'
 import { batchText, randomRequest, type Request, requestText } from './requests.ts'

@@ -2,7 +2,7 @@
  * Runs single instructions on an empty, a short and a full stack, on geth and on a replica. Random programs
  * seldom reach these edge cases, and revm and geth check them in different orders.
  */
-import { createNodePair, type Urls } from './ask-both.ts'
+import { createNodePair, type Urls } from './node-pair.ts'
 import type { Judged } from './beyond/derived.ts'
 import type { Request } from './requests.ts'
 

@@ -3,7 +3,7 @@
  * effects that precede code execution.
  */
 import { privateKeyToAccount } from 'viem/accounts'
-import { createNodePair, type Urls } from './ask-both.ts'
+import { createNodePair, type Urls } from './node-pair.ts'
 import type { Judged } from './beyond/derived.ts'
 import type { Request } from './requests.ts'
 

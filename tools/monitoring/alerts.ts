@@ -1,5 +1,5 @@
 /**
- * Prometheus alert rules. Each problem that the dashboard reports (dashboard/troubles.ts) and each health condition
+ * Prometheus alert rules. Each problem that the dashboard reports (dashboard/problems.ts) and each health condition
  * (telemetry/condition-table.ts) has an alert with the same wording. A few more alerts cover what neither shows.
  */
 import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
@@ -11,7 +11,7 @@ import {
   type Problem,
   PROBLEMS,
   type ProblemText,
-} from '#dashboard/troubles.ts'
+} from '#dashboard/problems.ts'
 import { type Role, rolesWith } from './metrics.ts'
 
 /** Names of the scrape jobs (deploy/prometheus/prometheus.yml). */

@@ -6,7 +6,7 @@
 import { nibbleAt, nibblesOf, setNibble, sharedNibbles } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { concatBytes, equalBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
-import { decodeNode } from './open-node.ts'
+import { decodeNode } from './decode-node.ts'
 import type { Preimages } from './preimages.ts'
 import { Branch, type Child, type NodeRef, Extension, Leaf, type Node, rootOf } from './trie-node.ts'
 

@@ -3,10 +3,10 @@ import { flushCompileCache } from 'node:module'
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { secretFrom } from '#cli/shared/secret.ts'
 import { controlLimits } from '#control/client/limits.ts'
-import { urlOf } from '#lib/shown-url.ts'
+import { urlOf } from '#lib/url-format.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
-import { lockDirectory } from '#io/node/disk/folder-lock.ts'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import {
   createBufferSweeper,
   createHeapMemory,

@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as v from 'valibot'
-import { valuesUnder, CONFIG, parseGenerations, SETTINGS } from '#control/client/tables.ts'
+import { valuesUnder, CONFIG, parseGenerations, SETTINGS } from '#control/client/cluster-config.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Item } from '#control/control.ts'
 import type { Logger } from '#io/logger.ts'

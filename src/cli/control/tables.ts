@@ -10,7 +10,7 @@ import {
   parseGenerations,
   SETTINGS,
   useGeneration,
-} from '#control/client/tables.ts'
+} from '#control/client/cluster-config.ts'
 import { isKafkaAddress, parseKafkaAddress } from '#feed/kafka/address.ts'
 import { masterOptions } from '#master/options.ts'
 import { clientCommand, say } from './client-command.ts'

@@ -2,7 +2,7 @@
 import { columns } from '#cli/shared/options/shown.ts'
 import { conditionText, notReadyReason } from '#telemetry/condition-table.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { statusFromGateway } from '#dashboard/model/picture.ts'
+import { statusFromGateway } from '#dashboard/model/view-model.ts'
 import { independenceOf } from '#dashboard/model/independence.ts'
 import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
 import { independenceText } from './picture-text.ts'

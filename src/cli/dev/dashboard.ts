@@ -1,6 +1,6 @@
 /** Starts the page of a dev cluster, and carries out what it orders: a kill, or blocks of anvil replaced. */
 import { Fault } from '#lib/fault.ts'
-import type { DevCommand } from '#dashboard/page/orders.ts'
+import type { DevCommand } from '#dashboard/page/dev-commands.ts'
 import { freePortFrom } from './free-port.ts'
 import { offerOrders } from './orders.ts'
 import type { StartedRoles } from './roles.ts'

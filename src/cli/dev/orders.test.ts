@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { DevCommand } from '#dashboard/page/orders.ts'
+import type { DevCommand } from '#dashboard/page/dev-commands.ts'
 import { offerOrders, type Peer, takeOffers } from './orders.ts'
 
 /** The two ends of a channel. */

@@ -3,7 +3,7 @@
  * them. Only a child process of `drover dev` has this channel.
  */
 import type { DevCapabilities } from '#dashboard/contract.ts'
-import type { DevControl, DevCommand } from '#dashboard/page/orders.ts'
+import type { DevControl, DevCommand } from '#dashboard/page/dev-commands.ts'
 
 type ToDashboard =
   | { readonly kind: 'offers'; readonly offers: DevCapabilities }

@@ -13,7 +13,7 @@ import {
 } from '#control/client/api-keys.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
-import { methodsMatching } from '#gateway/auth/costs.ts'
+import { methodsMatching } from '#gateway/rate-limit/costs.ts'
 import { followFiles } from './follow-files.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'

@@ -9,7 +9,7 @@ import { createRuntime } from '#cli/shared/runtime.ts'
 import type { ChainEvents, Consumer } from '#rpc/subscriptions/chain-events.ts'
 import type { Cursor } from '#rpc/subscriptions/resume/cursor.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { openHarness, rpc } from '#gateway/testing/stage.ts'
+import { openHarness, rpc } from '#gateway/testing/harness.ts'
 import { openPorts } from './ports.ts'
 
 type Values = Parameters<typeof openPorts>[0] & Parameters<typeof createRuntime>[1]

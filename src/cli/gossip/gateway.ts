@@ -3,7 +3,7 @@ import type { Runtime } from '#cli/shared/runtime.ts'
 import { createDirectory, type Directory, type MemberRole, type Members } from '#link/directory.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
-import { directoryOf } from '#gossip/membership/services.ts'
+import { directoryOf } from '#gossip/membership/discovery.ts'
 import { trendOf } from '#gossip/membership/trending.ts'
 import type { Member } from '#gossip/member.ts'
 

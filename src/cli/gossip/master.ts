@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import type { Follower } from '#master/follower.ts'
 import type { MasterOptions } from '#master/options.ts'
-import { linksOf, stateServers } from '#gossip/membership/services.ts'
+import { linksOf, stateServers } from '#gossip/membership/discovery.ts'
 import type { Member } from '#gossip/member.ts'
 import { advertised, type Join } from './join.ts'
 

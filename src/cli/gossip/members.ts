@@ -6,7 +6,7 @@ import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { inspectGossip } from '#gossip/visit.ts'
+import { inspectGossip } from '#gossip/inspect.ts'
 import { QUERY_TIME_MAX_MS } from '#gossip/codec/frames.ts'
 import { reportText } from './report-text.ts'
 

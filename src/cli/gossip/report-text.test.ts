@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { GossipReport } from '#gossip/visit.ts'
+import type { GossipReport } from '#gossip/inspect.ts'
 import { reportText } from './report-text.ts'
 
 test('an avoided name that no replica or master has is pointed out', () => {

@@ -1,9 +1,9 @@
 /** The output of `drover status --members` for people. */
 import { columns } from '#cli/shared/options/shown.ts'
-import type { Bounded } from '#gossip/membership/answers.ts'
+import type { Bounded } from '#gossip/membership/query-results.ts'
 import { parseNames } from '#gossip/membership/settings.ts'
 import type { Ranked } from '#gossip/membership/trending.ts'
-import type { GossipReport } from '#gossip/visit.ts'
+import type { GossipReport } from '#gossip/inspect.ts'
 
 const RANKS_SHOWN = 5
 

@@ -12,8 +12,8 @@ import {
   type ReaderAck,
   connectReader,
 } from '#replica/sync/read-ahead/reader.ts'
-import type { Reader, StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
-import { type RestartDeps, withRestarts } from '#replica/sync/read-ahead/restarted.ts'
+import type { Reader, StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
+import { type RestartDeps, withRestarts } from '#replica/sync/read-ahead/restart-reader.ts'
 import { openThread } from '#cli/shared/worker.ts'
 
 /**

@@ -7,7 +7,7 @@ import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'nod
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { lockHolderPid, lockFile } from '#io/node/disk/folder-lock.ts'
+import { lockHolderPid, lockFile } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
 
 export const REPLICA_ORDERS = ['drain', 'renew'] as const

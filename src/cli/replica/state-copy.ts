@@ -9,7 +9,7 @@ import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { CopyOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#replica/state-sync/snap/enode.ts'
-import { readSyncMarker } from '#store/base-state/copy-mark.ts'
+import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 
 type Place = Pick<ReplicaOptions, 'dataPath'>
 

@@ -1,7 +1,7 @@
 /** The address of an execution client, as `--client` gives it. */
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
-import { createIpcClient } from '#io/node/net/text-socket.ts'
+import { createIpcClient } from '#io/node/net/ipc-client.ts'
 import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
 

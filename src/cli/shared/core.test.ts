@@ -5,7 +5,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { returnFreedMemory } from '#io/node/memory/allocator.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { reserveDescriptors } from '#io/node/process/descriptors.ts'
-import { openFilesMax, ownUsage } from '#io/node/process/use.ts'
+import { openFilesMax, ownUsage } from '#io/node/process/usage.ts'
 import { loadAddon } from './core.ts'
 
 const MIB = 1024 * 1024

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { installWasm, installNativeCode, type NativeCode } from '#wasm/core.ts'
+import { installWasm, installNativeCode, type NativeCode } from '#wasm/module.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { ECRECOVER } from '#wasm/recover.ts'
 import { trimZeros } from '#lib/bytes.ts'

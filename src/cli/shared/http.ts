@@ -1,7 +1,7 @@
 /** Creates the HTTP server that every command uses. */
 import { createContentCoder } from '#io/node/compress/content-coder.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
-import { openFilesMax } from '#io/node/process/use.ts'
+import { openFilesMax } from '#io/node/process/usage.ts'
 import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpServer } from '#io/net/http.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'

@@ -1,5 +1,5 @@
 /** Process metrics that the standard `process_*` series lack: version, anonymous memory and disk usage. */
-import { directoryBytes, ownUsage } from '#io/node/process/use.ts'
+import { directoryBytes, ownUsage } from '#io/node/process/usage.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Meter } from '#io/meter.ts'
 import { ownRelease } from './release.ts'

@@ -21,7 +21,7 @@ import { type Checkpoint, decodeCheckpoint } from '#master/publish/checkpoint.ts
 import { snapshotLimits } from '#snapshot/limits.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { collectFault } from '#snapshot/repository/repository.ts'
-import { notReady } from '#snapshot/create/still.ts'
+import { notReady } from '#snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
 import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'

@@ -4,7 +4,7 @@ import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places
 import { timeText } from '#cli/snapshot/support/steps.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
-import { joinCheckFromRecords, writtenAtMs } from '#snapshot/repository/joining.ts'
+import { joinCheckFromRecords, writtenAtMs } from '#snapshot/repository/feed-coverage.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openFeed, shortId } from './task.ts'

@@ -4,7 +4,7 @@
 import { assert } from '#lib/assert.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { Control, ReadConsistency } from '#control/control.ts'
-import { MemberDiscovery, type DiscoveryDeps, type Target } from './finder.ts'
+import { MemberDiscovery, type DiscoveryDeps, type Target } from './discovery.ts'
 import { BATCH_WRITES_MAX, LONG_POLL_MS } from './limits.ts'
 import type { ControlCredentials } from './connections.ts'
 import {

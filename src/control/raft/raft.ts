@@ -6,8 +6,8 @@
  * executes the effects returned by `takeEffects`. All members apply the same entries in the same order.
  */
 import { onStored, type StoredEvent } from './effects.ts'
-import { campaign, learnFromRejection, onVoteReply, onVoteRequest } from './election.ts'
-import { onLeaderMessage } from './following.ts'
+import { campaign, learnFromRejection, onVoteReply, onVoteRequest } from './leader-election.ts'
+import { onLeaderMessage } from './follower.ts'
 import { type MemberId, NO_MEMBER, reachedByQuorum, memberRoleOf } from './membership.ts'
 import type { Message, SnapshotMetadata } from './messages.ts'
 import { restartFlow } from './progress.ts'

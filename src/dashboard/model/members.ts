@@ -3,12 +3,12 @@
  * the fallback if the dashboard has no link to that member.
  */
 import type { BlockTimeline, ResourceUsage, Member, MemberState } from '#dashboard/contract.ts'
-import { type GatewayReport, isStalled } from '#dashboard/gateway-page.ts'
+import { type GatewayReport, isStalled } from '#dashboard/gateway-report.ts'
 import { type ClientPhase, clientState, isFarBehind, masterState, replicaState } from '#dashboard/states.ts'
-import type { EventLog, MemberObservation } from './diary.ts'
-import type { MemberStatuses } from './heard-members.ts'
-import type { BlockTimelines } from './journeys.ts'
-import { estimateCatchUpMs } from './pace.ts'
+import type { EventLog, MemberObservation } from './event-log.ts'
+import type { MemberStatuses } from './member-statuses.ts'
+import type { BlockTimelines } from './block-timelines.ts'
+import { estimateCatchUpMs } from './sync-rate.ts'
 
 /**
  * For this long after the dashboard starts, a member that has never reported counts as starting, not down.

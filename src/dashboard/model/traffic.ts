@@ -3,7 +3,7 @@
  * masters.
  */
 import type { ResourceUsage, MethodLoad, Traffic } from '#dashboard/contract.ts'
-import { bucketsOf, quantileMs, type MetricsWindow } from './readings.ts'
+import { bucketsOf, quantileMs, type MetricsWindow } from './metrics-window.ts'
 
 const METHODS_MAX = 8
 

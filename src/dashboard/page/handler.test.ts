@@ -9,7 +9,7 @@ import type { ClusterStatus } from '#dashboard/contract.ts'
 import { dashboardLimits } from '#dashboard/limits.ts'
 import { createPageHandler } from './handler.ts'
 import { createLogin, type Login } from './login.ts'
-import type { DevControl, DevCommand } from './orders.ts'
+import type { DevControl, DevCommand } from './dev-commands.ts'
 import { createDocumentStream, UPDATE_INTERVAL_MS } from './stream.ts'
 
 const HOST = '127.0.0.1:8700'

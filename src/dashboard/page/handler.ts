@@ -9,7 +9,7 @@ import { messageOf } from '#lib/fault.ts'
 import type { HttpHandler, HttpRequest, HttpResponse } from '#io/net/http.ts'
 import type { ClusterStatus } from '#dashboard/contract.ts'
 import type { Login } from './login.ts'
-import { type DevControl, isSameOrigin, parseCommand } from './orders.ts'
+import { type DevControl, isSameOrigin, parseCommand } from './dev-commands.ts'
 import type { DocumentStream } from './stream.ts'
 
 export interface PageFile {

@@ -7,7 +7,7 @@
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import { isSameProof } from '#net/handshake-codec.ts'
 

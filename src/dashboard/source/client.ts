@@ -4,7 +4,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { ObservedBlock } from '#dashboard/model/journeys.ts'
+import type { ObservedBlock } from '#dashboard/model/block-timelines.ts'
 
 /** Limits one read to the number of blocks that the page shows. */
 const BLOCKS_MAX = 16

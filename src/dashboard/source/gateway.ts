@@ -2,13 +2,13 @@
  * Follows a gateway's `/status`: fetches it once over HTTP, then receives updates over a WebSocket. The cycle
  * repeats when the socket closes, so a gateway behind a proxy without WebSocket support is polled.
  */
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
-import type { GatewayReport } from '#dashboard/gateway-page.ts'
+import type { GatewayReport } from '#dashboard/gateway-report.ts'
 
 const RETRY_MS = 500
 /** Timeout for fetching a member's status or metrics. */

@@ -2,7 +2,7 @@
  * Maintains a link to each replica and master that the gateway lists, as that list changes. The dashboard
  * sends no requests over these links: each member pushes its status whenever its head changes.
  */
-import { createBufferPool } from '#lib/chunks.ts'
+import { createBufferPool } from '#lib/buffer-pool.ts'
 import { Fault } from '#lib/fault.ts'
 import { openLink, type Status } from '#link/client.ts'
 import { anySignal } from '#lib/abort.ts'

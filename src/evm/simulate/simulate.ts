@@ -10,7 +10,7 @@ import type { SimulationOptions } from './block-calls.ts'
 import type { SimulationFailure } from './failure.ts'
 import { type SimulatedBlock, simulateBlock, type CachedEmptyBlock } from './simulated-block.ts'
 import { type SimulationBase, SimulatedChain } from './simulated-chain.ts'
-import type { EmptyBlockCache } from './usual-blocks.ts'
+import type { EmptyBlockCache } from './empty-block-cache.ts'
 
 export interface Simulation extends SimulationOptions {
   readonly blocks: readonly BlockOfCalls[]

@@ -6,12 +6,12 @@ import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Difference } from '#chain/block/verify-block.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import type { Rules } from '#chain/fork/rules.ts'
-import { nodesBeforeCollapse } from '#chain/proof/lifted-nodes.ts'
+import { nodesBeforeCollapse } from '#chain/proof/collapsed-nodes.ts'
 import type { ProvenState } from '#chain/proof/proven-state.ts'
 import { KeySet } from '#chain/proof/state-keys.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { frameOf, rootDifference, stateBefore, withdrawalsDifference } from '#evm/block/derive-block.ts'
-import { SpeculativeState, type MissingState } from './guessed-state.ts'
+import { SpeculativeState, type MissingState } from './speculative-state.ts'
 
 export interface Proofs extends Witness {
   /** Nodes from the post-state proofs of deleted keys. */

@@ -5,7 +5,7 @@ import { dropInstances } from '#wasm/evm.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { sealBlock } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
-import { deriveUnproven } from './derive-by-word.ts'
+import { deriveUnproven } from './derive-unproven.ts'
 import { recordPrestate, decodePrestate } from './prestate.ts'
 
 const COUNT = code('1 SLOAD CALLVALUE ADD 1 SSTORE 1 NUMBER SUB BLOCKHASH 2 SSTORE STOP')

@@ -12,7 +12,7 @@ import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { UnprovenState } from './derive-by-word.ts'
+import type { UnprovenState } from './derive-unproven.ts'
 
 /**
  * The length of a key identifies its kind: an address (20 bytes), an address and a slot (52), a code hash

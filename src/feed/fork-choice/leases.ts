@@ -8,7 +8,7 @@
  * by an operator's command. It never expires.
  */
 import type { FeedRecord, MaintenanceLease, Phase } from '#feed/records/records.ts'
-import { DOWN_AFTER_HEARTBEATS } from './judging.ts'
+import { DOWN_AFTER_HEARTBEATS } from './head-selection.ts'
 
 /**
  * A client more than this many blocks behind the highest head does not count as serving. With short block

@@ -7,7 +7,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { FeedEffect } from './effects.ts'
 import { createFeedMachine, restoreFeedMachine } from './machine.ts'
 import { runHistory, History, refNamed } from './testing/history.ts'
-import { decideSlowly } from './testing/judging-twin.ts'
+import { decideSlowly } from './testing/reference.ts'
 
 /**
  * Histories are written in testdata/*.txt: a title, commands (testing/history.ts), `----`, and the effects of

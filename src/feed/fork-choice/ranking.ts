@@ -4,7 +4,7 @@
  * both may publish; readers then use the first frame.
  */
 import type { FeedState, ProducerState } from './machine-state.ts'
-import { DOWN_AFTER_HEARTBEATS, isLeaderDown } from './judging.ts'
+import { DOWN_AFTER_HEARTBEATS, isLeaderDown } from './head-selection.ts'
 
 /**
  * Returns the masters in publishing order: the leader unless it is down, then the masters that are not

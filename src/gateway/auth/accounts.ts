@@ -5,7 +5,7 @@
 import { keccak256 } from '#wasm/keccak.ts'
 import { ANONYMOUS, type ApiKey, type ApiKeys, API_KEY_PATTERN } from '#control/client/api-keys.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
-import { Account, type Usage } from './account.ts'
+import { Account, type Usage } from '#gateway/rate-limit/token-bucket.ts'
 
 /** Keyless IP addresses whose usage is tracked; on overflow, those without a WebSocket are reset. */
 const ADDRESSES_MAX = 65_536

@@ -4,11 +4,11 @@
  * only caller-supplied text.
  */
 import type { Clock } from '#io/clock.ts'
-import { transactionHash } from '#gateway/transactions/signed.ts'
+import { transactionHash } from '#gateway/transactions/raw-transaction.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { KeyChange } from './accounts.ts'
-import type { Costs } from './costs.ts'
-import type { RequestCost } from './toll.ts'
+import type { Costs } from '#gateway/rate-limit/costs.ts'
+import type { RequestCost } from '#gateway/rate-limit/rate-limiter.ts'
 
 export interface AuditedRequest {
   readonly id: string | undefined

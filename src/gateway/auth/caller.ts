@@ -4,7 +4,7 @@
  */
 import { ANONYMOUS, API_KEY_PATTERN } from '#control/client/api-keys.ts'
 import type { HttpHead, HttpRequest } from '#io/net/http.ts'
-import type { Account } from './account.ts'
+import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 
 const REQUEST_ID = /^[\w.:=/+-]{1,128}$/
 

@@ -5,7 +5,7 @@
  */
 import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
 import { toHex } from '#lib/bytes.ts'
-import { createCallerResolver } from '#lib/fairness/client-of.ts'
+import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import { assert } from '#lib/assert.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
@@ -32,7 +32,7 @@ import {
   remoteOf,
   extractRequestId,
 } from './caller.ts'
-import type { Costs } from './costs.ts'
+import type { Costs } from '#gateway/rate-limit/costs.ts'
 import { Tarpit } from './tarpit.ts'
 import {
   type RequestCost,
@@ -42,7 +42,7 @@ import {
   checkRateLimit,
   type Rejection,
   encodeRejection,
-} from './toll.ts'
+} from '#gateway/rate-limit/rate-limiter.ts'
 
 /** Largest body that is still read when its API key is unknown or out of quota. */
 const UNMETERED_BODY_BYTES_MAX = 4_096

@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import '#test/support/core.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
-import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/stage.ts'
+import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
-import { coalesceForwards } from './forwards.ts'
+import { coalesceForwards } from './coalesce-forwards.ts'
 
 async function rig(respond: StubHandler, cacheBytes = 1_000_000) {
   const stage = await openHarness({ replicas: [{ respond }], cacheBytes })

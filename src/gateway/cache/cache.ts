@@ -10,10 +10,10 @@
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { MethodScan } from '#gateway/forward/glance.ts'
+import type { MethodScan } from '#gateway/forward/method-scan.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
-import { SingleFlight } from './flight.ts'
+import { SingleFlight } from './single-flight.ts'
 import {
   responseFor,
   type KeyedCall,
@@ -21,7 +21,7 @@ import {
   type SharedResponse,
   toSharedResponse,
   verifiedAt,
-} from './shared-answer.ts'
+} from './shared-response.ts'
 
 const FINGERPRINTS = 16_384
 /** Longer parameters are sampled at even intervals. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createHeadPaths } from '#rpc/subscriptions/ways.ts'
+import { createHeadPaths } from '#rpc/subscriptions/head-paths.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { indexOf } from '#gateway/head/leases/messages.ts'
 import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'

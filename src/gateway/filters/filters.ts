@@ -16,7 +16,7 @@ import { minimalFilter, logFilter } from '#rpc/decode/filter.ts'
 import { boolean, optional, readParams, required } from '#rpc/decode/params.ts'
 import { newLogsCriteria, subscriptionId } from '#rpc/decode/subscription.ts'
 import { failed } from '#rpc/errors.ts'
-import type { FetchPendingTransactions } from '#gateway/pending/objects.ts'
+import type { FetchPendingTransactions } from '#gateway/pending/full-transactions.ts'
 import type { Pending } from '#gateway/pending/pending.ts'
 import {
   RESPONSE_CHARACTERS_MAX,
@@ -25,7 +25,7 @@ import {
   type ChangesDeps,
   logChanges,
 } from './changes.ts'
-import type { CachedFilter, FilterCache, FilterCursor } from './known-filters.ts'
+import type { CachedFilter, FilterCache, FilterCursor } from './filter-cache.ts'
 import type { FilterRecords } from './records.ts'
 import type { LogCriteria } from './read-logs.ts'
 

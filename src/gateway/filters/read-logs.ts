@@ -6,7 +6,7 @@ import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { collectBody } from '#io/net/http.ts'
 import type { BlockChange } from '#rpc/subscriptions/machine/served-move.ts'
-import type { RpcResponse, ResponseItem } from '#rpc/answer.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { createStatusTimestamps } from '#gateway/status/times.ts'
+import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { createFilterRecords } from './records.ts'
 
 test('a filter lookup ignores replicas that have been down for longer than the filter timeout', async () => {

@@ -10,7 +10,7 @@ import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { StatusTimestamps } from '#gateway/status/times.ts'
+import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { responseText } from '#link/codec/response.ts'
 
 const COPIES = 2

@@ -5,9 +5,9 @@
 import { type BodyItem, type Call as RpcCall, readBody } from '#rpc/envelope.ts'
 import { errorText, type RpcError } from '#rpc/errors.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
-import type { ResponseText } from '#rpc/answer.ts'
+import type { ResponseText } from '#rpc/response.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
-import type { ForwardResponse } from './ask-master.ts'
+import type { ForwardResponse } from './master-request.ts'
 
 export type Call = RpcCall & Pick<Method, 'where' | 'repeatable'>
 

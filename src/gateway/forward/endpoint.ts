@@ -2,10 +2,10 @@
  * HTTP client for a JSON-RPC server outside the cluster: an upstream or a private relay. Its URL may contain
  * an API key, so callers see only the endpoint's number, and logs only its host.
  */
-import { FairShareQuota } from '#lib/fairness/room.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
-import { REDACTED, redactUrl } from '#lib/shown-url.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
+import { REDACTED, redactUrl } from '#lib/url-format.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
@@ -19,7 +19,7 @@ import {
   type ForwardResponse,
   toForwardResponse,
   TOO_LARGE,
-} from './ask-master.ts'
+} from './master-request.ts'
 
 const TIME_MAX_MS = routingLimits.upstreamTimeoutMs.value
 /** Providers use these codes when their quota is used up. */

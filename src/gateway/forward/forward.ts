@@ -13,10 +13,10 @@ import type { Caller } from '#link/requests.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
-import { requestMaster, encodeCall, type ForwardResponse, type ForwardRequest } from './ask-master.ts'
+import { requestMaster, encodeCall, type ForwardResponse, type ForwardRequest } from './master-request.ts'
 import type { CallLimits } from './endpoint.ts'
-import { type MasterSelector, masterStatus } from './masters.ts'
-import { isAbsent, needsMasterToConfirmAbsence } from './not-in-a-block.ts'
+import { type MasterSelector, masterStatus } from './master-selector.ts'
+import { isAbsent, needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 import type { QueryUpstreams } from './upstreams.ts'
 
 export interface Forwarder {

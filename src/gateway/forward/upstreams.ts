@@ -8,10 +8,10 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { CircuitBreaker } from '#gateway/routing/breaker.ts'
+import { CircuitBreaker } from '#gateway/routing/circuit-breaker.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import type { ForwardResponse, ForwardRequest } from './ask-master.ts'
+import type { ForwardResponse, ForwardRequest } from './master-request.ts'
 import type { CallLimits, Endpoint } from './endpoint.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */

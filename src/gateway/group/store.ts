@@ -9,7 +9,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Control, Item } from '#control/control.ts'
 import { boundedString, integer, type Schema } from '#lib/schema.ts'
 import { type HeadRecord, headRecordShape } from './codec.ts'
-import { CONFIG, parseGenerations, useGeneration } from '#control/client/tables.ts'
+import { CONFIG, parseGenerations, useGeneration } from '#control/client/cluster-config.ts'
 
 const POLL_INTERVAL_MS = 100
 /** TTL of an order, so that it expires if its command is killed. */

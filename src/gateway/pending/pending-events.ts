@@ -8,7 +8,7 @@ import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import type { FetchPendingTransactions } from './objects.ts'
+import type { FetchPendingTransactions } from './full-transactions.ts'
 import type { Announced, Pending } from './pending.ts'
 
 const WAITING_MAX = gatewayLimits.pendingLookupsMax.value

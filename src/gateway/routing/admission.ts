@@ -4,8 +4,8 @@
  * lightly loaded gateway does no per-caller accounting. The other half and the queue use a fair-share quota
  * per caller, and queued callers are served round-robin.
  */
-import { RoundRobinQueue } from '#lib/fairness/client-queue.ts'
-import { type CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
+import { RoundRobinQueue } from '#lib/fairness/round-robin-queue.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'

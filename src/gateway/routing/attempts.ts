@@ -10,7 +10,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { type Balancer, type Holder, loadOf } from './balancer.ts'
-import type { Requirements } from './needs.ts'
+import type { Requirements } from './requirements.ts'
 
 /** Share of light reads that may be hedged, after a burst of 100. */
 const HEDGED_PERCENT_MAX = 5

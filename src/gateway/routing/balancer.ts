@@ -7,9 +7,9 @@
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { Link } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
-import { CircuitBreaker } from './breaker.ts'
+import { CircuitBreaker } from './circuit-breaker.ts'
 import type { Links } from './links.ts'
-import type { Requirements } from './needs.ts'
+import type { Requirements } from './requirements.ts'
 
 /** One stream to a replica, with this gateway's circuit breaker and load count for it. */
 export interface Holder {

@@ -8,7 +8,7 @@
  * rejected, because their feed positions are meaningless here. Only the gateways of a group accept several
  * feeds of one chain. A replica is also rejected if it differs in an option that affects its head.
  */
-import type { BufferPool } from '#lib/chunks.ts'
+import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Link, type LinkEvents, openLink } from '#link/client.ts'
 import { anySignal } from '#lib/abort.ts'

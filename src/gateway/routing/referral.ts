@@ -8,7 +8,7 @@
 import { covers, type NeededPart } from '#chain/part.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
-import type { RpcResponse, ResponseItem } from '#rpc/answer.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText } from '#rpc/errors.ts'
 import { partReadBy } from '#rpc/method-parts.ts'

@@ -8,12 +8,12 @@
  * timeout.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { RpcResponse, ResponseItem } from '#rpc/answer.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { feedOf, type Links } from './links.ts'
 import { type Attempt, type AttemptDeps, Attempts, type ReplicaRequest } from './attempts.ts'
 import { Balancer, type Holder } from './balancer.ts'
-import { BLOCK_READS, type Requirements } from './needs.ts'
+import { BLOCK_READS, type Requirements } from './requirements.ts'
 import { type ReplicaResponse, type QueryMatchingReplica, refer } from './referral.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller, Outcome } from '#link/requests.ts'

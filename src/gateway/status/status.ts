@@ -8,10 +8,10 @@ import type { Status } from '#link/client.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
 import type { ClientState, DisputeReport, MasterStatus } from '#link/codec/master-status.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
-import type { GroupStatus } from '#gateway/group/front.ts'
-import { masterStatus } from '#gateway/forward/masters.ts'
+import type { GroupStatus } from '#gateway/group/gateway-group.ts'
+import { masterStatus } from '#gateway/forward/master-selector.ts'
 import type { Identity, Links } from '#gateway/routing/links.ts'
-import type { ServedHead, StatusTimestamps } from './times.ts'
+import type { ServedHead, StatusTimestamps } from './status-timestamps.ts'
 
 export interface GatewayStatus {
   /** Time since the gateway started. */

@@ -10,7 +10,7 @@ import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { RpcResponse } from '#rpc/answer.ts'
+import type { RpcResponse } from '#rpc/response.ts'
 import { type LinkServer, startLinkServer } from '#link/server.ts'
 import type { LinkServerDeps } from '#link/server-deps.ts'
 

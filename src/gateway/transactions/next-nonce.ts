@@ -3,7 +3,7 @@
  * determine.
  */
 import { toHex } from '#lib/bytes.ts'
-import type { ForwardRequest } from '#gateway/forward/ask-master.ts'
+import type { ForwardRequest } from '#gateway/forward/master-request.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
 import { blockSelector } from '#rpc/decode/params.ts'
 import { RpcFailure } from '#rpc/errors.ts'

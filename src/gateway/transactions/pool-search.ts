@@ -4,12 +4,12 @@
  * always searched for. Any other hash may have come through another gateway, but callers poll many unknown
  * hashes, so those searches have a budget. Beyond the budget, only one master is queried.
  */
-import type { CallerKey } from '#lib/fairness/room.ts'
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock } from '#io/clock.ts'
-import type { ForwardRequest } from '#gateway/forward/ask-master.ts'
-import { searchesPool } from '#gateway/forward/not-in-a-block.ts'
+import type { ForwardRequest } from '#gateway/forward/master-request.ts'
+import { searchesPool } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { TransactionTracker } from './ledger.ts'
+import type { TransactionTracker } from './tracker.ts'
 
 const SEARCHES_MAX = gatewayLimits.txPoolSearchesMax.value
 

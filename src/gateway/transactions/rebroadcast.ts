@@ -8,8 +8,8 @@ import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { RouteOptions, Router } from '#gateway/routing/router.ts'
-import type { ResponseItem } from '#rpc/answer.ts'
-import type { Visibility, TransactionTracker, PendingEntry } from './ledger.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import type { Visibility, TransactionTracker, PendingEntry } from './tracker.ts'
 import { errorMessageOf, NONCE_USED, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
 
 /** Minimum interval between rounds. A fast chain produces blocks more often than this. */

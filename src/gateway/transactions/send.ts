@@ -5,7 +5,7 @@
  */
 import { resultOf } from '#rpc/subscriptions/read-block.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { FairShareQuota } from '#lib/fairness/room.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock } from '#io/clock.ts'
 import { anyBytes, cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
 import { optional, readParams, required } from '#rpc/decode/params.ts'
@@ -14,9 +14,9 @@ import type { Caller } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
-import { type ForwardResponse, gatewayError } from '#gateway/forward/ask-master.ts'
-import type { Visibility, TransactionTracker } from './ledger.ts'
-import { senderNonceOf } from './signed.ts'
+import { type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'
+import type { Visibility, TransactionTracker } from './tracker.ts'
+import { senderNonceOf } from './raw-transaction.ts'
 import type { Submit } from './submit.ts'
 
 /** geth's default timeout for `eth_sendRawTransactionSync`. */

@@ -6,11 +6,16 @@
 import type { Clock } from '#io/clock.ts'
 import type { Caller } from '#link/requests.ts'
 import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
-import { requestMaster, encodeCall, type ForwardResponse, gatewayError } from '#gateway/forward/ask-master.ts'
-import type { MasterSelector } from '#gateway/forward/masters.ts'
+import {
+  requestMaster,
+  encodeCall,
+  type ForwardResponse,
+  gatewayError,
+} from '#gateway/forward/master-request.ts'
+import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
-import { senderNonceOf, transactionHash } from './signed.ts'
+import { senderNonceOf, transactionHash } from './raw-transaction.ts'
 
 const ALREADY_KNOWN = /^already known|already imported|AlreadyKnown/i
 /** The only final rejection: a block includes this transaction, or another one with its nonce. */

@@ -4,14 +4,14 @@ import '#test/support/core.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
-import { toCallerKey } from '#lib/fairness/room.ts'
-import { openHarness, rpc, type StubHandler } from '#gateway/testing/stage.ts'
+import { toCallerKey } from '#lib/fairness/fair-share-quota.ts'
+import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { UNSTREAMED_BYTES_MAX } from '#link/codec/response.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { ENDED_MAX, TransactionTracker } from './ledger.ts'
-import { transactionHash } from './signed.ts'
+import { ENDED_MAX, TransactionTracker } from './tracker.ts'
+import { transactionHash } from './raw-transaction.ts'
 
 const wallet = new Wallet('sender')
 const hashOf = (raw: unknown) => toHex(keccak256(fromHex(String(raw))))

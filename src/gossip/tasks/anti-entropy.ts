@@ -10,7 +10,7 @@
 import { gossipLimits, TICK_MS } from '#gossip/limits.ts'
 import type { Entry, Vector } from '#gossip/codec/facts.ts'
 import type { FrameOf, Result } from '#gossip/codec/frames.ts'
-import type { TaskDeps } from './parts.ts'
+import type { TaskDeps } from './deps.ts'
 
 /** Largest anti-entropy delta. A neighbour that is further behind does a full sync with one peer. */
 const DELTA_BYTES_MAX = 512 << 10

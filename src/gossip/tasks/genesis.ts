@@ -6,7 +6,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { PIECE_CHARACTERS_MAX, type Request, type Result } from '#gossip/codec/frames.ts'
-import type { TaskDeps } from './parts.ts'
+import type { TaskDeps } from './deps.ts'
 
 /** Largest genesis file that is fetched from another member. */
 const GENESIS_CHARACTERS_MAX = 64 << 20

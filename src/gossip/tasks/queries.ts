@@ -7,11 +7,11 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
-import { type QueryResponses, nonResponders } from '#gossip/membership/answers.ts'
-import { ignoreFault } from '#gossip/net/asks.ts'
+import { type QueryResponses, nonResponders } from '#gossip/membership/query-results.ts'
+import { ignoreFault } from '#gossip/net/requests.ts'
 import { MEMBERS_MAX, type HealthReport } from '#gossip/codec/facts.ts'
 import type { FrameOf, BroadcastPayload } from '#gossip/codec/frames.ts'
-import type { TaskDeps } from './parts.ts'
+import type { TaskDeps } from './deps.ts'
 
 /** Concurrent queries that a member sends, and as many that it serves. */
 const QUERIES_MAX = 8

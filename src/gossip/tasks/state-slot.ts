@@ -5,9 +5,9 @@
  * The slots keep twenty new replicas from overloading one server. They queue instead, and each replica that
  * finishes can serve the next.
  */
-import { linksOf, stateServers } from '#gossip/membership/services.ts'
-import { ignoreFault } from '#gossip/net/asks.ts'
-import type { TaskDeps } from './parts.ts'
+import { linksOf, stateServers } from '#gossip/membership/discovery.ts'
+import { ignoreFault } from '#gossip/net/requests.ts'
+import type { TaskDeps } from './deps.ts'
 
 const RENEW_EVERY_MS = 1_000
 /** After this long without progress, the slot is released and another server is tried. */

@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { toHex } from '#lib/bytes.ts'
 import { concatBytes, joinParts, utf8 } from '#lib/bytes.ts'
-import { type BufferPool, createBufferPool } from '#lib/chunks.ts'
+import { type BufferPool, createBufferPool } from '#lib/buffer-pool.ts'
 import { Fault } from '#lib/fault.ts'
 import {
   type ResponseCollector,

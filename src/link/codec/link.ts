@@ -66,7 +66,7 @@ export interface LinkRequest {
   readonly body: Uint8Array
   /** The caller's span (W3C Trace Context), if the request is traced. */
   readonly traceparent?: string | undefined
-  /** The key of the user's client (lib/fairness/room.ts). */
+  /** The key of the user's client (lib/fairness/fair-share-quota.ts). */
   readonly client?: number | undefined
 }
 

@@ -9,7 +9,7 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { concatBytes, fromUtf8, joinParts, type Deps, utf8 } from '#lib/bytes.ts'
-import type { BufferPool } from '#lib/chunks.ts'
+import type { BufferPool } from '#lib/buffer-pool.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import { BlockMemo, LinkReader, LinkWriter, malformed } from './bytes.ts'
 

@@ -7,7 +7,7 @@
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { Deps } from '#lib/bytes.ts'
-import type { BufferPool } from '#lib/chunks.ts'
+import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { ChunkBuffer } from '#link/codec/response.ts'

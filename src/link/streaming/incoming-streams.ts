@@ -2,7 +2,7 @@
  * Demultiplexes the streamed responses of one link connection: routes each piece to the reader of its
  * response.
  */
-import type { BufferPool } from '#lib/chunks.ts'
+import type { BufferPool } from '#lib/buffer-pool.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { encodeToServer, type ToCaller } from '#link/codec/link.ts'

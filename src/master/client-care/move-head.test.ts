@@ -4,7 +4,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Session } from '#master/session/session.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { silent } from '#io/logger.ts'
-import { createClientCareTracker } from '#master/session/aids.ts'
+import { createClientCareTracker } from '#master/session/client-care-status.ts'
 import { moveHead } from './move-head.ts'
 
 const refAt = (number: number): BlockRef =>

@@ -8,7 +8,7 @@
  * new head, because heads may have been missed.
  */
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { redactUrl } from '#lib/shown-url.ts'
+import { redactUrl } from '#lib/url-format.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpClient } from '#io/net/http.ts'
@@ -24,7 +24,7 @@ import {
   parseNotification,
 } from './calls.ts'
 import { pollHeads } from './poll-heads.ts'
-import { assertIpcMethod } from './socket-methods.ts'
+import { assertIpcMethod } from './ipc-allowlist.ts'
 
 /** Called when the head may have changed. `announced` is the new head's hash, if the client sent it. */
 type OnHead = (announced?: string) => void

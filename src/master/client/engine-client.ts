@@ -2,7 +2,7 @@
  * Engine API client: JSON-RPC over HTTP to an execution client's authenticated port, with a fresh JWT for
  * each call (execution-apis, engine/authentication: HS256, `iat`).
  */
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpClient } from '#io/net/http.ts'

@@ -10,7 +10,7 @@ import { createReadBack } from '#master/feed/read-back.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import type { Session } from '#master/session/session.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
-import { executionCeiling } from './obey.ts'
+import { executionCeiling } from './enforce.ts'
 import { watchAgreement } from './watch.ts'
 
 test('watchAgreement reports missing votes, and reports a dispute even without its frames', async () => {

@@ -30,9 +30,9 @@ import {
   checkFeedFrame,
   rejectBlock,
   createConfigParser,
-} from './answers.ts'
+} from './shared.ts'
 import type { PayloadExtras } from './engine-payload.ts'
-import { executeUnproven } from './execute-told.ts'
+import { executeUnproven } from './execute-unproven.ts'
 import { type ExecutorReply, type ExecutorRequest, type BlockRejection, serveExecutor } from './messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 

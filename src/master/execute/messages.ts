@@ -4,9 +4,9 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Block, Level } from '#chain/block/frame.ts'
-import type { UnprovenState } from '#evm/stateless/derive-by-word.ts'
+import type { UnprovenState } from '#evm/stateless/derive-unproven.ts'
 import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
-import type { MissingState } from '#evm/stateless/guessed-state.ts'
+import type { MissingState } from '#evm/stateless/speculative-state.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Hex } from '#lib/bytes.ts'

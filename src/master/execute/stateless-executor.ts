@@ -7,7 +7,7 @@ import { refOf } from '#chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
 import { deriveBlock } from '#evm/block/derive-block.ts'
 import { deriveByProofs } from '#evm/stateless/derive-by-proofs.ts'
-import { deriveUnproven } from '#evm/stateless/derive-by-word.ts'
+import { deriveUnproven } from '#evm/stateless/derive-unproven.ts'
 import { assert } from '#lib/assert.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
@@ -21,7 +21,7 @@ import {
   checkFeedFrame,
   rejectBlock,
   createConfigParser,
-} from './answers.ts'
+} from './shared.ts'
 import { type ExecutorReply, type ExecutorRequest, serveExecutor, type ExecutionInput } from './messages.ts'
 import { RecentChain } from './recent-chain.ts'
 

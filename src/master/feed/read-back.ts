@@ -22,7 +22,7 @@ import {
   restoreFeedMachine,
 } from '#feed/fork-choice/machine.ts'
 import type { Heartbeat, FeedRecord, Generation, Rebase, RecordBody } from '#feed/records/records.ts'
-import { CompleteFrames, type CompleteFramesState } from '#feed/records/whole-frames.ts'
+import { CompleteFrames, type CompleteFramesState } from '#feed/records/complete-frames.ts'
 import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'

@@ -9,19 +9,19 @@
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
-import type { RpcResponse } from '#rpc/answer.ts'
+import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
-import type { CancellableRequest } from '#master/client/brief-calls.ts'
+import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { methodNotFound, toGethError } from '#master/client/dialect.ts'
+import { methodNotFound, toGethError } from '#master/client/normalize-errors.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import { USERS_IN_FLIGHT_MAX } from '#master/client-limits.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
-import { CallLimiter } from './lane.ts'
+import { CallLimiter } from './call-limiter.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
 /** Methods that replicas need to trace blocks. Gateways do not forward them for callers. */

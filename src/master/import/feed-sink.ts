@@ -12,7 +12,7 @@ import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Phase } from '#feed/records/records.ts'
 import type { StoreIdentity } from '#store/identity.ts'
-import { createNotify } from '#master/bell.ts'
+import { createNotify } from '#master/notify.ts'
 import { openFeedLink } from '#master/feed/feed-link.ts'
 import { joinFeed } from '#master/publish/join.ts'
 import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
@@ -20,7 +20,7 @@ import { createMasterConditions, type MasterMetrics } from '#master/metrics.ts'
 import { createPublisher } from '#master/publish/publisher.ts'
 import { createReadBack } from '#master/feed/read-back.ts'
 import { feedFromGenesis } from '#master/source/execute.ts'
-import { rewindUnpublished } from '#master/source/line-up.ts'
+import { rewindUnpublished } from '#master/source/rewind-unpublished.ts'
 
 export interface FeedSink {
   /** Queues a frame and resolves when there is capacity for the next one. */

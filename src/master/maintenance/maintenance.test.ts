@@ -9,7 +9,7 @@ import type { OpenLease } from '#feed/fork-choice/leases.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import type { Session } from '#master/session/session.ts'
 import { createMaintenance, type MaintenanceFeed } from './maintenance.ts'
-import { handleMaintenanceRequest } from './maintenance-page.ts'
+import { handleMaintenanceRequest } from './maintenance-endpoint.ts'
 
 /** Creates a master whose feed grants every lease. */
 function master() {

@@ -5,7 +5,7 @@
  */
 import type { Hex } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { redactUrl } from '#lib/shown-url.ts'
+import { redactUrl } from '#lib/url-format.ts'
 import { orAborted } from '#lib/abort.ts'
 import { createCallTracker, parseNotification } from '#master/client/calls.ts'
 import {

@@ -8,7 +8,7 @@
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { type Hex, toHex, utf8 } from '#lib/bytes.ts'
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'

@@ -1,6 +1,6 @@
 /**
  * The publisher appends frames, head events and heartbeats to the feed, following the rules in
- * `feed/fork-choice/publishing.ts`. Frames and the head that they lead to go into one append. Only the newest
+ * `feed/fork-choice/publish-queue.ts`. Frames and the head that they lead to go into one append. Only the newest
  * heartbeat is queued, replacing any that could not be appended, and it never waits for a frame's grace
  * period.
  */
@@ -9,12 +9,12 @@ import { messageOf } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import { ReadBackTimes } from '#feed/fork-choice/grace.ts'
-import { type QueueItem, PublishQueue, type PublishContext } from '#feed/fork-choice/publishing.ts'
+import { type QueueItem, PublishQueue, type PublishContext } from '#feed/fork-choice/publish-queue.ts'
 import type { Heartbeat, FeedRecord, RecordBody } from '#feed/records/records.ts'
 import { splitFrame } from '#feed/codec/frame.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { orAborted } from '#lib/abort.ts'
-import type { Notify } from '#master/bell.ts'
+import type { Notify } from '#master/notify.ts'
 import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'

@@ -16,7 +16,7 @@ import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { inferConfig } from './dev-client.ts'
+import { inferConfig } from './dev-node.ts'
 
 export interface ClientRules {
   readonly config: ChainConfig

@@ -4,7 +4,7 @@
  *
  * The other replica's synced state may be older than this store's first block, so this store lacks the
  * changes in between. In that case all rows of the other store are first fetched into an overlay
- * (store/base-state/overlay.ts), which is then merged into each range.
+ * (store/base-state/local-layer.ts), which is then merged into each range.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
@@ -12,13 +12,13 @@ import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { equalBytes, utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
-import { recordReadBlock, decodeRange } from '#store/base-state/copy.ts'
-import { FIRST_ROW, applyOverlay, putOverlay } from '#store/base-state/overlay.ts'
+import { recordReadBlock, decodeRange } from '#store/base-state/synced-state.ts'
+import { FIRST_ROW, applyOverlay, putOverlay } from '#store/base-state/local-layer.ts'
 import { SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
 import type { StateRequester } from '#link/codec/state-sync.ts'
 import type { Source } from './source.ts'
-import { notReady, requireApplied, withSyncedState } from './steady.ts'
+import { notReady, requireApplied, withSyncedState } from './store-reads.ts'
 
 /** Changed accounts and slots merged into one range; the range ends early at this limit. */
 const OVERLAY_ROWS_MAX = 16_384

@@ -2,11 +2,11 @@
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
-import type { StateSyncMarker } from '#store/base-state/copy-mark.ts'
+import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { isEnd, type Range, fractionBelow } from '#store/base-state/entries.ts'
 import type { Store } from '#store/store.ts'
-import { EtaEstimator } from './estimate.ts'
-import { createSizeSampler } from './survey.ts'
+import { EtaEstimator } from './eta.ts'
+import { createSizeSampler } from './contract-sizes.ts'
 
 const LOG_EVERY_MS = 30_000
 

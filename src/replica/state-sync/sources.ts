@@ -16,14 +16,14 @@ import { createThrottle } from '#store/progress/throttle.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-point.ts'
 import type { Store } from '#store/store.ts'
 import { type StateRequester, createStateRequester } from '#link/codec/state-sync.ts'
-import { createBackfillClient } from './serve/older-blocks.ts'
+import { createBackfillClient } from './serve/backfill.ts'
 import { memberSource } from './member-source.ts'
 import type { CopyOptions } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode, dialCandidates } from './snap/enode.ts'
 import { dialSnap } from './snap/peer.ts'
 import { blockToRead, type OpenSource, type Source } from './source.ts'
-import { notReady, withSyncedState } from './steady.ts'
+import { notReady, withSyncedState } from './store-reads.ts'
 
 interface Caller {
   readonly id: string

@@ -7,7 +7,7 @@ import type { Header } from '#chain/header/header.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import { headerJson, quantityText, withdrawalJson } from './encode.ts'
-import type { EncodedResult } from '#rpc/answer.ts'
+import type { EncodedResult } from '#rpc/response.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes } from './json-bytes.ts'
 import { type TransactionContext, createTransactionContext, writeTransaction } from './transaction-bytes.ts'
 

@@ -5,7 +5,7 @@
  */
 import { assert } from '#lib/assert.ts'
 import { release, utf8 } from '#lib/bytes.ts'
-import { EncodedResult } from '#rpc/answer.ts'
+import { EncodedResult } from '#rpc/response.ts'
 
 const FIRST_BYTES = 4_096
 /** Arrays up to this size are reused, because allocating a large array costs more than filling it. */

@@ -2,7 +2,7 @@
  * Decodes the reason in revert data (Solidity's `Error(string)` and `Panic(uint256)`), with geth's messages.
  */
 import { bigintFrom, toHex } from '#lib/bytes.ts'
-import { decodeUtf8Lossy } from '#lib/go-text.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 
 const ERROR = '0x08c379a0'
 const PANIC = '0x4e487b71'

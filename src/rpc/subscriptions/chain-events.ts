@@ -10,7 +10,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { type CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -29,7 +29,7 @@ import type { EventMetrics } from './metrics.ts'
 import { type BodyRequester, type BlockReader, createBlockReader } from './read-block.ts'
 import { replay } from './resume/replay.ts'
 import { shareReads } from './resume/shared-reads.ts'
-import { createHeadPaths } from './ways.ts'
+import { createHeadPaths } from './head-paths.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
 /** Blocks without an event after which a subscription receives a fresh cursor. */

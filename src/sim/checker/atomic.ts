@@ -2,7 +2,7 @@
  * Checker for P8 (atomic): every result in a batch response must be read at the block named in the response
  * headers, and the reported safe and finalized blocks must be on that block's chain.
  */
-import { resolveSelector } from '#sim/expected/state-answer.ts'
+import { resolveSelector } from '#sim/expected/state-query.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
 export function createAtomicChecker({ world }: CheckerDeps): Checker {

@@ -7,14 +7,14 @@
 import { toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { CONTRACT_CODE } from '#sim/client/genesis.ts'
-import { resolveSelector, expectedValue } from '#sim/expected/state-answer.ts'
+import { resolveSelector, expectedValue } from '#sim/expected/state-query.ts'
 import type { ResponseItem, Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
 import { copyLog } from '#store/log-index/log-rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import { noCompression } from '#sim/storage/stored.ts'
+import { noCompression } from '#sim/storage/no-compression.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
-import { startBlockOfStore } from './cold-state.ts'
+import { startBlockOfStore } from './fetched-state.ts'
 import { stateDifference } from '#sim/expected/state-difference.ts'
 
 type FindBlock = CheckerDeps['consensus']['block']

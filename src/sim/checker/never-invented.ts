@@ -4,11 +4,11 @@
  * with a retryable code or with geth's own error, and never return a made-up value.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { type StateAvailability, stateAvailabilityOf } from '#sim/expected/reach.ts'
+import { type StateAvailability, stateAvailabilityOf } from '#sim/expected/state-availability.ts'
 import { RETRYABLE_CODES, type ResponseItem, type Query } from '#sim/user/exchange.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
-import { resolveSelector } from '#sim/expected/state-answer.ts'
+import { resolveSelector } from '#sim/expected/state-query.ts'
 
 export function createNeverInventedChecker(deps: CheckerDeps): Checker {
   const { world, cluster } = deps

@@ -17,7 +17,7 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { readStartingPoint } from '#replica/sync/follow/starting-point.ts'
 import { noopMeter } from '#sim/world/meter.ts'
-import { noCompression } from '#sim/storage/stored.ts'
+import { noCompression } from '#sim/storage/no-compression.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { openStore } from '#store/open-store.ts'
 import { comparable, type Dump, dumpTables } from '#store/testing/dump.ts'

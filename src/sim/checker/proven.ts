@@ -18,13 +18,13 @@ import { messageOf } from '#lib/fault.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { contractAddress, sender, SENDERS } from '#sim/client/genesis.ts'
 import { slotOf } from '#sim/client/model.ts'
-import { noCompression } from '#sim/storage/stored.ts'
+import { noCompression } from '#sim/storage/no-compression.ts'
 import type { Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
-import { resolveSelector } from '#sim/expected/state-answer.ts'
-import { firstForgedBlock } from '#sim/fault/liar.ts'
+import { resolveSelector } from '#sim/expected/state-query.ts'
+import { firstForgedBlock } from '#sim/fault/dishonest-master.ts'
 
 const SLOTS_MAX = 6
 

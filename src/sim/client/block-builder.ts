@@ -23,7 +23,7 @@ import type { Prng } from '#lib/prng.ts'
 import { blockJson } from '#rpc/encode/encode.ts'
 import { address, CHAIN_ID, contractAddress, sender, SENDERS } from './genesis.ts'
 import { genesisModel, type Model, nextModel, slotOf, type TransactionSpec } from './model.ts'
-import { recordReads } from './noted-reads.ts'
+import { recordReads } from './record-reads.ts'
 import { type StateTries, triesOf } from './state-tries.ts'
 
 /** A block of the simulated chain, with all the data needed to serve requests about it. */

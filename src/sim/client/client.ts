@@ -5,10 +5,10 @@
  */
 import type { Prng } from '#lib/prng.ts'
 import type { ConnectionEnd, Network } from '#sim/net/network.ts'
-import type { Incarnation, Program } from '#sim/world/life.ts'
+import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import { ancestor, type ClientView, type Consensus, describe } from './consensus.ts'
 import type { BuiltBlock } from './block-builder.ts'
-import { handleRpc, type TxPool } from './answers.ts'
+import { handleRpc, type TxPool } from './rpc-handler.ts'
 
 export interface ClientFaults {
   /** Range of the delay before the client imports a new block, in milliseconds. Sampled for each block. */

@@ -4,10 +4,10 @@
  */
 import { faultCode } from '#lib/fault.ts'
 import type { Network } from '#sim/net/network.ts'
-import { createFeedConnector } from '#sim/net/feed-door.ts'
-import type { Program } from '#sim/world/life.ts'
+import { createFeedConnector } from '#sim/net/feed-client.ts'
+import type { Program } from '#sim/world/incarnation.ts'
 import { FEED } from './addresses.ts'
-import type { FeedMonitor } from './feed-watch.ts'
+import type { FeedMonitor } from './feed-monitor.ts'
 
 const RETRY_MS = 100
 

@@ -2,14 +2,14 @@
 import { startFeedHost } from '#feed/server/host.ts'
 import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import type { Network } from '#sim/net/network.ts'
-import { FEED_SECRETS } from '#sim/net/feed-door.ts'
+import { FEED_SECRETS } from '#sim/net/feed-client.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { checksum } from '#sim/storage/checksum.ts'
 import type { SimDisk } from '#sim/storage/disk.ts'
 import { noopMeter } from '#sim/world/meter.ts'
-import type { Program } from '#sim/world/life.ts'
+import type { Program } from '#sim/world/incarnation.ts'
 import { FEED } from './addresses.ts'
-import type { FeedMonitor } from './feed-watch.ts'
+import type { FeedMonitor } from './feed-monitor.ts'
 
 /** Small enough that a run creates several segments. */
 const SEGMENT_BYTES_MAX = 16 * 1024

@@ -7,7 +7,7 @@ import { createHttpServer } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { noopMeter } from '#sim/world/meter.ts'
-import type { Program } from '#sim/world/life.ts'
+import type { Program } from '#sim/world/incarnation.ts'
 import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
 import { aborted } from '#lib/abort.ts'
 

@@ -6,7 +6,7 @@ import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Prng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
-import { createRpcThreadMux } from '#replica/rpc/server/answerers.ts'
+import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import {
   type RpcThreadRequest,
   type ApplierNotification,
@@ -14,22 +14,22 @@ import {
   createSharedStatus,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
-import { startRpcService } from '#replica/rpc/server/serving.ts'
+import { startRpcService } from '#replica/rpc/server/rpc-service.ts'
 import { mailboxPair } from '#sim/net/mailbox.ts'
 import type { Network } from '#sim/net/network.ts'
-import { createFeedConnector } from '#sim/net/feed-door.ts'
+import { createFeedConnector } from '#sim/net/feed-client.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import type { StoreDisk, StoreFaults } from '#sim/storage/key-value.ts'
-import { noCompression } from '#sim/storage/stored.ts'
+import { noCompression } from '#sim/storage/no-compression.ts'
 import { noopMeter } from '#sim/world/meter.ts'
-import type { Program } from '#sim/world/life.ts'
+import type { Program } from '#sim/world/incarnation.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { streamAddress } from '#link/codec/link.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
-import { startStateFetch } from './cold-state.ts'
+import { startStateFetch } from './state-fetch.ts'
 import { aborted } from '#lib/abort.ts'
-import { type Corruption, corruptingTransport } from './wrong-replica.ts'
+import { type Corruption, corruptingTransport } from './faulty-replica.ts'
 
 export interface ReplicaDeps {
   /** True if the store maintains a state trie. */

@@ -4,7 +4,7 @@ import { addApiKey, changeApiKey, watchApiKeys, listApiKeys, removeApiKey } from
 import { openEtcdControl } from '#control/etcd/client.ts'
 import type { EtcdGateway } from '#control/etcd-gateway.ts'
 import { EtcdModel } from './etcd-model.ts'
-import { createSimFixture } from './testing/stage.ts'
+import { createSimFixture } from './testing/fixture.ts'
 
 const KEY = { digest: `0x${'00'.repeat(32)}` }
 

@@ -3,7 +3,7 @@ import { openEtcdControl } from '#control/etcd/client.ts'
 import { controlContract } from '#control/control.contract.ts'
 import { ControlCluster } from './cluster.ts'
 import { EtcdModel } from './etcd-model.ts'
-import { createSimFixture } from './testing/stage.ts'
+import { createSimFixture } from './testing/fixture.ts'
 
 const TIMEOUTS = { timeoutMs: 60_000, attemptMs: 200 }
 

@@ -7,7 +7,7 @@ import type { GroupStore } from '#gateway/group/store.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Item } from '#control/control.ts'
-import type { Incarnation } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { World } from '#sim/world/world.ts'
 
 const TIMEOUT_MS = 100

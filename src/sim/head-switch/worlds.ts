@@ -6,7 +6,7 @@ import type { Prng } from '#lib/prng.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import type { World } from '#sim/world/world.ts'
 import { walk } from './explore.ts'
-import { LEASE_MS, GroupHarness, type HarnessGateway } from './stage.ts'
+import { LEASE_MS, GroupHarness, type HarnessGateway } from './harness.ts'
 
 const FAULTS_MS = 4 * LEASE_MS
 const RECOVERY_MS_MAX = 40 * LEASE_MS

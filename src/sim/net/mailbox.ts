@@ -3,7 +3,7 @@
  * each in its own turn.
  */
 import type { Mailbox } from '#io/mailbox.ts'
-import type { Incarnation } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
 
 const HOP_MS_MAX = 0.2
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import type { Incarnation } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createNetwork, type ConnectionEnd, type Network } from './network.ts'

@@ -5,7 +5,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
-import type { Incarnation } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { World } from '#sim/world/world.ts'
 
 /**

@@ -9,7 +9,7 @@ import {
   messageTooLong,
   type Transport,
 } from '#io/net/transport.ts'
-import type { Incarnation } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { ConnectionEnd, Network } from './network.ts'
 
 export function createTransport(incarnation: Incarnation, network: Network): Transport {

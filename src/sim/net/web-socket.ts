@@ -5,7 +5,7 @@
 import { joinParts } from '#lib/bytes.ts'
 import { offersUpgrade } from '#io/net/http.ts'
 import type { WebSocketClient, WebSocketServer } from '#io/net/web-socket.ts'
-import type { Incarnation } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { Network } from './network.ts'
 
 export function createWebSocketClient(incarnation: Incarnation, network: Network): WebSocketClient {

@@ -4,7 +4,7 @@
  */
 import { ancestorAt, type Consensus } from '#sim/client/consensus.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
-import { noCompression } from '#sim/storage/stored.ts'
+import { noCompression } from '#sim/storage/no-compression.ts'
 import { openStore } from '#store/open-store.ts'
 
 /** Describes the first process that has not converged. Returns undefined once the whole cluster has. */

@@ -7,7 +7,7 @@ import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
-import type { Incarnation } from '#sim/world/life.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
 
 export interface DiskFaults {
   /** Duration of each operation, in simulated time. */

@@ -7,9 +7,9 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
-import { Killed, type Incarnation } from '#sim/world/life.ts'
+import { Killed, type Incarnation } from '#sim/world/incarnation.ts'
 import { openStore } from '#store/open-store.ts'
-import { noCompression } from './stored.ts'
+import { noCompression } from './no-compression.ts'
 
 export interface StoreDisk {
   /** All committed rows of this machine's store. Checkers read them too. */

@@ -6,13 +6,13 @@
 import { signRequest } from '#net/admin-auth.ts'
 import { messageOf } from '#lib/fault.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import type { MaintenanceMonitor } from '#sim/checker/one-maintenance.ts'
+import type { MaintenanceMonitor } from '#sim/checker/exclusive-maintenance.ts'
 import { operatorUrl, SECRET } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
-import type { Incarnation, Program } from '#sim/world/life.ts'
+import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import { aborted } from '#lib/abort.ts'
-import type { Dishonesty } from '#sim/fault/liar.ts'
+import type { Dishonesty } from '#sim/fault/dishonest-master.ts'
 
 export interface OperatorDeps {
   readonly network: Network

@@ -10,7 +10,7 @@ import { address, contractAddress, sender, SENDERS } from '#sim/client/genesis.t
 import { gatewayUrl } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
-import type { Incarnation, Program } from '#sim/world/life.ts'
+import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import { encodeBatch, type Exchange, parseBatchResponse, type BlockSelector, type Query } from './exchange.ts'
 
 export interface UserDeps {

@@ -3,7 +3,7 @@
  * global time.
  */
 import type { Clock } from '#io/clock.ts'
-import type { Incarnation } from './life.ts'
+import type { Incarnation } from './incarnation.ts'
 import type { World } from './world.ts'
 
 const EPOCH_MS = 1_700_000_000_000

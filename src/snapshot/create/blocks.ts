@@ -13,7 +13,7 @@ import { u32 } from '#store/codec/bytes.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import type { LayerDeps } from './layers.ts'
-import type { PinnedBlock } from './still.ts'
+import type { PinnedBlock } from './pinned-block.ts'
 
 /** A last chunk below this size is rewritten. Otherwise frequent snapshots would leave many small chunks. */
 const SMALL_BYTES = CHUNK_BYTES_MAX / 4

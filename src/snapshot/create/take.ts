@@ -21,7 +21,7 @@ import { inSnapshot, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
 import { type LayerDeps, writeLayers } from './layers.ts'
 import { changedKeys, readState, type StateDeps } from './read-state.ts'
-import { notReady, type PinnedBlock, pinHead, readForkChoiceState } from './still.ts'
+import { notReady, type PinnedBlock, pinHead, readForkChoiceState } from './pinned-block.ts'
 
 /** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
 const ATTEMPTS_MAX = 5

@@ -8,7 +8,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
 import { openScope } from '#lib/scope.ts'
-import type { ObjectStore } from '#io/storage/objects.ts'
+import type { ObjectStore } from '#io/storage/object-store.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
 import { collectFault } from './repository.ts'
 

@@ -7,7 +7,7 @@ import { concatBytes, releaseIfLong } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
-import type { ObjectFiles, ObjectStore } from '#io/storage/objects.ts'
+import type { ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
 import { Slots } from '#gossip/admission/slots.ts'
 import type { StateRequester, StateHandlers } from '#link/codec/state-sync.ts'
 

@@ -5,7 +5,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import type { ObjectStore } from '#io/storage/objects.ts'
+import type { ObjectStore } from '#io/storage/object-store.ts'
 import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import { type Blob, type Checksum, type Chunk, ChunkWriter, rowsOfChunk } from '#store/chunks/chunk.ts'
 import { chunkName, decodeManifest, encodeManifest, type Manifest, type Run } from '#store/chunks/manifest.ts'

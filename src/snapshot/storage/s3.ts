@@ -7,7 +7,7 @@ import {
   S3Client,
 } from '@aws-sdk/client-s3'
 import { Fault, messageOf } from '#lib/fault.ts'
-import type { ObjectInfo, ObjectStore } from '#io/storage/objects.ts'
+import type { ObjectInfo, ObjectStore } from '#io/storage/object-store.ts'
 import { storageLimits } from './limits.ts'
 
 /**

@@ -4,7 +4,7 @@
  */
 import { compareBytes, fromHex, shortLived } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import type { ObjectFiles } from '#io/storage/objects.ts'
+import type { ObjectFiles } from '#io/storage/object-store.ts'
 import { type Checksum, type Chunk, isPageOf, lengthOf, mayContain, offsetOf } from './chunk.ts'
 import { chunkName, decodeManifest, manifestName, type Run } from './manifest.ts'
 import { findInPage } from './page.ts'

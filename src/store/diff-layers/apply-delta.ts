@@ -15,8 +15,8 @@ import { accountRow, fillAddress, fillSlotKey, slotRow } from '#store/rows/delta
 import { ValuePacker } from '#store/rows/packed-rows.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
 import { enforceLimits, mergeAll, type MergeContext } from './merge.ts'
-import { putValues } from './waiting-block.ts'
-import { nonZeroSlots } from './waiting.ts'
+import { putValues } from './diff-layer.ts'
+import { nonZeroSlots } from './diff-layers.ts'
 
 const NONE = new Uint8Array()
 /** A buffer that is reused for every block. */

@@ -5,14 +5,14 @@
  */
 import { equalBytes } from '#lib/bytes.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
-import { newestRun } from '#store/bulk/stretches.ts'
+import { newestRun } from '#store/history/segments.ts'
 import { mergedTo, putStatus, readStatus, type Status } from '#store/meta.ts'
 import { tableOf } from '#store/rows/rows.ts'
 import { HistoryEntries, STATE_HISTORY } from '#store/history/history-runs.ts'
 import { addToRun } from '#store/history/runs.ts'
 import type { MergePolicy } from './limits.ts'
-import { removeValues } from './waiting-block.ts'
-import { SortedChanges, type DiffLayerCache } from './waiting.ts'
+import { removeValues } from './diff-layer.ts'
+import { SortedChanges, type DiffLayerCache } from './diff-layers.ts'
 
 /**
  * Changes per step when flushing with nothing else waiting for the store. Each step is committed separately,

@@ -7,7 +7,7 @@ import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes, toHex } from '#lib/bytes.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
-import { newestRun } from '#store/bulk/stretches.ts'
+import { newestRun } from '#store/history/segments.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { Entry, isStateKey, readChanges } from '#store/history/history.ts'
 import type { Status } from '#store/meta.ts'
@@ -16,8 +16,8 @@ import { decodeAccount, decodeSlot, tableOf, Tag, taggedBytes } from '#store/row
 import { blockOf, STATE_HISTORY, valueOf } from '#store/history/history-runs.ts'
 import { takeFromRun } from '#store/history/runs.ts'
 import { removeDiffLayer, mergeAll, type MergeContext, putLatest } from './merge.ts'
-import { DiffLayer } from './waiting-block.ts'
-import { valueBeforeLayers } from './waiting.ts'
+import { DiffLayer } from './diff-layer.ts'
+import { valueBeforeLayers } from './diff-layers.ts'
 
 const ABSENT = new Uint8Array()
 

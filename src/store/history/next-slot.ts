@@ -5,12 +5,12 @@
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
-import { segmentsAbove } from '#store/bulk/stretches.ts'
+import { segmentsAbove } from './segments.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
 import { findEntry } from './history-runs.ts'
 import { rowIn } from './runs.ts'
-import { type DiffLayers, keysInLayers } from '#store/diff-layers/waiting.ts'
+import { type DiffLayers, keysInLayers } from '#store/diff-layers/diff-layers.ts'
 
 /** Implements `Snapshot.nextSlot`. */
 export function nextSlot(

@@ -5,7 +5,7 @@
  */
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
-import { removeHistory, findPrunableRow } from '#store/bulk/stretches.ts'
+import { removeHistory, findPrunableRow } from './segments.ts'
 import { mergedTo, type Status } from '#store/meta.ts'
 import { keyedPositions } from '#store/trie/block-trie.ts'
 

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import { discardStore, markDirty } from './clean-mark.ts'
+import { discardStore, markDirty } from './dirty-marker.ts'
 import { openLmdb } from './key-value.ts'
 import { openReserve } from './reserve.ts'
 

@@ -3,7 +3,7 @@
  * crash.
  */
 import { faultCode } from '#lib/fault.ts'
-import { discardStore } from './clean-mark.ts'
+import { discardStore } from './dirty-marker.ts'
 import { type LmdbKeyValue, type LmdbOptions, openLmdb } from './key-value.ts'
 
 /**

@@ -5,7 +5,7 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { lockDirectory } from '#io/node/disk/folder-lock.ts'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { openLmdb } from './key-value.ts'

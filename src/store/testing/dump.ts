@@ -9,7 +9,7 @@ import { isRemovedBlockRow } from '#store/progress/removed-blocks.ts'
 import { blockOf, STATE_HISTORY } from '#store/history/history-runs.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import { mergeAll } from '#store/diff-layers/merge.ts'
-import { DiffLayerCache } from '#store/diff-layers/waiting.ts'
+import { DiffLayerCache } from '#store/diff-layers/diff-layers.ts'
 import { memoryKeyValue } from './memory-key-value.ts'
 
 /** The rows of each table in order, as `key value` in hex. */

@@ -31,7 +31,7 @@ import {
   type World,
   worldBuilder,
 } from '#store/testing/trie-world.ts'
-import { KEYED } from './layers.ts'
+import { KEYED } from './change-sets.ts'
 
 type Step = { readonly kind: 'block'; readonly edits: readonly Edit[] } | { readonly kind: 'undo' | 'prune' }
 

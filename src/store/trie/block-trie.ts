@@ -12,7 +12,7 @@ import { updateStateTrie } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { assert } from '#lib/assert.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
-import { historyKey, keyedTo, type Widening } from '#store/bulk/stretches.ts'
+import { historyKey, keyedTo, type Widening } from '#store/history/segments.ts'
 import {
   type Entry,
   firstChangeSetRow,
@@ -24,7 +24,7 @@ import {
   readChangeSetRow,
   referencesOf,
   INLINE,
-} from './layers.ts'
+} from './change-sets.ts'
 
 export function trieReader(tx: Pick<ReadTx, 'get'>): TrieReader {
   return { get: (key) => tx.get('trie', key) }

@@ -11,7 +11,7 @@ import { openStore } from '#store/open-store.ts'
 import { comparable, dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { killAfter, Killed } from '#store/testing/dying.ts'
+import { killAfter, Killed } from '#store/testing/kill-after.ts'
 import {
   after,
   difference,

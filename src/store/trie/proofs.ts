@@ -25,9 +25,9 @@ import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
-import { historyKey, valueBefore, type Widening } from '#store/bulk/stretches.ts'
+import { historyKey, valueBefore, type Widening } from '#store/history/segments.ts'
 import { KEYED_LEVEL, trieReader } from './block-trie.ts'
-import { findEntry, referencesOf, INLINE } from './layers.ts'
+import { findEntry, referencesOf, INLINE } from './change-sets.ts'
 
 export interface StateProofs {
   stateRoot(): Uint8Array

@@ -2,7 +2,7 @@
  * The conformance runner: replays recorded requests against an endpoint, one at a time, and checks each
  * response.
  */
-import { firstDifference, parseExactly, shown } from './judge.ts'
+import { firstDifference, parseExactly, shown } from './compare.ts'
 import type { ResultSchemas } from './result-schemas.ts'
 import { readRecording, type Recording } from './suite.ts'
 

@@ -19,7 +19,7 @@ import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { ownJsonBytes } from '#rpc/encode/json-bytes.ts'
 import '#test/support/core.ts'
-import { firstDifference } from './judge.ts'
+import { firstDifference } from './compare.ts'
 import type { Counts, Verdict } from './run.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)

@@ -8,7 +8,7 @@ import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { createAttachedRunner, type AttachedReport } from './run.ts'
 import { startStandIn } from './stand-in.ts'
-import { startDisruptions, type DisruptionOptions } from './trouble.ts'
+import { startDisruptions, type DisruptionOptions } from './disruptions.ts'
 
 /**
  * The system under test: a cluster attached to the IPC socket, one that also runs state sync, one that starts

@@ -5,7 +5,7 @@ import { after, test } from 'node:test'
 import type { Hex } from '#lib/bytes.ts'
 import { fields } from '#test/differential/json-text.ts'
 import { judge, type JudgeContext, type Verdict } from './judge.ts'
-import { BlockSelector, type Query } from './question.ts'
+import { BlockSelector, type Query } from './query.ts'
 
 /** The hashes of a chain of 20 blocks. Each hash encodes its block number. */
 const hashOf = (number: number): Hex => `0x${number.toString(16).padStart(64, '0')}`

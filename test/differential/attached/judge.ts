@@ -6,11 +6,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Hex } from '#lib/bytes.ts'
 import type { BlockId } from '#test/e2e/geth/attached/rig.ts'
 import { post } from '#test/support/json-rpc.ts'
-import { firstDifference, parseExactly, shown } from '#test/conformance/runner/judge.ts'
+import { firstDifference, parseExactly, shown } from '#test/conformance/runner/compare.ts'
 import { type RpcReply, type Deviation, deviationOf } from '#test/differential/deviations.ts'
 import { batchText, type Request, requestText } from '#test/differential/requests.ts'
-import { queryCluster, type ClusterResponse, finalityTagsOf } from './ask-cluster.ts'
-import { asSent, asPinned, type BlockSelector, type Query } from './question.ts'
+import { queryCluster, type ClusterResponse, finalityTagsOf } from './query-cluster.ts'
+import { asSent, asPinned, type BlockSelector, type Query } from './query.ts'
 
 export type Verdict =
   | { readonly kind: 'equal' }

@@ -6,11 +6,11 @@ import assert from 'node:assert/strict'
 import { createPrng } from '#lib/prng.ts'
 import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { requestText } from '#test/differential/requests.ts'
-import { queryCluster } from './ask-cluster.ts'
+import { queryCluster } from './query-cluster.ts'
 import { type Judged, judge } from './judge.ts'
-import { createCorpus, type Corpus } from './knowledge.ts'
-import { asSent, type Query } from './question.ts'
-import { randomQuery } from './questions.ts'
+import { createCorpus, type Corpus } from './corpus.ts'
+import { asSent, type Query } from './query.ts'
+import { randomQuery } from './queries.ts'
 
 export interface AttachedReport {
   readonly equal: number

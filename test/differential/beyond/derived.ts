@@ -4,7 +4,7 @@
  * `drover_getStorageRange` with its state dump.
  */
 import { rpcCall, result } from '#test/support/json-rpc.ts'
-import { firstDifference } from '#test/conformance/runner/judge.ts'
+import { firstDifference } from '#test/conformance/runner/compare.ts'
 import { expectedVmTrace, type StructLog, type VmTrace } from './vm-trace.ts'
 
 type Json = Readonly<Record<string, unknown>>

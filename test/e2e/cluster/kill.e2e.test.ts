@@ -6,13 +6,13 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { sized } from '#test/support/size.ts'
-import { ConsistencyProbe } from './hammer.ts'
+import { ConsistencyProbe } from './consistency-probe.ts'
 import {
   assertReplicasMatchClient,
   countFrames,
   waitForNewBlocks,
   assertStoresMatchFreshReplica,
-} from './judge.ts'
+} from './assertions.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const KILLS = sized(1, 3)

@@ -19,8 +19,8 @@ import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { runVerdictCase, verdictCases } from './verdicts/scenes.ts'
-import { openDashboard, openVerdictFixture, TIMEOUT_MS } from './verdicts/stage.ts'
+import { runVerdictCase, verdictCases } from './verdicts/cases.ts'
+import { openDashboard, openVerdictFixture, TIMEOUT_MS } from './verdicts/fixture.ts'
 
 test('the dashboard and drover status report each failure state', {
   ...needs('anvil'),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addApiKey, listApiKeys, removeApiKey } from '#control/client/api-keys.ts'
-import { addGeneration, CONFIG, parseGenerations, useGeneration } from '#control/client/tables.ts'
+import { addGeneration, CONFIG, parseGenerations, useGeneration } from '#control/client/cluster-config.ts'
 import { controlContract } from '#control/control.contract.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'

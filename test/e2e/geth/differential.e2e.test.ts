@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { SUITE } from '#test/conformance/suite-answerer.ts'
+import { SUITE } from '#test/conformance/suite-handler.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'

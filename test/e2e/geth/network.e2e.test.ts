@@ -7,7 +7,7 @@ import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import type { DrivenClient } from './fed-client.ts'
+import type { DrivenClient } from './driven-client.ts'
 import { Network } from './network.ts'
 
 const WAIT_MS = 60_000

@@ -1,12 +1,12 @@
 /**
  * Test fixture: a chain that grows independently of its execution clients. A dedicated node builds blocks at
- * a steady rate and announces them to the clients (fed-client.ts). A reorg replaces the newest blocks with a
+ * a steady rate and announces them to the clients (driven-client.ts). A reorg replaces the newest blocks with a
  * branch that is one block longer, in a single head change.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Alloc, type BlockProducer, type BuildOptions, type BuiltBlock, Devnet } from './devnet.ts'
 import type { Finality, Hex } from './devnet.ts'
-import { DrivenClient, type Tip } from './fed-client.ts'
+import { DrivenClient, type Tip } from './driven-client.ts'
 import type { GethNode } from './node.ts'
 import { createScenario, type Scenario } from './scenario.ts'
 

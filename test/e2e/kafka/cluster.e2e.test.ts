@@ -4,16 +4,16 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { ConsistencyProbe } from '#test/e2e/cluster/hammer.ts'
+import { ConsistencyProbe } from '#test/e2e/cluster/consistency-probe.ts'
 import {
   assertReplicasMatchClient,
   countFrames,
   waitForNewBlocks,
   assertStoresMatchFreshReplica,
-} from '#test/e2e/cluster/judge.ts'
+} from '#test/e2e/cluster/assertions.ts'
 import { withFeed } from '#test/e2e/cluster/published.ts'
 import { leaderOf, openKafkaRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
-import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/e2e/cluster/windows.ts'
+import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/e2e/cluster/maintenance-windows.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 

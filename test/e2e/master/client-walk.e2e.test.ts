@@ -24,7 +24,7 @@ import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
 import { identify } from '#master/client/identify.ts'
 import { type ExecutorClient, executeComplete } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { createChainWalker } from '#master/client/walk.ts'
+import { createChainWalker } from '#master/client/chain-walker.ts'
 import { needs } from '#test/support/needs.ts'
 import { Anvil } from '#test/support/anvil.ts'
 

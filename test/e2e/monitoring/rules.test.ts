@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
-import { PROBLEMS } from '#dashboard/troubles.ts'
+import { PROBLEMS } from '#dashboard/problems.ts'
 import { expressionsOf, type Panel } from '#tools/monitoring/grafana.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy')

@@ -6,7 +6,7 @@ import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
-import type { ObjectStore } from '#io/storage/objects.ts'
+import type { ObjectStore } from '#io/storage/object-store.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import {
   objectReadHandlers,

@@ -6,7 +6,7 @@ import type { Row } from '#io/storage/key-value.ts'
 import { writeLayers } from '#snapshot/create/layers.ts'
 import { bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
-import { walkLayeredStore } from './base-and-top.ts'
+import { walkLayeredStore } from './layered-store-walk.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 /** Generates rows with keys of all three lengths and long common prefixes. */

@@ -1,10 +1,10 @@
 /** An in-memory snapshot repository for tests, with chunks of a few rows. */
 import { hash } from 'node:crypto'
 import { checksum } from '#io/node/checksum/crc32c.ts'
-import type { ObjectFiles, ObjectStore } from '#io/storage/objects.ts'
+import type { ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
 import { openLookups } from '#store/chunks/lookup.ts'
-import { Killed } from '#store/testing/dying.ts'
+import { Killed } from '#store/testing/kill-after.ts'
 
 export function memoryRepository(chunkBytesMax = 1_500, nowMs = () => 0) {
   const all = new Map<string, { readonly content: Uint8Array; readonly writtenAtMs: number }>()

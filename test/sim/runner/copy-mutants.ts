@@ -1,61 +1,61 @@
 /** Deliberate bugs in the copy of the state, which has a simulation of its own. */
 import type { TestedMutant } from './mutants.ts'
 
-const TESTS = 'src/replica/state-sync/copier.sim.test.ts'
+const TESTS = 'src/replica/state-sync/syncer.sim.test.ts'
 
 export const copyMutants: readonly TestedMutant[] = [
   {
     name: 'a store reads a copy whose block is not on its chain',
-    file: 'src/store/base-state/copy-mark.ts',
+    file: 'src/store/base-state/sync-marker.ts',
     find: 'chain.hashAt(readAt.number) === readAt.hash',
     replace: 'chain.hashAt(readAt.number) !== undefined',
     test: [TESTS, 'deeper reorg'],
   },
   {
     name: 'a store reads a copy that is older than itself',
-    file: 'src/store/base-state/copy-mark.ts',
+    file: 'src/store/base-state/sync-marker.ts',
     find: 'chain.first().number <= since.number && ',
     replace: '',
     test: [TESTS, 'reset to a newer'],
   },
   {
     name: 'a copy forgets the block at which a range was read',
-    file: 'src/store/base-state/copy.ts',
+    file: 'src/store/base-state/synced-state.ts',
     find: '    noteRead(tx, readAt)\n',
     replace: '',
     test: [TESTS, 'filled again'],
   },
   {
     name: 'the key at the end of a copy counts as covered',
-    file: 'src/store/base-state/copy.ts',
+    file: 'src/store/base-state/synced-state.ts',
     find: 'compareBytes(key, next) >= 0',
     replace: 'compareBytes(key, next) > 0',
     test: [TESTS, 'through kills'],
   },
   {
     name: 'a copy is emptied before its mark goes',
-    file: 'src/store/base-state/copy.ts',
+    file: 'src/store/base-state/synced-state.ts',
     find: "  kv.write((tx) => tx.remove('meta', MARK_KEY))\n",
     replace: '',
     test: [TESTS, 'reset to a newer'],
   },
   {
     name: 'a copy takes a range of a block that is not applied',
-    file: 'src/replica/state-sync/copier.ts',
+    file: 'src/replica/state-sync/syncer.ts',
     find: '      requireApplied(store, readAt)\n',
     replace: '',
     test: [TESTS, 'is behind'],
   },
   {
     name: 'a copy takes a range without its codes',
-    file: 'src/replica/state-sync/copier.ts',
+    file: 'src/replica/state-sync/syncer.ts',
     find: '      await fetchCodes(range, source, copy)\n',
     replace: '',
     test: [TESTS, 'through kills'],
   },
   {
     name: 'a copy is dropped while its store catches up',
-    file: 'src/replica/state-sync/copier.ts',
+    file: 'src/replica/state-sync/syncer.ts',
     find: 'head.number >= old.readAt.number',
     replace: 'true',
     test: [TESTS, 'filled again'],
@@ -97,7 +97,7 @@ export const copyMutants: readonly TestedMutant[] = [
   },
   {
     name: 'a removed key stays in the copy of a younger replica',
-    file: 'src/store/base-state/overlay.ts',
+    file: 'src/store/base-state/local-layer.ts',
     find: '    tx.put(OVERLAY',
     replace: '    if (value.length > 0) tx.put(OVERLAY',
     test: [TESTS, 'starts later'],
@@ -118,31 +118,31 @@ export const copyMutants: readonly TestedMutant[] = [
   },
   {
     name: "an older block's body is not proven",
-    file: 'src/replica/sync/backfill/fetch-older.ts',
+    file: 'src/replica/sync/backfill/fetch-block.ts',
     find: 'refuse(blockDifference(block))',
     replace: '',
-    test: ['test/conformance/older-blocks.test.ts', 'a changed withdrawal'],
+    test: ['test/conformance/backfill.test.ts', 'a changed withdrawal'],
   },
   {
     name: "an older block's receipts are not proven",
-    file: 'src/replica/sync/backfill/fetch-older.ts',
+    file: 'src/replica/sync/backfill/fetch-block.ts',
     find: 'refuse(receiptsDifference(block, receipts))',
     replace: '',
-    test: ['test/conformance/older-blocks.test.ts', 'a changed log'],
+    test: ['test/conformance/backfill.test.ts', 'a changed log'],
   },
   {
     name: 'any older block of another replica is taken',
-    file: 'src/replica/sync/backfill/fetch-older.ts',
+    file: 'src/replica/sync/backfill/fetch-block.ts',
     find: 'block.header.hash !== hash',
     replace: 'false',
-    test: ['test/conformance/older-blocks.test.ts', 'proves the blocks'],
+    test: ['test/conformance/backfill.test.ts', 'proves the blocks'],
   },
   {
     name: 'the receipts of another replica are not proven',
-    file: 'src/replica/sync/backfill/fetch-older.ts',
+    file: 'src/replica/sync/backfill/fetch-block.ts',
     find: ' ?? receiptsDifference(block, receipts)',
     replace: '',
-    test: ['test/conformance/older-blocks.test.ts', 'proves the blocks'],
+    test: ['test/conformance/backfill.test.ts', 'proves the blocks'],
   },
   {
     name: 'the index of packs passes a higher separator',

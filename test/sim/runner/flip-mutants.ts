@@ -16,7 +16,7 @@ function tested(words: string, file: string, [name, find, replace]: Row): Tested
     file: `src/${file}.ts`,
     find,
     replace,
-    test: ['src/sim/head-switch/front.sim.test.ts', words],
+    test: ['src/sim/head-switch/gateway-group.sim.test.ts', words],
   }
 }
 

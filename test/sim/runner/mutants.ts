@@ -23,7 +23,7 @@ export interface TestedMutant extends Pick<Mutant, 'name' | 'file' | 'find' | 'r
 export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a reorganisation does not undo the old branch',
-    file: 'src/store/progress/switch-plan.ts',
+    file: 'src/store/progress/commit-plan.ts',
     find: 'plan.undo.find((block) => sameBlock(block, head))',
     replace: 'plan.undo.find(() => false)',
     caughtBy: ['bug', 'P1', 'P3'],
@@ -39,7 +39,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'trust: a block needs no votes',
-    file: 'src/feed/fork-choice/judging.ts',
+    file: 'src/feed/fork-choice/head-selection.ts',
     find: 'lackingVotes.has(hash)',
     replace: 'false',
     caughtBy: ['P2', 'P3'],
@@ -87,7 +87,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'trust: the head steps back after a fence',
-    file: 'src/feed/fork-choice/judging.ts',
+    file: 'src/feed/fork-choice/head-selection.ts',
     find: 'event.head.number < state.head.number) return []',
     replace: 'path.blocks.length === 0) return []',
     caughtBy: ['P3'],
@@ -95,7 +95,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'trust: a replica keeps a void block that comes again',
-    file: 'src/replica/sync/commit/pending-switch.ts',
+    file: 'src/replica/sync/reorg/pending-head-change.ts',
     find: ' && !isVoid',
     replace: '',
     caughtBy: ['P2', 'P5'],
@@ -103,7 +103,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'trust: a master does not derive void blocks again',
-    file: 'src/master/disputes/obey.ts',
+    file: 'src/master/disputes/enforce.ts',
     find: 'if (readBack.redo() !== undefined) {',
     replace: 'if (false) {',
     caughtBy: ['live', 'P2'],
@@ -152,7 +152,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'an undone block is not kept beside the chain',
-    file: 'src/replica/sync/commit/store-switch.ts',
+    file: 'src/replica/sync/reorg/undo-apply.ts',
     find: '!dropped.has(block.hash)',
     replace: 'false',
     caughtBy: ['bug', 'live'],
@@ -160,7 +160,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'the position is stored one record too low',
-    file: 'src/replica/sync/follow/switch-writer.ts',
+    file: 'src/replica/sync/follow/commit-writer.ts',
     find: 'writer.setMachine(position, ',
     replace: 'writer.setMachine(position - 1, ',
     caughtBy: ['bug', 'P3'],
@@ -168,7 +168,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'the position is not committed with the block',
-    file: 'src/replica/sync/follow/switch-writer.ts',
+    file: 'src/replica/sync/follow/commit-writer.ts',
     find: 'this.#shelf.write(writer, pending.gone())',
     replace: 'this.#shelf.write(writer, pending.gone())\n      if (this.#sequence % 3 === 0) return',
     caughtBy: ['bug', 'P3', 'P1', 'live'],
@@ -176,7 +176,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a lower head is served without a hold',
-    file: 'src/replica/sync/commit/reorg-hold.ts',
+    file: 'src/replica/sync/reorg/reorg-hold.ts',
     find: 'const HOLD_BLOCK_TIMES = 2',
     replace: 'const HOLD_BLOCK_TIMES = 0',
     caughtBy: ['P3'],
@@ -184,7 +184,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a restarted gateway serves before it knows the end of the feed',
-    file: 'src/gateway/head/machine/flip.ts',
+    file: 'src/gateway/head/machine/head-switch.ts',
     find: 'if (from === undefined || head.position < from) return false',
     replace: 'if (from === -1) return false',
     caughtBy: ['P3'],
@@ -192,7 +192,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a replica answers at a head that it does not have',
-    file: 'src/replica/rpc/view/answer-context.ts',
+    file: 'src/replica/rpc/view/rpc-context.ts',
     find: 'if (sameBlock(snapshot.heads.head, head)) return true',
     replace: 'if (snapshot.heads.head.number > 0) return true',
     caughtBy: ['P1', 'P8', 'P4', 'bug'],
@@ -200,7 +200,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'latest is the newest block of the store, not of the answer',
-    file: 'src/replica/rpc/view/answer-context.ts',
+    file: 'src/replica/rpc/view/rpc-context.ts',
     find: `    case 'latest':
       return head.head.number`,
     replace: `    case 'latest':
@@ -237,7 +237,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a higher head wins while the leader lives',
-    file: 'src/feed/fork-choice/judging.ts',
+    file: 'src/feed/fork-choice/head-selection.ts',
     find: '(head.number > state.head.number && isGone(state)) || // 4c',
     replace: 'head.number > state.head.number || // 4c',
     caughtBy: ['P3'],
@@ -245,7 +245,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a client that lost its state drags the cluster back',
-    file: 'src/feed/fork-choice/judging.ts',
+    file: 'src/feed/fork-choice/head-selection.ts',
     find: 'if (!state.goesBack || id !== state.leader) return false',
     replace: 'if (id !== state.leader) return false',
     caughtBy: ['P3', 'bug'],
@@ -254,7 +254,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'safe goes down when a master reports a lower block',
-    file: 'src/feed/fork-choice/judging.ts',
+    file: 'src/feed/fork-choice/head-selection.ts',
     find: 'else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe',
     replace: 'else if (onChain(event.safe)) state.safe',
     caughtBy: ['P3', 'bug', 'live'],
@@ -262,7 +262,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'finalized goes down',
-    file: 'src/feed/fork-choice/judging.ts',
+    file: 'src/feed/fork-choice/head-selection.ts',
     find: 'if (onChain(event.finalized) && event.finalized.number > state.finalized.number)',
     replace: 'if (onChain(event.finalized))',
     caughtBy: ['P3', 'bug', 'live'],
@@ -270,7 +270,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a restarted master does not compare its store with the feed',
-    file: 'src/master/source/line-up.ts',
+    file: 'src/master/source/rewind-unpublished.ts',
     find: "return number === head.number ? head : executor.ask('undoTo', { number })",
     replace: 'return number > 0 ? head : head',
     caughtBy: ['live', 'bug'],
@@ -279,7 +279,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'records of a lost append are not published again',
-    file: 'src/feed/fork-choice/publishing.ts',
+    file: 'src/feed/fork-choice/publish-queue.ts',
     find: `  lost(): void {
     this.#appending = 0`,
     replace: `  lost(): void {
@@ -289,7 +289,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a leader that was suspended for seconds publishes without reading the feed',
-    file: 'src/feed/fork-choice/publishing.ts',
+    file: 'src/feed/fork-choice/publish-queue.ts',
     find: 'if (isLate && this.#slowLooks < SLOW_LOOKS_MAX) this.#wokeMs = nowMs',
     replace: '',
     caughtBy: ['P5'],
@@ -297,7 +297,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a frame that was read back is published again',
-    file: 'src/feed/fork-choice/publishing.ts',
+    file: 'src/feed/fork-choice/publish-queue.ts',
     find: "(item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),",
     replace: "(item) => item.kind === 'head' || item.frame.bytes.length > 0,",
     caughtBy: ['P5'],
@@ -305,7 +305,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: "a block of another branch is taken for the master's own",
-    file: 'src/master/client/walk.ts',
+    file: 'src/master/client/chain-walker.ts',
     find: "ref.number <= own.number && (await executor.ask('hashAt', { number: ref.number })) === ref.hash",
     replace: 'ref.number <= own.number',
     caughtBy: ['live', 'bug', 'P3'],
@@ -313,7 +313,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'the block of a transaction is shown whatever the served head is',
-    file: 'src/gateway/forward/not-in-a-block.ts',
+    file: 'src/gateway/forward/transaction-lookup.ts',
     find: "return { kind: 'result', json: JSON.stringify(pendingObject(found)) }",
     replace: 'return answer',
     caughtBy: ['P4'],
@@ -347,7 +347,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a transaction of another branch is shown in its block',
-    file: 'src/gateway/forward/not-in-a-block.ts',
+    file: 'src/gateway/forward/transaction-lookup.ts',
     find: 'if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return answer',
     replace: 'if (Number(blockNumber) <= head.head.number) return answer',
     caughtBy: ['P4'],
@@ -387,7 +387,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'the horizon is one block too near',
-    file: 'src/replica/sync/follow/horizon.ts',
+    file: 'src/replica/sync/follow/state-history.ts',
     find: 'return head - horizon.blocks',
     replace: 'return head - horizon.blocks + 1',
     caughtBy: ['P1', 'P4'],
@@ -395,7 +395,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'history that an undo may need is pruned',
-    file: 'src/replica/sync/follow/horizon.ts',
+    file: 'src/replica/sync/follow/state-history.ts',
     find: 'Math.min(heads.finalized.number, wanted(',
     replace: 'Math.min(heads.head.number, wanted(',
     caughtBy: ['P1', 'bug'],
@@ -419,7 +419,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: "an answer thread receives the reply to another thread's question",
-    file: 'src/replica/rpc/server/answerers.ts',
+    file: 'src/replica/rpc/server/rpc-thread-mux.ts',
     find: 'asker.box.post({ ...news, nonce: asker.nonce })',
     replace: 'asker.box.post(news)',
     caughtBy: ['live', 'P3'],
@@ -588,7 +588,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'state from before the feed is kept from a block that is not applied here',
-    file: 'src/replica/rpc/state-fetch/keeper.ts',
+    file: 'src/replica/rpc/state-fetch/state-fetcher.ts',
     find: `    const proof = await ask('eth_getProof', [address, asked, at])
       if (proof === undefined) return false
       const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })`,

@@ -3,7 +3,7 @@
  */
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
-import { createRunners, type SeedReport } from './lanes.ts'
+import { createRunners, type SeedReport } from './seed-runners.ts'
 
 export interface ManyOptions {
   readonly from: number

@@ -11,7 +11,7 @@ import { HEAD_SWITCH_WORLDS } from '#sim/head-switch/worlds.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
 import { refuse } from '#tools/flags.ts'
-import { createDriver } from './run-here.ts'
+import { createDriver } from './in-process.ts'
 
 const TRACE_LINES = 30
 const PROGRESS_SEEDS = 500

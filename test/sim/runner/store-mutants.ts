@@ -1,7 +1,7 @@
 /** Deliberate bugs in waiting blocks and sorted runs. The rules are those of src/store/diff-layers/README.md. */
 import type { TestedMutant } from './mutants.ts'
 
-const TESTS = 'src/store/diff-layers/waiting.test.ts'
+const TESTS = 'src/store/diff-layers/diff-layers.test.ts'
 const WHOLE = [TESTS, 'with a whole state'] as const
 const BASE = [TESTS, 'with a base'] as const
 const TRIE = [TESTS, 'with a trie'] as const
@@ -30,7 +30,7 @@ export const storeMutants: readonly TestedMutant[] = [
   },
   {
     name: 'store: rule 4: a view takes the waiting blocks of another snapshot',
-    file: 'src/store/diff-layers/waiting.ts',
+    file: 'src/store/diff-layers/diff-layers.ts',
     find: 'offset === 0 && known.length === blocks',
     replace: 'known.length === blocks',
     test: WHOLE,
@@ -86,14 +86,14 @@ export const storeMutants: readonly TestedMutant[] = [
   },
   {
     name: 'store: rule 11: a filter forgets a key',
-    file: 'src/store/diff-layers/waiting-block.ts',
+    file: 'src/store/diff-layers/diff-layer.ts',
     find: '(filter[word] as number) | bitsOf(hash)',
     replace: 'bitsOf(hash)',
     test: WHOLE,
   },
   {
     name: 'store: rule 11: a reader keeps an undone block',
-    file: 'src/store/diff-layers/waiting.ts',
+    file: 'src/store/diff-layers/diff-layers.ts',
     find: 'block.isIn(tx)',
     replace: 'true',
     test: WHOLE,
@@ -114,7 +114,7 @@ export const storeMutants: readonly TestedMutant[] = [
   },
   {
     name: 'store: rule 12: another replica does not get waiting keys',
-    file: 'src/store/base-state/overlay.ts',
+    file: 'src/store/base-state/local-layer.ts',
     find: ', ...waitingKeys(waiting, from, rowsMax + 1)',
     replace: '',
     test: BASE,
@@ -149,7 +149,7 @@ export const storeMutants: readonly TestedMutant[] = [
   },
   {
     name: 'store: a stretch is pruned one block early',
-    file: 'src/store/bulk/stretches.ts',
+    file: 'src/store/history/segments.ts',
     find: 'stretchOf(block + 1, level)',
     replace: 'stretchOf(block + 2, level)',
     test: WHOLE,
@@ -159,7 +159,7 @@ export const storeMutants: readonly TestedMutant[] = [
     file: 'src/store/history/runs.ts',
     find: 'cut: row && rows.at(-1)?.entries.at(-1)',
     replace: 'cut: undefined',
-    test: ['src/store/bulk/stretches.test.ts', 'every step'],
+    test: ['src/store/history/segments.test.ts', 'every step'],
   },
   {
     name: 'store: an undone block stays in a wide run of the index',

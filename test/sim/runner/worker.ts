@@ -2,7 +2,7 @@
  * Worker process for `npm run sim -- --jobs N`: runs the seeds that its parent sends, until the parent
  * disconnects.
  */
-import { createLocalRunner, type SeedJob } from './lanes.ts'
+import { createLocalRunner, type SeedJob } from './seed-runners.ts'
 
 const runner = createLocalRunner()
 // Only the parent handles Ctrl-C, so that running seeds can finish.

@@ -21,7 +21,7 @@ import type { Level } from '#chain/block/frame.ts'
 import type { Logger } from '#io/logger.ts'
 import { freeBytes } from '#io/memory-guard.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
-import { createRpcThreadMux } from '#replica/rpc/server/answerers.ts'
+import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import {
   type RpcThreadRequest,

@@ -20,7 +20,7 @@ import {
   type ComputeJob,
   createCancelFlag,
 } from '#replica/rpc/compute/compute-messages.ts'
-import { startComputeWorker } from '#replica/rpc/compute/computer.ts'
+import { startComputeWorker } from '#replica/rpc/compute/compute-worker.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'

@@ -5,7 +5,7 @@ import { feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { readAhead, type ReaderBatch, type ReaderAck } from '#replica/sync/read-ahead/reader.ts'
-import type { FeedRange } from '#replica/sync/read-ahead/ready-frame.ts'
+import type { FeedRange } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
 export interface ReaderThreadData {

@@ -1,7 +1,7 @@
 /** Formats option values for people: hides secrets and writes quantities with units. */
 import type { Horizon, OptionSpec } from '#lib/options.ts'
 import type { LimitUnit } from '#lib/limit.ts'
-import { REDACTED, redactUrl } from '#lib/shown-url.ts'
+import { REDACTED, redactUrl } from '#lib/url-format.ts'
 
 /** An option's value as text; empty if it has none. */
 export function shownValue(spec: OptionSpec, value: unknown): string {

@@ -11,7 +11,7 @@ import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
 import { collectFault } from '#snapshot/repository/repository.ts'
-import type { RebaseDeps } from '#snapshot/restore/fold.ts'
+import type { RebaseDeps } from '#snapshot/restore/rebase.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 

@@ -19,7 +19,7 @@ import {
   encodeCheckpoint,
 } from '#master/publish/checkpoint.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
-import { recordsBetween } from '#snapshot/repository/joining.ts'
+import { recordsBetween } from '#snapshot/repository/feed-coverage.ts'
 import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'

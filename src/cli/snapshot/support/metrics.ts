@@ -1,6 +1,6 @@
 /** What the commands for snapshots that keep running show at `--metrics-port`. */
 import { httpServerFor } from '#cli/shared/http.ts'
-import { urlOf } from '#lib/shown-url.ts'
+import { urlOf } from '#lib/url-format.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter, ScrapableMeter } from '#io/meter.ts'
 import { createMetricsPages } from '#telemetry/metrics/pages.ts'

@@ -24,7 +24,7 @@ import { effectiveLimit, type Responder, BUSY } from '#control/server/member/mem
 import { isSameProof } from '#net/handshake-codec.ts'
 import type { RenderMetrics } from '#io/meter.ts'
 import { metricsResponse } from '#telemetry/metrics/pages.ts'
-import { handleRequest } from './answer.ts'
+import { handleRequest } from './handler.ts'
 
 const REQUESTS = ['get', 'list', 'changes', 'run', 'members']
 const COMMANDS = ['set', 'delete', 'write', 'grant', 'renew', 'revoke', 'open']

@@ -12,7 +12,7 @@ import type { Member } from '#control/server/member/member.ts'
 import { decodeControlFrame, encodeControlFrame, ONE_WAY_ID } from '#control/codec/frame.ts'
 import { decodePeerMessage } from '#control/codec/raft-messages.ts'
 import { CONTROL_VERSIONS } from '#net/versions.ts'
-import { handleRequest } from './answer.ts'
+import { handleRequest } from './handler.ts'
 
 /** Large responses that clients have not read yet; above it the largest backlog is disconnected. */
 const UNREAD_BYTES_MAX = 8 * 1024 * 1024

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createSimFixture } from '#sim/control/testing/stage.ts'
+import { createSimFixture } from '#sim/control/testing/fixture.ts'
 import { type JournalRecord, openJournal } from './journal.ts'
-import type { DiskDeps } from './small-file.ts'
+import type { DiskDeps } from './metadata-file.ts'
 
 const open = (deps: DiskDeps, index = 0, term = 0) =>
   openJournal({ segmentBytesMax: 400, snapshot: { index, term } }, deps)

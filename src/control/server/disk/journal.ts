@@ -13,7 +13,7 @@ import {
 import { NO_MEMBER } from '#control/raft/membership.ts'
 import type { Entry, EntryId, HardState } from '#control/raft/messages.ts'
 import { withData, withoutData } from '#control/codec/entries.ts'
-import { damaged, type DiskDeps } from './small-file.ts'
+import { damaged, type DiskDeps } from './metadata-file.ts'
 
 const READ_BYTES = 1024 * 1024
 

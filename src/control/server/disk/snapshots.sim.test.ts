@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { entryData, Store } from '#control/server/store/store.ts'
-import { createSimFixture } from '#sim/control/testing/stage.ts'
+import { createSimFixture } from '#sim/control/testing/fixture.ts'
 import { type Manifest, decodePeerMessage, type SnapshotFile } from '#control/codec/raft-messages.ts'
-import { initialManifest } from './folder.ts'
-import { readMetadataFile } from './small-file.ts'
+import { initialManifest } from './data-dir.ts'
+import { readMetadataFile } from './metadata-file.ts'
 import { encodeChunks, readChunk } from './snapshot-file.ts'
 import { MANIFEST, nextKind, Snapshots } from './snapshots.ts'
 

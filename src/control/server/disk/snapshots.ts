@@ -13,7 +13,7 @@ import type { SnapshotMetadata } from '#control/raft/messages.ts'
 import type { Store } from '#control/server/store/store.ts'
 import { rowBytes, type Table } from '#control/server/store/table.ts'
 import { type Manifest, SNAPSHOT_NAME, type SnapshotFile } from '#control/codec/raft-messages.ts'
-import { damaged, type DiskDeps, writeMetadataFile } from './small-file.ts'
+import { damaged, type DiskDeps, writeMetadataFile } from './metadata-file.ts'
 import { CHUNK_HEAD_BYTES, encodeChunks, isValidChunk, readChunk, rowsOf } from './snapshot-file.ts'
 
 /** How long an old snapshot is kept after another member has requested it. */

@@ -9,7 +9,7 @@ import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { RaftEvent } from '#control/raft/raft.ts'
 import type { Raft } from '#control/raft/state.ts'
-import type { DataDir } from '#control/server/disk/folder.ts'
+import type { DataDir } from '#control/server/disk/data-dir.ts'
 import type { MemberSettings } from '#control/server/settings.ts'
 import type { Store } from '#control/server/store/store.ts'
 

@@ -3,7 +3,7 @@
  *
  * The frames of all masters are voided, because an honest master may have built on a wrong frame. The
  * remaining masters derive those blocks again. The head stays on the void blocks until the new frames reach
- * its number, and then a single head move replaces them (judging.ts).
+ * its number, and then a single head move replaces them (head-selection.ts).
  */
 import type { MachineState } from '#feed/fork-choice/base.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'

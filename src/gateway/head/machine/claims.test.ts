@@ -10,7 +10,7 @@ import {
   type Role,
   stepClaims,
 } from './claims.ts'
-import { headIn, numberIn, printHead, replay, type ScriptStep } from './testing/conversation.ts'
+import { headIn, numberIn, printHead, replay, type ScriptStep } from './testing/script-test.ts'
 
 test('stepClaims matches the scripts in testdata/claims.txt', () => replay('claims', start))
 

@@ -1,6 +1,6 @@
 import { test } from 'node:test'
 import { createLiveness, isAlive, type LivenessInput, livenessTickMs, stepLiveness } from './liveness.ts'
-import { numberIn, replay, type ScriptStep } from './testing/conversation.ts'
+import { numberIn, replay, type ScriptStep } from './testing/script-test.ts'
 
 test('stepLiveness matches the scripts in testdata/liveness.txt', () => replay('liveness', start))
 

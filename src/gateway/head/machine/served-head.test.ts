@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
 import { SILENT_MS } from './liveness.ts'
-import { QUORUM_TIMEOUT_MS_MAX, QUORUM_TIMEOUT_MS_MIN } from './patience.ts'
+import { QUORUM_TIMEOUT_MS_MAX, QUORUM_TIMEOUT_MS_MIN } from './quorum-timeout.ts'
 import {
   createServedHead,
   type HeadEffect,
@@ -13,7 +13,7 @@ import {
   servedHead,
   step,
 } from './served-head.ts'
-import { block, headIn, numberIn, printHead, replay, type ScriptStep } from './testing/conversation.ts'
+import { block, headIn, numberIn, printHead, replay, type ScriptStep } from './testing/script-test.ts'
 
 const NONCE = 7
 

@@ -11,9 +11,14 @@
 import { covers } from '#chain/part.ts'
 import { type ClaimsEffect, stepClaims, CLAIM_TIMEOUT_MS } from './claims.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
-import { createHeadSwitch, type HeadSwitch, stepHeadSwitch } from './flip.ts'
+import { createHeadSwitch, type HeadSwitch, stepHeadSwitch } from './head-switch.ts'
 import { livenessTickMs, stepLiveness } from './liveness.ts'
-import { createBlockTimeEstimate, observeBlock, type BlockTimeEstimate, quorumTimeoutMs } from './patience.ts'
+import {
+  createBlockTimeEstimate,
+  observeBlock,
+  type BlockTimeEstimate,
+  quorumTimeoutMs,
+} from './quorum-timeout.ts'
 import {
   routableStreams,
   createStreams,

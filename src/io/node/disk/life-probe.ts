@@ -1,7 +1,7 @@
 /** Worker entry point that connects to a liveness socket while the calling thread blocks on the result. */
 import { connect } from 'node:net'
 import { workerData } from 'node:worker_threads'
-import { PROBE_RESULTS, type ProbeData } from './life-socket.ts'
+import { PROBE_RESULTS, type ProbeData } from './liveness-socket.ts'
 
 /** Error codes that mean that the holder is dead: nothing listens on the socket, or it was removed. */
 const DEAD_ERROR_CODES = ['ECONNREFUSED', 'ENOENT']

@@ -6,7 +6,7 @@
 import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { redactUrl } from '#lib/shown-url.ts'
+import { redactUrl } from '#lib/url-format.ts'
 import type { HttpClient } from '#io/net/http.ts'
 
 /** Maximum open sockets per origin. Further requests queue, and the wait counts towards their timeout. */

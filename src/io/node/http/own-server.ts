@@ -6,7 +6,7 @@
 import { constants } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
 import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
-import { RequestBatcher } from './message/turns.ts'
+import { RequestBatcher } from './message/request-batcher.ts'
 import type { HttpListener, HttpServer, ServerCertificate } from '#io/net/http.ts'
 import type { ConnectionHost } from './connection/host.ts'
 import { HttpConnection } from './connection/connection.ts'

@@ -6,7 +6,7 @@
  * lifts the throttle for a minute, even if its connection closes.
  */
 import { BlockList } from 'node:net'
-import { callerAddress } from '#lib/fairness/client-of.ts'
+import { callerAddress } from '#lib/fairness/caller-address.ts'
 import type { HttpLimits } from './limits.ts'
 import { unmapAddress } from './connection/connection.ts'
 import type { Connections } from './connection/connections.ts'

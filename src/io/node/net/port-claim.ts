@@ -6,7 +6,7 @@
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { LockHeldError, lockFile } from '#io/node/disk/folder-lock.ts'
+import { LockHeldError, lockFile } from '#io/node/disk/directory-lock.ts'
 import { Fault } from '#lib/fault.ts'
 
 export interface PortClaim {

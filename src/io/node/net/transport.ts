@@ -8,7 +8,7 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { Listener, Transport } from '#io/net/transport.ts'
 import { wrapAccepted, createConnection, rejectOversized } from './connection.ts'
 import { MessageStream } from './message-stream.ts'
-import { acceptTls, connectTls, tlsConnectFault, verifyServer, type TlsIdentity } from './secured.ts'
+import { acceptTls, connectTls, tlsConnectFault, verifyServer, type TlsIdentity } from './tls.ts'
 
 /** A Unix socket counts as alive if probing it takes longer than this. */
 const STALE_PROBE_MS = 500

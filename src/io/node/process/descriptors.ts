@@ -3,7 +3,7 @@
  * multi-threaded process then waits for an RCU grace period. That stalled `accept` for 7 to 19 ms at each
  * doubling.
  */
-import { openFilesMax } from './use.ts'
+import { openFilesMax } from './usage.ts'
 
 /** Part of the native addon (`crates/native/src/process.rs`). */
 export interface DescriptorTable {

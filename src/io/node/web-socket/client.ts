@@ -7,7 +7,7 @@ import type { Socket } from 'node:net'
 import { urlToHttpOptions } from 'node:url'
 import type { WebSocket } from 'ws'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { redactUrl } from '#lib/shown-url.ts'
+import { redactUrl } from '#lib/url-format.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
 
 /**

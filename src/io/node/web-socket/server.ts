@@ -14,8 +14,8 @@ import { type BatchSender, batchShortWrites } from '#io/node/net/direct/short-wr
 import { type HttpResponse, offersUpgrade, type BufferedBody } from '#io/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#io/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
-import { ReadThrottle } from './intake.ts'
-import { checkIdle, markActive, type MonitoredClient } from './quiet-clients.ts'
+import { ReadThrottle } from './read-throttle.ts'
+import { checkIdle, markActive, type MonitoredClient } from './idle-clients.ts'
 
 /** Partly received messages of all WebSockets; above it the one that holds the most is closed. */
 const PARTIAL_MESSAGES_BYTES_MAX = 128 * 1024 * 1024

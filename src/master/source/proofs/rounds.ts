@@ -3,7 +3,7 @@
  * depends on another key's value needs its own round, so only rounds without progress are limited by count.
  * The others are limited by a timeout.
  */
-import type { MissingState } from '#evm/stateless/guessed-state.ts'
+import type { MissingState } from '#evm/stateless/speculative-state.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'

@@ -14,7 +14,7 @@ import { rawFilter } from '#rpc/decode/filter.ts'
 import { blockSelector, LATEST, type Tag } from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
-import type { RpcContext } from '#replica/rpc/view/answer-context.ts'
+import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 
 type View = Pick<RpcContext, 'head' | 'snapshot'>
 

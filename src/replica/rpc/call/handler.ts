@@ -1,8 +1,8 @@
 /** The type of a JSON-RPC method handler, and of the table that maps method names to handlers. */
-import type { EncodedResult } from '#rpc/answer.ts'
+import type { EncodedResult } from '#rpc/response.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import type { Method } from '#rpc/method-table.ts'
-import type { RpcContext } from '#replica/rpc/view/answer-context.ts'
+import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { ResultPage } from '#replica/rpc/view/result-page.ts'
 import type { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 

@@ -3,11 +3,11 @@
  * head of its request, so that it reads the same block wherever it runs.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { CallerKey } from '#lib/fairness/room.ts'
-import type { ResponseItem } from '#rpc/answer.ts'
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { ResponseItem } from '#rpc/response.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Call } from '#rpc/envelope.ts'
-import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/need.ts'
+import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
 import type { Cursor, Paging } from '#replica/rpc/view/result-page.ts'
 
 /** An offloaded call. If `paging` is set, its result may be split into pages. */

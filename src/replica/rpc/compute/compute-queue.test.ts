@@ -7,7 +7,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Call } from '#rpc/envelope.ts'
-import { createOffload } from './aside.ts'
+import { createOffload } from './offload.ts'
 import {
   CANCELLED_BYTES,
   type ComputeRequest,

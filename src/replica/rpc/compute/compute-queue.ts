@@ -7,7 +7,7 @@
  * retried once. A cancelled call is dequeued or signalled to stop, and a worker that overruns its deadline is
  * killed. A trace that misses state keeps its queue slot while the state is fetched, then runs again.
  */
-import { type CallerKey, FairShareQuota } from '#lib/fairness/room.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
@@ -23,7 +23,7 @@ import {
   type ComputeReply,
   type HeavyCall,
 } from './compute-messages.ts'
-import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/need.ts'
+import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const WAITING_MAX = replicaRpcLimits.computeQueueMax.value

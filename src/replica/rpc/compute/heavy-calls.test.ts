@@ -16,10 +16,10 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import type { StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
-import { type Offload, createOffload } from './aside.ts'
-import { createRpcHandler } from '#replica/rpc/batch/answerer.ts'
+import { type Offload, createOffload } from './offload.ts'
+import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { StatePruned, findNumber, NO_CLIENT, needsExecutionClient } from '#replica/rpc/view/answer-context.ts'
+import { StatePruned, findNumber, NO_CLIENT, needsExecutionClient } from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
 import { ResultPage } from '#replica/rpc/view/result-page.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
@@ -34,7 +34,7 @@ import {
   createCancelFlag,
 } from './compute-messages.ts'
 import { createComputeQueue } from './compute-queue.ts'
-import { startComputeWorker } from './computer.ts'
+import { startComputeWorker } from './compute-worker.ts'
 
 const OPTIONS = {
   clientVersion: 'test',

@@ -15,7 +15,7 @@ import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import type { ResponseItem } from '#rpc/answer.ts'
+import type { ResponseItem } from '#rpc/response.ts'
 import { readBody } from '#rpc/envelope.ts'
 import { openStore } from '#store/open-store.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -38,7 +38,7 @@ import {
   type ComputeJob,
   createCancelFlag,
 } from './compute-messages.ts'
-import { startComputeWorker } from './computer.ts'
+import { startComputeWorker } from './compute-worker.ts'
 
 const BLOCKS = 30
 const WHO = 8

@@ -20,7 +20,7 @@ import {
 import { accessListJson, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
-import { type RpcContext, missingState, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, missingState, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import { callFailure, evmPace } from './call-context.ts'
 
 const ZERO_ADDRESS = new Uint8Array(20)

@@ -4,7 +4,7 @@
  * stored bytes, because decoding the transactions costs ten times as much.
  */
 import { tipOf } from '#rpc/encode/transaction-bytes.ts'
-import { type RpcContext, headerAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, headerAt } from '#replica/rpc/view/rpc-context.ts'
 
 /** Wei per gas; a bigint if it is not a safe integer. */
 export type Tip = number | bigint

@@ -2,7 +2,7 @@
 import { blobBaseFee } from '#chain/block/fees.ts'
 import type { Header } from '#chain/header/header.ts'
 import { assert } from '#lib/assert.ts'
-import type { EncodedResult } from '#rpc/answer.ts'
+import type { EncodedResult } from '#rpc/response.ts'
 import { encodedBlock } from '#rpc/encode/block-bytes.ts'
 import { headerJson, type Json, ommerJson, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
@@ -20,12 +20,7 @@ import { encodedJson, type JsonBytes, jsonBytes } from '#rpc/encode/json-bytes.t
 import { type ReceiptContext, createReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
-import {
-  type RpcContext,
-  findNumber,
-  headerAt,
-  isUnsetFinalityTag,
-} from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, findNumber, headerAt, isUnsetFinalityTag } from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
 
 export const NUMBER = required<BlockSelector>(numberSelector)

@@ -18,7 +18,7 @@ import {
   missingState,
   type BlockState,
   DeadlineExceeded,
-} from '#replica/rpc/view/answer-context.ts'
+} from '#replica/rpc/view/rpc-context.ts'
 
 export interface CallOverrides {
   readonly state: StateOverrides

@@ -17,7 +17,7 @@ import {
 import { quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { type RpcContext, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import { callContext, callFailure, callMergeRule } from './call-context.ts'
 
 const CALL = [

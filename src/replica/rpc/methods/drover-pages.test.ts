@@ -13,7 +13,7 @@ import { createChainBuilder, headerOf, makeAddress, type NextBlock } from '#stor
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
-import { type RpcContext, NonCanonicalBlock, type ForwardRequired } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, NonCanonicalBlock, type ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { parityMethods } from './parity-methods.ts'
 import { pagedLogs } from './paged-logs.ts'

@@ -9,7 +9,7 @@ import { failed } from '#rpc/errors.ts'
 import type { ChangedKeys } from '#store/snapshot.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { findNumber, headerAt, viewAt } from '#replica/rpc/view/answer-context.ts'
+import { findNumber, headerAt, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import { storageRange } from './storage-range.ts'
 import { forksAfter } from '#chain/fork/later-forks.ts'
 

@@ -5,7 +5,7 @@
 import { blobBaseFee } from '#chain/block/fees.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { EncodedResult } from '#rpc/answer.ts'
+import { EncodedResult } from '#rpc/response.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import { cannotUnmarshal, goKind, invalidArgument } from '#rpc/decode/geth-hex.ts'
@@ -17,7 +17,7 @@ import {
   findNumber,
   headerAt,
   prunedHistory,
-} from '#replica/rpc/view/answer-context.ts'
+} from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { tipsAt } from './block-tips.ts'
 import { nextBlobFee, nextFee } from './fees.ts'

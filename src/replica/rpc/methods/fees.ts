@@ -9,7 +9,7 @@ import {
   headerAt,
   needsExecutionClient,
   prunedHistory,
-} from '#replica/rpc/view/answer-context.ts'
+} from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { type Tip, tipsAt } from './block-tips.ts'
 

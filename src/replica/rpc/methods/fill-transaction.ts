@@ -12,7 +12,7 @@ import { LATEST, readParams, required } from '#rpc/decode/params.ts'
 import { filledTransactionJson } from '#rpc/encode/filled-transaction.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
-import { type RpcContext, ForwardRequired, NO_CLIENT, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, ForwardRequired, NO_CLIENT, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'
 import { estimatedGas } from './calls.ts'
 

@@ -24,10 +24,10 @@ import {
   SLOTS,
   worldBuilder,
 } from '#store/testing/trie-world.ts'
-import { createRpcHandler } from '#replica/rpc/batch/answerer.ts'
+import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { SEEKS_MAX } from '#replica/rpc/view/answer-context.ts'
-import { INLINE_CALL_MS_MAX, PAUSE_MS_MAX } from '#replica/rpc/batch/answer-body.ts'
+import { SEEKS_MAX } from '#replica/rpc/view/rpc-context.ts'
+import { INLINE_CALL_MS_MAX, PAUSE_MS_MAX } from '#replica/rpc/batch/batch-execution.ts'
 
 const ROW_MS = 0.05
 const PAUSE_MS = 10

@@ -17,7 +17,7 @@ import {
   unknownCursor,
 } from '#rpc/subscriptions/resume/cursor.ts'
 import { assert } from '#lib/assert.ts'
-import type { EncodedResult } from '#rpc/answer.ts'
+import type { EncodedResult } from '#rpc/response.ts'
 import { checkAlternatives, type LogFilter, logFilter, matches } from '#rpc/decode/filter.ts'
 import { invalidArgument } from '#rpc/decode/geth-hex.ts'
 import {
@@ -35,8 +35,8 @@ import { failed } from '#rpc/errors.ts'
 import type { LogContext, Snapshot } from '#store/snapshot.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { LOG_BLOCKS_MAX, LOGS_MAX, visitCandidates } from './logs.ts'
-import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/answer-context.ts'
-import { branchTo } from '#replica/rpc/view/beside.ts'
+import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
+import { branchTo } from '#replica/rpc/view/side-chain.ts'
 
 const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
 const SHAPE = [

@@ -29,7 +29,7 @@ import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
 import { executionResultOf, numberOf, replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
 import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import { createTraceBudget, type TraceOutput, writeTrace } from '#replica/rpc/view/trace-output.ts'
-import { type RpcContext, ForwardRequired, prunedHistory } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, ForwardRequired, prunedHistory } from '#replica/rpc/view/rpc-context.ts'
 import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 
 const BLOCKS_MAX = replicaRpcLimits.traceFilterBlocksMax.value

@@ -18,7 +18,7 @@ import {
   strings,
 } from '#rpc/decode/params.ts'
 import type { StateProofs } from '#store/trie/proofs.ts'
-import { noTrie, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { noTrie, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const ZERO_HASH = toHex(new Uint8Array(32))

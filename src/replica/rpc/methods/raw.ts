@@ -4,7 +4,7 @@ import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { failed, RpcFailure } from '#rpc/errors.ts'
 import { type BlockSelector, blockSelector, hash32, readParams, required } from '#rpc/decode/params.ts'
-import { type RpcContext, findNumber, ForwardRequired, headerAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, findNumber, ForwardRequired, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { rawTransaction } from './transaction.ts'
 

@@ -4,7 +4,7 @@
  */
 import type { FailureCause } from '#evm/simulate/failure.ts'
 import { simulate } from '#evm/simulate/simulate.ts'
-import { EmptyBlockCache } from '#evm/simulate/usual-blocks.ts'
+import { EmptyBlockCache } from '#evm/simulate/empty-block-cache.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { simulatedBlockJson } from '#rpc/encode/simulation.ts'
 import {
@@ -25,7 +25,7 @@ import {
   missingState,
   noTrie,
   stateAt,
-} from '#replica/rpc/view/answer-context.ts'
+} from '#replica/rpc/view/rpc-context.ts'
 import { evmPace } from './call-context.ts'
 
 const CODE_OF = {

@@ -2,7 +2,7 @@
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { EncodedResult } from '#rpc/answer.ts'
+import { EncodedResult } from '#rpc/response.ts'
 import {
   address,
   type BlockSelector,
@@ -19,7 +19,7 @@ import { type Json, quantityOfBytes } from '#rpc/encode/encode.ts'
 import { jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
-import { type RpcContext, notSynced, viewAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, notSynced, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const SLOTS_MAX = rpcLimits.storageSlotsMax.value

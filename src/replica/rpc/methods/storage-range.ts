@@ -17,7 +17,7 @@ import {
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { type RpcContext, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, stateAt } from '#replica/rpc/view/rpc-context.ts'
 
 const SLOTS_MAX = replicaRpcLimits.rangeSlotsMax.value
 /** Keys scanned per page, including those of other blocks; at this limit the page ends early. */

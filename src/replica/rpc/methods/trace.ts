@@ -39,12 +39,7 @@ import {
   stateAfter,
 } from '#replica/rpc/tracers/replayed-block.ts'
 import { type TraceResult, writeTrace } from '#replica/rpc/view/trace-output.ts'
-import {
-  type RpcContext,
-  ForwardRequired,
-  NO_CLIENT,
-  prunedHistory,
-} from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, ForwardRequired, NO_CLIENT, prunedHistory } from '#replica/rpc/view/rpc-context.ts'
 import { HASH, NUMBER } from './block.ts'
 import { callContext, callMergeRule } from './call-context.ts'
 

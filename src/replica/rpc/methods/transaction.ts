@@ -1,7 +1,7 @@
 /** JSON-RPC methods that look up one transaction, by hash or by block and index. */
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex } from '#lib/bytes.ts'
-import { EncodedResult } from '#rpc/answer.ts'
+import { EncodedResult } from '#rpc/response.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { jsonBytes } from '#rpc/encode/json-bytes.ts'
 import {
@@ -21,7 +21,7 @@ import {
   NO_CLIENT,
   isUnsetFinalityTag,
   prunedHistory,
-} from '#replica/rpc/view/answer-context.ts'
+} from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
 import { extraReader, HASH, type LoadedTransaction, receiptOf, transactionAt } from './block.ts'
 

@@ -24,8 +24,8 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { createReplicaHttpHandler } from './answer-http.ts'
-import { createRpcHandler } from '#replica/rpc/batch/answerer.ts'
+import { createReplicaHttpHandler } from './http-handler.ts'
+import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 
 const CONTRACT = makeAddress(0xc0)

@@ -4,7 +4,7 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Clock } from '#io/clock.ts'
-import type { StateSyncMarker } from '#store/base-state/copy-mark.ts'
+import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'

@@ -17,16 +17,16 @@ import { faultCode } from '#lib/fault.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
-import type { MissingKey } from '#replica/rpc/state-fetch/cold-keys.ts'
-import { PartialStateView } from '#replica/rpc/state-fetch/cold-view.ts'
-import type { StateNeed } from '#replica/rpc/state-fetch/need.ts'
+import type { MissingKey } from '#replica/rpc/state-fetch/missing-keys.ts'
+import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
+import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import {
   type RpcContext,
   fetchTarget,
   notSynced,
   ForwardRequired,
   headerAt,
-} from '#replica/rpc/view/answer-context.ts'
+} from '#replica/rpc/view/rpc-context.ts'
 
 /** Keys from the client's prestate tracer that are prefetched per trace; the rest are fetched on demand. */
 const KEYS_MAX = 4_096

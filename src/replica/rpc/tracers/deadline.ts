@@ -6,7 +6,7 @@ import type { Pace } from '#lib/pace.ts'
 import { durationMs } from '#rpc/decode/trace-config.ts'
 import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { type RpcContext, DeadlineExceeded } from '#replica/rpc/view/answer-context.ts'
+import { type RpcContext, DeadlineExceeded } from '#replica/rpc/view/rpc-context.ts'
 
 const CALL_TIMEOUT_MESSAGE =
   "execution timeout: the call exceeded this server's limit (--rpc-evm-timeout), which its own timeout cannot raise. Trace fewer blocks or transactions at once"

@@ -19,7 +19,7 @@ import {
   prunedHistory,
   stateAt,
   type BlockState,
-} from '#replica/rpc/view/answer-context.ts'
+} from '#replica/rpc/view/rpc-context.ts'
 import { createDeadline } from './deadline.ts'
 import type { TracedResult } from './tracer.ts'
 

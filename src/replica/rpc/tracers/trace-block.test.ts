@@ -9,7 +9,7 @@ import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { RpcFailure } from '#rpc/errors.ts'
 import { createTracer } from './create-tracer.ts'
 import { traceTransactions } from './trace-block.ts'
-import { DeadlineExceeded } from '#replica/rpc/view/answer-context.ts'
+import { DeadlineExceeded } from '#replica/rpc/view/rpc-context.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 
 const world = createWorld({

@@ -4,7 +4,7 @@
  */
 import { LRUCache } from 'lru-cache'
 import type { Meter } from '#io/meter.ts'
-import { EncodedResult } from '#rpc/answer.ts'
+import { EncodedResult } from '#rpc/response.ts'
 
 /** A byte array, or an object that reports its size in memory. */
 export type Cacheable = Uint8Array | { readonly heldBytes: number }

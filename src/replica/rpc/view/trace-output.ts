@@ -4,11 +4,11 @@
  * being truncated.
  */
 import { release } from '#lib/bytes.ts'
-import { EncodedResult } from '#rpc/answer.ts'
+import { EncodedResult } from '#rpc/response.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import type { RpcContext } from './answer-context.ts'
+import type { RpcContext } from './rpc-context.ts'
 import { ResultPage } from './result-page.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value

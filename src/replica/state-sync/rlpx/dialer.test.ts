@@ -1,4 +1,4 @@
-/** Dials ports that do not speak RLPx. test/e2e/geth/whole-state.e2e.test.ts dials a real geth. */
+/** Dials ports that do not speak RLPx. test/e2e/geth/state-sync.e2e.test.ts dials a real geth. */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'

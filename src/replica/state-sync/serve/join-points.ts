@@ -7,13 +7,13 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
-import { putSyncMarker } from '#store/base-state/copy-mark.ts'
+import { putSyncMarker } from '#store/base-state/sync-marker.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import { getParts, replaceParts } from '#store/parts.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import { notReady, readDisputeState, withSyncedState } from '#replica/state-sync/steady.ts'
+import { notReady, readDisputeState, withSyncedState } from '#replica/state-sync/store-reads.ts'
 
 const OFFERED = utf8('join point')
 

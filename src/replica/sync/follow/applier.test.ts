@@ -40,7 +40,7 @@ import {
 } from '#replica/sync/testing/feed.ts'
 import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
 import { toHex } from '#lib/bytes.ts'
-import { branchTo } from '#replica/rpc/view/beside.ts'
+import { branchTo } from '#replica/rpc/view/side-chain.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 
 const options: ApplierOptions = {

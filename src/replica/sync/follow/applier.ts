@@ -5,7 +5,7 @@
  * twice, and a reorg is atomic.
  *
  * A head change that is too large for one transaction is first stored as a plan and then carried out in
- * several, while nothing is served (switch-writer.ts). Records that decide nothing are not written: after a
+ * several, while nothing is served (commit-writer.ts). Records that decide nothing are not written: after a
  * restart they are read again, with the same result. A failed transaction leaves the applier unchanged and
  * can be retried.
  *
@@ -26,26 +26,26 @@ import { decodeRecord } from '#feed/codec/record.ts'
 import { createAlarmLog } from '#replica/sync/commit/alarm-log.ts'
 import type { VerifyMode } from '#feed/codec/frame-check.ts'
 import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
-import { PendingHeadChange } from '#replica/sync/commit/pending-switch.ts'
+import { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
 import { estimateRows } from '#replica/sync/commit/commit-size.ts'
 import { type AnnouncingStep, announcingStep } from '#replica/sync/commit/announce.ts'
-import { ReorgHold } from '#replica/sync/commit/reorg-hold.ts'
-import type { SideChainStore } from '#replica/sync/side-chain/side-shelf.ts'
+import { ReorgHold } from '#replica/sync/reorg/reorg-hold.ts'
+import type { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
 import type { StartingPoint } from './starting-point.ts'
-import { reportHeadChange } from '#replica/sync/commit/switch-log.ts'
-import { type StoreReset, planReset, resetStore } from '#replica/sync/commit/restart.ts'
+import { reportHeadChange } from '#replica/sync/reorg/report.ts'
+import { type StoreReset, planReset, resetStore } from '#replica/sync/commit/reset-store.ts'
 import {
   type Committed,
   CommitWriter,
   type CommitWriterOptions,
   type CommitWriterDeps,
-} from './switch-writer.ts'
-import { headerBlockTimeMs } from './horizon.ts'
+} from './commit-writer.ts'
+import { headerBlockTimeMs } from './state-history.ts'
 import { Compactor } from './compaction.ts'
-import { UnappliedFrames } from '#replica/sync/side-chain/whole-frames.ts'
-import { HeadMoveQueue } from '#replica/sync/commit/untold-moves.ts'
+import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
+import { HeadMoveQueue } from '#replica/sync/commit/head-move-queue.ts'
 import { keptAbove } from '#feed/fork-choice/tree.ts'
-import type { ForkTracker } from '#replica/sync/commit/told-forks.ts'
+import type { ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 
 /** Maximum number of blocks in one transaction. */
 const BLOCKS_PER_COMMIT_MAX = 64

@@ -4,7 +4,7 @@
  * schedules from heartbeats are stored before the blocks that need them.
  */
 import type { Part } from '#chain/part.ts'
-import { trimFrame } from '#store/rows/held-frame.ts'
+import { trimFrame } from '#store/rows/trim-frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { isProven } from '#chain/block/frame.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -21,17 +21,17 @@ import { createAlarmLog } from '#replica/sync/commit/alarm-log.ts'
 import type { ApplierOptions, ApplierDeps } from './applier.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { type AnnouncingStep, announcingStep } from '#replica/sync/commit/announce.ts'
-import { PendingHeadChange } from '#replica/sync/commit/pending-switch.ts'
-import { createHeartbeatBuffer, type HeartbeatBuffer } from '#replica/sync/commit/waiting-beats.ts'
+import { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
+import { createHeartbeatBuffer, type HeartbeatBuffer } from '#replica/sync/commit/heartbeat-buffer.ts'
 import {
   type PreparedFrame,
   prepareFrame,
   type PreparedRecord,
-} from '#replica/sync/read-ahead/ready-frame.ts'
-import { catchUpBudget } from '#replica/sync/read-ahead/room.ts'
-import type { RecordStream } from '#replica/sync/read-ahead/ready-records.ts'
+} from '#replica/sync/read-ahead/prepared-frame.ts'
+import { catchUpBudget } from '#replica/sync/read-ahead/memory-budget.ts'
+import type { RecordStream } from '#replica/sync/read-ahead/record-stream.ts'
 import type { StartingPoint } from './starting-point.ts'
-import type { FinalizedBlock } from './survey.ts'
+import type { FinalizedBlock } from './feed-scan.ts'
 
 export interface CatchUpBatchDeps extends Omit<ApplierDeps, 'moved'> {
   /** Available memory, which bounds the batch size. If undefined, only the fixed limits apply. */

@@ -23,7 +23,7 @@ import { prepareStore } from './starting-point.ts'
 import { announcedStore } from '#replica/sync/testing/announced-store.ts'
 import { address, damaged, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
 import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
-import { killAfter, Killed } from '#store/testing/dying.ts'
+import { killAfter, Killed } from '#store/testing/kill-after.ts'
 import { type ReaderFaults, inProcessReader } from '#replica/sync/testing/reader.ts'
 
 const options: ApplierOptions = {

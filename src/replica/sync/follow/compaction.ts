@@ -11,7 +11,7 @@ import type { Horizon } from '#lib/options.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
-import { oldestKept } from './horizon.ts'
+import { oldestKept } from './state-history.ts'
 
 /** Log index entries merged per transaction. Each entry moves twice, so this exceeds twice the new ones. */
 const MERGED_POSTINGS_MAX = 24_000

@@ -16,14 +16,14 @@ import { inSnapshot, type Store } from '#store/store.ts'
 import { Applier, type ApplierOptions, type ApplierDeps } from './applier.ts'
 import { REPLICA_CONDITIONS, type ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { RpcThreadRequest, ApplierNotification } from '#store/progress/shared-status.ts'
-import { watchRetentionMargin } from './feed-cover.ts'
+import { watchRetentionMargin } from './retention-margin.ts'
 import { createFeedHealth } from './feed-health.ts'
-import { headerBlockTimeMs } from './horizon.ts'
+import { headerBlockTimeMs } from './state-history.ts'
 import { catchUp } from './catch-up.ts'
-import type { StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
+import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
-import { createForkTracker, type ForkTracker } from '#replica/sync/commit/told-forks.ts'
+import { createForkTracker, type ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 5_000

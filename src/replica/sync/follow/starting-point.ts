@@ -22,8 +22,8 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-progress.ts'
-import { SideChainStore } from '#replica/sync/side-chain/side-shelf.ts'
-import { commonAncestorNumber, readPlan, type CommitPlan } from '#store/progress/switch-plan.ts'
+import { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
+import { commonAncestorNumber, readPlan, type CommitPlan } from '#store/progress/commit-plan.ts'
 
 /** The state of the store when sync starts. */
 export interface StartingPoint {

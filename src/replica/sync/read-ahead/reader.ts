@@ -3,15 +3,15 @@
  * converts them to rows. That is half of the work, and leaves only the writing to the applier.
  *
  * The reader posts records in order, and pauses while the unconsumed bytes exceed a limit (backpressure). It
- * makes no decisions and keeps no state. If it fails, a new reader (restarted.ts) or the applier itself
+ * makes no decisions and keeps no state. If it fails, a new reader (restart-reader.ts) or the applier itself
  * continues after the last delivered record.
  */
 import type { Compressor } from '#io/compress.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import { buffersOfRows, bytesOfRows } from '#store/rows/block-rows.ts'
-import { type Reader, type PreparedRecord, prepareRecord, type FeedRange } from './ready-frame.ts'
-import { readRange } from './read-to.ts'
+import { type Reader, type PreparedRecord, prepareRecord, type FeedRange } from './prepared-frame.ts'
+import { readRange } from './read-range.ts'
 
 /** Read size with several readers. Bytes past the end of a run belong to another reader and are wasted. */
 const RUN_READ_BYTES = 1_000_000

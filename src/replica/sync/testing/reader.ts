@@ -11,7 +11,7 @@ import {
   type ReaderAck,
   connectReader,
 } from '#replica/sync/read-ahead/reader.ts'
-import type { Reader, StartReader, FeedRange } from '#replica/sync/read-ahead/ready-frame.ts'
+import type { Reader, StartReader, FeedRange } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { stored } from './feed.ts'
 
 /** Small, so that the readers alternate often. */

@@ -1,5 +1,5 @@
 /** Matcher for `newHeads` subscriptions: every consumer receives every header. */
-import type { Matcher } from './lane.ts'
+import type { Matcher } from './event-queue.ts'
 
 export function createHeaderMatcher(): Matcher<unknown> {
   const all = new Set<string>()

@@ -4,7 +4,7 @@
  * Consumers with equal criteria form a group. Each log is compared only with the groups that filter by its
  * address or by no address, so many subscribers to a few contracts are cheap.
  */
-import type { Matcher, Delivery } from './lane.ts'
+import type { Matcher, Delivery } from './event-queue.ts'
 
 /** The filter of a log consumer. Hex is in lower case. */
 export interface LogCriteria {

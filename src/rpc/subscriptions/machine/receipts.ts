@@ -2,7 +2,7 @@
  * Matcher for `transactionReceipts` subscriptions. A consumer receives one result per new head, with all its
  * receipts or those of selected transactions.
  */
-import type { Matcher, Delivery } from './lane.ts'
+import type { Matcher, Delivery } from './event-queue.ts'
 
 export interface ReceiptCriteria {
   /** Hashes in lower case; an empty list means all transactions. */

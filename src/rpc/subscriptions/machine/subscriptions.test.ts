@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange } from '#chain/block/head-move.ts'
-import type { BlockPart } from './lane.ts'
+import type { BlockPart } from './event-queue.ts'
 import type { ServedMove, ServedPosition } from './served-move.ts'
 import {
   createSubscriptions,

@@ -9,8 +9,8 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { createHeaderMatcher } from './heads.ts'
-import { BlockPartCache } from './kept-parts.ts'
-import { type BlockEvent, EventQueue, type BlockPart, type Delivery } from './lane.ts'
+import { BlockPartCache } from './block-part-cache.ts'
+import { type BlockEvent, EventQueue, type BlockPart, type Delivery } from './event-queue.ts'
 import { createLogMatcher, type LogCriteria } from './logs.ts'
 import { createReceiptMatcher, type ReceiptCriteria } from './receipts.ts'
 import { type ServedMove, reportedBlocks } from './served-move.ts'

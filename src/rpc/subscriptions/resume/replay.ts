@@ -1,7 +1,7 @@
 /** Replays the events that a resuming consumer has missed: those after its cursor, up to a served head. */
 import { createMachine } from '#rpc/subscriptions/machine.ts'
 import type { BlockReader } from '#rpc/subscriptions/read-block.ts'
-import type { HeadPaths } from '#rpc/subscriptions/ways.ts'
+import type { HeadPaths } from '#rpc/subscriptions/head-paths.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Scope } from '#lib/scope.ts'

@@ -7,7 +7,7 @@
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import { type Deps, sizeOf } from '#lib/bytes.ts'
-import { FairShareQuota } from '#lib/fairness/room.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -23,7 +23,7 @@ import {
   callsIn,
   rejectionTexts,
   textsOf,
-} from '#rpc/subscriptions/answer-texts.ts'
+} from '#rpc/subscriptions/response-texts.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import type { CloseReason, EventMetrics } from '#rpc/subscriptions/metrics.ts'

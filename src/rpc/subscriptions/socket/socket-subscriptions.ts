@@ -5,7 +5,7 @@
 import { type Deps, sizeOf, toHex, utf8 } from '#lib/bytes.ts'
 import type { Random } from '#io/random.ts'
 import type { SubscriptionFilter } from '#rpc/subscriptions/machine/subscriptions.ts'
-import { splitCursorOption } from '#rpc/decode/cursor-wish.ts'
+import { splitCursorOption } from '#rpc/decode/cursor-option.ts'
 import {
   type SubscriptionRequest,
   decodeSubscribe,

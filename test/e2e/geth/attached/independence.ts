@@ -14,7 +14,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { summary } from '#test/differential/attached/command.ts'
-import type { Query } from '#test/differential/attached/question.ts'
+import type { Query } from '#test/differential/attached/query.ts'
 import { createAttachedRunner } from '#test/differential/attached/run.ts'
 import {
   SYNC_PROGRESS_METRIC,

@@ -4,7 +4,7 @@
  * cluster attached to the default node must respond like the archive at the same block.
  */
 import type { BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
-import type { DrivenClient } from '#test/e2e/geth/fed-client.ts'
+import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { createAttachedScenario, safeLag } from './chain.ts'

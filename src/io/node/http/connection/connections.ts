@@ -5,7 +5,7 @@
  * therefore fill the listener, but cannot lock others out. Eviction samples a few connections round-robin,
  * because a flood triggers it thousands of times a second.
  */
-import { callerAddress } from '#lib/fairness/client-of.ts'
+import { callerAddress } from '#lib/fairness/caller-address.ts'
 import type { HttpConnection } from './connection.ts'
 
 const CANDIDATES_MAX = 8

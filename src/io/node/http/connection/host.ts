@@ -2,7 +2,7 @@
 import type { HeadReader } from '#io/node/http/message/head-reader.ts'
 import type { ReaderLimits } from '#io/node/http/message/request-reader.ts'
 import type { ResponseHeadWriter } from '#io/node/http/message/response-head.ts'
-import type { RequestBatcher } from '#io/node/http/message/turns.ts'
+import type { RequestBatcher } from '#io/node/http/message/request-batcher.ts'
 import type { HttpGate, HttpHandler, HttpResponse, HttpUpgrade } from '#io/net/http.ts'
 
 export interface ConnectionHost {

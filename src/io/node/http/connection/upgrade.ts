@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import { type HttpUpgrade, offersUpgrade } from '#io/net/http.ts'
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
-import type { ResponseWriter } from './answer-writer.ts'
+import type { ResponseWriter } from './response-writer.ts'
 
 /**
  * Renders the 101 response head. Returns undefined if the request does not offer the protocol or a header is

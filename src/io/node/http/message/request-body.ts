@@ -5,7 +5,7 @@
  * malformed ones.
  */
 import type { HttpLimits } from '#io/node/http/limits.ts'
-import { retain, viewOf } from './kept-bytes.ts'
+import { retain, viewOf } from './retained-bytes.ts'
 
 export interface BodyReader {
   /** Consumes the body's bytes, starting at `from`. @returns the offset of the remaining bytes */

@@ -4,7 +4,7 @@
  */
 import type { HttpLimits } from '#io/node/http/limits.ts'
 import type { HeadReader } from './head-reader.ts'
-import { concatUnpooled, retain, viewOf } from './kept-bytes.ts'
+import { concatUnpooled, retain, viewOf } from './retained-bytes.ts'
 import { type BodyReader, createChunkedBody, createSizedBody } from './request-body.ts'
 import type { RequestHead } from './request-head.ts'
 import { phraseOf } from './response-head.ts'

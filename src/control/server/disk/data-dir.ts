@@ -1,0 +1,100 @@
+/**
+ * Opens or creates a member's data directory. The file `member` records which member owns the directory, and
+ * the journal with which each member was first seen. A member that returns with a different journal has lost
+ * its votes and entries.
+ */
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { NO_MEMBERS } from '#control/raft/membership.ts'
+import type { PersistedState } from '#control/raft/state.ts'
+import type { MemberSettings } from '#control/server/settings.ts'
+import type { Manifest, MemberAddress } from '#control/codec/raft-messages.ts'
+import { type Journal, openJournal } from './journal.ts'
+import { damaged, type DiskDeps, readMetadataFile, writeMetadataFile } from './metadata-file.ts'
+import { MANIFEST, Snapshots } from './snapshots.ts'
+
+const MEMBER = 'member'
+
+export interface Identity {
+  readonly id: number
+  /**
+   * Identity of the store, derived from the initial members. A joining member adopts it from the first member
+   * that connects.
+   */
+  store: string | undefined
+  readonly journals: Record<number, string>
+}
+
+export interface DataDir {
+  readonly identity: Identity
+  readonly journal: Journal
+  readonly snapshots: Snapshots
+  saveIdentity(): Promise<void>
+}
+
+/**
+ * Opens the data directory, initializing it on first start, and loads the persisted Raft state.
+ *
+ * @throws Fault options/control, control/damaged, disk/*
+ */
+export async function openDataDir(
+  settings: MemberSettings,
+  deps: DiskDeps,
+): Promise<{ dataDir: DataDir; stored: PersistedState }> {
+  const { id } = settings
+  const identity =
+    ((await readMetadataFile(MEMBER, deps)) as Identity | undefined) ?? (await initDataDir(settings, deps))
+  if (identity.id !== id)
+    throw new Fault(
+      'options/control',
+      `this data directory belongs to member ${identity.id}, not ${id}: check --control-id and --control-datadir`,
+    )
+  const manifest = (await readMetadataFile(MANIFEST, deps)) as Manifest | undefined
+  if (manifest === undefined) throw damaged('the manifest is missing')
+  const { journal, hardState, entries } = await openJournal({ ...settings, snapshot: manifest.mark }, deps)
+  let saving = Promise.resolve()
+  const saveIdentity = (): Promise<void> =>
+    (saving = saving.then(() => writeMetadataFile(MEMBER, identity, deps)))
+  try {
+    if ((identity.journals[id] ??= journal.log.identity()) !== journal.log.identity())
+      throw damaged('the journal is missing')
+    await saveIdentity()
+  } catch (error) {
+    await journal.log.close()
+    throw error
+  }
+  const snapshots = new Snapshots(manifest, settings.chunkBytes, deps)
+  return {
+    dataDir: { identity, journal, snapshots, saveIdentity },
+    stored: { hardState, entries, snapshot: manifest.mark },
+  }
+}
+
+async function initDataDir({ id, initialMembers }: MemberSettings, deps: DiskDeps): Promise<Identity> {
+  if ((await deps.disk.list()).some((name) => name.endsWith('.log')))
+    throw new Fault(
+      'options/control',
+      'this data directory has a log but no "member" file: point --control-datadir at an empty directory',
+    )
+  const addresses = initialMembers.some((member) => member.id === id)
+    ? initialMembers.toSorted((a, b) => a.id - b.id)
+    : []
+  const store =
+    addresses.length === 0
+      ? undefined
+      : `control-${deps.checksum(utf8(JSON.stringify(addresses))).toString(16)}`
+  const identity = { id, store, journals: {} }
+  await writeMetadataFile(MANIFEST, initialManifest(addresses), deps)
+  await writeMetadataFile(MEMBER, identity, deps)
+  return identity
+}
+
+/**
+ * Returns the manifest of a new member. Initial members start above index 0, so every member that joins later
+ * needs a snapshot, from which it learns the membership.
+ */
+export function initialManifest(initialMembers: readonly MemberAddress[]): Manifest {
+  const index = Math.min(initialMembers.length, 1)
+  const membership = { ...NO_MEMBERS, voters: initialMembers.map(({ id }) => id) }
+  return { mark: { index, term: index, membership }, revision: 0, addresses: initialMembers, files: [] }
+}

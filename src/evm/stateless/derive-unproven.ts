@@ -1,0 +1,69 @@
+/**
+ * Executes a block on state values that were reported without a proof. Dev nodes have state that no header
+ * commits to: they change it without a block, and a fork of another chain has no state root at all. Receipts
+ * and gas must still match the header.
+ */
+import type { Block, Frame } from '#chain/block/frame.ts'
+import type { Difference } from '#chain/block/verify-block.ts'
+import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
+import type { Rules } from '#chain/fork/rules.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { checkBlock } from '#evm/block/check-block.ts'
+import { frameOf } from '#evm/block/derive-block.ts'
+import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { SpeculativeState, type MissingState } from './speculative-state.ts'
+
+/** Parent state without proofs, as plain values that can be sent between threads. */
+export interface UnprovenState {
+  /** `ACCOUNT_BYTES` each; undefined where there is no such account. */
+  readonly accounts: ReadonlyMap<Hex, Uint8Array | undefined>
+  /** Words of 32 bytes by address and slot. */
+  readonly slots: ReadonlyMap<Hex, ReadonlyMap<Hex, Uint8Array>>
+  readonly codes: readonly Uint8Array[]
+  readonly blockHashes: ReadonlyMap<number, BlockHash>
+}
+
+/**
+ * Executes a block on unproven state and checks everything in its header except the state root.
+ *
+ * @returns a frame at level `receipts`, the first mismatch, or the state to fetch before retrying
+ * @throws Fault wasm/trap
+ */
+export function deriveUnproven(
+  block: Block,
+  rules: Rules,
+  state: UnprovenState,
+): { readonly frame: Frame } | { readonly difference: Difference } | { readonly missing: MissingState } {
+  const { number, parentHash } = block.header
+  const view = new SpeculativeState(viewOf(state))
+  const checked = checkBlock(block, rules, { parent: { number: number - 1, hash: parentHash }, view })
+  const frame = checked.kind === 'different' ? undefined : frameOf(block, checked, { view, source: 'trace' })
+  const missing = view.missing()
+  if (missing !== undefined) return { missing }
+  if (checked.kind === 'different') return { difference: checked.difference }
+  return { frame: { ...(frame as Frame), level: 'receipts' } }
+}
+
+function viewOf({ accounts, slots, codes, blockHashes }: UnprovenState): StateView {
+  const byHash = new Map(codes.map((code) => [toHex(keccak256(code)), code]))
+  const copied = (bytes: Uint8Array | undefined, out: Uint8Array): Lookup => {
+    if (bytes !== undefined) out.set(bytes)
+    return bytes === undefined ? Lookup.absent : Lookup.found
+  }
+  return {
+    account(address: Address, out) {
+      const key = toHex(address)
+      return accounts.has(key) ? copied(accounts.get(key), out) : Lookup.missing
+    },
+    slot(address: Address, slot: Hash32, out) {
+      const word = slots.get(toHex(address))?.get(toHex(slot))
+      return word === undefined ? Lookup.missing : copied(word, out)
+    },
+    code: (codeHash) => byHash.get(toHex(codeHash)),
+    blockHash(number, out) {
+      const hash = blockHashes.get(number)
+      return hash === undefined ? Lookup.missing : copied(fromHex(hash), out)
+    },
+  }
+}

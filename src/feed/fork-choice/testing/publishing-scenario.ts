@@ -1,0 +1,148 @@
+/**
+ * Runs text scenarios that test the publishing of one master, `me`. Other masters' records are written as
+ * commands of history.ts, and the master reads them back immediately. Additional commands:
+ * - `me ID` and `grace MS`
+ * - `at MS`: advances the time
+ * - `proven BLOCK PARENT [delta=D] [passed]`: the block also becomes the client's head, unless `passed` is
+ *   given
+ * - `named BLOCK` and `marks SAFE FINAL`: set the client's head, and its safe and finalized heads
+ * - `unread RECORD`: the record is on the feed, but is not read back until the master catches up
+ * - `lose append N`: the first N records are written, but the connection is lost before the response
+ * - `feed lost` and `feed back`
+ */
+import { assert } from '#lib/assert.ts'
+import { createFeedMachine } from '#feed/fork-choice/machine.ts'
+import {
+  type QueueItem,
+  PublishQueue,
+  type ProvenFrame,
+  type PublishContext,
+} from '#feed/fork-choice/publish-queue.ts'
+import { GRACE_MS_MIN } from '#feed/fork-choice/grace.ts'
+import { CompleteFrames } from '#feed/records/complete-frames.ts'
+import { hashOf, History, nameOf, option, refNamed } from './history.ts'
+
+interface NamedFrame extends ProvenFrame {
+  readonly parent: string
+  readonly delta: string
+}
+
+/** More steps than any scenario needs before its master waits or is done. */
+const STEPS_MAX = 100
+
+export class PublishingScenario {
+  readonly output: string[] = []
+  readonly #history = new History()
+  readonly #machine = createFeedMachine()
+  readonly #completeFrames = new CompleteFrames()
+  readonly #queue = new PublishQueue<NamedFrame>()
+  #me = 'm2'
+  #nowMs = 0
+  #graceMs = GRACE_MS_MIN
+  #openSinceMs = 0
+  #isLost = false
+  /** How many records of the next append are written before the feed is lost. */
+  #written: number | undefined
+  #readPosition = 0
+  #command = ''
+  #printed = ''
+  #waitMs = Number.POSITIVE_INFINITY
+
+  run(command: string): void {
+    this.#command = command
+    const [verb = '', ...args] = command.split(/\s+/)
+    const own = this.#commands[verb]
+    if (own === undefined) {
+      this.#history.command(command)
+      this.#readBack()
+    } else own(args)
+    this.#act()
+  }
+
+  readonly #commands: Record<string, (args: readonly string[]) => void> = {
+    me: ([id = '']) => (this.#me = id),
+    grace: ([ms]) => (this.#graceMs = Number(ms)),
+    at: ([ms]) => {
+      for (; this.#waitMs <= Number(ms); this.#act()) this.#nowMs = this.#waitMs
+      this.#nowMs = Number(ms)
+    },
+    proven: ([name = '', parent = '', ...more]) => {
+      const delta = option(more, 'delta') ?? 'd'
+      const block = refNamed(name)
+      const rest = { deltaHash: hashOf(delta), level: 'receipts', bytes: new Uint8Array() } as const
+      this.#queue.addFrame({ block, parent, delta, ...rest }, this.#nowMs)
+      if (!more.includes('passed')) this.#queue.addHead(block)
+    },
+    named: ([block = '']) => this.#queue.addHead(refNamed(block)),
+    marks: ([safe = '', finalized = '']) => this.#queue.setFinality(refNamed(safe), refNamed(finalized)),
+    unread: (args) => void this.#history.command(args.join(' ')),
+    lose: ([, records]) => (this.#written = Number(records)),
+    feed: ([state]) => {
+      this.#isLost = state === 'lost'
+      if (this.#isLost) return
+      this.#readBack()
+      this.#openSinceMs = this.#nowMs
+      this.#queue.lost()
+    },
+  }
+
+  #readBack(): void {
+    const { records } = this.#history
+    for (; this.#readPosition < records.length; this.#readPosition++) {
+      const record = records[this.#readPosition] as (typeof records)[number]
+      this.#machine.step(this.#readPosition, record)
+      this.#completeFrames.step(record)
+      const heads = this.#machine.heads()
+      if (heads !== undefined) this.#completeFrames.setHeads(heads)
+    }
+  }
+
+  /** Runs all steps that are possible now. */
+  #act(): void {
+    this.#waitMs = Number.POSITIVE_INFINITY
+    for (let steps = 0; !this.#isLost; steps++) {
+      assert(steps < STEPS_MAX, 'the master must finish in a bounded number of steps')
+      const context: PublishContext = {
+        ...{ nowMs: this.#nowMs, graceMs: this.#graceMs, openSinceMs: this.#openSinceMs },
+        rank: this.#machine.rank(this.#me),
+        needs: (block, delta) => this.#completeFrames.needs(block, delta),
+      }
+      const suppressed = this.#queue.dropPublished(context)
+      if (suppressed > 0) this.#print(`suppressed ${suppressed}`)
+      const next = this.#queue.next(context)
+      if (next.kind === 'nothing') return
+      if (next.kind === 'wait') {
+        this.#waitMs = next.untilMs
+        return this.#print(`rank ${context.rank ?? 'unknown'} waits until ${next.untilMs}`)
+      }
+      if (next.kind === 'catchUp') {
+        this.#print('look')
+        this.#readBack()
+        this.#queue.caughtUp(this.#nowMs)
+      } else this.#append(next.items)
+    }
+  }
+
+  #append(items: readonly QueueItem<NamedFrame>[]): void {
+    const records = items.map((item) =>
+      item.kind === 'head'
+        ? `head ${this.#me} ${nameOf(item.event.head)}`
+        : `frame ${this.#me} ${nameOf(item.frame.block)} ${item.frame.parent} delta=${item.frame.delta}`,
+    )
+    const labels = items.map((item) =>
+      item.kind === 'head' ? `head ${nameOf(item.event.head)}` : `frame ${nameOf(item.frame.block)}`,
+    )
+    this.#isLost = this.#written !== undefined
+    for (const record of records.slice(0, this.#written)) this.#history.command(record)
+    this.#print(`append ${labels.join(', ')}${this.#isLost ? ' LOST' : ''}`)
+    this.#written = undefined
+    if (this.#isLost) return
+    this.#queue.appended()
+    this.#readBack()
+  }
+
+  #print(what: string): void {
+    if (what !== this.#printed) this.output.push(`${this.#command}: ${this.#nowMs} ms ${what}`)
+    this.#printed = what
+  }
+}

@@ -1,0 +1,316 @@
+/**
+ * Slow path of the dispatcher: executes a body whose response cannot be passed through from a replica
+ * unchanged. Each call is resolved from the replica's response, by a master, or by the gateway itself. All
+ * calls of the body see the same head (P8 in docs/promises.md).
+ */
+import { fromUtf8, joinParts } from '#lib/bytes.ts'
+import type { Clock } from '#io/clock.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import { type Call, failure, type Settled, success } from './forward/calls.ts'
+import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { readParams } from '#rpc/decode/params.ts'
+import type { Filters } from './filters/filters.ts'
+import { createFilterCallHandler } from './filters/filter-methods.ts'
+import {
+  type ForwardResponse,
+  gatewayError,
+  TOO_LARGE,
+  type ForwardRequest,
+} from './forward/master-request.ts'
+import type { Forwarder } from './forward/forward.ts'
+import type { DevNodeOverride } from './forward/dev-node-override.ts'
+import type { Links } from './routing/links.ts'
+import { type GatewayMetrics, LOCAL_CALL_LABELS } from './metrics.ts'
+import {
+  atServedHead,
+  needsMasterToConfirmAbsence,
+  mayBeFalseNegative,
+} from './forward/transaction-lookup.ts'
+import type { ResponseCache } from './cache/cache.ts'
+import { UNKNOWN } from './transactions/pending-queries.ts'
+import { type NonceRequest, nonceRequestOf } from './transactions/next-nonce.ts'
+import type { Transactions } from './transactions/transactions.ts'
+import type { Caller } from '#link/requests.ts'
+import type { RouteResult, Router } from './routing/router.ts'
+import { gatewayLimits } from './limits.ts'
+
+const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
+const RETRY_LATER = -32005
+const TIMED_OUT = { code: -32002, message: 'request timed out' }
+const NO_MASTER = { code: RETRY_LATER, message: 'no master is available for this request, try again' }
+const NO_REPLICA = { code: RETRY_LATER, message: 'no replica is available at the current head, try again' }
+const BELOW_MIN = { code: RETRY_LATER, message: 'the served head is below X-Min-Block, try again' }
+const OVERLOADED = { code: RETRY_LATER, message: 'too many requests, try again' }
+const OUT_OF_MEMORY = gatewayError(OVERLOADED)
+
+export interface RequestLimits {
+  readonly minBlock: number
+  readonly untilMs: number
+  readonly caller: Caller
+}
+
+export interface DispatcherDeps {
+  readonly filters: Filters
+  readonly router: Router
+  readonly forward: Forwarder
+  readonly devNodeOverride: DevNodeOverride
+  readonly transactions: Transactions
+  readonly cache: ResponseCache
+  readonly links: Links
+  readonly clock: Clock
+  readonly metrics: GatewayMetrics
+  /** Reports memory pressure. See MemoryGuard. */
+  readonly isShort: (wantedBytes?: number) => boolean
+}
+
+export class BatchExecution {
+  forwarded: boolean | 'upstream' = false
+  readonly #deps: DispatcherDeps
+  readonly #limits: RequestLimits
+  readonly #bound: Promise<RouteResult> | undefined
+  readonly #toReplicas: readonly Call[]
+  #head: Promise<HeadContext | undefined> | undefined
+  #forwardedBytes = 0
+  #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
+
+  constructor(
+    deps: DispatcherDeps,
+    limits: RequestLimits,
+    bound: Promise<RouteResult> | undefined,
+    toReplicas: readonly Call[],
+  ) {
+    this.#deps = deps
+    this.#limits = limits
+    this.#bound = bound
+    this.#toReplicas = toReplicas
+  }
+
+  settle(call: Call): Promise<Settled> | Settled {
+    if (call.where === 'replica') return this.#fromReplica(call)
+    if (call.where === 'gateway') return this.#serveLocally(call)
+    if (call.where === 'filter') {
+      const bound = () => this.#headOfBody()
+      this.#filterCalls ??= createFilterCallHandler({ ...this.#limits, filters: this.#deps.filters, bound })
+      return this.#filterCalls(call)
+    }
+    const { transactions } = this.#deps
+    switch (call.method) {
+      case 'eth_sendRawTransaction':
+        return this.#fromMaster(call, transactions.send)
+      case 'eth_sendRawTransactionSync':
+        return this.#fromMaster(call, transactions.sendSync)
+      case 'drover_sendPrivateRawTransaction':
+        return this.#fromMaster(call, transactions.sendPrivate)
+      default:
+        return this.#fromMaster(call)
+    }
+  }
+
+  /** Returns the head that the whole body was bound to, for the response headers. */
+  async boundTo(): Promise<{ head?: HeadContext; verifiedNumber?: number }> {
+    const routed = this.#bound && (await this.#bound)
+    if (routed?.kind === 'answer') {
+      const { verifiedNumber } = routed.answer
+      return { head: routed.head, ...(verifiedNumber !== undefined && { verifiedNumber }) }
+    }
+    const head = await this.#head
+    return head === undefined ? {} : { head }
+  }
+
+  async #fromReplica(call: Call): Promise<Settled> {
+    const routed = (await this.#bound) as RouteResult
+    if (routed.kind === 'late') return failure(call, TIMED_OUT)
+    if (routed.kind === 'overloaded') return failure(call, OVERLOADED)
+    if (routed.kind === 'unavailable') return this.#unavailable(call)
+    const item = routed.answer.items[this.#toReplicas.indexOf(call)]
+    switch (item?.kind) {
+      case undefined: // fewer items than calls: a faulty replica omitted this one
+        return failure(call, NO_REPLICA)
+      case 'silent':
+        return {}
+      case 'answered':
+      case 'encoded':
+        return this.#confirmed(call, item, routed.head)
+      case 'streamed':
+        return { json: item.stream }
+      case 'retry':
+        return { json: item.json, retryLater: true }
+      case 'forward':
+        return this.#forwardUnserved(call, item, routed)
+    }
+  }
+
+  /** Returns the replica's response, unless a dev node overrides it. */
+  async #confirmed(
+    call: Call,
+    item: ResponseItem & { kind: 'answered' | 'encoded' },
+    head: HeadContext,
+  ): Promise<Settled> {
+    const { devNodeOverride } = this.#deps
+    const json = item.kind === 'answered' ? item.json : item.parts
+    if (!devNodeOverride.isActive(call)) return { json }
+    const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
+    this.#limits.caller.explain?.('checked the state read against the dev node')
+    const response = await devNodeOverride.compare(own, call, { ...this.#limits, head })
+    if (response === undefined) return { json }
+    this.forwarded ||= true
+    return success(call, response)
+  }
+
+  /** Forwards a call that the replica cannot serve but a master may. */
+  async #forwardUnserved(
+    call: Call,
+    item: ResponseItem & { kind: 'forward' },
+    { head, from }: RouteResult & { kind: 'answer' },
+  ): Promise<Settled> {
+    const status = from.lastStatus()?.status
+    const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
+    const request: ForwardRequest = {
+      ...(JSON.parse(item.request) as ForwardRequest),
+      chainFrom: searched.chainFrom,
+    }
+    if (call.method === 'drover_transactionStatus')
+      return this.#fromMaster(call, async (params, limits) => {
+        const response = await this.#deps.transactions.status((params as [string])[0], searched, limits)
+        return request.isAtReplica === true && response === UNKNOWN ? undefined : response // see mayBeFalseNegative
+      })
+    let response = await this.#forwardRead(request)
+    if (response === OUT_OF_MEMORY) return failure(call, OVERLOADED)
+    // A master that is down now is expected to return, so the replica's error is not final.
+    const isTransient = () => this.#deps.links.members('master').length > 0 && isFinalError(item.otherwise)
+    if (
+      response === undefined &&
+      (needsMasterToConfirmAbsence(call.method) || nonceRequestOf(request) || isTransient())
+    )
+      return failure(call, NO_MASTER)
+    const isHeld = request.held === true || request.isAtReplica === true
+    // A dev node may have reverted to a block before the served head.
+    if (response?.isDataMissing && isHeld && this.#deps.devNodeOverride.isActive(call))
+      response = await this.#forwardRead(call)
+    // If no execution client has a block that the replica has, the gap is temporary: a client will import the
+    // block, or the replica will fetch the state.
+    if (
+      response === undefined ||
+      response.isUnsupported ||
+      (response.isDataMissing && isHeld) ||
+      mayBeFalseNegative(request, response)
+    )
+      return { json: item.otherwise, retryLater: isRetryable(item.otherwise) }
+    return success(call, atServedHead(call.method, response, searched))
+  }
+
+  async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
+    const response = await (send?.(call.params, this.#limits) ?? this.#forward(call))
+    if (response === undefined) return failure(call, NO_MASTER)
+    if (response.isOwn && response.kind === 'error')
+      return failure(call, JSON.parse(response.json) as RpcError)
+    if (!response.isOwn) this.forwarded ||= true
+    return success(call, response)
+  }
+
+  async #forwardRead(call: ForwardRequest): Promise<ForwardResponse | undefined> {
+    const isForAllPools = this.#deps.transactions.searchesAllPools(call, this.#limits.caller.client)
+    const nonceRequest = nonceRequestOf(call)
+    const response = await (nonceRequest === undefined
+      ? this.#forward({ ...call, isForAllPools })
+      : this.#withNextNonce(nonceRequest))
+    if (response !== undefined) this.forwarded = response.isUpstream ? 'upstream' : this.forwarded || true
+    return response
+  }
+
+  async #withNextNonce({ address, withNonce }: NonceRequest): Promise<ForwardResponse | undefined> {
+    const nonce = await this.#deps.transactions.pendingNonce(address, this.#limits)
+    if (withNonce === undefined || nonce?.kind !== 'result') return nonce
+    return this.#forward(withNonce(JSON.parse(nonce.json) as string))
+  }
+
+  /**
+   * Forwards a call within the batch's size limit. All responses of a batch stay in memory until the last one
+   * arrives.
+   */
+  async #forward(call: ForwardRequest): Promise<ForwardResponse | undefined> {
+    if (this.#forwardedBytes > FORWARDED_BYTES_MAX) return TOO_LARGE
+    const { forward, isShort } = this.#deps
+    if (isShort()) return OUT_OF_MEMORY
+    const response = await forward.request(call, this.#limits)
+    // A response that was dropped under memory pressure must not look as if no execution client had it.
+    if (isShort(response?.json.length) && response === undefined) return OUT_OF_MEMORY
+    this.#forwardedBytes += response?.json.length ?? 0
+    return this.#forwardedBytes > FORWARDED_BYTES_MAX ? TOO_LARGE : response
+  }
+
+  /** Serves a call in the gateway as a replica would, at the same head as the rest of the body. */
+  async #serveLocally(call: Call): Promise<Settled> {
+    const refused = validateLocalCall(this.#deps, call, this.#limits)
+    if (refused !== undefined) return refused
+    const identity = this.#deps.links.identity()
+    if (identity === undefined) return failure(call, NO_REPLICA)
+    if (call.method === 'eth_chainId') return result(call, identity.chainId)
+    const head = await this.#headOfBody()
+    return head === undefined ? this.#unavailable(call) : result(call, head.head.number)
+  }
+
+  #unavailable(call: Call): Settled {
+    const { minBlock, caller } = this.#limits
+    const served = this.#deps.router.boundNow({ minBlock: 0, caller })
+    return failure(call, served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA)
+  }
+
+  /**
+   * Returns the head of the replica's responses, if there are any. A body that has already waited for those
+   * does not wait again.
+   */
+  #headOfBody(): Promise<HeadContext | undefined> {
+    const { router } = this.#deps
+    this.#head ??=
+      this.#bound?.then((routed) =>
+        routed.kind === 'answer' ? routed.head : router.boundNow(this.#limits),
+      ) ?? router.head(this.#limits.minBlock, this.#limits.caller)
+    return this.#head
+  }
+}
+
+function isFinalError(response: string): boolean {
+  const { error } = JSON.parse(response) as { readonly error?: RpcError }
+  return error !== undefined && error.code !== CODE.limit
+}
+
+/**
+ * Returns true for a retryable error. With `data`, the same code suggests a smaller range, and a retry would
+ * not help.
+ */
+function isRetryable(response: string): boolean {
+  const { error } = JSON.parse(response) as { readonly error?: RpcError }
+  return error?.code === CODE.limit && error.data === undefined
+}
+
+/**
+ * Counts and validates a call that the gateway serves itself. Returns its error response, or undefined if it
+ * is valid.
+ */
+export function validateLocalCall(
+  { metrics }: DispatcherDeps,
+  call: Call,
+  { caller }: RequestLimits,
+): Settled | undefined {
+  metrics.localCalls.add(1, LOCAL_CALL_LABELS[call.method] as { method: string })
+  caller.explain?.(`the gateway served ${call.method} itself`)
+  const refused = rejectAnyParams(call.params)
+  return refused && failure(call, refused)
+}
+
+/** Returns the error for a method that takes no parameters, if any were passed. */
+function rejectAnyParams(params: unknown): RpcError | undefined {
+  try {
+    readParams(params)
+    return undefined
+  } catch (error) {
+    if (error instanceof RpcFailure) return error.error
+    throw error
+  }
+}
+
+export function result(call: Call, quantity: number | bigint): Settled {
+  return success(call, { kind: 'result', json: `"0x${quantity.toString(16)}"` })
+}

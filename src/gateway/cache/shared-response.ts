@@ -1,0 +1,114 @@
+/**
+ * Cache keys and cache entries: decides which calls are identical, and extracts the part of a response that
+ * they can share, which is everything but the id.
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { joinParts, utf8 } from '#lib/bytes.ts'
+import type { Link } from '#link/client.ts'
+import type { RouteResult } from '#gateway/routing/router.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import { readBody } from '#rpc/envelope.ts'
+import { CODE } from '#rpc/errors.ts'
+import { methodOf } from '#rpc/method-table.ts'
+
+export interface KeyedCall {
+  readonly method: string
+  /** Method and parameters. */
+  readonly key: string
+  /** The response object up to the end of its id. */
+  readonly start: string
+}
+
+export interface SharedResponse {
+  /** The response object after its id. */
+  readonly rest: string | Uint8Array
+  /** True if the response depends on the head alone, so that later callers may receive it too. */
+  readonly isCacheable: boolean
+  readonly head: HeadContext
+  readonly verifiedNumber: number | undefined
+  readonly from: Link
+  /** The verified block number in the replica's status when it responded. */
+  readonly verifiedThen: number | undefined
+}
+
+const PREFIX_CHARACTERS = 32
+
+/**
+ * Computes the cache key of a body, or returns undefined unless it is a single chain read. Methods that are
+ * never forwarded describe the replica itself, so they are excluded.
+ */
+export function keyedCall(body: Uint8Array): KeyedCall | undefined {
+  const read = readBody(body)
+  const item = read.kind === 'calls' && !read.batch ? read.items[0] : undefined
+  if (item?.kind !== 'call' || item.call.notification) return undefined
+  const { method, params, idText } = item.call
+  const known = methodOf(method)
+  if (known?.where !== 'replica' || !known.forwarded || !isExact(params)) return undefined
+  return { method, key: `${method} ${JSON.stringify(params)}`, start: `{"jsonrpc":"2.0","id":${idText}` }
+}
+
+/**
+ * Checks that a value survives JSON.stringify, which writes 1e400 as null and -0 as 0. Otherwise different
+ * calls would get the same key.
+ */
+function isExact(value: unknown): boolean {
+  if (typeof value === 'number') return Number.isFinite(value) && !Object.is(value, -0)
+  return typeof value !== 'object' || value === null || Object.values(value).every(isExact)
+}
+
+/**
+ * Copies a response for sharing, because its buffer is only borrowed. Returns undefined for a streamed
+ * response, and for an error that a retry may avoid.
+ */
+export function toSharedResponse(
+  { method, start }: KeyedCall,
+  routed: RouteResult,
+): SharedResponse | undefined {
+  if (routed.kind !== 'answer' || routed.answer.block === undefined) return undefined
+  const { answer, head, from } = routed
+  const rest = restOf(answer.items[0], start)
+  if (rest === undefined) return undefined
+  const text = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, PREFIX_CHARACTERS))
+  const failsWith = (code: number): boolean => text.startsWith(`,"error":{"code":${code},`)
+  if ([CODE.limit, CODE.timeout, CODE.internal].some(failsWith)) return undefined
+  // Do not cache a missing block: once a master announces it, requests for it wait instead.
+  const mayCome = text === ',"result":null}' && method !== 'eth_getTransactionReceipt'
+  const isCacheable = text.startsWith(',"result":') ? !mayCome : failsWith(CODE.reverted)
+  return {
+    rest,
+    isCacheable,
+    head,
+    from,
+    verifiedNumber: answer.verifiedNumber,
+    verifiedThen: verifiedAt(from),
+  }
+}
+
+function restOf(item: ResponseItem | undefined, start: string): string | Uint8Array | undefined {
+  if (item?.kind === 'answered') return item.json.slice(start.length)
+  // Copy the bytes, because a view would keep a long id in memory.
+  return item?.kind === 'encoded' ? joinParts(item.parts).slice(utf8(start).length) : undefined
+}
+
+export function responseFor(
+  { start }: KeyedCall,
+  { rest, from, verifiedNumber }: SharedResponse,
+  head: HeadContext,
+): RouteResult {
+  const items: ResponseItem[] = [
+    typeof rest === 'string'
+      ? { kind: 'answered', json: start + rest }
+      : { kind: 'encoded', parts: [start, rest] },
+  ]
+  const block = head.head
+  const answer =
+    verifiedNumber === undefined
+      ? { batch: false, items, block }
+      : { batch: false, items, block, verifiedNumber }
+  return { kind: 'answer', answer, head, from }
+}
+
+export function verifiedAt(link: Link): number | undefined {
+  const status = link.lastStatus()?.status
+  return status?.kind === 'status' ? status.verifiedNumber : undefined
+}

@@ -1,0 +1,211 @@
+/**
+ * JSON-RPC dispatcher: splits a body by the role that serves each call, and merges the responses in call
+ * order. Calls for replicas are sent as one sub-batch that is bound to one served head, calls for masters are
+ * forwarded one by one, and the gateway serves a few itself.
+ *
+ * A batch is read at one block (P8 in docs/promises.md), ids are returned exactly as written, and an object
+ * whose existence is unknown is never reported as absent (P4).
+ */
+import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { ResponseText } from '#rpc/response.ts'
+import { type Call, type Calls, isSettled, readCalls } from './forward/calls.ts'
+import { createFilterLogsRewriter, readsFilterLogs } from './filters/filter-methods.ts'
+import type { MethodScan } from './forward/method-scan.ts'
+import { mergeRequirements, type Requirements, requirementsOf } from './routing/requirements.ts'
+import type { RouteResult } from './routing/router.ts'
+import {
+  type RequestLimits,
+  type DispatcherDeps,
+  validateLocalCall,
+  result,
+  BatchExecution,
+} from './batch-execution.ts'
+import { FORWARD_CONCURRENCY } from './limits.ts'
+
+/** The response objects in the order of the calls, without the notifications. */
+export interface DispatchResult {
+  readonly batch: boolean
+  readonly jsons: readonly ResponseText[]
+  /** True if every call failed with an error that callers should retry. */
+  readonly retryLater: boolean
+  readonly forwarded: BatchExecution['forwarded']
+  readonly head?: HeadContext | undefined
+  readonly verifiedNumber?: number | undefined
+  /** Releases the buffers of the responses. Call it after they have been read. */
+  readonly free?: (() => void) | undefined
+  /** Call it after the responses were written to the caller's connection, and only then. */
+  readonly sent?: (() => void) | undefined
+}
+
+export interface Dispatcher {
+  /** Serves one body. A string result is the response to a body without valid calls. */
+  dispatch(
+    input: MethodScan | Calls,
+    limits: RequestLimits,
+  ): DispatchResult | string | Promise<DispatchResult | string>
+}
+
+export function createDispatcher(deps: DispatcherDeps): Dispatcher {
+  return {
+    dispatch(input, limits) {
+      if (input.kind === 'calls')
+        return serveBlockNumber(deps, input, limits) ?? dispatchCalls(deps, input, { limits })
+      if (deps.devNodeOverride.isActive()) return parseAndDispatch(deps, input, { limits })
+      const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
+        // A response without a block means that the body had no calls.
+        const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
+        const passed = isRead ? passThrough(input, routed) : undefined
+        return passed ?? parseAndDispatch(deps, input, { limits, early: routed })
+      }
+      const routed = deps.cache.route(input, routeOptions(limits, true, input.needs))
+      return routed instanceof Promise ? routed.then(finish) : finish(routed)
+    },
+  }
+}
+
+/**
+ * Fast path for a single `eth_blockNumber`, which callers poll. Applies only if a head is available without
+ * waiting.
+ */
+function serveBlockNumber(
+  deps: DispatcherDeps,
+  { batch, items: [call] }: Calls,
+  limits: RequestLimits,
+): DispatchResult | undefined {
+  if (batch || call === undefined || isSettled(call) || call.method !== 'eth_blockNumber') return undefined
+  const head = deps.links.identity() && deps.router.boundNow(limits)
+  if (head === undefined) return undefined
+  const refused = validateLocalCall(deps, call, limits)
+  const { json, retryLater = false } = refused ?? result(call, head.head.number)
+  const jsons = json === undefined ? [] : [json]
+  return { batch, jsons, retryLater, forwarded: false, head: refused ? undefined : head }
+}
+
+function parseAndDispatch(
+  deps: DispatcherDeps,
+  { body }: MethodScan,
+  options: DispatchOptions,
+): Promise<DispatchResult> | string {
+  const calls = readCalls(body)
+  return typeof calls === 'string' ? calls : dispatchCalls(deps, calls, options)
+}
+
+interface DispatchOptions {
+  readonly limits: RequestLimits
+  /** The routing result, if the whole body was already sent to a replica. */
+  readonly early?: RouteResult
+}
+
+async function dispatchCalls(
+  deps: DispatcherDeps,
+  calls: Calls,
+  { limits, early }: DispatchOptions,
+): Promise<DispatchResult> {
+  if (calls.items.some(readsFilterLogs))
+    return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
+  const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
+  if (toReplicas.length === 0)
+    return await dispatchEach(deps, calls, { limits, bound: undefined, toReplicas })
+  const isConfirmed = toReplicas.some(deps.devNodeOverride.isActive)
+  // Used as `minBlock`, this also releases the body from an older head that its burst was bound to.
+  const newest = isConfirmed ? await deps.devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
+  const options = routeOptions(
+    newest > limits.minBlock ? { ...limits, minBlock: newest } : limits,
+    toReplicas.every((call) => call.repeatable),
+    toReplicas.map(({ method }) => requirementsOf(method)).reduce(mergeRequirements),
+  )
+  if (toReplicas.length < calls.items.length)
+    return dispatchEach(deps, calls, {
+      limits,
+      bound: deps.router.route(bodyOf(toReplicas, calls.batch), options),
+      toReplicas,
+    })
+  const routed = early ?? (await deps.router.route(calls.body, options))
+  const passed = isConfirmed ? undefined : passThrough(calls, routed)
+  return passed ?? dispatchEach(deps, calls, { limits, bound: Promise.resolve(routed), toReplicas })
+}
+
+async function withLogCalls(
+  { filters }: DispatcherDeps,
+  calls: Calls,
+  limits: RequestLimits,
+): Promise<Calls> {
+  const logCallOf = createFilterLogsRewriter({ ...limits, filters })
+  const items = await mapInChunks(calls.items, (item) => (readsFilterLogs(item) ? logCallOf(item) : item))
+  const open = items.filter((item): item is Call => !isSettled(item))
+  return { ...calls, items, body: open.length === 0 ? calls.body : bodyOf(open, calls.batch) }
+}
+
+function routeOptions(
+  { minBlock, untilMs, caller }: RequestLimits,
+  repeatable: boolean,
+  needs: Requirements,
+) {
+  return { minBlock, untilMs, caller, repeatable, needs }
+}
+
+/** Returns the replica's responses if all of them can be passed through unchanged, otherwise undefined. */
+function passThrough(
+  { batch, count }: Pick<MethodScan | Calls, 'batch' | 'count'>,
+  routed: RouteResult,
+): DispatchResult | undefined {
+  if (routed.kind !== 'answer' || routed.answer.items.length !== count) return undefined
+  const jsons: ResponseText[] = []
+  let retryLater = true
+  for (const item of routed.answer.items) {
+    if (item.kind === 'forward') return undefined
+    if (item.kind === 'silent') continue
+    retryLater &&= item.kind === 'retry'
+    jsons.push(item.kind === 'encoded' ? item.parts : item.kind === 'streamed' ? item.stream : item.json)
+  }
+  const { verifiedNumber, free } = routed.answer
+  return {
+    batch,
+    jsons,
+    retryLater: retryLater && jsons.length > 0,
+    forwarded: false,
+    head: routed.head,
+    verifiedNumber,
+    free,
+  }
+}
+
+/** Sends each call to the role that serves it, and merges the responses. */
+async function dispatchEach(
+  deps: DispatcherDeps,
+  calls: Calls,
+  {
+    limits,
+    bound,
+    toReplicas,
+  }: {
+    readonly limits: RequestLimits
+    readonly bound: Promise<RouteResult> | undefined
+    readonly toReplicas: readonly Call[]
+  },
+): Promise<DispatchResult> {
+  const execution = new BatchExecution(deps, limits, bound, toReplicas)
+  const settled = await mapInChunks(calls.items, (item) => (isSettled(item) ? item : execution.settle(item)))
+  const responses = settled.filter((one) => one.json !== undefined)
+  const withSentCallback = settled.filter(({ sent }) => sent !== undefined)
+  const { head, verifiedNumber } = await execution.boundTo()
+  return {
+    batch: calls.batch,
+    jsons: responses.map((one) => one.json as ResponseText),
+    retryLater: responses.length > 0 && responses.every((one) => one.retryLater === true),
+    forwarded: execution.forwarded,
+    head,
+    verifiedNumber,
+    sent: withSentCallback.length === 0 ? undefined : () => withSentCallback.forEach(({ sent }) => sent?.()),
+  }
+}
+
+/** In order, at most FORWARD_CONCURRENCY at a time. */
+async function mapInChunks<T, U>(items: readonly T[], work: (item: T) => Promise<U> | U): Promise<U[]> {
+  if (items.length === 1) return [await work(items[0] as T)]
+  const out: U[] = []
+  for (let at = 0; at < items.length; at += FORWARD_CONCURRENCY)
+    out.push(...(await Promise.all(items.slice(at, at + FORWARD_CONCURRENCY).map(work))))
+  return out
+}

@@ -1,0 +1,157 @@
+/**
+ * Dev-node override: lets a dev node such as anvil correct the state reads of replicas.
+ *
+ * A dev node can change its state without a block (`anvil_setBalance`), and replicas never see such a change.
+ * So each state read goes both to a replica and to the dev node at the same block, and the dev node's
+ * response wins if they differ. While no dev node is reachable, the replica's response is used.
+ *
+ * Such a change is visible only at the dev node's newest block, so a read first waits until that block is
+ * served.
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Link, Status } from '#link/client.ts'
+import type { Caller } from '#link/requests.ts'
+import type { Clock } from '#io/clock.ts'
+import { CODE } from '#rpc/errors.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
+import type { Head } from '#gateway/head/head.ts'
+import type { GatewayConditions } from '#gateway/metrics.ts'
+import type { ForwardResponse } from './master-request.ts'
+import { type Call, success } from './calls.ts'
+import type { CallLimits } from './endpoint.ts'
+import type { Forwarder } from './forward.ts'
+
+/** Timeout for a dev node to report its head or confirm a state read; then the replica's result is used. */
+const DEV_NODE_TIMEOUT_MS = 1_000
+/** How long a state read waits for a dev node's newest block to be served. */
+const CATCH_UP_TIMEOUT_MS = 3_000
+/** Remembered reads for which a dev node and a replica returned different results. */
+const DIFFERENCES_MAX = 1_024
+const REVERTED = 3
+const NEWEST = { method: 'eth_getBlockByNumber', params: ['latest', false] }
+
+/** Proofs are excluded: they are valid for the header's state root, which the dev node does not change. */
+const VALUES = ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode', 'eth_getStorageAt'] as const
+const READS: ReadonlySet<string> = new Set([
+  ...VALUES,
+  'eth_getStorageValues',
+  'eth_call',
+  'eth_estimateGas',
+] satisfies readonly (keyof typeof METHODS)[])
+
+export interface DevNodeOverride {
+  /** Tracks from each master status whether a dev node is reachable. */
+  onStatus(link: Link, status: Status): void
+  lost(link: Link): void
+  /** Returns whether a call must be checked against a dev node. Always false on a real chain. */
+  isActive(call?: Pick<Call, 'method'>): boolean
+  /**
+   * If a call reads `latest`, waits for a limited time until the dev node's current head is served.
+   *
+   * @returns the number of that block if it is now served, otherwise 0
+   */
+  waitForDevNodeHead(calls: readonly Call[], limits: CallLimits): Promise<number>
+  /** Returns the dev node's response if it differs from `own`, the replica's response at this head. */
+  compare(
+    own: string,
+    call: Call,
+    at: { readonly head: HeadContext; readonly untilMs: number; readonly caller: Caller },
+  ): Promise<ForwardResponse | undefined>
+}
+
+export function createDevNodeOverride(deps: {
+  readonly forward: Pick<Forwarder, 'request'>
+  readonly head: Pick<Head, 'served' | 'wait'>
+  readonly clock: Clock
+  readonly conditions: GatewayConditions
+}): DevNodeOverride {
+  const { forward, clock, conditions } = deps
+  /** Addresses of the masters whose dev node is connected. */
+  const connected = new Set<string>()
+  /** The value reads whose last results differed. */
+  const differences = new Set<string>()
+  /** The last block whose wait timed out. Reads do not wait again while the cluster is behind it. */
+  let missed = 0
+
+  const served = (): number => deps.head.served()?.head.number ?? 0
+  const within = (ms: number, untilMs: number): number => Math.min(untilMs, clock.nowMs() + ms)
+  const note = (call: Call, differs: boolean): void => {
+    if (!(VALUES as readonly string[]).includes(call.method)) return // other reads may differ legitimately, such as gas estimates
+    const key = JSON.stringify([call.method, call.params])
+    if (!differs) differences.delete(key)
+    else if (differences.size < DIFFERENCES_MAX) differences.add(key)
+    conditions.set('client/state-changed', differences.size > 0, { method: call.method })
+  }
+  return {
+    onStatus(link, status) {
+      if (status.kind !== 'masterStatus' || link.member.headOptions['client'] !== DEV_NODE_OPTIONS.client)
+        return
+      if (status.phase === 'ready' && status.client.state === 'there') connected.add(link.address)
+      else connected.delete(link.address)
+    },
+    lost: ({ address }) => void connected.delete(address),
+    isActive: (call) => connected.size > 0 && (call === undefined || READS.has(call.method)),
+    async waitForDevNodeHead(calls, { untilMs: endMs, caller }) {
+      if (!calls.some(readsLatest)) return 0
+      const untilMs = (clock.nowMs() + endMs) / 2 // the other half is for the read itself
+      const response = await forward.request(NEWEST, {
+        untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs),
+        caller,
+      })
+      if (response?.kind !== 'result') return 0
+      const newest = Number((JSON.parse(response.json) as { readonly number?: unknown } | null)?.number)
+      if (!Number.isSafeInteger(newest) || (served() < missed && missed <= newest)) return 0
+      const isServed = () => served() >= newest || undefined
+      const isInTime = await deps.head.wait(isServed, within(CATCH_UP_TIMEOUT_MS, untilMs), caller.signal)
+      if (!caller.signal.aborted) missed = isInTime ? 0 : newest
+      return isInTime ? newest : 0
+    },
+    async compare(own, call, { head, untilMs, caller }) {
+      const limits = { untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs), caller }
+      const { method, params } = call
+      const pinned = pinnedTo(head, call)
+      let response = await forward.request({ method, params: pinned }, limits)
+      // While anvil is mining, it may serve the next block's state for its newest block (see findings/).
+      if (response !== undefined && mayOverride(response, own, call) && success(call, response).json !== own)
+        response = await forward.request({ method, params: pinned }, limits)
+      // The dev node may have reverted to a block before this head (`evm_revert`).
+      if (response?.isDataMissing && pinned !== params)
+        response = await forward.request({ method, params }, limits)
+      if (response === undefined || !mayOverride(response, own, call)) return undefined
+      const differs = success(call, response).json !== own
+      note(call, differs)
+      return differs ? response : undefined
+    },
+  }
+}
+
+/**
+ * Returns whether the dev node's response may override the replica's. A differently worded error is no
+ * evidence of different state, but a call that reverts only at the dev node is. Dev nodes also accept
+ * parameters that geth rejects.
+ */
+function mayOverride({ kind, json }: ForwardResponse, own: string, { idText }: Call): boolean {
+  const error = `{"jsonrpc":"2.0","id":${idText},"error":`
+  if (kind === 'result') return !own.startsWith(`${error}{"code":${CODE.invalidParams},`)
+  const failedHere = own.startsWith(error)
+  return !failedHere && (JSON.parse(json) as { readonly code?: unknown }).code === REVERTED
+}
+
+function readsLatest({ method, params = [] }: Call): boolean {
+  if (!READS.has(method) || !Array.isArray(params)) return false
+  return (params[METHODS[method as (typeof VALUES)[number]].block.index] ?? 'latest') === 'latest'
+}
+
+/** Returns the call's parameters with the block tag replaced by that block's hash. */
+function pinnedTo({ head, safe, finalized }: HeadContext, { method, params }: Call): unknown {
+  if (params !== undefined && !Array.isArray(params)) return params
+  const given = (params ?? []) as readonly unknown[]
+  const { index } = METHODS[method as (typeof VALUES)[number]].block
+  const tags = new Map<unknown, typeof safe>(Object.entries({ latest: head, safe, finalized }))
+  const block = tags.get(given[index] ?? 'latest')
+  if (block === undefined) return params
+  return Array.from({ length: Math.max(given.length, index + 1) }, (_, i) =>
+    i === index ? { blockHash: block.hash } : given[i],
+  )
+}

@@ -1,0 +1,30 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import type { Link } from '#link/client.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { requestMaster, encodeCall, wellFormed } from './master-request.ts'
+
+test('a lone surrogate is forwarded as U+FFFD, as geth reads it, and all other text unchanged', () => {
+  const text = fc.string({ unit: 'binary', maxLength: 20 })
+  const half = fc.integer({ min: 0xd800, max: 0xdfff }).map((unit) => String.fromCharCode(unit))
+  const escaped = fc.constantFrom('\\ud800', '\\', '\\\\udc00', '\u0000', '💣')
+  const mixed = fc.array(fc.oneof(text, half, escaped), { maxLength: 6 }).map((parts) => parts.join(''))
+  fc.assert(
+    fc.property(mixed, mixed, (key, value) => {
+      const json = wellFormed(JSON.stringify({ [`k${key}`]: [value] }))
+      assert.deepEqual(JSON.parse(json), { [`k${key.toWellFormed()}`]: [value.toWellFormed()] })
+    }),
+  )
+})
+
+test("requestMaster passes a master's result through as text without parsing it", async () => {
+  const items = [{ kind: 'answered', json: '{"jsonrpc":"2.0","id":1,"result":{"a": 1.0}}' }]
+  const link = { ask: async () => ({ kind: 'answer', answer: { items } }) } as unknown as Link
+  const clock = createVirtualClock()
+  const limits = { untilMs: clock.nowMs() + 1, caller: new AbortController(), clock }
+  assert.deepEqual(await requestMaster(link, encodeCall('txpool_content', []), limits), {
+    kind: 'result',
+    json: '{"a": 1.0}',
+  })
+})

@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { headAt } from '#gateway/testing/stub-replica.ts'
+import { atServedHead } from './transaction-lookup.ts'
+
+const at = (method: string, blockNumber: number, chainFrom: number) => {
+  const json = JSON.stringify({ blockNumber: `0x${blockNumber.toString(16)}`, blockHash: '0x1' })
+  return atServedHead(method, { kind: 'result', json }, { head: headAt(5), chainFrom })
+}
+
+test("atServedHead keeps a receipt only if its block is older than the replica's first block", () => {
+  const isNone = (number: number, chainFrom: number): boolean =>
+    at('eth_getTransactionReceipt', number, chainFrom).json === 'null'
+  const believed = [49, 50, 105, 106].map((number) => !isNone(number, 50))
+  assert.deepEqual(believed, [true, false, false, false], 'the replica has blocks 50 to 105')
+  assert.ok(isNone(1, 0), 'a replica that has every block')
+})
+
+test("atServedHead keeps a transaction's block position only if it is older than the replica's first block", () => {
+  const position = (number: number): unknown =>
+    (JSON.parse(at('eth_getTransactionByHash', number, 50).json) as { blockHash: unknown }).blockHash
+  assert.deepEqual([49, 50, 106].map(position), ['0x1', null, null])
+})

@@ -1,0 +1,76 @@
+/**
+ * Makes forwarded transaction lookups consistent with the served head. A master's execution client may be
+ * ahead of that head or on another branch, and may then return a block that the next replica response would
+ * contradict (P3 and P4 in docs/promises.md). Such a response is rewritten as of the served head, where the
+ * transaction is pending and has no receipt.
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { ForwardResponse, ForwardRequest } from './master-request.ts'
+
+/**
+ * Returns true for lookups of a transaction that may be pending, or older than the replica's first block. A
+ * replica searches only its own blocks, so it cannot confirm absence without a master. A replica that has all
+ * blocks does not forward receipt lookups.
+ */
+export function needsMasterToConfirmAbsence(method: string): boolean {
+  return searchesPool(method) || method === 'eth_getTransactionReceipt'
+}
+
+/** Returns true for methods that an execution client also serves from its transaction pool. */
+export function searchesPool(method: string): boolean {
+  return POOL_LOOKUPS.has(method)
+}
+const POOL_LOOKUPS: ReadonlySet<string> = new Set([
+  'eth_getTransactionByHash',
+  'eth_getRawTransactionByHash',
+  'debug_getRawTransaction',
+])
+
+/** Returns true if the response to a lookup means that the transaction was not found. */
+export function isAbsent({ json }: ForwardResponse): boolean {
+  return json === 'null' || json === '"0x"'
+}
+
+/**
+ * Returns true if a "not found" may be wrong: geth reports it for transactions older than its index, and a
+ * replica that is currently unreachable may have them.
+ */
+export function mayBeFalseNegative(
+  { method, isAtReplica }: ForwardRequest,
+  response: ForwardResponse,
+): boolean {
+  return isAtReplica === true && needsMasterToConfirmAbsence(method) && isAbsent(response)
+}
+
+/**
+ * Rewrites a lookup response as of `head`. The replica has searched every block from `chainFrom` up to the
+ * head, so if the execution client returns a block in that range, it is on another branch.
+ */
+export function atServedHead(
+  method: string,
+  response: ForwardResponse,
+  { head, chainFrom }: { readonly head: HeadContext; readonly chainFrom: number },
+): ForwardResponse {
+  if (response.kind === 'error' || !WITH_BLOCK_POSITION.has(method)) return response
+  const found = JSON.parse(response.json) as Record<string, unknown> | null
+  const { blockNumber } = found ?? {}
+  if (found === null || typeof blockNumber !== 'string') return response
+  if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return response
+  if (method === 'eth_getTransactionReceipt') return { kind: 'result', json: 'null' }
+  return { kind: 'result', json: JSON.stringify(pendingObject(found)) }
+}
+/** Methods whose result includes the block of a transaction. */
+const WITH_BLOCK_POSITION: ReadonlySet<string> = new Set([
+  'eth_getTransactionReceipt',
+  'eth_getTransactionByHash',
+])
+
+/**
+ * Formats a transaction as geth formats a pending one: without a block position, and with the gas price that
+ * it offers.
+ */
+export function pendingObject(transaction: Record<string, unknown>): Record<string, unknown> {
+  const gasPrice = transaction['maxFeePerGas'] ?? transaction['gasPrice']
+  const noBlock = { blockHash: null, blockNumber: null, blockTimestamp: null, transactionIndex: null }
+  return { ...transaction, ...noBlock, gasPrice }
+}

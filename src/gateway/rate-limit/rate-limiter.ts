@@ -1,0 +1,98 @@
+/**
+ * Rate limiter: checks a JSON-RPC body against an account's allowed methods and token bucket, and charges its
+ * cost. A body is accepted or rejected as a whole. It is fully parsed, as a replica would parse it, because a
+ * crafted body can mislead the method scan.
+ */
+import { asMessage, callsIn, rejectionTexts } from '#rpc/subscriptions/response-texts.ts'
+import { type Body, type Call, readBody } from '#rpc/envelope.ts'
+import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
+import type { Account } from './token-bucket.ts'
+import type { Costs } from './costs.ts'
+
+/** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
+const UNIT_BYTES = 4_096
+
+export interface Rejection {
+  readonly reason: 'key' | 'method' | 'rate' | 'sockets'
+  readonly status: number
+  readonly error: RpcError
+  readonly waitMs?: number
+}
+
+export interface RequestCost {
+  /** Undefined if the body was not parsed. */
+  readonly body?: Body | undefined
+  readonly calls: readonly Call[]
+  readonly units: number
+  readonly rejection?: Rejection | undefined
+}
+
+export const NO_KEY: Rejection = {
+  ...{ reason: 'key', status: 401 },
+  error: {
+    code: CODE.invalidRequest,
+    message: 'missing or invalid API key: send it as the path, in X-Api-Key, or as a bearer token',
+  },
+}
+export const NO_SOCKET: Rejection = {
+  ...{ reason: 'sockets', status: 429, waitMs: 1_000 },
+  error: { code: CODE.limit, message: 'too many WebSocket connections for this API key' },
+}
+
+interface ChargeOptions {
+  readonly costs: Costs
+  readonly nowMs: number
+  /** Set if the request was already rejected before its body arrived. */
+  readonly refused?: Rejection | undefined
+}
+
+/**
+ * Parses a body, decides whether the account may send it, and charges the account. A rejected body pays only
+ * for its size.
+ *
+ * @param account undefined if the gateway uses no API keys
+ */
+export function charge(
+  bytes: Uint8Array,
+  account: Account | undefined,
+  { costs, nowMs, refused }: ChargeOptions,
+): RequestCost {
+  const body = readBody(bytes)
+  const items = body.kind === 'calls' ? body.items : []
+  const calls = callsIn(items).map(withCanonicalName)
+  const ofBytes = Math.floor(bytes.length / UNIT_BYTES)
+  let units = ofBytes + Math.max(1, items.length)
+  for (const { method } of calls) units += (costs.get(method) ?? 1) - 1
+  const rejection = account && (forbidden(calls, account) ?? checkRateLimit(units, account, nowMs) ?? refused)
+  // Parsing is always charged. Otherwise large refused bodies would cost nothing.
+  if (rejection !== undefined) units = ofBytes
+  account?.pay(units, rejection === undefined ? calls.length : 0)
+  return { body, calls, units, rejection }
+}
+
+/** Normalizes a subscription method. As in geth, only the first and the last segment of its name count. */
+function withCanonicalName(call: Call): Call {
+  if (!call.method.endsWith('subscribe')) return call
+  const segments = call.method.split('_')
+  return { ...call, method: `${segments[0]}_${segments.at(-1)}` }
+}
+
+function forbidden(calls: readonly Call[], account: Account): Rejection | undefined {
+  const method = calls.find((call) => !account.allows(call.method))?.method.slice(0, 64)
+  if (method === undefined) return undefined
+  const message = `the method ${method} is not allowed for this API key`
+  return { reason: 'method', status: 403, error: { code: CODE.methodNotFound, message } }
+}
+
+export function checkRateLimit(units: number, account: Account, nowMs: number): Rejection | undefined {
+  const waitMs = account.waitMs(units, nowMs)
+  if (waitMs === 0) return undefined
+  const message = `rate limit exceeded: this API key is limited to ${account.terms.rate} units per second, try again`
+  return { reason: 'rate', status: 429, waitMs, error: { code: CODE.limit, message } }
+}
+
+/** Encodes the error response for each call of a body, with the call's id. Notifications get none. */
+export function encodeRejection({ error }: Rejection, body: Body | undefined): string {
+  if (body?.kind !== 'calls') return errorText('null', error)
+  return (asMessage(rejectionTexts(body.items, error), body.batch) as readonly string[]).join('')
+}

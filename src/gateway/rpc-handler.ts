@@ -1,0 +1,231 @@
+/**
+ * The gateway's JSON-RPC entry point for HTTP and WebSockets. Each request is subject to a timeout, a size
+ * limit and admission control before it is dispatched. A request over a limit is rejected with an error code
+ * that callers retry.
+ */
+import type { BodyHandler } from '#rpc/subscriptions/response-texts.ts'
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { Clock } from '#io/clock.ts'
+import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
+import type { ScrapableMeter } from '#io/meter.ts'
+import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
+import type { Span, Tracer } from '#telemetry/tracing/tracer.ts'
+import {
+  handleHttp,
+  createResponseRenderer,
+  json,
+  type Endpoints,
+  RETRY_AFTER,
+  type RpcHttpResponse,
+  withHeader,
+} from '#rpc/http.ts'
+import { AdmittedRequest } from './auth/caller.ts'
+import { Explanation } from './routing/explanation.ts'
+import type { Admission } from './routing/admission.ts'
+import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
+import { type MethodScan, scanMethods } from './forward/method-scan.ts'
+import { type Pin, parsePin, type FreshnessChecker } from './group/freshness.ts'
+import type { GatewayMetrics } from './metrics.ts'
+import type { Rate } from '#gateway/status/rate.ts'
+import type { UsageSampler } from './routing/usage-sampler.ts'
+import type { Caller } from '#link/requests.ts'
+import type { RequestLimits } from './batch-execution.ts'
+import type { DispatchResult, Dispatcher } from './dispatcher.ts'
+import { spanNameOf } from '#link/traced.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+
+const SERVED = { outcome: 'served' } as const
+const UNAVAILABLE = { outcome: 'unavailable' } as const
+const OVERLOADED = { outcome: 'overloaded' } as const
+
+export interface RpcHandlerDeps {
+  readonly pins: FreshnessChecker
+  readonly dispatcher: Dispatcher
+  readonly admission: Admission
+  readonly clock: Clock
+  readonly metrics: GatewayMetrics
+  readonly meter: ScrapableMeter
+  readonly rate: Rate
+  readonly failures: Rate
+  readonly topics: UsageSampler
+  readonly clientOf: (request: HttpRequest) => CallerKey
+  readonly condition?: () => string | undefined
+  readonly isReady: () => boolean
+  readonly status: () => GatewayStatus
+  readonly tracer: Tracer | undefined
+}
+
+const TOO_MANY: RpcError = { code: CODE.limit, message: 'too many requests, try again' }
+
+const TOO_OLD: RpcError = {
+  code: CODE.limit,
+  message: 'the served head is older than X-Session or X-Max-Lag allows, try again',
+}
+
+export interface RpcHandler {
+  readonly http: HttpHandler
+  readonly socket: BodyHandler
+}
+
+export function createRpcHandler(
+  options: { readonly bodyBytesMax: number; readonly requestTimeMaxMs: number },
+  deps: RpcHandlerDeps,
+): RpcHandler {
+  const { clock, metrics } = deps
+  const renderResponse = createResponseRenderer(deps.condition)
+
+  /**
+   * Admits and dispatches one body.
+   *
+   * @param finish receives undefined if the gateway is at capacity. It is a callback because a second async
+   *   function would cost another promise.
+   */
+  const dispatch = async <T>(
+    input: MethodScan | Calls,
+    { minBlock, caller }: { readonly minBlock: number; readonly caller: PinnedCaller },
+    finish: (result: DispatchResult | string | undefined, caller: PinnedCaller) => T,
+  ): Promise<T> => {
+    const startMs = clock.nowMs()
+    metrics.calls.add(input.count)
+    deps.topics.observe(input.body)
+    const limits = {
+      minBlock,
+      untilMs: startMs + options.requestTimeMaxMs,
+      caller,
+      bodyBytes: input.body.length,
+    }
+    const entered = deps.admission.acquire(limits)
+    let result: DispatchResult | string | undefined
+    if (entered === true || (await entered))
+      try {
+        result = await (caller.pin === undefined
+          ? deps.dispatcher.dispatch(input, limits)
+          : dispatchPinned(input, { ...limits, pin: caller.pin }, deps))
+      } finally {
+        deps.admission.release(limits)
+      }
+    metrics.requestDuration.observe((clock.nowMs() - startMs) / 1_000)
+    if (result === undefined) metrics.requests.add(1, OVERLOADED)
+    else if (typeof result !== 'string') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
+    if (result === undefined || (typeof result !== 'string' && result.retryLater)) deps.failures.count()
+    return finish(result, caller)
+  }
+  const render = (result: DispatchResult | string | undefined, caller: PinnedCaller): RpcHttpResponse => {
+    if (result === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
+    if (typeof result === 'string') return json(200, result)
+    const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
+    const block = head?.head
+    return renderResponse({
+      batch,
+      jsons,
+      retry: retryLater,
+      forwarded,
+      block,
+      verifiedNumber,
+      isOwnHead: head !== undefined && 'isOwn' in head,
+      session: caller.pin && head && deps.pins.sessionAt(head),
+      taken: free,
+      sent,
+    })
+  }
+
+  const dispatchTraced = async (
+    span: Span,
+    input: MethodScan | Calls,
+    minBlock: number,
+    caller: Caller,
+  ): Promise<RpcHttpResponse> => {
+    const name = spanNameOf(input.body) // read it now: the body's buffer is only borrowed
+    const response = await dispatch(input, { minBlock, caller }, render)
+    const { status } = response
+    const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
+    span.end({ name, failure: status === 200 ? undefined : `HTTP ${status}`, attributes })
+    return response
+  }
+
+  const pages: Endpoints<HttpRequest> = {
+    post(request, minBlock) {
+      deps.rate.count()
+      const input = scanMethods(request.body) ?? readCalls(request.body)
+      if (typeof input === 'string') return json(200, input)
+      const pin = parsePin(request.headers['x-session'], request.headers['x-max-lag'])
+      if (typeof pin === 'string')
+        return json(400, errorText('null', { code: CODE.invalidRequest, message: pin }))
+      const span = deps.tracer?.begin(request.headers['traceparent'])
+      const caller = new HttpCaller(request, deps.clientOf(request), span?.traceparent)
+      caller.pin = pin
+      const explanation = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
+      caller.explain = explanation?.add
+      const response =
+        span === undefined
+          ? dispatch(input, { minBlock, caller }, render)
+          : dispatchTraced(span, input, minBlock, caller)
+      return explanation
+        ? response.then((made) => withHeader(made, 'x-drover-explain', explanation.text()))
+        : response
+    },
+    isReady: deps.isReady,
+    condition: deps.condition,
+    notReady: 'no replica has a head to serve, or the gateway has no read lease',
+    metrics: () => deps.meter.render(),
+    more: { '/status': () => json(200, JSON.stringify(deps.status())) },
+  }
+  return {
+    http: (request) => handleHttp(request, options.bodyBytesMax, pages),
+    async socket(body, caller) {
+      deps.rate.count()
+      const input = scanMethods(body) ?? readCalls(body)
+      const result =
+        typeof input === 'string' ? input : await dispatch(input, { minBlock: 0, caller }, (result) => result)
+      if (result === undefined) return { error: TOO_MANY }
+      return typeof result === 'string' ? { jsons: [result] } : result
+    },
+  }
+}
+
+type PinnedCaller = Caller & { readonly pin?: Pin | undefined }
+
+async function dispatchPinned(
+  input: MethodScan | Calls,
+  limits: RequestLimits & { readonly pin: Pin },
+  { pins, dispatcher }: RpcHandlerDeps,
+): Promise<DispatchResult | string> {
+  const isPoolOnly =
+    input.kind === 'calls' && input.items.every((item) => isSettled(item) || item.where === 'master')
+  if (isPoolOnly || (await pins.waitFor(limits.pin, limits.caller.signal)))
+    return dispatcher.dispatch(input, limits)
+  const calls = readCalls(input.body)
+  if (typeof calls === 'string') return calls
+  // A transaction in a batch of reads is rejected too: ethers requests the head in the same batch, and would
+  // report a failure.
+  const rejections = calls.items.map((item) => (isSettled(item) ? item : failure(item, TOO_OLD)).json)
+  return {
+    batch: calls.batch,
+    jsons: rejections.filter((text) => text !== undefined),
+    retryLater: true,
+    forwarded: false,
+  }
+}
+
+class HttpCaller implements Caller {
+  pin: Pin | undefined
+  explain: Caller['explain']
+  readonly client: CallerKey
+  readonly traceparent: string | undefined
+  readonly #request: HttpRequest
+
+  constructor(request: HttpRequest, client: CallerKey, traceparent: string | undefined) {
+    this.#request = request
+    this.client = client
+    this.traceparent = traceparent
+  }
+
+  get isPrivate(): boolean {
+    return this.#request instanceof AdmittedRequest && this.#request.isPrivate
+  }
+
+  /** A getter, because the signal is expensive to create. */
+  get signal(): AbortSignal {
+    return this.#request.signal
+  }
+}

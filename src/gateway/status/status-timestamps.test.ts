@@ -1,0 +1,48 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createStatusTimestamps } from './status-timestamps.ts'
+
+test('StatusTimestamps keeps the time at which each recent head was first served', async () => {
+  const clock = createVirtualClock()
+  const times = createStatusTimestamps(clock)
+  for (let number = 1; number <= 20; number++) {
+    times.headMoved({ number, hash: `0x${number}` as BlockHash })
+    await clock.advance(1_000)
+  }
+  const heads = times.heads()
+  assert.equal(heads.length, 16)
+  assert.deepEqual(heads.slice(0, 2), [
+    { number: 20, hash: '0x20', ageMs: 1_000 },
+    { number: 19, hash: '0x19', ageMs: 2_000 },
+  ])
+})
+
+test('StatusTimestamps measures a member state from its last change, however often it is reported', async () => {
+  const clock = createVirtualClock()
+  const times = createStatusTimestamps(clock)
+  assert.equal(times.stateSeconds('r1'), null)
+  times.recordMemberState('r1', 'ready')
+  for (let i = 0; i < 5; i++) {
+    await clock.advance(500)
+    times.recordMemberState('r1', 'ready')
+  }
+  assert.equal(times.stateSeconds('r1'), 2)
+  times.memberLeft('r1')
+  await clock.advance(1_200)
+  assert.deepEqual([times.isResponsive('r1'), times.stateSeconds('r1'), times.upSeconds()], [false, 1, 3])
+})
+
+test('a connected but silent member counts as down since its last status, and starts over with the next one', async () => {
+  const clock = createVirtualClock()
+  const times = createStatusTimestamps(clock)
+  times.recordMemberState('r1', 'ready')
+  await clock.advance(900)
+  times.recordMemberState('r1', 'ready')
+  assert.equal(times.isResponsive('r1'), true)
+  await clock.advance(3_000)
+  assert.deepEqual([times.isResponsive('r1'), times.stateSeconds('r1')], [false, 3])
+  times.recordMemberState('r1', 'ready')
+  assert.deepEqual([times.isResponsive('r1'), times.stateSeconds('r1')], [true, 0])
+})

@@ -1,0 +1,143 @@
+/** Test harness: a full gateway in front of stub replicas, masters and external servers, on virtual time. */
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { createDirectory } from '#link/directory.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { type HttpClient, type HttpRequest, bodyToBytes } from '#io/net/http.ts'
+import { openScope } from '#lib/scope.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { startGateway } from '#gateway/gateway.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import { type StubResponse, type StubMaster, startStubMaster } from './stub-master.ts'
+import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
+
+/**
+ * Handles a call at a stub. Returning undefined makes a replica refer the call to others, and any other
+ * server fail.
+ */
+export type StubHandler = StubMaster['respond']
+
+interface HarnessOptions {
+  readonly replicas: readonly (Partial<Parameters<typeof startStubReplica>[0]> & {
+    readonly respond: StubHandler
+  })[]
+  readonly masters?: readonly StubHandler[]
+  readonly upstream?: readonly StubHandler[]
+  readonly relay?: readonly StubHandler[]
+  readonly cacheBytes?: number
+  readonly isShort?: () => boolean
+}
+
+export const PROVIDER_KEY = 'the-key-of-the-provider'
+const LIMITS = {
+  ...{ bodyBytesMax: 100_000, requestTimeMaxMs: 5_000 },
+  ...{ callerRequestsMax: 512, requestsInFlightMax: 512, requestsQueuedMax: 0 },
+}
+
+export function rpc(method: string, params: readonly unknown[] = [], id: unknown = 1) {
+  return { jsonrpc: '2.0', id, method, params }
+}
+
+export function requestOf(body: unknown, more: Partial<HttpRequest> = {}): HttpRequest {
+  return {
+    ...{ method: 'POST', target: '/', remote: '192.0.2.1', signal: new AbortController().signal },
+    ...{ body: utf8(typeof body === 'string' ? body : JSON.stringify(body)), ...more },
+    headers: { 'content-type': 'application/json', ...more.headers },
+  }
+}
+
+export async function openHarness(config: HarnessOptions) {
+  const clock = createVirtualClock()
+  const deps = { clock, transport: createMemoryTransport(clock) }
+  const scope = openScope('stage')
+  const replicas: StubReplica[] = []
+  for (const [i, { respond, ...options }] of config.replicas.entries()) {
+    const replica = await startStubReplica({ address: `r${i}:1`, at: headAt(5), ...options }, deps)
+    replicas.push(Object.assign(replica, { respond: asReplica(respond) }))
+  }
+  const masters: StubMaster[] = []
+  for (const [i, answer] of (config.masters ?? []).entries())
+    masters.push(Object.assign(await startStubMaster(`m${i}:1`, deps), { respond: answer }))
+  const directory = createDirectory({
+    replica: replicas.map((_, i) => `r${i}:1`),
+    master: masters.map((_, i) => `m${i}:1`),
+  })
+  const own = {
+    directory,
+    random: createPrng(1),
+    log: silent,
+    meter: createMeterRegistry(),
+    outside: outsideOf(config),
+    memory: { isShort: config.isShort ?? (() => false) },
+  }
+  const gateway = startGateway(
+    { id: 'test', secret: SECRET, ...LIMITS, cacheBytes: config.cacheBytes ?? 0 },
+    { ...deps, ...own },
+    scope,
+  )
+  await clock.advance(50)
+  /** Sends a request without advancing virtual time. */
+  const begin = async (body: unknown, more?: Partial<HttpRequest>) => {
+    const startMs = clock.nowMs()
+    const response = await gateway.handle(requestOf(body, more))
+    const json = JSON.parse(fromUtf8(bodyToBytes(response)))
+    response.taken?.()
+    return { ...response, json, ms: clock.nowMs() - startMs }
+  }
+  const post: typeof begin = async (body, more) => {
+    let isOver = false
+    const response = begin(body, more).finally(() => (isOver = true))
+    while (!isOver) await clock.advance(5)
+    return response
+  }
+  let position = 5
+  const grow = async (afterMs = 0): Promise<void> => {
+    await clock.advance(afterMs)
+    position++
+    for (const replica of replicas) replica.apply(headAt(position))
+    await clock.advance(50)
+  }
+  return { clock, gateway, replicas, masters, begin, post, grow, [Symbol.asyncDispose]: () => scope.close() }
+}
+
+function asReplica(respond: StubHandler): StubReplica['respond'] {
+  const itemOf = async (call: ReturnType<typeof rpc>): Promise<ResponseItem> => {
+    const text = (response: StubResponse): string =>
+      JSON.stringify({ jsonrpc: '2.0', id: call.id, ...response })
+    const response = await respond(call.method, call.params)
+    if (response !== undefined) return { kind: 'answered', json: text(response) }
+    const at = call.method === 'eth_getLogs' ? { number: '0x69', hash: headAt(5).head.hash } : undefined
+    return {
+      kind: 'forward',
+      request: JSON.stringify({ ...call, at }),
+      otherwise: text({ error: { code: -32000, message: 'not here' } }),
+    }
+  }
+  return async (body, { head }) => {
+    const calls = JSON.parse(fromUtf8(body))
+    return {
+      batch: Array.isArray(calls),
+      items: await Promise.all([calls].flat().map(itemOf)),
+      block: head.head,
+    }
+  }
+}
+
+function outsideOf({ upstream = [], relay = [] }: HarnessOptions) {
+  const servers = [...upstream, ...relay]
+  const urls = servers.map((_, i) => `https://host-${i}/${PROVIDER_KEY}`)
+  const http: HttpClient = {
+    async request(url, { body }) {
+      const { method, params } = JSON.parse(fromUtf8(body as Uint8Array))
+      const response = await servers[urls.indexOf(url)]?.(method, params)
+      return {
+        status: response === undefined ? 502 : 200,
+        headers: {},
+        body: utf8(JSON.stringify({ id: 1, ...response })),
+      }
+    },
+  }
+  return { http, upstream: urls.slice(0, upstream.length), relay: urls.slice(upstream.length) }
+}

@@ -1,0 +1,74 @@
+/**
+ * Queries about pending transactions: the next nonce of an account, and the status of a transaction. Both
+ * combine the pools of all masters' execution clients with the gateway's own transaction tracker.
+ */
+import type { Hex } from '#lib/bytes.ts'
+import type { ForwardResponse } from '#gateway/forward/master-request.ts'
+import type { CallLimits } from '#gateway/forward/endpoint.ts'
+import type { Forwarder } from '#gateway/forward/forward.ts'
+import { atServedHead } from '#gateway/forward/transaction-lookup.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import type { TransactionTracker } from './tracker.ts'
+
+interface Deps {
+  readonly forward: Forwarder
+  readonly tracker: TransactionTracker
+}
+
+/**
+ * The block range that a replica has searched without finding the transaction: its head and its oldest block.
+ */
+export type SearchedRange = Parameters<typeof atServedHead>[2]
+
+/**
+ * Returns the highest `pending` nonce of all execution clients at the head, advanced past any consecutive
+ * transactions in the tracker.
+ */
+export async function pendingNonce(
+  address: string,
+  limits: CallLimits,
+  { forward, tracker }: Deps,
+): Promise<ForwardResponse | undefined> {
+  const responses = await forward.requestAll(
+    { method: 'eth_getTransactionCount', params: [address, 'pending'] },
+    limits,
+  )
+  const nonces = responses.flatMap(({ kind, json }) => (kind === 'result' ? Number(JSON.parse(json)) : []))
+  const nonce = Math.max(...nonces)
+  if (!Number.isSafeInteger(nonce)) return responses[0]
+  return result(
+    quantityText(tracker.nextNonce({ from: address.toLowerCase() as Hex, nonce }, limits.caller.client)),
+  )
+}
+
+/**
+ * Returns the result of `drover_transactionStatus` for a transaction that no replica has in a block, or
+ * undefined if the status cannot be determined.
+ */
+export async function transactionStatus(
+  hash: string,
+  { searched, ...limits }: CallLimits & { readonly searched: SearchedRange },
+  { forward, tracker }: Deps,
+): Promise<ForwardResponse | undefined> {
+  const method = 'eth_getTransactionByHash'
+  const responses = await forward.requestAll({ method, params: [hash] }, limits)
+  const results = responses.filter(({ kind }) => kind === 'result')
+  const found = results.flatMap((response) => JSON.parse(atServedHead(method, response, searched).json) ?? [])
+  const older = found.find(({ blockHash }) => blockHash != null)
+  if (older !== undefined) {
+    const { blockNumber, blockHash } = older
+    const finalized = Number(blockNumber) <= searched.head.finalized.number
+    return result({ status: 'included', blockNumber, blockHash, finalized })
+  }
+  const own = tracker.find(hash.toLowerCase(), limits.caller.client)
+  if (own?.status === 'pending') return result({ status: own.status, lane: own.lane, refusal: own.refusal })
+  if (found.length > 0 && own?.replacedBy === undefined) return result({ status: 'pending', lane: 'public' })
+  if (own !== undefined) return result({ status: own.status, lane: own.lane, replacedBy: own.replacedBy })
+  return results.length > 0 ? UNKNOWN : responses[0]
+}
+
+export const UNKNOWN = result({ status: 'unknown' })
+
+function result(value: unknown): ForwardResponse {
+  return { kind: 'result', json: JSON.stringify(value) }
+}

@@ -1,0 +1,149 @@
+/**
+ * Tracks the transactions that this gateway has accepted: those that are still pending, and the most recently
+ * replaced or dropped ones. Their count, size and age are bounded. A private transaction is visible only to
+ * the caller that sent it.
+ */
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { Clock } from '#io/clock.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { SenderNonce } from './raw-transaction.ts'
+
+const PENDING_MAX = gatewayLimits.trackedTransactionsMax.value
+const BYTES_MAX = gatewayLimits.trackedTransactionsBytesMax.value
+const AGE_MS_MAX = gatewayLimits.trackedTransactionTtlMs.value
+/** Replaced and dropped transactions that drover_transactionStatus remembers. */
+export const ENDED_MAX = 4_096
+
+export type Visibility = 'public' | 'private'
+
+interface Accepted {
+  readonly hash: string
+  readonly senderNonce: SenderNonce | undefined
+  readonly lane: Visibility
+  readonly client: CallerKey
+}
+
+export interface PendingEntry extends Accepted {
+  readonly status: 'pending'
+  readonly raw: string
+  readonly sinceMs: number
+  sentMs: number
+  /** The error message, if the last broadcast was rejected. */
+  refusal: string | undefined
+}
+
+interface FinishedEntry extends Accepted {
+  readonly status: 'replaced' | 'dropped'
+  readonly replacedBy?: string | undefined
+}
+
+export class TransactionTracker {
+  readonly #clock: Clock
+  /** This map and the next are keyed by hash, oldest first. */
+  readonly #pending = new Map<string, PendingEntry>()
+  readonly #ended = new Map<string, FinishedEntry>()
+  readonly #bySenderNonce = new Map<string, PendingEntry>()
+  #bytes = 0
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  get count(): number {
+    return this.#pending.size
+  }
+
+  /**
+   * Adds a transaction. It replaces an earlier one with the same sender and nonce, whether public or private.
+   */
+  accept(accepted: Accepted, raw: string): void {
+    const { hash, senderNonce, lane } = accepted
+    // Any caller can resend a public transaction. That must not change its owner or revive a replaced one.
+    const known = this.#pending.get(hash) ?? this.#ended.get(hash)
+    if (known?.lane === 'public' && known.status !== 'dropped' && known.client !== accepted.client) return
+    const nowMs = this.#clock.nowMs()
+    const one: PendingEntry = {
+      ...accepted,
+      raw,
+      status: 'pending',
+      sinceMs: nowMs,
+      sentMs: nowMs,
+      refusal: undefined,
+    }
+    this.#remove(hash)
+    this.#ended.delete(hash)
+    const rival = senderNonce && this.#bySenderNonce.get(keyOf(senderNonce))
+    if (rival !== undefined)
+      this.end(rival.hash, 'replaced', lane === 'public' || rival.lane === lane ? hash : undefined)
+    if (senderNonce !== undefined) this.#bySenderNonce.set(keyOf(senderNonce), one)
+    this.#pending.set(hash, one)
+    this.#bytes += raw.length
+    this.#trim()
+  }
+
+  /** Marks a pending transaction as finished. An included one is forgotten, because replicas can serve it. */
+  end(hash: string, status: FinishedEntry['status'] | 'included', replacedBy?: string): void {
+    const one = this.#remove(hash)
+    if (one === undefined || status === 'included') return
+    const { senderNonce, lane, client } = one
+    this.#ended.set(hash, { hash, senderNonce, lane, client, status, replacedBy })
+    if (this.#ended.size > ENDED_MAX) this.#ended.delete(this.#ended.keys().next().value as string)
+  }
+
+  pending(): PendingEntry[] {
+    this.#trim()
+    return [...this.#pending.values()]
+  }
+
+  find(hash: string, client: CallerKey): PendingEntry | FinishedEntry | undefined {
+    const one = this.#pending.get(hash) ?? this.#ended.get(hash)
+    return one && isVisibleTo(one, client) ? one : undefined
+  }
+
+  /**
+   * Returns the first nonce from `nonce` on that has no pending transaction. A rejected transaction leaves
+   * its nonce free.
+   */
+  nextNonce({ from, nonce }: SenderNonce, client: CallerKey): number {
+    let next = nonce
+    for (; Number.isSafeInteger(next); next++) {
+      const one = this.#bySenderNonce.get(keyOf({ from, nonce: next }))
+      if (one === undefined || one.refusal !== undefined || !isVisibleTo(one, client)) break
+    }
+    return next
+  }
+
+  #remove(hash: string): PendingEntry | undefined {
+    const one = this.#pending.get(hash)
+    this.#pending.delete(hash)
+    this.#bytes -= one?.raw.length ?? 0
+    if (one?.senderNonce !== undefined) this.#bySenderNonce.delete(keyOf(one.senderNonce))
+    return one
+  }
+
+  #trim(): void {
+    for (const { hash, sinceMs } of this.#pending.values()) {
+      if (this.#clock.nowMs() - sinceMs <= AGE_MS_MAX) break
+      this.end(hash, 'dropped')
+    }
+    while (this.#pending.size > PENDING_MAX || this.#bytes > BYTES_MAX)
+      this.end(this.#evictionCandidate().hash, 'dropped')
+  }
+
+  /** Returns the oldest transaction of the caller that uses the largest share of the two limits. */
+  #evictionCandidate(): PendingEntry {
+    const shares = [...Map.groupBy(this.#pending.values(), ({ client }) => client).values()].map((own) => ({
+      oldest: own[0] as PendingEntry,
+      share: own.reduce((sum, { raw }) => sum + 1 / PENDING_MAX + raw.length / BYTES_MAX, 0),
+    }))
+    return shares.reduce((a, b) => (b.share > a.share ? b : a)).oldest
+  }
+}
+
+function keyOf({ from, nonce }: SenderNonce): string {
+  return `${from} ${nonce}`
+}
+
+function isVisibleTo(one: Accepted, client: CallerKey): boolean {
+  return one.lane === 'public' || one.client === client
+}

@@ -1,0 +1,97 @@
+/**
+ * The WebSocketClient implementation for an execution client's IPC socket (`geth.ipc`). Both sides send
+ * newline-delimited JSON.
+ */
+import { connect, type Socket } from 'node:net'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
+import { createMessageAssembler } from './message-assembler.ts'
+
+const LINE_END = 10
+
+/** Creates a client for addresses of the form `ipc:PATH`. */
+export function createIpcClient(): WebSocketClient {
+  return {
+    async connect(url, { timeoutMs, messageBytesMax }) {
+      const path = url.replace(/^ipc:/, '')
+      const { promise, resolve, reject } = Promise.withResolvers<void>()
+      const socket = connect({ path })
+      const failed = (cause: Error): void => reject(unreachable(path, cause))
+      const timer = setTimeout(
+        () => socket.destroy(new Error(`no response within ${timeoutMs} ms`)),
+        timeoutMs,
+      )
+      socket.once('connect', resolve)
+      socket.once('error', failed)
+      try {
+        await promise
+      } finally {
+        clearTimeout(timer)
+      }
+      socket.off('error', failed)
+      return connectionOf(socket, messageBytesMax)
+    },
+  }
+}
+
+/** Reading starts when the message handler is set. Until then the OS buffers incoming bytes. */
+function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnection {
+  let cause: unknown
+  let lost = false
+  let onLost: ((cause: unknown) => void) | undefined
+  socket.on('error', (error) => {
+    cause = error // always followed by close
+  })
+  socket.on('close', () => {
+    lost = true
+    cause ??= new Fault('net/lost', 'the other side closed the connection')
+    onLost?.(cause)
+  })
+  return {
+    send(text) {
+      if (socket.writable) socket.write(`${text}\n`)
+    },
+    onMessage(handler) {
+      const take = lineReader(messageBytesMax, handler)
+      socket.on('data', (bytes: Buffer) => {
+        if (!take(bytes))
+          socket.destroy(new Fault('net/response-too-large', `message exceeds ${messageBytesMax} bytes`))
+      })
+    },
+    onLost(handler) {
+      onLost = handler
+      if (lost) queueMicrotask(() => handler(cause))
+    },
+    close: () => void socket.destroy(),
+  }
+}
+
+/**
+ * Creates a function that consumes the next bytes. It returns false on an oversized line that is not the
+ * response to a call.
+ */
+function lineReader(bytesMax: number, onLine: (line: string) => void): (piece: Buffer) => boolean {
+  const line = createMessageAssembler(bytesMax, onLine)
+  return (piece) => {
+    let from = 0
+    for (let end = piece.indexOf(LINE_END); end >= 0; end = piece.indexOf(LINE_END, from)) {
+      if (!line.add(piece.subarray(from, end))) return false
+      line.end()
+      from = end + 1
+    }
+    return from === piece.length || line.add(piece.subarray(from))
+  }
+}
+
+function unreachable(path: string, cause: NodeJS.ErrnoException): Fault {
+  const why = REASONS[cause.code ?? ''] ?? messageOf(cause)
+  return new Fault('net/unreachable', `the socket ${path} cannot be opened: ${why}`, { path }, { cause })
+}
+
+const REASONS: Readonly<Record<string, string>> = {
+  ENOENT: 'no such file. Start the execution client and use the path that it logs ("IPC endpoint opened")',
+  EACCES:
+    "permission denied. Run this process as the execution client's user, because geth creates its socket with mode 0600",
+  ECONNREFUSED: 'no process is listening. The execution client has exited or is still starting',
+  ENOTSOCK: 'not a socket',
+}

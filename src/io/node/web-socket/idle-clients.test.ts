@@ -1,0 +1,31 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { checkIdle, type MonitoredClient } from './idle-clients.ts'
+
+/** Returns the events of one client over 100 s, with a check every second. */
+function eventsOf(unreadAt: (second: number) => number): string[] {
+  const events: string[] = []
+  let second = 0
+  const client: MonitoredClient = {
+    ping: () => void events.push(`ping after ${second} s`),
+    cut: () => void events.push(`cut after ${second} s`),
+    unreadBytes: () => unreadAt(second),
+    ...{ lastActiveMs: 0, isPinged: false, unreadBefore: 0 },
+  }
+  for (; second <= 100 && !events.at(-1)?.startsWith('cut'); second++) checkIdle(client, second * 1_000)
+  return events
+}
+
+test('checkIdle pings an idle client and disconnects it if it stays silent', () => {
+  assert.deepEqual(
+    eventsOf(() => 5),
+    ['ping after 30 s', 'cut after 60 s'],
+  )
+})
+
+test('checkIdle treats a client that reads a large response as active', () => {
+  assert.deepEqual(
+    eventsOf((second) => 1_000 - second),
+    [],
+  )
+})

@@ -1,0 +1,54 @@
+/**
+ * Context of one request on a link server. Its abort signal and deadline timer are created lazily, because
+ * most requests complete synchronously and need neither.
+ */
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+
+/** @typeParam Head the head at which a replica serves the request; undefined on a master */
+export class InFlightRequest<Head> {
+  readonly head: Head
+  readonly client: CallerKey
+  isAborted = false
+  #controller: AbortController | undefined
+  #deadline: Timer | undefined
+  #release: (() => void) | undefined
+
+  constructor(head: Head, client: CallerKey) {
+    this.client = client
+    this.head = head
+  }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController()
+    return this.#controller.signal
+  }
+
+  /** Holds the permit of a large body until its response has been sent, and then calls `release`. */
+  holdPermit(release: () => void): void {
+    this.#release = release
+  }
+
+  /** Transfers the permit: returns its release function, which the caller must then call. */
+  takePermit(): (() => void) | undefined {
+    const release = this.#release
+    this.#release = undefined
+    return release
+  }
+
+  setDeadline(deadlineMs: number, clock: Clock): void {
+    this.#deadline = clock.after(deadlineMs, () => this.abort('deadline exceeded'))
+  }
+
+  abort(reason: string): void {
+    this.isAborted = true
+    this.#deadline?.cancel()
+    this.#controller ??= new AbortController()
+    this.#controller.abort(reason)
+  }
+
+  end(): void {
+    this.#deadline?.cancel()
+    this.takePermit()?.()
+  }
+}

@@ -1,0 +1,107 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import { NONCES_MAX, signRequest } from '#net/admin-auth.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { ReadBack } from './feed/read-back.ts'
+import { createMasterMetrics } from './metrics.ts'
+import { createAdminHandler } from './admin-server.ts'
+import { createFencePublisher } from './disputes/fence-endpoint.ts'
+
+const meter = createMeterRegistry()
+const metrics = createMasterMetrics(meter)
+
+function port(secret?: string) {
+  const handler = createAdminHandler(secret, {
+    ...{
+      random: createPrng(1),
+      renderMetrics: meter.render,
+      maintenance: () => undefined,
+      fencing: () => undefined,
+    },
+  })
+  return async (method: string, target: string, headers: Record<string, string> = {}, body = '{}') => {
+    const { signal } = new AbortController()
+    const request = { method, target, headers, body: utf8(body), remote: '192.0.2.1', signal }
+    const answer = await handler(request)
+    return { status: answer.status, text: String(answer.body), challenge: answer.headers['www-authenticate'] }
+  }
+}
+
+test('/live and /metrics need no authentication', async () => {
+  metrics.framesPublished.add(3)
+  const get = (target: string) => port('sesame')('GET', target)
+  assert.match((await get('/metrics')).text, /^drover_master_frames_published_total 3$/m)
+  assert.equal((await get('/live')).text, 'live')
+  assert.equal((await get('/ready')).status, 503)
+})
+
+test('the admin server serves no JSON-RPC, and rejects maintenance requests during startup', async () => {
+  assert.equal((await port()('POST', '/')).status, 404)
+  assert.equal((await port()('PUT', '/')).status, 405)
+  for (const method of ['POST', 'GET']) assert.equal((await port()(method, '/maintenance')).status, 503)
+})
+
+test("an operator's proof of the secret is valid once, and only for its own request", async () => {
+  const ask = port('sesame')
+  const target = '/maintenance'
+  const prove = async (secret: string, body = '{}'): Promise<Record<string, string>> => {
+    const { status, challenge } = await ask('POST', target)
+    assert.equal(status, 401)
+    const authorization = signRequest(challenge, secret, { method: 'POST', target, body: utf8(body) })
+    assert(authorization !== undefined && !authorization.includes(secret))
+    return { authorization }
+  }
+  const proof = await prove('sesame')
+  assert.equal(
+    (await ask('POST', target, proof)).status,
+    503,
+    'the secret is right, and the master is starting',
+  )
+  assert.equal((await ask('POST', target, proof)).status, 401, 'a recorded request')
+  assert.equal((await ask('POST', target, await prove('sesam'))).status, 401, 'another secret')
+  assert.equal((await ask('POST', target, await prove('sesame', '{"do":"end"}'))).status, 401, 'another body')
+  assert.equal(
+    (await ask('POST', '/maintenance?lease=1', await prove('sesame'))).status,
+    401,
+    'another target',
+  )
+  assert.equal((await ask('GET', target, await prove('sesame'))).status, 401, 'another method')
+  assert.equal((await ask('POST', target, { authorization: 'Bearer sesame' })).status, 401)
+})
+
+test('the admin server evicts the oldest nonce when too many are outstanding', async () => {
+  const ask = port('sesame')
+  const request = { method: 'POST', target: '/maintenance', body: utf8('{}') }
+  const challenges: (string | undefined)[] = []
+  while (challenges.length <= NONCES_MAX) challenges.push((await ask('POST', request.target)).challenge)
+  const statusWith = async (challenge: string | undefined): Promise<number> => {
+    const authorization = signRequest(challenge, 'sesame', request) ?? assert.fail()
+    return (await ask('POST', request.target, { authorization })).status
+  }
+  assert.equal(await statusWith(challenges[1]), 503, 'the second oldest nonce still counts')
+  assert.equal(await statusWith(challenges[0]), 401)
+})
+
+test('/fence rejects the content types that a web page can send', async () => {
+  const statusWith = async (headers: Record<string, string>): Promise<number> =>
+    (await port()('POST', '/fence', headers, '{"master":"m2","from":1}')).status
+  for (const type of ['text/plain', 'application/x-www-form-urlencoded', 'multipart/form-data'])
+    assert.equal(await statusWith({ 'content-type': type }), 415, type)
+  assert.equal(await statusWith({}), 415)
+  assert.equal(await statusWith({ 'content-type': 'application/json' }), 503, 'the master is starting')
+})
+
+test('a master publishes a fence for another master, but not for itself', async () => {
+  const published: unknown[] = []
+  const fencing = createFencePublisher('m1', {
+    readBack: { trust: () => ({ whyNotFence: () => undefined }) } as unknown as ReadBack,
+    publisher: { append: async (body) => published.push(body) > 0 },
+  })
+  const fence = { kind: 'fence', master: 'm2', from: 1 } as const
+  assert.match((await fencing({ ...fence, master: 'm1' })) ?? '', /m1 cannot fence itself/)
+  assert.equal(await fencing(fence), undefined)
+  assert.deepEqual(published, [fence])
+})

@@ -1,0 +1,50 @@
+/**
+ * The master's HTTP admin server. `/live`, `/ready` and `/metrics` are public. `/maintenance` and `/fence`
+ * are for operators, who must prove that they know the cluster secret, if there is one.
+ */
+import { createRequestGuard } from '#net/admin-auth.ts'
+import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#io/net/http.ts'
+import type { Random } from '#io/random.ts'
+import type { RenderMetrics } from '#io/meter.ts'
+import { metricsResponse } from '#telemetry/metrics/pages.ts'
+import type { Maintenance } from './maintenance/maintenance.ts'
+import { handleMaintenanceRequest, handleReadyRequest } from './maintenance/maintenance-endpoint.ts'
+import { handleFenceRequest, type PublishFence } from './disputes/fence-endpoint.ts'
+
+export interface AdminServerDeps {
+  readonly random: Random
+  readonly renderMetrics: RenderMetrics
+  readonly maintenance: () => Maintenance | undefined
+  readonly fencing: () => PublishFence | undefined
+}
+
+/**
+ * Creates the HTTP handler of the master's admin server.
+ *
+ * @param secret the cluster secret, or undefined if the server listens only locally
+ */
+export function createAdminHandler(secret: string | undefined, deps: AdminServerDeps): HttpHandler {
+  const guard = createRequestGuard(secret, deps.random)
+  return async (request) => {
+    if (request.method !== 'POST' && request.method !== 'GET') return plain(405, 'use GET')
+    const response = handlePublic(request, deps) ?? guard(request)
+    if (response !== undefined) return response
+    if (request.target === '/fence') return handleFenceRequest(request, deps.fencing())
+    return handleMaintenanceRequest(request, deps.maintenance()) ?? NOT_FOUND
+  }
+}
+
+function handlePublic(
+  { method, target }: HttpRequest,
+  deps: AdminServerDeps,
+): HttpResponse | Promise<HttpResponse> | undefined {
+  const path = method === 'GET' ? target.split('?')[0] : undefined
+  if (path === '/live') return plain(200, 'live')
+  if (path === '/ready') return handleReadyRequest(deps.maintenance())
+  return path === '/metrics' ? metricsResponse(deps.renderMetrics) : undefined
+}
+
+const NOT_FOUND = plain(
+  404,
+  'not found: this port serves GET /live, /ready, /metrics and /maintenance. Send JSON-RPC to a gateway',
+)

@@ -1,0 +1,228 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import { refOf } from '#chain/block/frame.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { AnnouncedHeads } from '#master/announced-heads.ts'
+import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { headerJson } from '#rpc/encode/encode.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import type { ExecutionClient } from './client.ts'
+import { createChainWalker } from './chain-walker.ts'
+
+const refAt = (number: number): BlockRef => ({
+  number,
+  hash: `0x${number.toString(16).padStart(64, '0')}` as BlockHash,
+})
+
+test('ChainWalker waits for a crashed client whose head fell below the retained chain', async () => {
+  const named: BlockRef[] = []
+  const executor = {
+    request: async (_: 'hashAt', { number }: { number: number }) =>
+      number < 500 ? undefined : refAt(number).hash,
+  } as unknown as ExecutorClient
+  const walk = createChainWalker(refAt(790), {
+    clock: createVirtualClock(),
+    client: { call: () => assert.fail('no branch is followed') } as unknown as ExecutionClient,
+    executor,
+    fetch: () => assert.fail('no block is fetched'),
+    execute: () => assert.fail('no block is executed'),
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
+    onFrame: () => assert.fail('no block is executed'),
+    onHead: async (head) => void named.push(head),
+  })
+  const { signal } = new AbortController()
+  assert.equal(await walk.advance(refAt(0), signal), 'left')
+  assert.equal(await walk.advance(refAt(700), signal), 'reached')
+  assert.deepEqual([named, walk.head()], [[refAt(700)], refAt(790)])
+})
+
+test('ChainWalker logs a missing parent block once', async () => {
+  const missing: unknown[] = []
+  const nothing = () => assert.fail('nothing is executed or named')
+  const walk = createChainWalker(refAt(7), {
+    clock: createVirtualClock(),
+    client: { call: async () => null } as unknown as ExecutionClient,
+    executor: { request: nothing, close: nothing },
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing },
+    log: { ...silent, warn: (_, facts) => void missing.push(facts?.['missing']) },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  const { signal } = new AbortController()
+  assert.deepEqual(
+    [await walk.advance(refAt(9), signal), await walk.advance(refAt(9), signal)],
+    ['left', 'left'],
+  )
+  assert.deepEqual(missing, [describeBlock(refAt(9))])
+})
+
+test('ChainWalker reports a foreign chain when a branch from below the retained chain is far ahead', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const other = (number: unknown) => ({ number, hash: refAt(1e6 + Number(number)).hash })
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 500 ? undefined : refAt(number).hash)
+  const walk = createChainWalker(refAt(502), {
+    clock: createVirtualClock(),
+    client: {
+      request: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
+    } as unknown as ExecutionClient,
+    executor: { request: hashAt } as unknown as ExecutorClient,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  await assert.rejects(walk.advance(refAt(2_000), new AbortController().signal), {
+    code: 'master/foreign-chain',
+  })
+})
+
+test('ChainWalker rejects a nearby head whose branch forks below the retained chain, without failing', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 5 }, () => chain.next().block.header)
+  const call = async (_: string, [hash]: unknown[]) =>
+    headers.map(headerJson).find((one) => one['hash'] === hash)
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 4 ? undefined : refAt(number).hash)
+  const walk = createChainWalker(refAt(4), {
+    clock: createVirtualClock(),
+    client: { call } as unknown as ExecutionClient,
+    executor: { request: hashAt } as unknown as ExecutorClient,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  assert.equal(
+    await walk.advance(refOf(headers[4] ?? assert.fail()), new AbortController().signal),
+    'refused',
+  )
+})
+
+test('ChainWalker does not mistake temporary errors of a client that is far ahead for a foreign chain', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => refAt(number).hash
+  const walk = createChainWalker(refAt(502), {
+    clock: createVirtualClock(),
+    client: {
+      request: async () => ({ error: { code: -32005, message: 'rate limit' } }),
+    } as unknown as ExecutionClient,
+    executor: { request: hashAt } as unknown as ExecutorClient,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'left')
+})
+
+test('ChainWalker publishes announced heads on the way, but none below the old head', async () => {
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 6 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const first = refOf(headers[0] ?? assert.fail())
+  const own = new Map([first, refAt(2), refAt(3)].map(({ number, hash }) => [number, hash]))
+  const ask = async (what: string, { number }: BlockRef) => (what === 'undoTo' ? first : own.get(number))
+  const announced = new AnnouncedHeads()
+  for (const { number, hash } of headers) if (number !== 5) announced.add(hash)
+  const named: number[] = []
+  const walk = createChainWalker(refAt(3), {
+    clock: createVirtualClock(),
+    client: {
+      call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+    } as unknown as ExecutionClient,
+    executor: { request: ask } as unknown as ExecutorClient,
+    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ExecutionInput,
+    execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as ExecutionResult,
+    async onFrame({ block }, role) {
+      own.set(block.number, block.hash)
+      if (role === 'head') named.push(block.number)
+    },
+    onHead: () => assert.fail('every head has a new frame'),
+    ...{ announced, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+  })
+  assert.equal(
+    await walk.advance(refOf(headers[5] ?? assert.fail()), new AbortController().signal),
+    'reached',
+  )
+  assert.deepEqual(named, [3, 4, 6])
+})
+
+test('ChainWalker retries a rejected block after a delay, not for each new head', async () => {
+  const clock = createVirtualClock()
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 3 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const [first, second, third] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef]
+  const own = new Map([[first.number, first.hash]])
+  const outcomes: unknown[] = [{ refusal: {} }, 'gap']
+  let executions = 0
+  const walk = createChainWalker(first, {
+    client: {
+      call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+    } as unknown as ExecutionClient,
+    executor: {
+      request: async (_: string, { number }: BlockRef) => own.get(number),
+    } as unknown as ExecutorClient,
+    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ExecutionInput,
+    execute: async ({ block }) =>
+      (outcomes[executions++] ?? { frame: { block: refOf(block.header) } }) as ExecutionResult,
+    onFrame: async ({ block }) => void own.set(block.number, block.hash),
+    onHead: () => assert.fail('every head has a new frame'),
+    ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+  })
+  const { signal } = new AbortController()
+  assert.equal(await walk.advance(second, signal), 'refused')
+  await clock.advance(29_000)
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 1])
+  await clock.advance(1_000)
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 2], 'it is no gap')
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 2])
+  await clock.advance(30_000)
+  assert.deepEqual([await walk.advance(third, signal), walk.head()], ['reached', third])
+})
+
+test('ChainWalker fills a gap near the head from the feed, at most once per head', async () => {
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 4 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const [first, second, , fourth] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef, BlockRef]
+  /** The client lacks the state for the second block. */
+  const outcomeWith = async (onFeed: BlockRef, failingMs?: number) => {
+    const clock = createVirtualClock()
+    const lacking = () =>
+      failingMs === undefined ? 'gap' : Promise.reject(new Fault('master/client-error', 'no node'))
+    const own = new Map([[first.number, first.hash]])
+    const ask = async (what: string, { number }: BlockRef) => {
+      if (what === 'hashAt') return own.get(number)
+      own.delete(number + 1)
+      return first
+    }
+    let takings = 0
+    const walk = createChainWalker(first, {
+      client: {
+        call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+      } as unknown as ExecutionClient,
+      executor: { request: ask } as unknown as ExecutorClient,
+      fetch: async (hash) =>
+        hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ExecutionInput),
+      execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as ExecutionResult,
+      async fromFeed(_, upTo) {
+        assert.equal(upTo, fourth.number - 1, 'the head must be executed here')
+        assert.equal(++takings, 1)
+        own.set(onFeed.number, onFeed.hash)
+        return onFeed
+      },
+      onFrame: async ({ block }) => void own.set(block.number, block.hash),
+      onHead: () => assert.fail('every head has a new frame'),
+      ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+    })
+    const advance = () => walk.advance(fourth, new AbortController().signal).catch(faultCode)
+    if (failingMs !== undefined) await advance().then(() => clock.advance(failingMs))
+    return [await advance(), walk.head()]
+  }
+  assert.deepEqual(await outcomeWith(second), ['reached', fourth])
+  assert.deepEqual(await outcomeWith(first), ['gap', first], 'the feed has nothing new')
+  assert.deepEqual(await outcomeWith(refAt(second.number)), ['gap', first], 'it is on another branch')
+  assert.deepEqual(await outcomeWith(second, 14_000), ['master/client-error', first])
+  assert.deepEqual(await outcomeWith(second, 15_000), ['reached', fourth], 'geth does not admit the gap')
+})

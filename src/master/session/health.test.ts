@@ -1,0 +1,95 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Session } from './session.ts'
+import { createMaintenance } from '#master/maintenance/maintenance.ts'
+import { handleReadyRequest } from '#master/maintenance/maintenance-endpoint.ts'
+import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
+import { watchHealth } from './health.ts'
+
+/** Creates a serving master whose client and feed the test controls. */
+function master() {
+  const clock = createVirtualClock()
+  const stop = new AbortController()
+  const lines: string[] = []
+  const write = (message: string): void => void lines.push(message)
+  const metrics = createMasterMetrics(createMeterRegistry())
+  const log = { ...silent, warn: write, info: write }
+  const seen = { client: 100, cluster: 100, connected: true, isReceiving: true }
+  const session = {
+    options: { heartbeatMs: 500 },
+    deps: {
+      clock,
+      log,
+      metrics,
+      client: { connected: () => seen.connected, disconnectReason: () => 'refused' },
+    },
+    conditions: createMasterConditions({ log, metrics }),
+    phase: 'serving',
+    maintaining: false,
+    lastRecordAtMs: 0,
+    clusterHead: () => seen.cluster,
+    get clientHead() {
+      return { number: seen.client, hash: '0x' as BlockHash }
+    },
+  } as unknown as Session
+  void watchHealth(session, stop.signal)
+  const maintenance = createMaintenance(session, () => undefined)
+  const ready = (): string => {
+    const response = handleReadyRequest(maintenance)
+    return `${response.status} ${response.body as string}`
+  }
+  const pass = async (ms: number): Promise<void> => {
+    for (let at = 0; at < ms; at += 500) {
+      if (seen.isReceiving) session.lastRecordAtMs = clock.nowMs()
+      await clock.advance(500)
+    }
+  }
+  return { clock, seen, lines, ready, pass, end: () => stop.abort() }
+}
+
+test('/ready is 503 while the client lags or is unreachable, and each change is logged once', async () => {
+  const { seen, lines, ready, pass, end } = master()
+  await pass(2_000)
+  assert.equal(ready(), '200 ready')
+  seen.cluster = 120
+  await pass(1_000)
+  assert.equal(ready(), '200 ready', 'for a moment any client is behind')
+  await pass(20_000)
+  assert.match(ready(), /^503 the execution client is behind .*\(master\/client-behind\)/)
+  seen.client = 118
+  await pass(1_000)
+  assert.equal(ready(), '200 ready')
+  seen.connected = false
+  await pass(20_000)
+  assert.match(ready(), /^503 the execution client is unreachable/)
+  seen.connected = true
+  await pass(1_000)
+  assert.equal(lines.length, 4)
+  end()
+})
+
+test('watchHealth reports a silent feed if no heartbeat is read back, and /ready stays 200', async () => {
+  const { seen, lines, ready, pass, end } = master()
+  await pass(2_000)
+  seen.isReceiving = false
+  await pass(20_000)
+  assert.deepEqual(lines, ['the feed is silent: no records from any master'])
+  assert.equal(ready(), '200 ready')
+  end()
+})
+
+test('watchHealth does not count a pause of its own process against the feed or the client', async () => {
+  const { clock, seen, lines, pass, end } = master()
+  await pass(2_000)
+  Object.assign(seen, { isReceiving: false, cluster: 120 })
+  clock.pause(60_000)
+  await pass(1_000)
+  assert.deepEqual(lines, [])
+  await pass(20_000)
+  assert.equal(lines.length, 2)
+  end()
+})

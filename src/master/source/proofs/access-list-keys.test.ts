@@ -1,0 +1,69 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import type { Header } from '#chain/header/header.ts'
+import { KeySet } from '#chain/proof/state-keys.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchAccessListKeys } from './access-list-keys.ts'
+
+const WHO: Hex = `0x${'11'.repeat(20)}`
+const slot = (n: number): Hex => `0x${n.toString(16).padStart(64, '0')}`
+const KEYS = new KeySet()
+KEYS.add(WHO, [slot(7), slot(0)])
+
+/** An access list with one account, whose slot 7 was written and slot 0 was read. */
+const RLP = encodeRlp([
+  [
+    fromHex(WHO),
+    [[Uint8Array.of(7), [[Uint8Array.of(1), Uint8Array.of(9)]]]],
+    [new Uint8Array()],
+    [],
+    [],
+    [],
+  ],
+])
+const JSON_LIST = [
+  {
+    address: WHO,
+    storageChanges: [{ key: slot(7), changes: [{ index: '0x1', value: slot(9) }] }],
+    storageReads: [slot(0)],
+  },
+]
+
+const header = (list: Uint8Array | undefined): Header =>
+  ({ hash: slot(1), ...(list && { blockAccessListHash: keccak256(list) }) }) as unknown as Header
+
+function keysFrom(responses: Record<string, unknown>, of: Header = header(RLP)) {
+  const ask = async (method: string): Promise<RpcOutcome> =>
+    method in responses
+      ? { result: responses[method] }
+      : { error: { code: -32601, message: `the method ${method} does not exist` } }
+  return fetchAccessListKeys(
+    { client: { request: ask } as unknown as ExecutionClient, engine: { request: ask } },
+    of,
+  )
+}
+
+test("fetchAccessListKeys reads a block's keys through either the eth or the Engine API method", async () => {
+  const bodies = { engine_getPayloadBodiesByHashV2: [{ blockAccessList: toHex(RLP) }] }
+  assert.deepEqual(await keysFrom({ eth_getBlockAccessList: JSON_LIST }), KEYS)
+  assert.deepEqual(await keysFrom(bodies), KEYS)
+  assert.equal(await keysFrom(bodies, header(undefined)), undefined, 'a block before Amsterdam has no list')
+  assert.equal(
+    await keysFrom(bodies, header(Uint8Array.of(0xc0))),
+    undefined,
+    'it is the list of another block',
+  )
+})
+
+test('fetchAccessListKeys returns undefined for a missing or malformed list', async () => {
+  assert.equal(await keysFrom({}), undefined)
+  for (const eth_getBlockAccessList of [null, [{ address: '0x11' }], 'x'])
+    assert.equal(await keysFrom({ eth_getBlockAccessList }), undefined)
+  for (const engine_getPayloadBodiesByHashV2 of [[null], [{ blockAccessList: null }], []])
+    assert.equal(await keysFrom({ engine_getPayloadBodiesByHashV2 }), undefined)
+})

@@ -1,0 +1,103 @@
+/**
+ * State strategy for dev nodes: fetches the state that a block reads without proofs. A dev node can change
+ * its state without a block, and one that forks another chain has no state root, so there is nothing to
+ * verify against. These frames have the level `receipts`.
+ */
+import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
+import { fetchUnprovenState } from './fetch-unproven.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import type { UnprovenState } from '#evm/stateless/derive-unproven.ts'
+import type { MissingState } from '#evm/stateless/speculative-state.ts'
+import type { Block } from '#chain/block/frame.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { KeySet } from '#chain/proof/state-keys.ts'
+import { assert } from '#lib/assert.ts'
+import type { StateStrategy } from '#master/source/source.ts'
+import { BEACON_ROOTS, staticKeys } from './static-keys.ts'
+import { executeInRounds, type RoundDeps } from './rounds.ts'
+
+/**
+ * Dev nodes never make the EIP-4788 system call. Marking the contract as absent makes that call a no-op here
+ * too.
+ */
+const INITIAL_STATE: UnprovenState = {
+  accounts: new Map([[BEACON_ROOTS, undefined]]),
+  slots: new Map(),
+  codes: [],
+  blockHashes: new Map(),
+}
+
+export function unprovenStrategy(client: ExecutionClient, deps: Omit<RoundDeps, 'executor'>): StateStrategy {
+  const serialClient = serializeCalls(client)
+  return {
+    source: 'trace',
+    async fetch(hash) {
+      const block = await fetchBlock(client, hash)
+      if (block === undefined) return undefined
+      const keys = staticKeys(block)
+      keys.delete(BEACON_ROOTS)
+      const first = { keys, codes: [], removed: new KeySet() }
+      return {
+        block,
+        unprovenState: await fetchMissing(INITIAL_STATE, first, block, serialClient),
+        source: 'trace',
+      }
+    },
+    execute: (fetched, executor) =>
+      executeInRounds(fetched, { ...deps, executor }, async ({ block, unprovenState, ...asked }, missing) => {
+        assert(unprovenState !== undefined, 'a block comes with the first values')
+        return {
+          ...asked,
+          block,
+          unprovenState: await fetchMissing(unprovenState, missing, block, serialClient),
+        }
+      }),
+  }
+}
+
+/**
+ * Serializes calls. An anvil that forks another chain blocks a thread while it fetches remote state, and
+ * several concurrent calls deadlock it on a small machine.
+ */
+function serializeCalls(client: ExecutionClient): ExecutionClient {
+  let last: Promise<unknown> = Promise.resolve()
+  return {
+    ...client,
+    call(method, params) {
+      const result = last.then(() => client.call(method, params))
+      last = result.catch(() => {}) // the caller gets the error
+      return result
+    },
+  }
+}
+
+async function fetchMissing(
+  known: UnprovenState,
+  { keys, blockHash }: MissingState,
+  { header }: Block,
+  client: ExecutionClient,
+): Promise<UnprovenState> {
+  const [fetched, blockHashes] = await Promise.all([
+    fetchUnprovenState(client, { keys, known: known.accounts }, header.parentHash),
+    blockHash === undefined ? [] : fetchHashes(client, blockHash, header.number),
+  ])
+  const slots = new Map(known.slots)
+  for (const [address, words] of fetched.slots)
+    slots.set(address, new Map([...(slots.get(address) ?? []), ...words]))
+  return {
+    slots,
+    accounts: fetched.accounts,
+    codes: [...known.codes, ...fetched.codes],
+    blockHashes: new Map([[header.number - 1, header.parentHash], ...known.blockHashes, ...blockHashes]),
+  }
+}
+
+async function fetchHashes(
+  client: ExecutionClient,
+  oldest: number,
+  before: number,
+): Promise<[number, BlockHash][]> {
+  const numbers = Array.from({ length: before - oldest }, (_, i) => oldest + i)
+  const refs = await Promise.all(numbers.map((number) => fetchRef(client, number)))
+  return refs.flatMap((ref) => (ref === undefined ? [] : [[ref.number, ref.hash]]))
+}

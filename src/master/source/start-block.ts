@@ -1,0 +1,133 @@
+/**
+ * Chooses the start block: the block of a running node at which a new feed starts, or continues after a gap.
+ * Masters need its state once, to execute its child. Nodes retain only recent states, so the start block is
+ * the finalized block or a newer one.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { refOf } from '#chain/block/frame.ts'
+import type { Header } from '#chain/header/header.ts'
+import { concatBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Generation } from '#feed/records/records.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchHeader, fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
+import { devStartBlock } from './dev-node.ts'
+import { oldestStates } from './state-retention.ts'
+
+/** BLOCKHASH reads this far back. */
+const HASHES_BELOW = 256
+/** Depth of the start block if nothing is finalized. Ordinary reorgs are not deeper. */
+const REORG_DEPTH_BLOCKS = 64
+/**
+ * Margin for blocks that the client may import before the start block's state is read. It is smaller if the
+ * client retains few states.
+ */
+const SPARE_BLOCKS = 16
+const SPARE_SHARE = 1 / 8
+
+export interface AttachedChain {
+  readonly chainId: bigint
+  readonly genesisHash: BlockHash
+  readonly chainConfig: string
+  /** True if the client is a dev node (dev-node.ts). */
+  readonly isDev: boolean
+}
+
+/**
+ * Chooses a start block and builds the generation record of an attached feed.
+ *
+ * @throws Fault master/client-bad-response if the client's chain changes meanwhile, and the errors of
+ *   ExecutionClient.call
+ */
+export async function newAttachedFeed(
+  client: ExecutionClient,
+  { chainId, genesisHash, chainConfig, isDev }: AttachedChain,
+  log: Logger,
+  proposed: readonly BlockHash[] = [],
+): Promise<Generation> {
+  const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
+  const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
+  if (head === undefined) throw changed('it has no latest block')
+  const { number, why } = isDev
+    ? { number: await devStartBlock(client, head.number), why: 'the client is a dev node' }
+    : chooseStartBlock({
+        ...{ head: head.number, finalized: finalized?.number },
+        oldest: (await oldestStates(client, head.number)).provable,
+        proposed: await numbersOf(client, proposed),
+      })
+  const base = await fetchHeaderAt(client, number)
+  if (base === undefined) throw changed(`it has no block ${number}`)
+  const hashesBelow = await fetchHashesBelow(client, base, isDev ? 1 : HASHES_BELOW)
+  log.info('chose start block for the feed', {
+    block: number,
+    hash: base.hash,
+    why,
+  })
+  return {
+    ...{ kind: 'generation', chainId, genesisHash, generation: 1 },
+    settings: { agree: 1, ...(isDev && { goesBack: true }) },
+    ...{ base: refOf(base), baseHeader: base.rlp, baseStateRoot: toHex(base.stateRoot) },
+    startBlock: { chainConfig, hashesBelow, ...(safe && { safe }), ...(finalized && { finalized }) },
+  }
+}
+
+/** Returns the numbers of those blocks that are canonical on the client. */
+async function numbersOf(client: ExecutionClient, hashes: readonly BlockHash[]): Promise<number[]> {
+  const numbers: number[] = []
+  for (const hash of hashes) {
+    const header = await fetchHeader(client, hash)
+    if (header !== undefined && (await fetchRef(client, header.number))?.hash === hash)
+      numbers.push(header.number)
+  }
+  return numbers
+}
+
+/**
+ * Picks the number of the start block. Masters that must agree would never converge if their clients retained
+ * different states or one always lagged, so each picks the highest proposed block that it can use.
+ *
+ * @param numbers.oldest the oldest state that the client retains
+ */
+export function chooseStartBlock(numbers: {
+  readonly head: number
+  readonly finalized: number | undefined
+  readonly oldest: number
+  readonly proposed?: readonly number[]
+}): { readonly number: number; readonly why: string } {
+  const { head, finalized, oldest, proposed = [] } = numbers
+  const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
+  const lowest = oldest === 0 ? 0 : oldest + spare
+  // One client must not make the others start at a block that may still reorg.
+  const highest = Math.max(head - REORG_DEPTH_BLOCKS / 2, finalized ?? 0, lowest)
+  const usable = proposed.filter((number) => number >= lowest && number <= highest)
+  if (usable.length > 0) return { number: Math.max(...usable), why: 'a master has proposed it' }
+  if (finalized !== undefined && finalized >= lowest) return { number: finalized, why: 'it is finalized' }
+  const why =
+    finalized === undefined ? 'nothing is finalized' : `the state of finalized block ${finalized} is pruned`
+  return { number: Math.max(head - REORG_DEPTH_BLOCKS, lowest, 0), why }
+}
+
+/**
+ * Fetches up to `max` ancestor hashes of `base` in ascending order, each verified by its child's parent hash.
+ */
+async function fetchHashesBelow(client: ExecutionClient, base: Header, max: number): Promise<Uint8Array> {
+  const count = Math.min(base.number, max)
+  const numbers = Array.from({ length: Math.max(0, count - 1) }, (_, i) => base.number - 1 - i)
+  const older = await Promise.all(numbers.map((number) => fetchHeaderAt(client, number)))
+  const hashes: BlockHash[] = count === 0 ? [] : [base.parentHash]
+  for (const header of older) {
+    if (header === undefined) break // the client may have pruned old blocks
+    if (header.hash !== hashes.at(-1)) throw changed(`block ${header.number} is not the parent of the next`)
+    hashes.push(header.parentHash)
+  }
+  return concatBytes(...hashes.reverse().map(fromHex))
+}
+
+/** Creates a fault that makes the caller retry. */
+function changed(what: string): Fault {
+  return new Fault(
+    'master/client-bad-response',
+    `the execution client's chain is temporarily inconsistent: ${what}`,
+  )
+}

@@ -1,0 +1,317 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { refOf } from '#chain/block/frame.ts'
+import type { Header } from '#chain/header/header.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { silent } from '#io/logger.ts'
+import type { Generation } from '#feed/records/records.ts'
+import { blockJson } from '#rpc/encode/encode.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import type { ExecutorClient, StatelessStart } from '#master/execute/messages.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { orGap } from './state-retention.ts'
+import type { OpenFeed } from './source.ts'
+import { statelessSource } from './stateless.ts'
+
+const KEPT_STATES = 128
+const CONFIG = { chainId: 31_337, homesteadBlock: 0, terminalTotalDifficulty: 0, shanghaiTime: 0 }
+/** The root node of each block's trie. */
+const ROOT_NODE = '0xc20102'
+const WITNESS = { state: ['0x80'], codes: ['0x00'], headers: [], keys: null }
+
+type Handlers = Record<string, (params: readonly unknown[]) => RpcOutcome>
+
+function emptyBlock(header: Header | undefined): unknown {
+  return header === undefined
+    ? null
+    : blockJson({ header, size: 0, transactions: [], senders: [], ommers: [] }, 'full')
+}
+
+/** Creates a fake geth whose chain ends at `head`. `other` overrides its responses. */
+function runningNode({ head, finalized }: { head: number; finalized?: number }, other: Handlers = {}) {
+  const chain = createChainBuilder()
+  const headers: Header[] = [chain.genesis.header]
+  for (let number = 1; number <= head; number++)
+    headers.push(chain.next({ stateRoot: keccak256(fromHex(ROOT_NODE)) }).block.header)
+  const tags: Record<string, number | undefined> = { latest: head, safe: finalized, finalized }
+  const numberOf = (selector: unknown): number =>
+    tags[String(selector)] ??
+    headers.findIndex(({ hash, number }) => hash === selector || `0x${number.toString(16)}` === selector)
+  const block = ([selector]: readonly unknown[]): RpcOutcome => ({
+    result: emptyBlock(headers[numberOf(selector)]),
+  })
+  const answers: Handlers = {
+    eth_chainId: () => ({ result: '0x7a69' }),
+    net_version: () => ({ result: '7331' }),
+    web3_clientVersion: () => ({ result: 'Geth/v1.17.8' }),
+    eth_getBlockByNumber: block,
+    eth_getBlockByHash: block,
+    eth_capabilities: () => ({
+      result: { state: { oldestBlock: `0x${Math.max(0, head + 1 - KEPT_STATES).toString(16)}` } },
+    }),
+    admin_nodeInfo: () => ({ result: { protocols: { eth: { config: CONFIG } } } }),
+    eth_config: () => noMethod(),
+    debug_chainConfig: () => noMethod(),
+    debug_executionWitness: ([hash]) =>
+      numberOf(hash) > Math.max(0, head + 1 - KEPT_STATES)
+        ? { result: WITNESS }
+        : { error: { code: -32000, message: 'state is not available' } },
+    ...other,
+  }
+  const ask: ExecutionClient['request'] = async (method, params) => {
+    const answer = answers[method]
+    assert(answer, method)
+    return answer(params)
+  }
+  const client: ExecutionClient = {
+    request: ask,
+    async call(method, params) {
+      const outcome = await ask(method, params)
+      assert('result' in outcome, method)
+      return outcome.result
+    },
+    connected: () => true,
+    run: () => assert.fail('it is connected'),
+  }
+  const brief = { request: async () => [] }
+  const clock = createVirtualClock()
+  const source = statelessSource({ heavy: client, bestEffortCalls: brief, clock, log: silent })
+  return { client, headers, clock, identify: () => source.identify(client) }
+}
+
+test('newFeed picks the highest proposed start block that is deep enough and whose state is retained', async () => {
+  const { identify, headers } = runningNode({ head: 300 })
+  const chain = await identify()
+  const chosen = async (...numbers: number[]) =>
+    (await chain.newFeed(numbers.map((number) => (headers[number] as Header).hash))).base.number
+  assert.deepEqual([await chosen(), await chosen(230, 240), await chosen(100, 230, 290)], [236, 240, 230])
+  assert.equal((await chain.newFeed([`0x${'ab'.repeat(32)}` as never])).base.number, 236, 'of another chain')
+})
+
+async function newFeed(client: ReturnType<typeof runningNode>): Promise<Generation> {
+  return (await client.identify()).newFeed()
+}
+
+/** Returns the chain after its master has created a feed. */
+async function opened(client: ReturnType<typeof runningNode>) {
+  const [chain, body] = [await client.identify(), await newFeed(client)]
+  const readBack = { canonical: () => [body.base], base: () => body, generation: () => ({ body }) }
+  await chain.open(
+    { readBack } as unknown as OpenFeed,
+    { request: async () => body.base } as unknown as ExecutorClient,
+  )
+  return chain
+}
+
+const noMethod = (): RpcOutcome => ({ error: { code: -32601, message: 'the method does not exist' } })
+
+test("newFeed starts at the client's finalized block and includes its ancestor hashes", async () => {
+  const client = runningNode({ head: 400, finalized: 310 })
+  const { base, baseStateRoot, startBlock, networkId } = await newFeed(client)
+  const header = client.headers[310]
+  assert(header && startBlock)
+  assert.deepEqual(base, refOf(header))
+  assert.equal(networkId, 7_331n)
+  assert.equal(baseStateRoot, toHex(header.stateRoot))
+  assert.deepEqual(startBlock.finalized, base)
+  assert.deepEqual(JSON.parse(startBlock.chainConfig), CONFIG)
+  const below = client.headers.slice(310 - 256, 310).map(({ hash }) => hash.slice(2))
+  assert.equal(toHex(startBlock.hashesBelow), `0x${below.join('')}`)
+})
+
+test('newFeed starts 64 blocks below the head if nothing is finalized or the finalized state is pruned', async () => {
+  assert.equal((await newFeed(runningNode({ head: 200 }))).base.number, 136)
+  assert.equal((await newFeed(runningNode({ head: 300, finalized: 180 }))).base.number, 236)
+  const young = await newFeed(runningNode({ head: 20 }))
+  assert.equal(young.base.number, 0)
+  assert.equal(young.startBlock?.hashesBelow.length, 0)
+})
+
+test('newFeed leaves a margin if the client retains few states', async () => {
+  const eth_capabilities = () => ({ result: { state: { oldestBlock: '0x12c' } } }) // 300
+  assert.equal(
+    (await newFeed(runningNode({ head: 330, finalized: 290 }, { eth_capabilities }))).base.number,
+    304,
+  )
+})
+
+test('newFeed fails with a retryable error if the chain changes while its hashes are read', async () => {
+  const client = runningNode({ head: 100 })
+  const { newFeed: begin } = await client.identify()
+  client.headers[20] = createChainBuilder({ number: 20 }).genesis.header
+  await assert.rejects(begin(), { code: 'master/client-bad-response', message: /block 20 is not the parent/ })
+})
+
+test('identify names the remedy if the client serves no state or no chain config', async () => {
+  const nothing = { debug_executionWitness: noMethod, eth_getProof: noMethod }
+  await assert.rejects(runningNode({ head: 5 }, nothing).identify(), {
+    code: 'master/no-state',
+    message: /--client ipc:PATH.*--http\.api eth,net,web3,debug/,
+  })
+  await assert.rejects(runningNode({ head: 5 }, { admin_nodeInfo: noMethod }).identify(), {
+    code: 'master/no-chain-config',
+    message: /--genesis FILE/,
+  })
+  const arbitrum = () => ({ result: { protocols: { eth: { config: { ...CONFIG, arbitrum: {} } } } } })
+  await assert.rejects(runningNode({ head: 5 }, { admin_nodeInfo: arbitrum }).identify(), {
+    code: 'chain/unsupported-rules',
+  })
+})
+
+test('identify falls back to proofs without witnesses, if they lead to the latest state root', async () => {
+  const proof = (node: string) => () => ({ result: { accountProof: [node] } })
+  const byNode = (node: string): Handlers => ({ debug_executionWitness: noMethod, eth_getProof: proof(node) })
+  assert.equal((await runningNode({ head: 5 }).identify()).source, 'witness')
+  assert.equal((await runningNode({ head: 5 }, byNode(ROOT_NODE)).identify()).source, 'proofs')
+  await assert.rejects(runningNode({ head: 5 }, byNode('0x81ff')).identify(), {
+    code: 'master/no-state',
+    message: /do not lead to the state root/,
+  })
+})
+
+for (const failure of ['too large', 'too slow', 'refused'])
+  test(`fetch falls back to proofs if the witness is ${failure}`, async () => {
+    let now = 'too large'
+    const proof = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
+    const noWitness = (): RpcOutcome => {
+      if (now === 'too slow') throw new Fault('master/client-timeout', 'no answer')
+      return now === 'refused' ? noMethod() : { error: { code: -32003, message: 'response too large' } }
+    }
+    const client = runningNode(
+      { head: 5 },
+      { debug_executionWitness: noWitness, eth_getProof: () => ({ result: proof }) },
+    )
+    const chain = await opened(client)
+    assert.equal(chain.source, 'witness')
+    now = failure
+    const fetched = await chain.fetch(client.headers[5]?.hash ?? assert.fail())
+    assert(typeof fetched === 'object')
+    assert.equal(fetched.source, 'proofs')
+    assert.deepEqual(fetched.witness?.state, [fromHex(ROOT_NODE)])
+  })
+
+test('newFeed on a dev node starts deeper, not below its fork point, and finalizes nothing', async () => {
+  const others: Handlers = {
+    web3_clientVersion: () => ({ result: 'HardhatNetwork/3.18.0' }),
+    admin_nodeInfo: noMethod,
+    eth_config: noMethod,
+    anvil_nodeInfo: noMethod,
+    eth_call: () => ({ result: '0xff' }),
+  }
+  const forkedAt = (forkBlockNumber: number) => () => ({ result: { forkedNetwork: { forkBlockNumber } } })
+  const begin = async (forkBlockNumber: number): Promise<Generation> => {
+    const hardhat_metadata = forkedAt(forkBlockNumber)
+    const chain = await runningNode({ head: 400, finalized: 400 }, { ...others, hardhat_metadata }).identify()
+    assert.equal(chain.source, 'trace')
+    return chain.newFeed()
+  }
+  const { base, startBlock } = await begin(0)
+  assert.deepEqual([base.number, startBlock?.finalized, startBlock?.hashesBelow.length], [144, undefined, 32])
+  assert.equal(JSON.parse(startBlock?.chainConfig ?? '').osakaTime, 0)
+  assert.equal((await begin(380)).base.number, 380)
+})
+
+test('accept rejects a feed of another chain or branch, or one that starts at genesis', async () => {
+  const client = runningNode({ head: 200 })
+  const [chain, feed] = [await client.identify(), await newFeed(client)]
+  await chain.accept(feed)
+  await chain.accept({ ...feed, base: { ...feed.base, number: 1_000 } }) // the client has not reached that block yet
+  const foreign: Partial<Generation>[] = [
+    { chainId: 1n },
+    { genesisHash: feed.base.hash },
+    { base: { ...feed.base, hash: feed.genesisHash } },
+  ]
+  for (const other of foreign)
+    await assert.rejects(chain.accept({ ...feed, ...other }), { code: 'master/foreign-generation' })
+  const { startBlock: _, ...fromGenesis } = feed
+  await assert.rejects(chain.accept(fromGenesis), { message: /--genesis FILE/ })
+})
+
+test('fetch returns a block with its witness, or a gap if its state is pruned', async () => {
+  const client = runningNode({ head: 300 })
+  const chain = await opened(client)
+  const hash = (number: number) => client.headers[number]?.hash ?? assert.fail()
+  const fetched = await chain.fetch(hash(174))
+  assert(typeof fetched === 'object')
+  assert.equal(fetched.block.header.number, 174)
+  assert.deepEqual(fetched.witness, { state: [Uint8Array.of(0x80)], codes: [Uint8Array.of(0)], headers: [] })
+  assert.equal(await chain.fetch(hash(173)), 'gap')
+  assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
+})
+
+test('orGap treats a client error as a gap only if the state is pruned', async () => {
+  const { client } = runningNode({ head: 300 })
+  const read = () => Promise.reject(new Fault('master/client-error', 'eth_getProof failed'))
+  await assert.rejects(orGap(174, client, read), { code: 'master/client-error' })
+  assert.equal(await orGap(173, client, read), 'gap')
+})
+
+test('fetch reports a gap once an archive node without old tries keeps rejecting a witness', async () => {
+  const eth_capabilities = () => ({
+    result: { state: { oldestBlock: '0x0' }, stateproofs: { oldestBlock: '0xad' } }, // 173
+  })
+  const client = runningNode({ head: 300, finalized: 100 }, { eth_capabilities })
+  const [chain, hash] = [await opened(client), client.headers[173]?.hash ?? assert.fail()]
+  await assert.rejects(chain.fetch(hash), { code: 'master/client-error' })
+  await client.clock.advance(15_000)
+  assert.equal(await chain.fetch(hash), 'gap')
+  assert.equal((await newFeed(client)).base.number, 236)
+})
+
+test('fetch picks up a fork that an upgraded client schedules, even an unsupported one', async () => {
+  let config: object = CONFIG
+  const client = runningNode(
+    { head: 10 },
+    { admin_nodeInfo: () => ({ result: { protocols: { eth: { config } } } }) },
+  )
+  const chain = await opened(client)
+  const reportedConfig = async (): Promise<unknown> => {
+    const fetched = await chain.fetch(client.headers[10]?.hash ?? assert.fail())
+    assert(typeof fetched === 'object')
+    return JSON.parse(fetched.chainConfig ?? '')
+  }
+  assert.deepEqual(await reportedConfig(), CONFIG)
+  const upgraded = { ...CONFIG, cancunTime: 1_900_000_000 }
+  config = upgraded
+  assert.deepEqual(await reportedConfig(), upgraded)
+  config = { ...upgraded, unheardOfTime: 2_000_000_000 }
+  assert.deepEqual(await reportedConfig(), config)
+  assert.deepEqual(chain.rules().now().config.unknownForks, [{ key: 'unheardOfTime', at: 2_000_000_000 }])
+  assert.deepEqual(JSON.parse((await chain.newFeed()).startBlock?.chainConfig ?? ''), CONFIG)
+  config = { ...upgraded, unheardOfBlock: 9 }
+  await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unheardOfBlock 9/ })
+})
+
+test("the executor opens at the end of the cluster's chain, and reopens where other masters have advanced it", async () => {
+  const client = runningNode({ head: 200 })
+  const [chain, generation] = [await client.identify(), await newFeed(client)]
+  const starts: StatelessStart[] = []
+  const executor = {
+    async request(_kind: string, { statelessStart: start }: { statelessStart: StatelessStart }) {
+      starts.push(start)
+      return start.chain.at(-1)
+    },
+  } as unknown as ExecutorClient
+  const canonical: BlockRef[] = [generation.base]
+  const feed = {
+    readBack: {
+      canonical: () => canonical,
+      base: () => generation,
+      generation: () => ({ body: generation }),
+    } as unknown as ReadBack,
+  } as OpenFeed
+  assert.deepEqual(await chain.open(feed, executor), generation.base)
+  assert.deepEqual(starts[0]?.chain, [generation.base])
+  const deps = { ...feed, executor } as Parameters<typeof chain.applyFromFeed>[2]
+  const { signal } = new AbortController()
+  assert.deepEqual(await chain.applyFromFeed(generation.base, 200, deps, signal), generation.base)
+  canonical.push(...client.headers.slice(137, 190).map(refOf))
+  assert.equal((await chain.applyFromFeed(generation.base, 180, deps, signal)).number, 180)
+})

@@ -1,0 +1,168 @@
+/**
+ * The source of a stateless master, which has no store. For each block, the execution client supplies the
+ * part of the parent state that the block reads. Such a master can start at any block whose state the client
+ * retains, and resumes at the end of the feed.
+ */
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Generation } from '#feed/records/records.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchGenesisHeader, fetchHead, fetchRef } from '#master/client/fetch.ts'
+import type { ExecutorClient } from '#master/execute/messages.ts'
+import { masterLimits } from '#master/limits.ts'
+import { fetchChainConfig, type RulesTracker, trackRules } from './chain-config.ts'
+import { chooseStrategy, type StrategyDeps } from './choose-strategy.ts'
+import { isDevNodeVersion } from './dev-node.ts'
+import { foreignFeedFault, checkSameChain } from './foreign.ts'
+import { newAttachedFeed } from './start-block.ts'
+import { withNetworkId } from './network-id.ts'
+import { type FetchReplicaState, withReplicaFallback } from './proofs/replica-state.ts'
+import type { OpenFeed, Source } from './source.ts'
+import { assert } from '#lib/assert.ts'
+import { parseConfigText } from '#chain/fork/genesis-file.ts'
+import { configText, describeFork, configUpTo } from '#chain/fork/later-forks.ts'
+import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
+import { headerFromRlp } from '#chain/header/header-rlp.ts'
+
+/** Block hashes passed to the executor: as deep as the chain walker goes. */
+const CHAIN_BLOCKS_MAX = masterLimits.reorgDepthMax.value
+
+/**
+ * Creates the source of a master without a store. It chooses a state strategy when it identifies the client.
+ * With `fetchReplicaState`, it fills gaps from a replica's state.
+ */
+export function statelessSource(
+  deps: StrategyDeps & { readonly fetchReplicaState?: FetchReplicaState | undefined },
+): Source {
+  const { log, fetchReplicaState } = deps
+  return {
+    async identify(client) {
+      const chainId = BigInt(String(await client.call('eth_chainId', [])))
+      const version = String(await client.call('web3_clientVersion', []))
+      const genesisHash = (await fetchGenesisHeader(client)).hash
+      const isDev = isDevNodeVersion(version)
+      const own = await chooseStrategy(client, deps, isDev)
+      let opened: OpenFeed | undefined
+      const revision = (): number => opened?.readBack.trust().revision() ?? 0
+      const strategy =
+        fetchReplicaState === undefined
+          ? own
+          : withReplicaFallback(own, { client, fetchReplicaState, revision, log })
+      const chain = { chainId, genesisHash, isDev }
+      const clientConfig = await fetchChainConfig(client, chain)
+      let followed: RulesTracker | undefined
+      const follow = (): RulesTracker => {
+        assert(opened !== undefined, 'the feed is opened before the rules are tracked')
+        followed ??= trackRules(client, startOf(opened, clientConfig, isDev), log)
+        return followed
+      }
+      const rules = async (): Promise<string> => (await follow().refresh()).text
+      return {
+        ...{ chainId, version, source: strategy.source },
+        newFeed: async (proposed) =>
+          withNetworkId(
+            await newAttachedFeed(
+              client,
+              { ...chain, chainConfig: await firstConfig(client, chain) },
+              log,
+              proposed,
+            ),
+            client,
+          ),
+        rules: follow,
+        accept: (feed) => accept(feed, chain, client),
+        open: async (feed, executor) => open((opened = feed), executor, await rules()),
+        async fetch(hash) {
+          const [fetched, chainConfig] = await Promise.all([strategy.fetch(hash), rules()])
+          return typeof fetched === 'object' ? { ...fetched, chainConfig } : fetched
+        },
+        execute: strategy.execute,
+        async applyFromFeed(own, upTo, feed) {
+          const further = feed.readBack.canonical().findLast(({ number }) => number <= upTo)
+          if (further === undefined || further.number <= own.number) return own
+          return open(feed, feed.executor, await rules(), upTo)
+        },
+      }
+    },
+  }
+}
+
+/**
+ * Returns the chain config for a new feed, as JSON.
+ *
+ * @throws Fault chain/unsupported-rules if the client is past a fork that this release does not support
+ */
+async function firstConfig(
+  client: ExecutionClient,
+  chain: Parameters<typeof fetchChainConfig>[1],
+): Promise<string> {
+  const [config, head] = await Promise.all([fetchChainConfig(client, chain), fetchHead(client)])
+  if (head === undefined)
+    throw new Fault('master/client-error', 'the execution client returned no latest block')
+  const passed = config.unknownForks.find((fork) => hasReached(head, fork))
+  if (passed === undefined) return configText(configUpTo(config.json, head))
+  throw new Fault(
+    'chain/unsupported-rules',
+    `the chain is past a fork that this release does not support (${describeFork(passed)}): upgrade drover`,
+    { key: passed.key },
+  )
+}
+
+/**
+ * Returns the initial state of the rules tracker.
+ *
+ * @param clientConfig the config at this master's startup. One from `eth_config` is wrong for blocks before
+ *   the current fork.
+ */
+function startOf({ readBack }: OpenFeed, clientConfig: ChainConfig, isDev: boolean) {
+  const { baseHeader, startBlock } = readBack.generation()?.body ?? readBack.base()
+  const config =
+    'reportedSince' in clientConfig.json && startBlock && !isDev
+      ? parseConfigText(startBlock.chainConfig)
+      : clientConfig
+  return { config, base: headerFromRlp(baseHeader), takes: isDev ? 'nothing' : 'config' } as const
+}
+
+/**
+ * Checks that the feed is attached, and that its start block is on the client's chain.
+ *
+ * @throws Fault master/foreign-generation, and the errors of ExecutionClient.request
+ */
+async function accept(
+  feed: Generation,
+  chain: Pick<Generation, 'chainId' | 'genesisHash'>,
+  client: ExecutionClient,
+): Promise<void> {
+  checkSameChain(feed, chain)
+  const { base, startBlock } = feed
+  if (startBlock === undefined)
+    throw foreignFeedFault(
+      "the feed starts at genesis: pass the chain's genesis file to this master (--genesis FILE)",
+      {},
+    )
+  const own = await fetchRef(client, base.number)
+  if (own === undefined || own.hash === base.hash) return
+  throw foreignFeedFault(
+    `the feed starts at block ${describeBlock(base)}, but the execution client has ${own.hash} at that height: it is on another branch`,
+    { base: base.hash, own: own.hash },
+  )
+}
+
+/**
+ * Opens the executor at the newest block of the cluster's chain, at most at `upTo`. It passes the client's
+ * current config, because the one on the feed is as old as the feed and may lack a later fork.
+ */
+function open(
+  { identity, readBack }: OpenFeed,
+  executor: ExecutorClient,
+  chainConfig: string,
+  upTo = Number.POSITIVE_INFINITY,
+): Promise<BlockRef> {
+  const chain = readBack.canonical().filter(({ number }) => number <= upTo)
+  const { baseHeader } = readBack.base()
+  return executor.request('open', {
+    identity,
+    baseHeader,
+    statelessStart: { chainConfig, chain: chain.slice(-CHAIN_BLOCKS_MAX) },
+  })
+}

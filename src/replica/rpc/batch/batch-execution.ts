@@ -1,0 +1,402 @@
+/**
+ * Executes a JSON-RPC batch, or a single call, at one head: every call reads the same block (P8 in
+ * docs/promises.md).
+ *
+ * A long batch yields between calls, and replaces its store snapshot with a fresh one at the same head before
+ * it gets too old. If the store can no longer serve that head, the outcome is `notHeld`.
+ */
+import { assert } from '#lib/assert.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
+import type { Body, BodyItem, Call } from '#rpc/envelope.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { Store } from '#store/store.ts'
+import {
+  type CallResponse,
+  failure,
+  type CallAttempt,
+  retryLater,
+  runCall,
+  TIMED_OUT,
+} from '#replica/rpc/call/run-call.ts'
+import {
+  type RpcContext,
+  canServeHead,
+  BlockNotYetServed,
+  DeadlineExceeded,
+  OffloadRequired,
+} from '#replica/rpc/view/rpc-context.ts'
+import type { Offload } from '#replica/rpc/compute/offload.ts'
+import type { OffloadOutcome } from '#replica/rpc/compute/compute-messages.ts'
+import type { CallMetrics } from '#replica/rpc/call/call-metrics.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { Methods } from '#replica/rpc/call/handler.ts'
+import type { LongRequestLimiter } from './long-request-limiter.ts'
+import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX, SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
+import type { Cursor } from '#replica/rpc/view/result-page.ts'
+import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
+import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
+import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+
+/** A batch yields to the event loop after this time slice. */
+const SLICE_MS_MAX = 20
+/** Response length that a body may produce before it needs a permit for long-running bodies. */
+const FIRST_SLICE_LENGTH_MAX = 256 * 1024
+/** Time limit of a whole batch, as a multiple of the limit per call. The remaining calls are rejected. */
+const BODY_TIME_FACTOR = replicaRpcLimits.batchTimeoutFactor.value
+/** Size limit of a batch response, as in geth. The remaining calls are rejected. */
+const RESPONSE_LENGTH_MAX = replicaRpcLimits.responseCharactersMax.value
+
+const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
+const HEAVY_WAIT_MS_MAX = replicaRpcLimits.computeQueueTimeoutMs.value
+/** Time budget of a call on an RPC thread; a slower call is rerun on a compute thread. */
+export const INLINE_CALL_MS_MAX = 3
+/** Longest single pause that is treated as preemption and not charged to the call. */
+export const PAUSE_MS_MAX = 20
+const TOO_MANY = 'too many heavy calls are queued, try again'
+const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
+
+export interface BatchDeps {
+  readonly store: Store
+  readonly sharedStatus: SharedStatus
+  readonly config: ChainConfig
+  /** See `RpcContext`. */
+  readonly missed?: RpcContext['missed']
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  readonly served: (snapshot: Snapshot) => HeadContext
+  /** Offloads calls that exceed their time on this thread. If absent, they run to completion here. */
+  readonly offload?: Offload | undefined
+  /** Overrides the handlers of the method table. */
+  readonly methods?: Methods
+  /** True under memory pressure. Batches that need more than one time slice are then rejected. */
+  readonly isShort?: () => boolean
+}
+
+/**
+ * Per-request options. The abort signal is expensive to create, so it is read only if the batch outlasts one
+ * time slice.
+ */
+export interface RequestContext {
+  /** Set by a gateway: serve the request at exactly this head. */
+  readonly head?: HeadContext
+  /** From the X-Min-Block header: serve the request at this block number or above. */
+  readonly minBlock?: number
+  readonly client?: CallerKey
+  readonly signal: AbortSignal
+  /**
+   * Takes over the limiter permit of a completed long batch, and releases it once the response is sent. This
+   * is backpressure: without it, responses that are produced faster than they are read would pile up. By
+   * default the permit is released as soon as the response is ready.
+   */
+  readonly holdPermit?: (leave: () => void) => void
+}
+
+export type BatchOutcome =
+  | { readonly kind: 'answered'; readonly answer: RpcResponse }
+  /** This block was announced, or requested as the minimum, but is not served yet. */
+  | { readonly kind: 'tooLow'; readonly number: number }
+  /** The head is not, or no longer, on this store's canonical chain. */
+  | { readonly kind: 'notHeld' }
+  /** The store is in the middle of a reorg that spans several database transactions. */
+  | { readonly kind: 'switching' }
+  /** The batch needs more than one time slice, and either the limiter is full or memory is low. */
+  | { readonly kind: 'busy' }
+
+export type Calls = Extract<Body, { kind: 'calls' }>
+
+export interface ExecutionDeps extends BatchDeps {
+  readonly snapshots: SharedSnapshots
+  readonly methods: Methods
+  readonly metrics: CallMetrics
+  readonly cacheAt: (snapshot: Snapshot) => ResultCache
+  readonly gasMax: bigint
+  readonly timeMaxMs: number
+  readonly limiter: LongRequestLimiter
+}
+
+/** The execution state of one batch. It is also the context that its method handlers receive. */
+export class BatchExecution implements RpcContext {
+  snapshot: Snapshot
+  readonly head: HeadContext
+  readonly config: ChainConfig
+  readonly gasMax: bigint
+  readonly timeMaxMs: number
+  readonly offloadNow: RpcContext['offloadNow']
+  readonly missed: RpcContext['missed']
+  readonly #deps: ExecutionDeps
+  readonly #request: RequestContext
+  readonly #mayWait: boolean
+  readonly #items: ResponseItem[] = []
+  /** Functions that release the bytes borrowed for the items. */
+  #releasers: (() => void)[] = []
+  /** Calls to offload, each with the index of its response. */
+  readonly #heavy: { readonly at: number; readonly call: Call }[] = []
+  #length = 0
+  #turnEndsLength = FIRST_SLICE_LENGTH_MAX
+  #isBound = true
+  #hasPermit = false
+  #untrackLong: (() => void) | undefined
+  #nowMs: number
+  #callEndsMs = 0
+  #offloadAtMs = 0
+  #pacedMs = 0
+  /** The longest time between two calls of `pace` in the running call. */
+  #longestStepMs = 0
+  #sliceEndsMs: number
+  #snapshotEndsMs: number
+  readonly #endsMs: number
+
+  constructor(
+    snapshot: Snapshot,
+    head: HeadContext,
+    deps: ExecutionDeps,
+    request: RequestContext,
+    mayWait: boolean,
+  ) {
+    this.snapshot = snapshot
+    this.head = head
+    this.config = deps.config
+    this.gasMax = deps.gasMax
+    this.timeMaxMs = deps.timeMaxMs
+    this.offloadNow = deps.offload && throwOffloadRequired
+    this.missed = deps.missed
+    this.#deps = deps
+    this.#request = request
+    this.#mayWait = mayWait
+    this.#nowMs = deps.clock.nowMs()
+    this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
+    this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
+    this.#endsMs = this.#nowMs + BODY_TIME_FACTOR * deps.timeMaxMs
+  }
+
+  get cache(): ResultCache {
+    return this.#deps.cacheAt(this.snapshot)
+  }
+
+  get announcedNumber(): number {
+    return this.#deps.sharedStatus.announcedNumber()
+  }
+
+  readonly nowMs = (): number => this.#deps.clock.nowMs()
+
+  readonly pace = (): void => {
+    const nowMs = this.#deps.clock.nowMs()
+    if (nowMs > this.#callEndsMs) throw new DeadlineExceeded()
+    // Discount the longest step, since the thread may have been preempted. Otherwise light calls would be
+    // offloaded and run twice just when the CPUs are busy.
+    this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#pacedMs, PAUSE_MS_MAX))
+    this.#pacedMs = nowMs
+    if (nowMs - this.#longestStepMs > this.#offloadAtMs) throw new OffloadRequired()
+  }
+
+  start(body: Calls): BatchOutcome | Promise<BatchOutcome> {
+    const { head, minBlock = 0 } = this.#request
+    if (head !== undefined && !canServeHead(this.snapshot, head.head)) return NOT_HELD
+    if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
+    if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
+    // If every batch of a burst got a first time slice, this thread would miss its heartbeats.
+    const waits = body.items.length > CONTENDED_BATCH_CALLS_MAX && this.#deps.limiter.isBusy()
+    return waits ? this.#yieldAndResume(0, body) : this.#runFrom(0, body)
+  }
+
+  release(): void {
+    if (this.#isBound) this.snapshot.release()
+    if (this.#hasPermit) this.#deps.limiter.release()
+    this.#untrackLong?.()
+    this.#isBound = false
+    this.#hasPermit = false
+    this.#untrackLong = undefined
+  }
+
+  transferPermit(): void {
+    const { holdPermit } = this.#request
+    if (!this.#hasPermit || holdPermit === undefined) return
+    this.#hasPermit = false
+    holdPermit.call(this.#request, () => this.#deps.limiter.release())
+  }
+
+  #runFrom(first: number, body: Calls): BatchOutcome | Promise<BatchOutcome> {
+    const { items } = body
+    for (let i = first; i < items.length; i++) {
+      if (this.#nowMs >= this.#sliceEndsMs || this.#length >= this.#turnEndsLength) {
+        this.#untrackLong ??= this.#deps.limiter.trackLong()
+        return this.#yieldAndResume(i, body)
+      }
+      const item = items[i] as BodyItem
+      if (item.kind === 'refused') {
+        this.#add({ kind: 'answered', json: item.json })
+        continue
+      }
+      const outcome = this.#timed(item.call)
+      if (outcome instanceof OffloadRequired) this.#markForOffload(item.call)
+      else if (!(outcome instanceof BlockNotYetServed)) {
+        this.#add(outcome.item)
+        if (outcome.free !== undefined) this.#releasers.push(outcome.free)
+      } else if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
+      else this.#add(retryLater(item.call, notYetServedMessage(outcome.number)).item)
+    }
+    const block = this.head.head
+    const verifiedNumber = Math.min(this.snapshot.heads.verified.number, block.number)
+    const answer = { batch: body.batch, items: this.#items, block, verifiedNumber }
+    if (this.#releasers.length > 0) Object.assign(answer, this.#takeReleasers())
+    return this.#heavy.length === 0 ? { kind: 'answered', answer } : this.#runOffloaded(answer)
+  }
+
+  #takeReleasers(): Pick<RpcResponse, 'free'> {
+    const lent = this.#releasers
+    this.#releasers = []
+    return { free: lent.length === 1 ? (lent[0] as () => void) : () => lent.forEach((free) => free()) }
+  }
+
+  #markForOffload(call: Call): void {
+    this.#heavy.push({ at: this.#items.length, call })
+    this.#items.push(failure(call, TIMED_OUT).item)
+  }
+
+  /** Runs the offloaded calls sequentially, so that a batch occupies at most one slot in the queue. */
+  async #runOffloaded(answer: RpcResponse): Promise<BatchOutcome> {
+    const { offload, clock, metrics, isShort } = this.#deps
+    assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
+    this.release() // this thread reads nothing further
+    const endsMs = this.#endsMs + HEAVY_WAIT_MS_MAX
+    for (const { at, call } of this.#heavy) {
+      if (clock.nowMs() > endsMs) break // the remaining calls keep their timeout error
+      if (this.#length > RESPONSE_LENGTH_MAX) {
+        this.#items[at] = failure(call, TOO_LARGE).item
+        continue
+      }
+      // Batches are interleaved on the compute workers, so their results accumulate concurrently.
+      if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
+      // A batch response is sent in one piece, so its large results are not paged.
+      const offloaded = answer.batch ? call : { ...call, paging: {} }
+      const outcome = await offload(offloaded, this.head, this.#request)
+      this.#request.signal.throwIfAborted()
+      if (outcome.kind === 'notHeld') return NOT_HELD
+      if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
+      // A gateway can retry on another replica.
+      if (outcome.kind === 'full' && this.#request.head !== undefined) return BUSY
+      if (outcome.kind === 'answered') {
+        this.#count(outcome.item)
+        this.#items[at] =
+          outcome.next === undefined ? outcome.item : this.#paged(call, outcome.item, outcome.next)
+        continue
+      }
+      const rejected = offloadError(call, outcome)
+      metrics.count(call.method, 0, rejected.errorCode)
+      this.#items[at] = rejected.item
+    }
+    return { kind: 'answered', answer }
+  }
+
+  /** Streams a paged result. Later pages need only the head, so they can outlive this execution. */
+  #paged(call: Call, item: ResponseItem, next: Cursor): ResponseItem {
+    const { offload } = this.#deps
+    assert(
+      offload !== undefined && item.kind === 'encoded',
+      'pages come from a compute worker as encoded bytes',
+    )
+    const { head } = this
+    const { client } = this.#request
+    const more = (from: Cursor, signal: AbortSignal) =>
+      offload({ ...call, paging: { from } }, head, { signal, client })
+    return { kind: 'streamed', stream: streamPages({ parts: item.parts, next }, more) }
+  }
+
+  #timed(call: Call): CallAttempt {
+    const { offload, clock, metrics, methods, log } = this.#deps
+    if (offload !== undefined && methods.get(call.method)?.costClass === 'compute')
+      return new OffloadRequired()
+    const startMs = this.#nowMs
+    this.#callEndsMs = startMs + this.timeMaxMs
+    this.#offloadAtMs = offload === undefined ? Number.POSITIVE_INFINITY : startMs + INLINE_CALL_MS_MAX
+    this.#pacedMs = startMs
+    this.#longestStepMs = 0
+    const rejection =
+      this.#length > RESPONSE_LENGTH_MAX ? TOO_LARGE : startMs > this.#endsMs ? TIMED_OUT : undefined
+    const outcome = rejection === undefined ? runCall(call, this, methods, log) : failure(call, rejection)
+    this.#nowMs = clock.nowMs()
+    if (!(outcome instanceof BlockNotYetServed || outcome instanceof OffloadRequired))
+      metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
+    return outcome
+  }
+
+  #add(item: ResponseItem): void {
+    this.#count(item)
+    this.#items.push(item)
+  }
+
+  #count(item: ResponseItem): void {
+    if ('json' in item) this.#length += item.json.length
+    else if (item.kind === 'encoded') for (const { length } of item.parts) this.#length += length
+  }
+
+  /** Yields to the event loop, then continues if the store can still serve the head. */
+  async #yieldAndResume(next: number, body: Calls): Promise<BatchOutcome> {
+    const { clock } = this.#deps
+    if (!(await this.#acquirePermit())) return BUSY
+    await clock.sleep(0)
+    this.#request.signal.throwIfAborted()
+    this.#nowMs = clock.nowMs()
+    this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
+    this.#turnEndsLength = Number.POSITIVE_INFINITY // the limiter bounds how many batches get this far
+    if (!this.#isBound || this.#nowMs >= this.#snapshotEndsMs) {
+      this.#rebind()
+      if (!canServeHead(this.snapshot, this.head.head)) return NOT_HELD
+    }
+    return this.#runFrom(next, body)
+  }
+
+  /** After its first time slice, a batch releases its snapshot and waits for a limiter permit. */
+  async #acquirePermit(): Promise<boolean> {
+    const { limiter, isShort } = this.#deps
+    if (isShort?.() === true) return false
+    if (this.#hasPermit) return true
+    this.#isBound = false
+    this.snapshot.release()
+    this.#hasPermit = await limiter.acquire(this.#request.signal, this.#request.client)
+    this.#request.signal.throwIfAborted()
+    return this.#hasPermit
+  }
+
+  #rebind(): void {
+    const old = this.#isBound ? this.snapshot : undefined
+    this.snapshot = this.#deps.snapshots.acquire()
+    old?.release()
+    this.#isBound = true
+    this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
+  }
+}
+
+function throwOffloadRequired(): never {
+  throw new OffloadRequired()
+}
+
+const NOT_HELD: BatchOutcome = { kind: 'notHeld' }
+const BUSY: BatchOutcome = { kind: 'busy' }
+const SWITCHING: BatchOutcome = { kind: 'switching' }
+
+function offloadError(
+  call: Call,
+  outcome: Extract<OffloadOutcome, { kind: 'tooLow' | 'full' | 'failed' }>,
+): CallResponse {
+  switch (outcome.kind) {
+    case 'tooLow':
+      return retryLater(call, notYetServedMessage(outcome.number))
+    case 'full':
+      return retryLater(call, TOO_MANY)
+    case 'failed':
+      return failure(call, FAILED)
+  }
+}
+
+export function notYetServedMessage(number: number): string {
+  return `block ${number} is not available on this replica yet, try again`
+}

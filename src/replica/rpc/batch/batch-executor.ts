@@ -1,0 +1,85 @@
+/**
+ * Starts a `BatchExecution` for each request, and owns what the executions on one thread share: store
+ * snapshots, the result cache and the long-request limiter.
+ */
+import type { CallOptions } from '#replica/rpc/call/run-call.ts'
+import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
+import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX } from '#replica/rpc/limits.ts'
+import { createMethods } from '#replica/rpc/methods/methods.ts'
+import { withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+import {
+  type BatchDeps,
+  type Calls,
+  type BatchOutcome,
+  type RequestContext,
+  BatchExecution,
+  type ExecutionDeps,
+} from './batch-execution.ts'
+import { createLongRequestLimiter } from './long-request-limiter.ts'
+
+/** Long-running bodies that proceed concurrently. A light request waits for one time slice of each. */
+export const LONG_BODIES_MAX = 2
+
+export interface BatchOptions extends CallOptions {
+  /** Size of the cache of encoded blocks and receipts. */
+  readonly cacheBytes: number
+}
+
+export interface BatchExecutor {
+  /**
+   * Executes a batch. Returns synchronously if it fits in one time slice.
+   *
+   * @param mayWait stop at the first call whose block is not served yet
+   */
+  run(body: Calls, request: RequestContext, mayWait: boolean): BatchOutcome | Promise<BatchOutcome>
+  /** Releases the idle store snapshot. */
+  releaseIdleSnapshot(): void
+}
+
+export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): BatchExecutor {
+  const snapshots = createSharedSnapshots(deps.store, deps)
+  const shared: ExecutionDeps = {
+    ...deps,
+    snapshots,
+    methods: deps.methods ?? createMethods(options.clientVersion),
+    metrics: declareCallMetrics(deps.meter),
+    cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), deps.sharedStatus),
+    gasMax: BigInt(options.callGasMax),
+    timeMaxMs: options.callTimeMaxMs,
+    limiter: createLongRequestLimiter({
+      runningMax: LONG_BODIES_MAX,
+      waitingMax: replicaRpcLimits.longBatchesQueuedMax.value,
+    }),
+  }
+  return {
+    releaseIdleSnapshot: snapshots.releaseIdle,
+    run(body, request, mayWait) {
+      const { limiter } = shared
+      if (body.items.length > CONTENDED_BATCH_CALLS_MAX && limiter.isBusy() && limiter.isFull(request.client))
+        return { kind: 'busy' }
+      const snapshot = snapshots.acquire()
+      let outcome: BatchOutcome | Promise<BatchOutcome> | undefined
+      let run: BatchExecution | undefined
+      try {
+        const head = request.head ?? deps.served(snapshot)
+        run = new BatchExecution(snapshot, head, shared, request, mayWait)
+        outcome = run.start(body)
+      } finally {
+        if (!(outcome instanceof Promise)) (run ?? snapshot).release()
+      }
+      return outcome instanceof Promise ? releaseWhenDone(outcome, run as BatchExecution) : outcome
+    },
+  }
+}
+
+async function releaseWhenDone(outcome: Promise<BatchOutcome>, run: BatchExecution): Promise<BatchOutcome> {
+  try {
+    const result = await outcome
+    if (result.kind === 'answered') run.transferPermit()
+    return result
+  } finally {
+    run.release()
+  }
+}

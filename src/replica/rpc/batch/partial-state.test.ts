@@ -1,0 +1,152 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { bigintTo, fromHex, toHex, utf8 } from '#lib/bytes.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { RpcResponse } from '#rpc/response.ts'
+import { openStore } from '#store/open-store.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
+import { createRpcHandler } from './rpc-handler.ts'
+
+const FIRST = 100
+const PAID = makeAddress(1)
+const MISSING = toHex(makeAddress(2))
+
+/**
+ * A partial-state store that starts at block 100. Block 101 pays one account, and an empty block may follow.
+ */
+function replica({ isFurther = false, first = FIRST } = {}) {
+  const chain = createChainBuilder({ number: first })
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow: new Uint8Array(0) })
+  const frame = chain.next({
+    accounts: [{ address: PAID, after: { nonce: 0n, balance: 5n, codeHash: fromHex(EMPTY_CODE_HASH) } }],
+  })
+  const before = {
+    ...{ exists: new Uint8Array(1), nonces: new Uint8Array(8), balances: bigintTo(0n, 32) },
+    ...{ codeHashes: new Uint8Array(32), slotValues: new Uint8Array(0) },
+  }
+  store.commit((writer) => writer.apply({ ...frame, before }))
+  const further = chain.next({ parent: frame })
+  const nothing = new Uint8Array(0)
+  const unchanged = { exists: nothing, nonces: nothing, balances: nothing, codeHashes: nothing }
+  if (isFurther)
+    store.commit((writer) => writer.apply({ ...further, before: { ...unchanged, slotValues: nothing } }))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
+  sharedStatus.setSequence(isFurther ? 3 : 2)
+  const missed: MissingKeys[] = []
+  const handler = createRpcHandler(
+    {
+      clientVersion: 'drover/test',
+      serve: 'eager',
+      callGasMax: 50_000_000,
+      callTimeMaxMs: 5_000,
+      cacheBytes: 0,
+    },
+    {
+      ...{ store, sharedStatus, config: chain.genesis.config, clock: createVirtualClock() },
+      ...{ log: silent, meter: createMeterRegistry(), onceChanged: () => () => {} },
+      missed: (cold) => missed.push(cold),
+    },
+  )
+  const ask = async (method: string, ...params: unknown[]) => {
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+    const { items } = (await handler.handle(body, {
+      minBlock: 0,
+      signal: new AbortController().signal,
+    })) as RpcResponse
+    const [item] = items
+    if (item?.kind === 'answered') return JSON.parse(item.json)
+    assert.equal(item?.kind, 'forward', JSON.stringify(item))
+    return { asked: JSON.parse(item.request).params, otherwise: JSON.parse(item.otherwise) }
+  }
+  return { ask, missed, head: (isFurther ? further : frame).block.header.hash }
+}
+
+test('state written since the start block is served locally, and other state is forwarded at the same block', async () => {
+  const { ask, head } = replica()
+  assert.equal((await ask('eth_getBalance', toHex(PAID), 'latest')).result, '0x5')
+  const { asked, otherwise } = await ask('eth_getBalance', MISSING, 'latest')
+  assert.deepEqual(asked, [MISSING, { blockHash: head }])
+  assert.equal(otherwise.error.code, -32005)
+  const questions: [string, ...unknown[]][] = [
+    ['eth_getTransactionCount', MISSING],
+    ['eth_getCode', MISSING],
+    ['eth_getStorageAt', toHex(PAID), '0x0'],
+    ['eth_getStorageValues', { [MISSING]: [`0x${'00'.repeat(32)}`] }],
+    ['eth_call', { to: MISSING }],
+    ['eth_estimateGas', { from: MISSING, to: toHex(PAID) }],
+    ['eth_createAccessList', { to: MISSING }],
+    ['eth_simulateV1', { blockStateCalls: [{}] }],
+  ]
+  for (const question of questions) {
+    const { asked: params } = await ask(...question)
+    assert.deepEqual(params?.at(-1), { blockHash: head }, question[0])
+  }
+})
+
+test('a JavaScript tracer is rejected instead of being forwarded', async () => {
+  const { ask } = replica()
+  const known = await ask('debug_traceCall', { to: MISSING }, 'latest', { tracer: 'callTracer' })
+  assert.equal(known.otherwise.error.code, -32005, 'an execution client has the state')
+  for (const config of [{ tracer: '{}' }, { tracer: 'muxTracer', tracerConfig: { '{}': {} } }]) {
+    const questions: [string, ...unknown[]][] = [
+      ['debug_traceBlockByNumber', '0x65', config],
+      ['debug_traceCall', { to: MISSING }, 'latest', config],
+    ]
+    for (const question of questions)
+      assert.match((await ask(...question)).error?.message, /JavaScript are not supported/)
+  }
+  const native = await ask('debug_traceBlockByNumber', '0x65', { tracer: 'erc7562Tracer' })
+  assert.match(native.error?.message, /^erc7562Tracer is not supported: use one of/)
+})
+
+test('state missing at an old block is fetched at the head, which execution clients have not pruned', async () => {
+  const { ask, missed, head } = replica({ isFurther: true })
+  await ask('eth_getBalance', MISSING, '0x65')
+  assert.deepEqual(
+    missed.map(({ block, keys }) => ({ block, keys })),
+    [{ block: head, keys: [{ kind: 'account', address: MISSING }] }],
+  )
+})
+
+test('data older than the store falls back to a retryable error, not to pruned or unknown', async () => {
+  const { ask } = replica()
+  const { asked, otherwise } = await ask('eth_getBlockByNumber', 'finalized', false)
+  assert.deepEqual([asked, otherwise.error.code], [['0x64', false], -32005])
+  for (const selector of ['0x64', '0x1'])
+    assert.equal((await ask('eth_getBlockByNumber', selector, false)).otherwise.error.code, -32005)
+  const unknown = `0x${'55'.repeat(32)}`
+  assert.equal((await ask('eth_getBlockByHash', unknown, false)).otherwise.error.code, -32005)
+  assert.equal((await ask('eth_getTransactionReceipt', unknown)).otherwise.error.code, -32005)
+  assert.equal((await ask('eth_getProof', MISSING, [])).otherwise.error.code, -32005)
+})
+
+test('data older than the store is forwarded, including unknown hashes', async () => {
+  const { ask } = replica()
+  const unknown = `0x${'55'.repeat(32)}`
+  assert.deepEqual((await ask('eth_getBlockByNumber', 'earliest', false)).asked, ['earliest', false])
+  assert.deepEqual((await ask('eth_getBlockByNumber', '0x64', false)).asked, ['0x64', false])
+  const { asked } = await ask('eth_getBalance', MISSING, { blockHash: unknown })
+  assert.deepEqual(asked, [MISSING, { blockHash: unknown }])
+  assert.deepEqual((await ask('eth_getLogs', { fromBlock: '0x1' })).asked, [
+    { fromBlock: '0x1', toBlock: '0x65' },
+  ])
+  assert.deepEqual((await ask('eth_feeHistory', 5, 'latest', [])).asked, [5, '0x65', []])
+})
+
+test('eth_getLogs enforces its block range limit on forwarded queries too', async () => {
+  const { ask } = replica({ first: 20_000 })
+  for (const fromBlock of ['earliest', '0x2711'])
+    assert.match((await ask('eth_getLogs', { fromBlock })).error.message, /limit of 10000 blocks/)
+  for (const range of [{ fromBlock: '0x2712' }, { fromBlock: '0x1', toBlock: '0x2710' }])
+    assert.equal((await ask('eth_getLogs', range)).asked[0].fromBlock, range.fromBlock)
+})

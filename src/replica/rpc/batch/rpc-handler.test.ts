@@ -1,0 +1,747 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { Log } from '#chain/transaction/receipt.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { fromUtf8, bigintTo, fromHex, joinParts, toHex, utf8 } from '#lib/bytes.ts'
+import type { Clock } from '#io/clock.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { RpcResponse } from '#rpc/response.ts'
+import { openStore } from '#store/open-store.ts'
+import type { StoreWriter } from '#store/store.ts'
+import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { retainRemoved } from '#store/progress/removed-blocks.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import type { RequestContext } from './batch-execution.ts'
+import {
+  type RpcHandlerResult,
+  type RpcHandlerOptions,
+  createRpcHandler,
+  WAIT_MS_MAX,
+} from './rpc-handler.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { LONG_BODIES_MAX } from './batch-executor.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+
+const ALICE = makeAddress(0xa11ce)
+const alice = toHex(ALICE)
+
+type Item = RpcResponse['items'][number]
+
+/** An RPC handler over an in-memory store. Alice's balance at block n is n. */
+function replica({
+  clock = createVirtualClock(),
+  ...more
+}: { clock?: Clock } & Partial<RpcHandlerOptions> = {}) {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
+  sharedStatus.setSequence(1)
+  const meter = createMeterRegistry()
+  const wakes = new Set<() => void>()
+  const handler = createRpcHandler(
+    {
+      clientVersion: 'drover/test',
+      serve: 'eager',
+      callGasMax: 50_000_000,
+      callTimeMaxMs: 5_000,
+      cacheBytes: 1_000_000,
+      ...more,
+    },
+    {
+      store,
+      sharedStatus,
+      config: chain.genesis.config,
+      clock,
+      log: silent,
+      meter,
+      onceChanged(wake) {
+        wakes.add(wake)
+        return () => wakes.delete(wake)
+      },
+    },
+  )
+  const grow = (block: NextBlock = {}): Frame => {
+    const number = ('block' in (block.parent ?? {}) ? (block.parent as Frame).block.header.number : top()) + 1
+    const balance = BigInt(number)
+    const accounts = [{ address: ALICE, after: { nonce: 0n, balance, codeHash: fromHex(EMPTY_CODE_HASH) } }]
+    return chain.next({ accounts, ...block })
+  }
+  const top = (): number => {
+    const snapshot = store.snapshot()
+    snapshot.release()
+    return snapshot.heads.head.number
+  }
+  /** Like the applier, updates the shared status before it commits. */
+  const write = (change: (writer: StoreWriter) => void): void => {
+    sharedStatus.setSequence(sharedStatus.sequence() + 1)
+    store.commit(change)
+  }
+  const commit = (...frames: Frame[]): void => {
+    write((writer) => frames.forEach((frame) => writer.apply(frame)))
+    sharedStatus.announce(top())
+    const woken = [...wakes]
+    wakes.clear()
+    for (const wake of woken) wake()
+  }
+  const add = (block?: NextBlock): Frame => {
+    const frame = grow(block)
+    commit(frame)
+    return frame
+  }
+  const ask = async (body: unknown, request: Partial<RequestContext> = {}): Promise<RpcHandlerResult> =>
+    handler.handle(utf8(JSON.stringify(body)), { signal: new AbortController().signal, ...request })
+  const items = async (body: unknown, request: Partial<RequestContext> = {}): Promise<readonly Item[]> => {
+    const answer = await ask(body, request)
+    assert.ok('items' in answer, 'the head is held')
+    return answer.items
+  }
+  return { chain, sharedStatus, meter, handler, wakes, grow, write, commit, add, ask, items }
+}
+
+function call(method: string, ...params: unknown[]): Record<string, unknown> {
+  return { jsonrpc: '2.0', id: 1, method, params }
+}
+
+function result(item: Item | undefined): unknown {
+  assert.ok(item?.kind === 'answered' || item?.kind === 'encoded', 'the item has a result')
+  return (JSON.parse(textOf(item)) as { result: unknown }).result
+}
+
+function textOf(item: Item): string {
+  return item.kind === 'encoded'
+    ? fromUtf8(joinParts(item.parts))
+    : 'json' in item
+      ? item.json
+      : assert.fail(item.kind)
+}
+
+function error(item: Item | undefined): { code: number; message: string } {
+  assert.ok(item !== undefined && 'json' in item, 'the item has a JSON response')
+  return (JSON.parse(item.json) as { error: { code: number; message: string } }).error
+}
+
+const at = (frame: Frame): HeadContext => {
+  const head = refOf(frame.block.header)
+  return { position: 1, head, safe: head, finalized: head }
+}
+
+test('RpcHandler reads state at the block selected by tag, number or hash', async () => {
+  const { add, items } = replica()
+  add()
+  const second = add()
+  add()
+  const selectors = ['latest', '0x1', '0x2', second.block.header.hash, { blockNumber: '0x3' }]
+  const answers = await items(selectors.map((selector) => call('eth_getBalance', alice, selector)))
+  assert.deepEqual(answers.map(result), ['0x3', '0x1', '0x2', '0x2', '0x3'])
+})
+
+test('a response reports the block it was read at and the verified block', async () => {
+  const { add, ask, write } = replica()
+  const first = add()
+  const second = add()
+  const [verified, head] = [first, second].map((frame) => refOf(frame.block.header))
+  write((writer) => writer.setFinality({ safe: verified!, finalized: verified!, verified: verified! }))
+  assert.deepEqual(await ask(call('eth_blockNumber')), {
+    batch: false,
+    items: [{ kind: 'answered', json: '{"jsonrpc":"2.0","id":1,"result":"0x2"}' }],
+    block: head,
+    verifiedNumber: 1,
+  })
+})
+
+test('`serve: verified` caps the head at the verified block', async () => {
+  const { add, items, write } = replica({ serve: 'verified' })
+  const [first] = [add(), add()]
+  const verified = refOf(first.block.header)
+  write((writer) => writer.setFinality({ safe: verified, finalized: verified, verified }))
+  const answers = await items([call('eth_blockNumber'), call('eth_getBalance', alice)])
+  assert.deepEqual(answers.map(result), ['0x1', '0x1'])
+})
+
+/** A clock that advances on every read, and runs `meanwhile` when a batch yields. */
+function busyClock(meanwhile: () => void): Clock {
+  let nowMs = 0
+  return {
+    ...createVirtualClock(),
+    nowMs: () => (nowMs += 7),
+    sleep: async () => meanwhile(),
+  }
+}
+
+test('a long batch reads one block despite commits between its calls', async () => {
+  const turns = { taken: 0 }
+  const clock = busyClock(() => {
+    turns.taken++
+    add()
+  })
+  const { add, items } = replica({ clock })
+  add()
+  const answers = await items(Array.from({ length: 200 }, () => call('eth_getBalance', alice)))
+  assert.ok(turns.taken > 20, 'the batch yielded')
+  assert.deepEqual(new Set(answers.map(result)), new Set(['0x1']))
+})
+
+test('a long batch restarts at the new head if a reorg removes its head', async () => {
+  let reorganised = false
+  const clock = busyClock(() => {
+    if (reorganised) return
+    reorganised = true
+    write((writer) => {
+      writer.undo()
+      const other = grow({ parent: chain.genesis, extra: 'other' })
+      writer.apply(other)
+      writer.apply(grow({ parent: other }))
+    })
+  })
+  const { add, chain, grow, items, write } = replica({ clock })
+  add()
+  const answers = await items(Array.from({ length: 300 }, () => call('eth_getBalance', alice)))
+  assert.ok(reorganised)
+  assert.deepEqual(new Set(answers.map(result)), new Set(['0x2']))
+})
+
+test('during a large reorg, gateway requests are rejected and direct requests wait', async () => {
+  const clock = createVirtualClock()
+  const { add, ask, commit, grow, items, write } = replica({ clock })
+  const first = add()
+  write((writer) => writer.setCatchingUpTo(2))
+  assert.deepEqual(await ask(call('eth_blockNumber'), { head: at(first) }), { kind: 'notHeld' })
+  const late = items(call('eth_blockNumber'))
+  await clock.advance(replicaRpcLimits.blockWaitMaxMs.value)
+  const { code, message } = error((await late)[0])
+  assert.equal(code, -32005)
+  assert.match(message, /large reorg/)
+  const waiting = items(call('eth_blockNumber'))
+  write((writer) => writer.setCatchingUpTo(undefined))
+  commit(grow())
+  assert.equal(result((await waiting)[0]), '0x2')
+})
+
+test('a gateway request is served at the head, safe and finalized blocks that it specifies', async () => {
+  const { add, items } = replica()
+  const [first, second] = [add(), add()]
+  add()
+  const head = { ...at(second), finalized: refOf(first.block.header) }
+  const calls = [
+    call('eth_blockNumber'),
+    call('eth_getBalance', alice, 'latest'),
+    call('eth_getBalance', alice, 'finalized'),
+    call('eth_getBlockByHash', second.block.header.hash, false),
+  ]
+  const [number, latest, finalized, block] = (await items(calls, { head })).map(result)
+  assert.deepEqual([number, latest, finalized], ['0x2', '0x2', '0x1'])
+  assert.equal((block as { number: string }).number, '0x2')
+})
+
+test('blocks and transactions above the requested head are hidden', async () => {
+  const { add, items } = replica()
+  const first = add()
+  const second = add({ logs: [[]] })
+  const hash = toHex(second.block.transactions[0]!.hash)
+  const calls = [
+    call('eth_getBlockByHash', second.block.header.hash, false),
+    call('eth_getTransactionReceipt', hash),
+    call('eth_getTransactionByHash', hash),
+    call('eth_getBlockByNumber', '0x2', false),
+  ]
+  const [block, receipt, transaction, byNumber] = await items(calls, { head: at(first) })
+  assert.equal(result(block), null)
+  assert.equal(result(receipt), null)
+  assert.equal(transaction?.kind, 'forward')
+  assert.equal(byNumber?.kind, 'retry', 'the block is announced, so the gateway retries at its next head')
+})
+
+test('a requested head that is non-canonical or ahead of the store yields notHeld', async () => {
+  const { add, ask, grow, chain } = replica()
+  add()
+  const side = grow({ parent: chain.genesis, extra: 'side' })
+  assert.deepEqual(await ask(call('eth_blockNumber'), { head: at(side) }), { kind: 'notHeld' })
+  const above = chain.next()
+  assert.deepEqual(await ask(call('eth_blockNumber'), { head: at(above) }), { kind: 'notHeld' })
+})
+
+test("a block above the announced head fails immediately with geth's errors", async () => {
+  const { add, items } = replica()
+  add()
+  const calls = [
+    call('eth_getBlockByNumber', '0x2', false),
+    call('eth_getBalance', alice, '0x2'),
+    call('eth_getBalance', alice, `0x${'77'.repeat(32)}`),
+    call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2' }),
+    call('eth_getLogs', { fromBlock: '0x3', toBlock: '0x2' }),
+  ]
+  const [block, number, hash, logs, backwards] = await items(calls)
+  assert.equal(result(block), null)
+  assert.deepEqual(error(number), { code: -32000, message: 'header not found' })
+  assert.deepEqual(error(hash), { code: -32000, message: 'header for hash not found' })
+  assert.deepEqual(error(logs), { code: -32602, message: 'block range extends beyond current head block' })
+  assert.deepEqual(error(backwards), { code: -32602, message: 'invalid block range params' })
+})
+
+test('a request for an announced block waits for it, then reruns the whole batch', async () => {
+  const { add, sharedStatus, items } = replica()
+  add()
+  sharedStatus.announce(2)
+  const answers = items([call('eth_blockNumber'), call('eth_getBalance', alice, '0x2')])
+  await settled()
+  add()
+  assert.deepEqual((await answers).map(result), ['0x2', '0x2'])
+})
+
+test('a call whose block arrives too late gets a retryable error while the rest of its batch succeeds', async () => {
+  const clock: VirtualClock = createVirtualClock()
+  const { add, sharedStatus, items } = replica({ clock })
+  add()
+  sharedStatus.announce(2)
+  const answers = items([call('eth_getBalance', alice, '0x2'), call('eth_getBalance', alice, '0x1')])
+  await clock.advance(501)
+  const [late, early] = await answers
+  assert.equal(late?.kind, 'retry')
+  assert.deepEqual(error(late), {
+    code: -32005,
+    message: 'block 2 is not available on this replica yet, try again',
+  })
+  assert.equal(result(early), '0x1')
+})
+
+test('requests that time out waiting for a block leak nothing', async () => {
+  const clock = createVirtualClock()
+  const { add, sharedStatus, items, wakes } = replica({ clock })
+  add()
+  sharedStatus.announce(2)
+  const waiting = Array.from({ length: 10 }, () => items([call('eth_getBalance', alice, '0x2')]))
+  await clock.advance(WAIT_MS_MAX)
+  for (const [item] of await Promise.all(waiting)) assert.equal(item?.kind, 'retry')
+  assert.equal(wakes.size, 0)
+})
+
+test('X-Min-Block waits like an announced block', async () => {
+  const clock = createVirtualClock()
+  const { add, items } = replica({ clock })
+  add()
+  const answers = items(call('eth_blockNumber'), { minBlock: 2 })
+  await settled()
+  add()
+  assert.deepEqual((await answers).map(result), ['0x2'])
+  const tooLate = items([call('eth_blockNumber')], { minBlock: 9 })
+  await clock.advance(501)
+  assert.deepEqual(
+    (await tooLate).map(({ kind }) => kind),
+    ['retry'],
+  )
+})
+
+test('requests fail as not ready until the replica reaches the end of the feed', async () => {
+  const chain = createChainBuilder()
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setApplied(7)
+  sharedStatus.setFeedEnd(9)
+  const handler = createRpcHandler(
+    { clientVersion: '', serve: 'eager', callGasMax: 1, callTimeMaxMs: 1, cacheBytes: 0 },
+    {
+      store: openStore(memoryKeyValue(), { compress: stored }),
+      sharedStatus,
+      config: chain.genesis.config,
+      clock: createVirtualClock(),
+      log: silent,
+      meter: createMeterRegistry(),
+      onceChanged: () => () => {},
+    },
+  )
+  const body = utf8(JSON.stringify([call('eth_blockNumber'), 5]))
+  const answer = await handler.handle(body, { signal: new AbortController().signal })
+  assert.ok('items' in answer)
+  const message = 'not ready: catching up, at feed position 7 of 9'
+  assert.deepEqual(error(answer.items[0]), { code: -32005, message })
+  assert.equal(answer.items[0]?.kind, 'retry')
+  assert.equal(error(answer.items[1]).code, -32600)
+})
+
+test('calls that need an execution client are forwarded with a fallback response', async () => {
+  const { add, items, write } = replica()
+  const frames = Array.from({ length: 5 }, () => add())
+  const blockHash = frames[1]?.block.header.hash
+  write((writer) => assert.ok(writer.pruneHistory(3, 10_000)))
+  const unknown = `0x${'55'.repeat(32)}`
+  const expected: [Record<string, unknown>, unknown, Record<string, unknown>?][] = [
+    [call('eth_getTransactionByHash', unknown), { result: null }],
+    [call('eth_getRawTransactionByHash', unknown), { result: '0x' }],
+    [call('eth_getTransactionCount', alice, 'pending'), serverError('pending state is not available')],
+    [call('eth_getBlockByNumber', 'pending', false), serverError('pending block is not available')],
+    [
+      call('eth_getBalance', alice, '0x2'),
+      serverError(
+        'historical state of block 2 is not available: this replica holds the state of blocks 3 to 5',
+      ),
+      { ...call('eth_getBalance', alice, { blockHash }), held: true },
+    ],
+    [
+      call('eth_sendRawTransaction', '0x00'),
+      serverError('this request needs an execution client, and none is reachable'),
+    ],
+  ]
+  const answers = await items(expected.map(([question]) => question))
+  for (const [i, [question, otherwise, asked = question]] of expected.entries()) {
+    const item = answers[i]
+    assert.equal(item?.kind, 'forward', JSON.stringify(question))
+    assert.deepEqual(JSON.parse(item.request), asked)
+    assert.deepEqual(JSON.parse(item.otherwise), { jsonrpc: '2.0', id: 1, ...(otherwise as object) })
+  }
+  function serverError(message: string) {
+    return { error: { code: -32000, message } }
+  }
+})
+
+test('a head whose state is pruned yields notHeld instead of being forwarded at another head', async () => {
+  const { add, ask, items, write } = replica()
+  const frames = [1, 2, 3, 4, 5].map(() => add())
+  write((writer) => assert.ok(writer.pruneHistory(3, 10_000)))
+  const [, second, third] = frames.map(at) as [HeadContext, HeadContext, HeadContext]
+  const latest = call('eth_getBalance', alice, 'latest')
+  assert.deepEqual(await ask(latest, { head: second }), { kind: 'notHeld' })
+  assert.equal(result((await items(latest, { head: third }))[0]), '0x3')
+
+  const [item] = await items(call('eth_getBalance', alice, 'finalized'), {
+    head: { ...third, finalized: second.head },
+  })
+  assert.equal(item?.kind, 'retry')
+  assert.deepEqual(error(item), {
+    code: -32005,
+    message: 'the state of block 2 has been pruned on this replica, try again',
+  })
+})
+
+test('an unknown receipt is null and is not forwarded', async () => {
+  const { add, items } = replica()
+  add()
+  assert.equal(result((await items(call('eth_getTransactionReceipt', `0x${'55'.repeat(32)}`)))[0]), null)
+})
+
+test('safe and finalized are not found until finality is first reported', async () => {
+  const { add, items } = replica()
+  add()
+  const answers = await items(['safe', 'finalized'].map((tag) => call('eth_getBlockByNumber', tag, false)))
+  assert.deepEqual(
+    answers.map((item) => error(item).message),
+    ['safe block not found', 'finalized block not found'],
+  )
+})
+
+test('notifications get no response, even if they fail', async () => {
+  const { add, items } = replica()
+  add()
+  const methods = ['eth_blockNumber', 'eth_nothing', 'eth_sendRawTransaction']
+  const answers = await items(methods.map((method) => ({ jsonrpc: '2.0', method, params: [] })))
+  assert.deepEqual(
+    answers.map(({ kind }) => kind),
+    ['silent', 'silent', 'silent'],
+  )
+})
+
+const log = (n: number): Log => ({
+  address: makeAddress(n),
+  topics: [bigintTo(BigInt(n), 32)],
+  data: utf8(`${n}`),
+})
+
+test('eth_getLogs returns matching logs in order, with their positions', async () => {
+  const { add, items } = replica()
+  add({ logs: [[log(1), log(2)], [log(1)]] })
+  add({ logs: [[log(3)]] })
+  const [all] = (await items(call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2' }))).map(result)
+  assert.deepEqual(
+    (all as Record<string, string>[]).map((one) => [
+      one['blockNumber'],
+      one['transactionIndex'],
+      one['logIndex'],
+      one['data'],
+    ]),
+    [
+      ['0x1', '0x0', '0x0', '0x31'],
+      ['0x1', '0x0', '0x1', '0x32'],
+      ['0x1', '0x1', '0x2', '0x31'],
+      ['0x2', '0x0', '0x0', '0x33'],
+    ],
+  )
+})
+
+test("eth_getLogs rejects too many results with a suggested range in Infura's format", async () => {
+  const { add, items } = replica()
+  add({ logs: [[log(1)]] })
+  add({ logs: [Array.from({ length: 9_999 }, () => log(2))] })
+  add({ logs: [[log(3)]] })
+  const [refused] = await items(call('eth_getLogs', { fromBlock: '0x0', toBlock: '0x3' }))
+  assert.deepEqual(error(refused), {
+    code: -32005,
+    message: 'query returned more than 10000 results. Try with this block range [0x0, 0x2].',
+    data: { from: '0x0', to: '0x2', limit: 10_000 },
+  })
+  const [fitting] = await items(call('eth_getLogs', { fromBlock: '0x0', toBlock: '0x2' }))
+  assert.equal((result(fitting) as unknown[]).length, 10_000)
+})
+
+test('eth_getLogs rejects a wide range and suggests the widest allowed one', async () => {
+  const { chain, commit, items } = replica()
+  const frames = Array.from({ length: 10_001 }, () => chain.next())
+  commit(...frames)
+  const [refused] = await items(call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2711' }))
+  assert.match(error(refused).message, /^query exceeds the limit of 10000 blocks\. .*\[0x1, 0x2710\]\.$/)
+  const [fitting] = await items(call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2710' }))
+  assert.deepEqual(result(fitting), [])
+})
+
+test('metrics count calls by method and errors by code, without a label for unknown methods', async () => {
+  const { add, items, meter } = replica()
+  add()
+  await items([call('eth_blockNumber'), call('eth_made_up'), call('eth_made_up_too'), call('eth_getBalance')])
+  const text = meter.render()
+  assert.match(text, /drover_replica_calls_total\{method="eth_blockNumber"\} 1/)
+  assert.match(text, /drover_replica_calls_total\{method="other"\} 2/)
+  assert.match(text, /drover_replica_call_errors_total\{code="-32601"\} 2/)
+  assert.match(text, /drover_replica_call_errors_total\{code="-32602"\} 1/)
+  assert.doesNotMatch(text, /made_up/)
+})
+
+test('a batch rejects its remaining calls once the response size limit is reached', async () => {
+  const clock = createVirtualClock()
+  const { add, items } = replica({ clock })
+  add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(4_500_000) }]] })
+  const asked = items(Array.from({ length: 5 }, () => call('eth_getLogs', { fromBlock: '0x1' })))
+  await clock.advance(100) // the batch yields after each call
+  const answers = await asked
+  assert.deepEqual(
+    answers.map((item) => JSON.parse(textOf(item)).error?.code),
+    [undefined, undefined, undefined, -32003, -32003],
+  )
+})
+
+/** More batches than can run and queue together. */
+const FLOOD_SIZE = 80
+
+test('long batches run up to a limit, then queue, then get a retryable error', async () => {
+  const clock = createVirtualClock()
+  const { add, items } = replica({ clock })
+  add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
+  const body = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
+  const crowd = Array.from({ length: FLOOD_SIZE }, () => items(body))
+  await clock.advance(1_000)
+  const outcomes = (await Promise.all(crowd)).map((answers) => {
+    const kinds = new Set(answers.map(({ kind }) => kind))
+    assert.equal(kinds.size, 1, 'a batch succeeds or is rejected as a whole')
+    return [...kinds][0]
+  })
+  const admitted = LONG_BODIES_MAX + replicaRpcLimits.longBatchesQueuedMax.value * 0.8 // one caller's share
+  assert.equal(outcomes.filter((kind) => kind === 'encoded').length, admitted)
+  assert.equal(outcomes.filter((kind) => kind === 'retry').length, FLOOD_SIZE - admitted)
+  const later = items(body)
+  await clock.advance(100)
+  assert.ok(
+    (await later).every(({ kind }) => kind === 'encoded'),
+    'the lane is empty again',
+  )
+})
+
+test('light batches queue behind long ones, and stop queueing once those finish', async () => {
+  const clock = createVirtualClock()
+  const { add, items } = replica({ clock })
+  add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
+  const long = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
+  const light = Array.from({ length: 20 }, () => call('eth_getBalance', alice, 'latest'))
+  const isServed = async (): Promise<boolean> => (await items(light)).every(({ kind }) => kind === 'answered')
+  const longOnes = Promise.all([items(long), items(long)])
+  let answered = 0
+  const waiting = Array.from({ length: 10 }, () => isServed().finally(() => answered++))
+  await settled()
+  assert.equal(answered, 0)
+  const later = longOnes.then(() => Promise.all(Array.from({ length: FLOOD_SIZE }, isServed)))
+  await clock.advance(1_000)
+  assert.ok([...(await Promise.all(waiting)), ...(await later)].every(Boolean))
+})
+
+async function settled(): Promise<void> {
+  for (let i = 0; i < 50; i++) await Promise.resolve()
+}
+
+test('a long batch from a gateway holds its permit until the response is sent', async () => {
+  const clock = createVirtualClock()
+  const { add, items } = replica({ clock })
+  const frame = add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
+  const body = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
+  const head = at(frame)
+  const releases: (() => void)[] = []
+  const answered: number[] = []
+  const crowd = Array.from({ length: LONG_BODIES_MAX + 1 }, async (_, i) => {
+    const answers = await items(body, { head, holdPermit: (leave) => void releases.push(leave) })
+    assert.ok(answers.every(({ kind }) => kind === 'encoded'))
+    answered.push(i)
+  })
+  await clock.advance(1_000)
+  assert.equal(answered.length, LONG_BODIES_MAX)
+  releases.shift()?.()
+  await clock.advance(1_000)
+  await Promise.all(crowd)
+  for (const leave of releases) leave()
+})
+
+test('a reorged block is served by hash, with its own state', async () => {
+  const { add, grow, write, commit, items } = replica()
+  add()
+  const leaves = add()
+  const reorged = add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(1) }]] })
+  const { hash } = reorged.block.header
+  write((writer) => {
+    const undone = writer.undo()
+    writer.putSide(fromHex(hash), encodeFrame(undone, stored))
+  })
+  const instead = grow({ parent: leaves, extra: 'instead', accounts: [] })
+  commit(instead)
+  const above = grow({ parent: instead })
+  write((writer) => writer.putSide(fromHex(above.block.header.hash), encodeFrame(above, stored)))
+
+  const results = (await items([
+    call('eth_getBlockByHash', hash, false),
+    call('eth_getBalance', alice, hash),
+    call('eth_getBalance', alice, { blockHash: hash, requireCanonical: false }),
+    call('eth_getBalance', alice, 'latest'),
+    call('eth_getBlockReceipts', hash),
+    call('eth_getLogs', { blockHash: hash }),
+    call('eth_getBlockByNumber', '0x3', false),
+    call('eth_getBlockByHash', above.block.header.hash, false),
+  ])).map(result) as [
+    { hash: string; number: string }, string, string, string,
+    { blockHash: string }[], { blockHash: string; removed: boolean }[], { hash: string }, null,
+  ] // biome-ignore format: one line a kind
+  assert.deepEqual([results[0].hash, results[0].number], [hash, '0x3'])
+  assert.deepEqual(
+    results.slice(1, 4),
+    ['0x3', '0x3', '0x2'],
+    "Alice's balance on the side chain and on the canonical chain",
+  )
+  assert.equal(results[4][0]?.blockHash, hash)
+  assert.deepEqual([results[5][0]?.blockHash, results[5][0]?.removed], [hash, false])
+  assert.equal(results[6].hash, instead.block.header.hash)
+  assert.equal(results[7], null, 'a block above the head is not served early')
+
+  const [refused] = await items(call('eth_getBalance', alice, { blockHash: hash, requireCanonical: true }))
+  assert.match(textOf(refused as Item), /"code":-32000,"message":"hash is not currently canonical"/)
+  const [raw] = await items(call('debug_getRawHeader', { blockHash: hash, requireCanonical: true }))
+  assert.equal(
+    result(raw as Item),
+    toHex(reorged.block.header.rlp),
+    'geth ignores requireCanonical for this method',
+  )
+})
+
+test('logs of a removed block above a shorter chain are served, unless the block extends the head', async () => {
+  const { add, grow, write, commit, items } = replica()
+  add()
+  const join = add()
+  const [first, second] = [add(), add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(1) }]] })]
+  write((writer) => {
+    for (const { block } of [second, first])
+      retainRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
+  })
+  const logs = async () =>
+    textOf((await items(call('eth_getLogs', { blockHash: second.block.header.hash })))[0] as Item)
+  assert.match(await logs(), /unknown block/)
+  commit(grow({ parent: join, extra: 'instead', accounts: [] }))
+  assert.match(await logs(), /"blockNumber":"0x4"/)
+})
+
+test('safe and finalized behave as in geth while no block is finalized', async () => {
+  const { add, items } = replica()
+  add()
+  const responsesOf = async (method: string, ...more: unknown[]): Promise<unknown[]> =>
+    (await items(['safe', 'finalized'].map((tag) => call(method, tag, ...more)))).map((item) => {
+      const { result, error } = JSON.parse(textOf(item)) as { result?: unknown; error?: { message: string } }
+      return error?.message ?? result
+    })
+  assert.deepEqual(await responsesOf('eth_getHeaderByNumber'), [null, null])
+  assert.deepEqual(await responsesOf('eth_getRawTransactionByBlockNumberAndIndex', '0x0'), ['0x', '0x'])
+  const notFound = ['safe block not found', 'finalized block not found']
+  assert.deepEqual(await responsesOf('eth_getBlockByNumber', false), notFound)
+  assert.deepEqual(await responsesOf('eth_getTransactionByBlockNumberAndIndex', '0x0'), notFound)
+})
+
+test('drover_getBlockDelta serves blocks within the state history, including reorged ones', async () => {
+  const { add, write, grow, commit, items } = replica()
+  const leaves = add()
+  const slot = { address: ALICE, key: new Uint8Array(32), value: new Uint8Array(32).fill(7) }
+  const reorged = add({ slots: [slot] })
+  write((writer) => writer.putSide(fromHex(reorged.block.header.hash), encodeFrame(writer.undo(), stored)))
+  commit(grow({ parent: leaves, extra: 'instead', accounts: [] }))
+  const { number, hash } = reorged.block.header
+  const calls = [hash, '0x2', '0x0', '0x9'].map((selector) => call('drover_getBlockDelta', selector))
+  const [side, empty, first, none] = await items(calls)
+  const zero = `0x${'00'.repeat(32)}`
+  assert.deepEqual(result(side), {
+    ...{ number: `0x${number}`, hash },
+    accounts: { [alice]: { nonce: '0x0', balance: '0x2', codeHash: EMPTY_CODE_HASH } },
+    storage: { [alice]: { [zero]: `0x${'07'.repeat(32)}` } },
+  })
+  assert.deepEqual((result(empty) as { accounts: object }).accounts, {})
+  assert.match(error(first).message, /changes of block 0 are not available.* blocks 1 to 2/)
+  assert.equal(result(none), null)
+})
+
+test('drover_status reports the cluster and the served blocks', async () => {
+  const { add, items } = replica()
+  const { hash, number } = add().block.header
+  const [item] = await items(call('drover_status'))
+  const status = result(item) as { head: object; cluster: string; stateFrom: string }
+  assert.deepEqual(status.head, { number: `0x${number}`, hash })
+  assert.deepEqual([typeof status.cluster, status.stateFrom], ['string', '0x0'])
+})
+
+test('a call with the block number overridden to head + 1 sees the head in BLOCKHASH', async () => {
+  const { add, items } = replica()
+  add()
+  const { number, hash } = add().block.header
+  // PUSH1 number, BLOCKHASH, 0 MSTORE, 32 0 RETURN.
+  const code = `0x600${number}405f5260205ff3`
+  const [item] = await items(
+    call('eth_call', { to: alice }, 'latest', { [alice]: { code } }, { number: `0x${number + 1}` }),
+  )
+  assert.equal(result(item), hash)
+})
+
+test('any state override turns a precompile into an ordinary account', async () => {
+  const { add, items } = replica()
+  add()
+  const identity = toHex(bigintTo(4n, 20))
+  const overrides = [
+    {},
+    { [identity]: { code: '0x60aa60005360016000f3' } },
+    { [identity]: { balance: '0x5' } },
+  ]
+  const answers = await items(
+    overrides.map((override) => call('eth_call', { to: identity, input: '0x07' }, 'latest', override)),
+  )
+  assert.deepEqual(
+    answers.map((item) => JSON.parse(textOf(item)).result),
+    ['0x07', '0xaa', '0x'],
+  )
+})
+
+test('signing methods report an unknown account and are never forwarded', async () => {
+  const { add, items } = replica()
+  add()
+  const whole = { from: alice, to: alice, gas: '0x5208', gasPrice: '0x1', nonce: '0x0' }
+  const answers = await items([
+    call('eth_sign', alice, '0x01'),
+    ...['eth_sendTransaction', 'eth_signTransaction', 'eth_resend'].map((method) => call(method, whole)),
+  ])
+  for (const item of answers) {
+    assert.equal(item.kind, 'answered')
+    assert.deepEqual(JSON.parse(textOf(item)).error, { code: -32000, message: 'unknown account' })
+  }
+})

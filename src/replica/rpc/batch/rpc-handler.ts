@@ -1,0 +1,189 @@
+/**
+ * The replica's JSON-RPC handler: serves request bodies from the store, for both HTTP and the gateway link.
+ *
+ * A call for a block that is announced but not served yet waits for a limited time. A call that needs an
+ * execution client is marked for forwarding, and unknown data is never reported as absent. A gateway's
+ * request is served at exactly the head that it specifies, or not at all. Until the replica is ready, only
+ * reads of finalized blocks are served.
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
+import { type Body, readBody } from '#rpc/envelope.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import {
+  type BatchDeps,
+  type BatchOutcome,
+  notYetServedMessage,
+  type RequestContext,
+} from './batch-execution.ts'
+import { type BatchOptions, type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
+import { retryLater } from '#replica/rpc/call/run-call.ts'
+import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
+import { finalizedHeadFor } from './finalized-reads.ts'
+import { inSnapshot } from '#store/store.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+
+/** How long a request waits for a block that is announced but not served yet. */
+export const WAIT_MS_MAX = replicaRpcLimits.blockWaitMaxMs.value
+/** How many times a batch may be started, since a reorg that removes its head forces a restart. */
+const REORG_RESTARTS_MAX = 5
+
+type Calls = Extract<Body, { kind: 'calls' }>
+
+export interface RpcHandlerOptions extends BatchOptions {
+  readonly serve: 'eager' | 'verified'
+}
+
+export interface RpcHandlerDeps extends Omit<BatchDeps, 'served'> {
+  /**
+   * Registers a one-shot callback for the next change of the shared status or store. Returns its canceller.
+   */
+  readonly onceChanged: (wake: () => void) => () => void
+  /** True once the store is readable. If absent, nothing is served until the replica is ready. */
+  readonly isOpen?: () => boolean
+}
+
+export interface RpcHandler {
+  /**
+   * Handles a JSON-RPC request body. Returns synchronously if there is nothing to wait for.
+   *
+   * @throws the signal's reason if a long batch is aborted
+   */
+  handle(body: Uint8Array, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult>
+  /** Returns the heads to serve from a snapshot, with the feed position that decided them. */
+  served(snapshot: Snapshot): HeadContext
+  /** Releases the idle store snapshot. Call it before closing the store. */
+  releaseIdleSnapshot(): void
+}
+
+/** `notHeld` and `overloaded` are returned only to gateways, which then try another replica. */
+export type RpcHandlerResult = RpcResponse | { readonly kind: 'notHeld' | 'overloaded' }
+
+const OVERLOADED: RpcHandlerResult = { kind: 'overloaded' }
+
+/** Creates the JSON-RPC handler of one RPC thread. */
+export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDeps): RpcHandler {
+  const served = createServedHeads(options.serve)
+  const runner = createBatchExecutor(options, { ...deps, served })
+  const { sharedStatus } = deps
+  return {
+    served,
+    releaseIdleSnapshot: runner.releaseIdleSnapshot,
+    handle(bytes, request) {
+      const body = readBody(bytes)
+      if (body.kind === 'refused') return { batch: false, items: [{ kind: 'answered', json: body.json }] }
+      if (!sharedStatus.isReady()) return handleDuringCatchUp(body, request, { runner, served, deps })
+      const first = runner.run(body, request, request.head === undefined)
+      if (!(first instanceof Promise) && first.kind === 'answered') return first.answer
+      return handleAsync(body, request, { first, runner, deps })
+    },
+  }
+}
+
+/**
+ * Serves finalized reads during catch-up. The response reports no head, because the store's head is stale.
+ */
+function handleDuringCatchUp(
+  body: Calls,
+  request: RequestContext,
+  {
+    runner,
+    served,
+    deps,
+  }: Pick<RpcHandler, 'served'> & { readonly runner: BatchExecutor; readonly deps: RpcHandlerDeps },
+): RpcResponse | Promise<RpcResponse> {
+  const head =
+    request.head === undefined && deps.isOpen?.() === true
+      ? inSnapshot(deps.store, (snapshot) => finalizedHeadFor(body, snapshot, served(snapshot).position))
+      : undefined
+  const rejection = retryAll(body, catchingUp(deps.sharedStatus))
+  if (head === undefined) return rejection
+  const { signal, minBlock, client } = request
+  const pinned = { head, signal, minBlock: minBlock ?? 0, ...(client !== undefined && { client }) }
+  return Promise.resolve(runner.run(body, pinned, false)).then((outcome) => {
+    if (outcome.kind !== 'answered') return rejection
+    const { block: _block, verifiedNumber: _verified, ...answer } = outcome.answer
+    const items = answer.items.map((item, i) => {
+      // Later pages need the head of the first page, which the next catch-up batch drops.
+      if (item.kind === 'streamed') item.stream.cancel()
+      // Data that is missing now may still arrive, such as the snapshot's older blocks.
+      else if (item.kind !== 'forward') return item
+      return rejection.items[i] as ResponseItem
+    })
+    return { ...answer, items }
+  })
+}
+
+/** Slow path: handles a batch that needs several time slices or waits for an announced block. */
+async function handleAsync(
+  body: Calls,
+  request: RequestContext,
+  {
+    first,
+    runner,
+    deps,
+  }: {
+    readonly first: BatchOutcome | Promise<BatchOutcome>
+    readonly runner: BatchExecutor
+    readonly deps: RpcHandlerDeps
+  },
+): Promise<RpcHandlerResult> {
+  const { clock } = deps
+  const untilMs = clock.nowMs() + WAIT_MS_MAX
+  // Waiting helps only if a later head may be used, and a gateway has fixed the head.
+  let mayWait = request.head === undefined
+  let outcome = await first
+  let changed: Promise<void> | undefined
+  for (let attempts = 1; ; ) {
+    if (outcome.kind === 'answered') return outcome.answer
+    if (outcome.kind === 'busy')
+      // A gateway can try other replicas. Retry items would make it query this one again at the next head.
+      return request.head === undefined ? retryAll(body, 'too many long requests, try again') : OVERLOADED
+    const leftMs = untilMs - clock.nowMs()
+    if (outcome.kind === 'notHeld') {
+      if (request.head !== undefined) return outcome
+      if (attempts++ === REORG_RESTARTS_MAX) return retryAll(body, 'chain reorg in progress, try again')
+    } else if (!mayWait) return retryAll(body, notReadyMessage(outcome))
+    else if (changed === undefined)
+      changed = waitForChange(deps, leftMs) // check once more: the head may have changed before we subscribed
+    else {
+      await changed
+      changed = undefined
+    }
+    mayWait = request.head === undefined && untilMs > clock.nowMs() && !request.signal.aborted
+    outcome = await runner.run(body, request, mayWait)
+  }
+}
+
+function retryAll({ batch, items }: Calls, message: string): RpcResponse {
+  return {
+    batch,
+    items: items.map((item) =>
+      item.kind === 'call' ? retryLater(item.call, message).item : { kind: 'answered', json: item.json },
+    ),
+  }
+}
+
+function notReadyMessage(outcome: Extract<BatchOutcome, { kind: 'tooLow' | 'switching' }>): string {
+  return outcome.kind === 'tooLow'
+    ? notYetServedMessage(outcome.number)
+    : 'not ready: applying a large reorg, try again'
+}
+
+function catchingUp(sharedStatus: SharedStatus): string {
+  return `not ready: catching up, at feed position ${sharedStatus.applied()} of ${sharedStatus.feedEnd()}`
+}
+
+function waitForChange({ onceChanged, clock }: RpcHandlerDeps, withinMs: number): Promise<void> {
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const timer = clock.after(withinMs, () => {
+    unsubscribe()
+    resolve()
+  })
+  const unsubscribe = onceChanged(() => {
+    timer.cancel()
+    resolve()
+  })
+  return promise
+}

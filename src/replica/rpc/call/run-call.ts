@@ -1,0 +1,201 @@
+/** Dispatches one JSON-RPC call to its method handler, and converts the result or error into a response. */
+import { covers } from '#chain/part.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
+import { type ResponseItem, EncodedResult } from '#rpc/response.ts'
+import type { Json } from '#rpc/encode/encode.ts'
+import type { Call } from '#rpc/envelope.ts'
+import { CODE, errorText, resultParts, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { unknownMethod } from '#rpc/unknown-method.ts'
+import { partReadBy } from '#rpc/method-parts.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import {
+  type RpcContext,
+  NonCanonicalBlock,
+  StatePruned,
+  ForwardRequired,
+  HeadUnavailable,
+  TaggedStatePruned,
+  NO_CLIENT,
+  BlockNotYetServed,
+  type Fallback,
+  DeadlineExceeded,
+  OffloadRequired,
+} from '#replica/rpc/view/rpc-context.ts'
+import { forwardedRequest, plainRequest } from './forwarded-request.ts'
+import { precheckTrace } from './trace-precheck.ts'
+import type { Handler, Methods } from './handler.ts'
+import { type Cursor, type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
+import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
+import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
+
+export interface CallOptions {
+  /** The result of web3_clientVersion. */
+  readonly clientVersion: string
+  readonly callGasMax: number
+  readonly callTimeMaxMs: number
+}
+
+/** The response to one call, with its error code if it failed. */
+export interface CallResponse {
+  readonly item: ResponseItem
+  readonly errorCode?: number
+  /** Present if the item is a page and more follow. */
+  readonly next?: Cursor
+  /** Releases the item's buffer. Call it once the bytes have been read. */
+  readonly free?: () => void
+  /** The item owns its buffer exclusively, so it can be transferred to another thread. */
+  readonly isOwn?: true
+  /** The spool file that holds the result. The item is then empty (`silent`). */
+  readonly spool?: string
+  /** Missing state to fetch before a rerun. The item is used only if that fails. */
+  readonly need?: StateNeed | undefined
+  /** The call is forwarded because the state of its block is pruned. */
+  readonly isStatePruned?: boolean
+}
+export type CallAttempt = CallResponse | BlockNotYetServed | OffloadRequired
+
+export const TIMED_OUT: RpcError = { code: CODE.timeout, message: 'request timed out' }
+const FILTERS_UNSUPPORTED: RpcError = {
+  code: CODE.methodNotFound,
+  message: 'replicas do not support filters: send this request to a gateway',
+}
+
+/**
+ * Runs one call in the given context.
+ *
+ * @returns the response, or the signal that the call must wait for a block or be offloaded
+ * @throws HeadUnavailable if the store can no longer serve the context's head
+ */
+export function runCall(call: Call, context: RpcContext, methods: Methods, log: Logger): CallAttempt {
+  const handler = methods.get(call.method)?.handler
+  if (handler === undefined) return handleNonLocal(call)
+  try {
+    const { holds } = context.snapshot
+    if (holds !== 'all' && !covers(holds, partReadBy(call.method))) return forwardUnstored(call, context)
+    const result = invokeHandler(handler, call, context)
+    if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
+    return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
+  } catch (caught) {
+    const error = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
+    if (error instanceof RpcFailure) return failure(call, error.error)
+    if (error instanceof ForwardRequired) {
+      const isOwn = methodOf(call.method)?.forwarded === false
+      const { fallback, need } = error
+      if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
+      const isBelowHorizon = error instanceof StatePruned
+      return {
+        ...forward(call, fallback, forwardedRequest(call, context)),
+        need,
+        isStatePruned: isBelowHorizon,
+      }
+    }
+    if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
+    if (error instanceof TaggedStatePruned) return retryLater(call, error.message)
+    if (error instanceof DeadlineExceeded) return failure(call, TIMED_OUT)
+    if (error instanceof HeadUnavailable) throw error
+    log.error('a call failed', {
+      method: call.method,
+      error: messageOf(error),
+      ...(error instanceof Fault ? { code: error.code } : {}),
+    })
+    return failure(call, { code: CODE.internal, message: 'internal error' })
+  }
+}
+
+/** Forwards a call on a fork that this release does not implement, since the execution client does. */
+function unknownRules(fault: unknown): ForwardRequired {
+  return new ForwardRequired({ error: { code: CODE.server, message: messageOf(fault) } })
+}
+
+/**
+ * Forwards a call that reads data which this replica does not store (`--serve`). A gateway then tries a
+ * replica that does.
+ *
+ * @throws as `precheckTrace` does
+ */
+function forwardUnstored(call: Call, context: RpcContext): CallResponse {
+  const part = partReadBy(call.method)
+  if (part === 'all') precheckTrace(call, context)
+  const message = `${call.method} needs a replica with --serve ${part}, and none has responded`
+  return forward(
+    call,
+    { error: { code: CODE.limit, message } },
+    part === 'all' ? forwardedRequest(call, context) : plainRequest(call),
+  )
+}
+
+function handleNonLocal(call: Call): CallResponse {
+  const method = methodOf(call.method)
+  if (method === undefined) return failure(call, unknownMethod(call))
+  if (method.where === 'filter') return failure(call, FILTERS_UNSUPPORTED)
+  // All other methods in the table need an execution client, which the gateway may reach through a master.
+  return forward(call, { error: NO_CLIENT }, plainRequest(call))
+}
+
+/**
+ * Runs the handler on the canonical chain. If the call selects a non-canonical block, reruns it on that side
+ * chain.
+ */
+function invokeHandler(handler: Handler, { params }: Call, context: RpcContext): ReturnType<Handler> {
+  try {
+    return handler(params, context)
+  } catch (error) {
+    if (error instanceof NonCanonicalBlock) return handler(params, error.context)
+    throw error
+  }
+}
+
+function success({ idText, notification }: Call, result: Json | EncodedResult): CallResponse {
+  if (!(result instanceof EncodedResult))
+    return { item: notification ? SILENT : { kind: 'answered', json: resultText(idText, jsonText(result)) } }
+  const { bytes, free } = result
+  if (notification) {
+    free?.()
+    return { item: SILENT }
+  }
+  const item: ResponseItem = { kind: 'encoded', parts: resultParts(idText, bytes) }
+  return free === undefined ? { item } : { item, free }
+}
+
+/** The response object opens with the first page and closes with the last. */
+function page({ idText }: Call, { bytes, next }: ResultPage, paging: Paging | undefined): CallResponse {
+  const [open, result, close] = resultParts(idText, bytes)
+  const parts = [
+    ...(paging?.from === undefined ? [open] : []),
+    result,
+    ...(next === undefined ? [close] : []),
+  ]
+  return { item: { kind: 'encoded', parts }, isOwn: true, ...(next && { next }) }
+}
+
+function jsonText(result: Json): string {
+  // A result that starts with 0x has only hex digits, so it needs no escaping.
+  return typeof result === 'string' && result.startsWith('0x') ? `"${result}"` : JSON.stringify(result)
+}
+
+export function failure(call: Call, error: RpcError): CallResponse {
+  const item: ResponseItem = call.notification
+    ? SILENT
+    : { kind: 'answered', json: errorText(call.idText, error) }
+  return { item, errorCode: error.code }
+}
+
+/** Builds a retryable error response (-32005). */
+export function retryLater(call: Call, message: string): CallResponse {
+  const item: ResponseItem = call.notification
+    ? SILENT
+    : { kind: 'retry', json: errorText(call.idText, { code: CODE.limit, message }) }
+  return { item, errorCode: CODE.limit }
+}
+
+const SILENT: ResponseItem = { kind: 'silent' }
+
+function forward(call: Call, otherwise: Fallback, request: string): CallResponse {
+  if (call.notification) return { item: SILENT }
+  const text =
+    'error' in otherwise
+      ? errorText(call.idText, otherwise.error)
+      : resultText(call.idText, JSON.stringify(otherwise.result))
+  return { item: { kind: 'forward', request, otherwise: text } }
+}

@@ -1,0 +1,134 @@
+/**
+ * A compute worker: runs the heavy calls that RPC threads offload, one at a time. Each call runs at the head
+ * of its request, with the full gas and time limits. The worker has no socket, and runs at a lower priority
+ * than the threads that do.
+ */
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import type { Meter } from '#io/meter.ts'
+import type { Store } from '#store/store.ts'
+import { storedConfig } from '#store/stored-config.ts'
+import { type CallOptions, runCall } from '#replica/rpc/call/run-call.ts'
+import {
+  type RpcContext,
+  HeadUnavailable,
+  BlockNotYetServed,
+  DeadlineExceeded,
+  OffloadRequired,
+} from '#replica/rpc/view/rpc-context.ts'
+import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { Methods } from '#replica/rpc/call/handler.ts'
+import {
+  buffersOf,
+  type CancelFlag,
+  type ComputeJobResult,
+  type ComputeJob,
+  encodeIfLong,
+} from './compute-messages.ts'
+import { createMethods } from '#replica/rpc/methods/methods.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
+import { assert } from '#lib/assert.ts'
+import { withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
+
+/** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
+const RESULT_CACHE_BYTES = 16_000_000
+/**
+ * A heavy call yields the CPU after each time slice of this length. Low priority alone is not enough: Linux
+ * may leave a running thread on its core until the next tick, up to 4 ms, and a light read must be scheduled
+ * four times.
+ */
+const TURN_MS = 0.5
+
+export interface ComputeWorkerDeps {
+  /** Called on the first job. Jobs arrive only once the store exists. */
+  readonly openStore: () => Store
+  readonly sharedStatus: SharedStatus
+  /** See `RpcServiceDeps`. */
+  readonly config: ChainConfig | undefined
+  /** See `RpcContext`. */
+  readonly missed?: RpcContext['missed']
+  readonly spools?: RpcContext['spools']
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  readonly cancelled: CancelFlag
+  readonly queue: Mailbox<ComputeJobResult, ComputeJob>
+  /** Briefly yields the CPU to other threads. */
+  readonly yieldCpu?: () => void
+  /** Overrides the handlers of the method table. */
+  readonly methods?: Methods
+}
+
+/**
+ * Starts processing jobs from the compute queue on the current thread. Each job runs synchronously, and its
+ * outcome is posted back to the queue.
+ */
+export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps): void {
+  const { sharedStatus, clock, cancelled, log, queue } = deps
+  const config = storedConfig(deps.config, () => store, sharedStatus)
+  const methods = deps.methods ?? createMethods(options.clientVersion)
+  const metrics = declareCallMetrics(deps.meter)
+  const cacheAt = withInvalidation(createResultCache(RESULT_CACHE_BYTES, deps.meter), sharedStatus)
+  const gasMax = BigInt(options.callGasMax)
+  const timeMaxMs = options.callTimeMaxMs
+  let store: Store | undefined
+
+  const run = ({ job, call, head, client, supplied }: ComputeJob): void => {
+    const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
+      queue.post({ job, outcome }, transfer)
+    store ??= deps.openStore()
+    const startMs = clock.nowMs()
+    const untilMs = startMs + timeMaxMs
+    let turnEndsMs = startMs + TURN_MS
+    const view = openRenewingSnapshot(store, head.head, clock)
+    try {
+      const context: RpcContext = {
+        ...{ snapshot: view.snapshot, head, announcedNumber: sharedStatus.announcedNumber(), config },
+        ...{ cache: cacheAt(view.snapshot), gasMax, timeMaxMs, supplied, missed: deps.missed },
+        ...{ paging: call.notification ? undefined : call.paging, spools: deps.spools, client },
+        nowMs: clock.nowMs,
+        pace() {
+          const nowMs = clock.nowMs()
+          if (nowMs > untilMs || cancelled.is(job)) throw new DeadlineExceeded()
+          if (nowMs > turnEndsMs) {
+            deps.yieldCpu?.()
+            turnEndsMs = clock.nowMs() + TURN_MS
+          }
+          view.pace()
+        },
+      }
+      const attempt = runCall(call, context, methods, log)
+      assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
+      if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
+      // A call that started on an RPC thread found its state there, so that state was pruned in the meantime.
+      const hasState = !view.snapshot.hasPartialState
+      if (hasState && attempt.isStatePruned && methods.get(call.method)?.costClass !== 'compute')
+        throw new HeadUnavailable(head.head)
+      if (attempt.need !== undefined)
+        return queue.post({ job, outcome: { kind: 'answered', item: attempt.item }, need: attempt.need })
+      metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
+      const item = encodeIfLong(attempt.item)
+      const outcome = {
+        kind: 'answered',
+        item,
+        ...(attempt.next && { next: attempt.next }),
+        ...(attempt.spool && { spool: attempt.spool }),
+      } as const
+      post(outcome, attempt.isOwn || item !== attempt.item ? buffersOf(outcome) : undefined)
+    } finally {
+      view.release()
+    }
+  }
+  queue.onMessage((message) => {
+    try {
+      run(message)
+    } catch (error) {
+      if (!(error instanceof HeadUnavailable)) throw error
+      queue.post({ job: message.job, outcome: { kind: 'notHeld' } })
+    }
+  })
+}

@@ -1,0 +1,55 @@
+/**
+ * Offloads heavy calls from an RPC thread to the compute workers. A call that exceeds its time on the RPC
+ * thread is rerun on a worker, at the same head.
+ */
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
+import type { Spools } from '#io/storage/spools.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import { resultParts } from '#rpc/errors.ts'
+import type { OffloadOutcome, ComputeRequest, ComputeReply, HeavyCall } from './compute-messages.ts'
+
+/** Runs a call on a compute worker. Never rejects: an aborted call resolves to `failed`. */
+export type Offload = (
+  call: HeavyCall,
+  head: HeadContext,
+  caller: { readonly signal: AbortSignal; readonly client?: CallerKey },
+) => Promise<OffloadOutcome>
+
+export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spools?: Spools): Offload {
+  const waiting = new Map<number, (outcome: OffloadOutcome) => void>()
+  let lastId = 0
+  queue.onMessage(({ id, outcome }) => {
+    const settle = waiting.get(id)
+    if (settle !== undefined) settle(outcome)
+    else if ('spool' in outcome) spools?.drop(outcome.spool)
+  })
+  return async (call, head, { signal, client }) => {
+    if (signal.aborted) return { kind: 'failed' }
+    const id = ++lastId
+    const { promise, resolve } = Promise.withResolvers<OffloadOutcome>()
+    const onAbort = (): void => {
+      queue.post({ kind: 'cancel', id })
+      resolve({ kind: 'failed' })
+    }
+    waiting.set(id, resolve)
+    signal.addEventListener('abort', onAbort)
+    queue.post({ kind: 'run', id, call, head, client })
+    try {
+      const outcome = await promise
+      return 'spool' in outcome && spools
+        ? { kind: 'answered', item: spooledItem(call, spools.read(outcome.spool)) }
+        : outcome
+    } finally {
+      waiting.delete(id)
+      signal.removeEventListener('abort', onAbort)
+    }
+  }
+}
+
+function spooledItem({ idText }: HeavyCall, result: ByteStream): ResponseItem {
+  const [open, , close] = resultParts(idText, new Uint8Array(0))
+  return { kind: 'streamed', stream: concatStreams([[open], result, [close]]) }
+}

@@ -1,0 +1,80 @@
+/**
+ * In-memory store for the records of polling filters, which gateways share through replicas
+ * (link/filter-records.ts). Filters that are not polled expire, least recently polled first.
+ */
+import { fromUtf8 } from '#lib/bytes.ts'
+import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
+import type { LinkHandler } from '#link/server-deps.ts'
+import type { Clock } from '#io/clock.ts'
+import { resultText } from '#rpc/errors.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+
+const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
+const BYTES_MAX = replicaRpcLimits.filterRecordsBytesMax.value
+/** Size of a record without its parameter. */
+const RECORD_BYTES = 500
+
+interface Entry {
+  /** Undefined once the filter was uninstalled. */
+  readonly record: FilterRecord | undefined
+  /** When the filter was last polled. */
+  readonly polledMs: number
+  readonly dueMs: number
+  readonly bytes: number
+  /** The caller that first stored the record, and whose quota it uses. */
+  readonly client: CallerKey
+}
+
+/**
+ * Creates an empty filter store, and returns the handler for gateways' requests to read, update or uninstall
+ * a filter.
+ */
+export function createFilterStore(clock: Clock): LinkHandler<undefined> {
+  /** In order of expiry. */
+  const filters = new Map<string, Entry>()
+  const quota = new FairShareQuota(BYTES_MAX)
+
+  const drop = (id: string): void => {
+    const entry = filters.get(id)
+    if (entry !== undefined) quota.release(entry.client, entry.bytes)
+    filters.delete(id)
+  }
+  const put = (id: string, entry: Omit<Entry, 'dueMs'>): void => {
+    drop(id)
+    filters.set(id, { ...entry, dueMs: clock.nowMs() + UNREAD_MS_MAX })
+    quota.acquire(entry.client, entry.bytes)
+  }
+  const sweep = (): void => {
+    for (const [id, { dueMs }] of filters) {
+      if (dueMs > clock.nowMs()) return
+      drop(id)
+    }
+  }
+  const statusOf = (id: string): FilterStatus => {
+    const entry = filters.get(id)
+    if (entry === undefined) return null
+    if (entry.record === undefined) return 'ended'
+    return { ...entry.record, ageMs: Math.ceil(clock.nowMs() - entry.polledMs) }
+  }
+  return (body, caller) => {
+    sweep()
+    const request = JSON.parse(fromUtf8(body)) as FilterRequest
+    const { id } = request
+    const known = filters.get(id)
+    const before = statusOf(id)
+    if (request.ask === 'end' && known !== undefined)
+      put(id, { ...known, record: undefined, bytes: RECORD_BYTES })
+    if (request.ask === 'keep') {
+      const { record } = request
+      const fresh = { record, polledMs: clock.nowMs() - record.ageMs, bytes: RECORD_BYTES + body.length }
+      const isNewer = known === undefined || (known.record !== undefined && known.record.reads < record.reads)
+      const newest = isNewer ? fresh : known
+      // An existing filter is always updated, even if its new position needs a few more bytes.
+      if (known === undefined && !quota.admits(caller.client, newest.bytes)) return { kind: 'overloaded' }
+      put(id, { ...newest, client: (known ?? caller).client })
+    }
+    const status = request.ask === 'keep' ? statusOf(id) : before
+    return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify(status)) }] }
+  }
+}

@@ -1,0 +1,148 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { silent } from '#io/logger.ts'
+import type { HttpRequest } from '#io/net/http.ts'
+import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
+import { createResponseRenderer } from '#rpc/http.ts'
+import { createReplicaHttpHandler } from './http-handler.ts'
+import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
+
+const HASH = `0x${'ab'.repeat(32)}` as BlockHash
+
+function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = true, fails = false } = {}) {
+  const asked: RequestContext[] = []
+  const logged: string[] = []
+  const handle = createReplicaHttpHandler({
+    rpcHandler: {
+      async handle(_body, context) {
+        asked.push(context)
+        if (fails) throw new Fault('store/damaged', 'the store is damaged')
+        return { batch, items, block: { number: 7, hash: HASH }, verifiedNumber: 5 } satisfies RpcResponse
+      },
+      served: () => assert.fail('nobody asks'),
+      releaseIdleSnapshot: () => {},
+    },
+    log: { ...silent, error: (message, fields) => logged.push(`${message}: ${fields?.['error']}`) },
+    whyNotReady: () => (isReady ? undefined : 'the disk is full'),
+    metrics: () => 'drover_up 1\n',
+  })
+  const ask = (request: Partial<HttpRequest> = {}) =>
+    handle({
+      method: 'POST',
+      target: '/',
+      headers: { 'content-type': 'application/json' },
+      body: utf8('{}'),
+      remote: '192.0.2.1',
+      signal: new AbortController().signal,
+      ...request,
+    })
+  return { ask, asked, logged }
+}
+const answered = (json: string): ResponseItem => ({ kind: 'answered', json })
+const retry = (json: string): ResponseItem => ({ kind: 'retry', json })
+const forward: ResponseItem = { kind: 'forward', request: '{}', otherwise: '"otherwise"' }
+const silentItem: ResponseItem = { kind: 'silent' }
+
+test('a response reports its block in headers that CORS exposes to browsers', async () => {
+  const { status, headers, body } = await edge([answered('1')]).ask()
+  assert.equal(status, 200)
+  assert.equal(body, '1')
+  assert.equal(headers['x-block-number'], '7')
+  assert.equal(headers['x-block-hash'], HASH)
+  assert.equal(headers['x-verified-number'], '5')
+  assert.equal(headers['content-type'], 'application/json')
+  assert.equal(headers['access-control-allow-origin'], '*')
+  assert.match(
+    headers['access-control-expose-headers'] as string,
+    /X-Block-Number, X-Block-Hash, X-Verified-Number/,
+  )
+})
+
+test('responses at the same block each report their own verified number', () => {
+  const render = createResponseRenderer()
+  const facts = { batch: false, jsons: ['1'], retry: false, block: { number: 7, hash: HASH } }
+  const named = [5, 6, 4, undefined].map(
+    (verifiedNumber) => render({ ...facts, verifiedNumber }).headers['x-verified-number'],
+  )
+  assert.deepEqual(named, ['5', '6', '4', undefined])
+})
+
+test('a batch response omits notifications, and is empty if there are only notifications', async () => {
+  const many = edge([answered('1'), silentItem, forward], { batch: true })
+  assert.equal((await many.ask()).body, '[1,"otherwise"]')
+  assert.equal((await edge([silentItem], { batch: true }).ask()).body, '')
+})
+
+test('the HTTP status is retryable only if every call failed with a retryable error', async () => {
+  const all = await edge([retry('1'), silentItem, retry('2')], { batch: true }).ask()
+  assert.deepEqual([all.status, all.headers['retry-after'], all.body], [503, '1', '[1,2]'])
+  const some = await edge([retry('1'), answered('2')], { batch: true }).ask()
+  assert.deepEqual([some.status, some.headers['retry-after']], [200, undefined])
+})
+
+test('X-Min-Block accepts decimal or hex, and HTTP callers cannot choose a head', async () => {
+  const { ask, asked } = edge([answered('1')])
+  const type = { 'content-type': 'application/json' }
+  for (const [header, minBlock] of [
+    ['12', 12],
+    ['0x1F', 31],
+    [undefined, 0],
+  ] as const) {
+    await ask({ headers: { ...type, 'x-min-block': header, 'x-head': `9:${HASH}` } })
+    assert.equal(asked.at(-1)?.minBlock, minBlock)
+    assert.equal(asked.at(-1)?.head, undefined)
+  }
+  for (const header of ['', '-1', '1.5', 'latest', '9'.repeat(30)])
+    assert.equal((await ask({ headers: { ...type, 'x-min-block': header } })).status, 400, header)
+})
+
+test('non-JSON-RPC requests are rejected as in geth', async () => {
+  const { ask, asked } = edge()
+  for (const type of ['text/plain', 'application/jsonx', undefined]) {
+    const { status, body } = await ask({ headers: { 'content-type': type } })
+    assert.deepEqual([status, body], [415, 'invalid content type, only application/json is supported'])
+  }
+  for (const method of ['PUT', 'DELETE', 'PATCH'])
+    assert.deepEqual(pick(await ask({ method })), [405, 'method not allowed'])
+  for (const empty of ['', ' \r\n']) assert.deepEqual(pick(await ask({ body: utf8(empty) })), [200, ''])
+  assert.equal(asked.length, 0)
+  await ask({ body: utf8('\f') })
+  assert.equal(asked.length, 1, 'a form feed is not whitespace in JSON')
+  for (const type of ['application/json; charset=utf-8', 'application/json-rpc', 'application/jsonrequest'])
+    assert.equal((await edge([answered('1')]).ask({ headers: { 'content-type': type } })).status, 200)
+})
+
+test('a CORS preflight allows every requested header', async () => {
+  const wanted = 'content-type,x-client,authorization'
+  const asking = { 'access-control-request-headers': wanted }
+  const { status, headers } = await edge().ask({ method: 'OPTIONS', headers: asking })
+  assert.equal(status, 204)
+  assert.equal(headers['access-control-allow-headers'], wanted)
+  assert.match(headers['access-control-allow-methods'] as string, /POST/)
+})
+
+test('the HTTP handler serves liveness, readiness and metrics endpoints', async () => {
+  const get = async (target: string, isReady = true) =>
+    pick(await edge([], { isReady }).ask({ method: 'GET', target }))
+  assert.deepEqual(await get('/'), [200, ''])
+  assert.deepEqual(await get('/live', false), [200, 'live'])
+  assert.deepEqual(await get('/ready'), [200, 'ready'])
+  assert.deepEqual(await get('/ready', false), [503, 'the disk is full'])
+  assert.deepEqual(await get('/metrics?x=1'), [200, 'drover_up 1\n'])
+  assert.equal((await get('/toString'))[0], 404)
+})
+
+test('a store read error fails only that request and is logged', async () => {
+  const { ask, logged } = edge([], { fails: true })
+  const { status, body } = await ask()
+  assert.equal(status, 500)
+  assert.equal(JSON.parse(body as string).error.code, -32603)
+  assert.deepEqual(logged, ['a request failed: the store is damaged'])
+})
+
+function pick({ status, body }: { status: number; body: unknown }): unknown[] {
+  return [status, body]
+}

@@ -1,0 +1,131 @@
+/** The replica's HTTP handler: serves JSON-RPC and the health and metrics endpoints. */
+import { assert } from '#lib/assert.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
+import type { Logger } from '#io/logger.ts'
+import type { RpcResponse, ResponseItem, ResponseText } from '#rpc/response.ts'
+import { CODE, errorText } from '#rpc/errors.ts'
+import {
+  handleHttp,
+  type ResponseRenderer,
+  createResponseRenderer,
+  json,
+  type Endpoints,
+  type RpcHttpResponse,
+  type PublicCondition,
+} from '#rpc/http.ts'
+import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
+import type { RpcHandlerResult, RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import type { RenderMetrics } from '#io/meter.ts'
+
+export interface ReplicaHttpDeps {
+  readonly rpcHandler: RpcHandler
+  readonly log: Logger
+  /** Identifies the caller. If absent, all requests count as coming from one caller. */
+  readonly clientOf?: (request: HttpRequest) => CallerKey
+  /** Returns why the replica is not ready, or undefined if it is. */
+  readonly whyNotReady: () => string | undefined
+  readonly condition?: PublicCondition
+  /** Renders the metrics in Prometheus text format. */
+  readonly metrics: RenderMetrics
+}
+
+/** Creates the HTTP handler for a replica's own port. */
+export function createReplicaHttpHandler({
+  rpcHandler,
+  log,
+  clientOf,
+  whyNotReady,
+  condition,
+  metrics,
+}: ReplicaHttpDeps): HttpHandler {
+  const renderResponse = createResponseRenderer(condition)
+  const endpoints: Endpoints<HttpRequest> = {
+    post: (request, minBlock) =>
+      post(request, new HttpRequestContext(request, minBlock, clientOf?.(request)), {
+        rpcHandler,
+        log,
+        renderResponse,
+      }),
+    isReady: () => whyNotReady() === undefined,
+    get notReady() {
+      return whyNotReady() ?? ''
+    },
+    metrics,
+    condition,
+  }
+  return (request) => handleHttp(request, undefined, endpoints)
+}
+
+type PostDeps = Pick<ReplicaHttpDeps, 'rpcHandler' | 'log'> & { readonly renderResponse: ResponseRenderer }
+
+/** Handles a JSON-RPC POST. Returns synchronously if the RPC handler does. */
+function post(
+  request: HttpRequest,
+  context: RequestContext,
+  { rpcHandler, log, renderResponse }: PostDeps,
+): RpcHttpResponse | Promise<RpcHttpResponse> {
+  const failed = (error: unknown): RpcHttpResponse => {
+    // A store read error or a bug fails only this request, and is logged unless the request was aborted.
+    if (!request.signal.aborted)
+      log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
+    return json(500, errorText('null', { code: CODE.internal, message: 'internal error' }))
+  }
+  try {
+    const response = rpcHandler.handle(request.body, context)
+    return response instanceof Promise
+      ? response.then((later) => render(later, renderResponse)).catch(failed)
+      : render(response, renderResponse)
+  } catch (error) {
+    return failed(error)
+  }
+}
+
+class HttpRequestContext implements RequestContext {
+  readonly minBlock: number
+  readonly client: CallerKey
+  readonly #request: HttpRequest
+
+  constructor(request: HttpRequest, minBlock: number, client: CallerKey) {
+    this.client = client
+    this.#request = request
+    this.minBlock = minBlock
+  }
+
+  /** A getter, because a server may create the signal on first use. */
+  get signal(): AbortSignal {
+    return this.#request.signal
+  }
+}
+
+function textOf(item: Exclude<ResponseItem, { kind: 'silent' }>): ResponseText {
+  switch (item.kind) {
+    case 'forward':
+      return item.otherwise
+    case 'encoded':
+      return item.parts
+    case 'streamed':
+      return item.stream
+    default:
+      return item.json
+  }
+}
+
+/** Returns the JSON-RPC response objects, skipping notifications. */
+export function responseTexts({ items }: Pick<RpcResponse, 'items'>): ResponseText[] {
+  const texts: ResponseText[] = [] // flatMap costs a thirtieth of a whole request
+  for (const item of items) if (item.kind !== 'silent') texts.push(textOf(item))
+  return texts
+}
+
+function render(response: RpcHandlerResult, renderResponse: ResponseRenderer): RpcHttpResponse {
+  assert(
+    !('kind' in response),
+    'only gateway requests, which specify a head, are redirected to another replica',
+  )
+  const { batch, items, block, verifiedNumber, free } = response
+  const jsons = responseTexts(response)
+  const retry = jsons.length > 0 && items.every(({ kind }) => kind === 'retry' || kind === 'silent')
+  return renderResponse({ batch, jsons, retry, block, verifiedNumber, taken: free })
+}

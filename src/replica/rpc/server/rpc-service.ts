@@ -1,0 +1,299 @@
+/**
+ * The service that runs on each RPC thread: receives the applier's notifications and serves HTTP, WebSocket
+ * and link requests.
+ *
+ * A new replica has no store until it has read its feed, and responds "not ready" until then. Afterwards,
+ * requests are served from store snapshots, and the link reports every change to the gateways.
+ */
+import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
+import { orAborted } from '#lib/abort.ts'
+import type { Clock } from '#io/clock.ts'
+import type { HttpGate, HttpHandler } from '#io/net/http.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import type { Meter, RenderMetrics } from '#io/meter.ts'
+import type { Random } from '#io/random.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Spools } from '#io/storage/spools.ts'
+import type { Tracer } from '#telemetry/tracing/tracer.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { createGate } from '#rpc/gate.ts'
+import type { Store } from '#store/store.ts'
+import { storedConfig } from '#store/stored-config.ts'
+import { createOffload } from '#replica/rpc/compute/offload.ts'
+import { createReplicaHttpHandler } from './http-handler.ts'
+import { createWebSocketHandler } from './websocket-handler.ts'
+import {
+  type RpcHandler,
+  type RpcHandlerOptions,
+  type RpcHandlerDeps,
+  createRpcHandler,
+} from '#replica/rpc/batch/rpc-handler.ts'
+import {
+  type RpcThreadRequest,
+  type ApplierNotification,
+  type SharedStatus,
+  whyNotReady,
+} from '#store/progress/shared-status.ts'
+import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts'
+import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
+import { createFilterStore } from './filter-store.ts'
+import { headOptions } from './head-options.ts'
+import { linkStatus } from './link-status.ts'
+
+export interface RpcServiceOptions extends RpcHandlerOptions {
+  readonly id: string
+  /** The address at which gateways connect to this thread. */
+  readonly link: string
+  /** The cluster's secret; undefined if the cluster runs on this machine alone. */
+  readonly secret: string | undefined
+  /** The proof level at which a block counts as verified. */
+  readonly prove: string
+  /** The number of RPC threads in this replica, each with its own link stream. Default: 1. */
+  readonly streams?: number
+  readonly bodyBytesMax: number
+  /** Limit on one caller's concurrent requests on this thread. */
+  readonly callerRequestsMax: number
+  readonly trustedProxies?: readonly string[]
+}
+
+export interface RpcServiceDeps {
+  /** Called once the applier reports that the store exists. */
+  readonly openStore: () => Store
+  /** The chain config from the genesis file. If undefined, it is read from the store. */
+  readonly config: ChainConfig | undefined
+  /** See `RpcContext`. */
+  readonly missed?: RpcHandlerDeps['missed']
+  /** Serves state sync requests from other members. Undefined if this replica has no state syncer. */
+  readonly serveState?: LinkServerDeps['state']
+  /** The spool files to which compute workers write large traces. */
+  readonly spools?: Spools
+  readonly sharedStatus: SharedStatus
+  readonly applier: Mailbox<RpcThreadRequest, ApplierNotification>
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly meter: Meter
+  /** If absent, memory pressure is never reported. */
+  readonly memory?: MemoryGuard
+  /** Undefined if request tracing is disabled. */
+  readonly tracer?: Tracer | undefined
+  readonly renderMetrics: RenderMetrics
+  /** The mailbox of the compute queue, if there are compute workers. */
+  readonly compute?: Mailbox<ComputeRequest, ComputeReply> | undefined
+  /** Resolves when the thread that this one replaces has released the link's address. */
+  readonly linkFree?: Promise<void>
+}
+
+export interface RpcService {
+  /** The request handler for the HTTP server. */
+  readonly handle: HttpHandler
+  /** For WebSockets on the same port. */
+  readonly sockets: SocketDeps
+  /** Runs before the HTTP handler. */
+  readonly gate: HttpGate
+  /** Called when a streamed response fails after the handler has returned. */
+  readonly onBroken: (cause: unknown) => void
+  /** Resolves when the store is open or the scope is closed. */
+  readonly storeOpened: Promise<void>
+  /** Stops accepting requests from gateways, and marks this thread as not ready. */
+  drain(): Draining
+}
+
+/**
+ * Starts the RPC service of one thread, and resolves without waiting for the store. The link opens once the
+ * store exists, because its handshake identifies the cluster.
+ */
+export async function startRpcService(
+  options: RpcServiceOptions,
+  deps: RpcServiceDeps,
+  scope: Scope,
+): Promise<RpcService> {
+  const { sharedStatus, applier } = deps
+  const isShort = (): boolean => deps.memory?.isShort() === true
+  const rejected = deps.meter.counter(
+    'drover_replica_requests_rejected_total',
+    'Rejected requests: those that exceeded a resource limit before they were processed, by reason.',
+    { reason: ['memory', 'caller_limit', 'body_limit'] },
+  )
+  const responsesAborted = deps.meter.counter(
+    'drover_replica_responses_aborted_total',
+    'Aborted responses: streamed responses that failed before they were complete.',
+  )
+  const onceListeners = new Set<() => void>()
+  const listeners = new Set<() => void>()
+  const pending = new Map<number, { settle(next: number): void; fail(error: unknown): void }>()
+  const opened = Promise.withResolvers<void>()
+  let lastNonce = 0
+  let decided: readonly HeadContext[] = []
+  let moves: readonly HeadMove[] = []
+
+  applier.onMessage((update) => {
+    if (update.kind === 'opened') opened.resolve()
+    else if (update.kind === 'feedEnd') {
+      const waiting = pending.get(update.nonce)
+      pending.delete(update.nonce)
+      if (update.next === undefined)
+        waiting?.fail(new Fault('feed/lost', 'cannot query the end position of the feed'))
+      else waiting?.settle(update.next)
+    } else {
+      for (const wake of onceListeners) wake()
+      onceListeners.clear()
+      // With `--serve verified`, a head is reported only once it is proven, regardless of fork choice.
+      decided = options.serve === 'eager' ? (update.decided ?? []) : []
+      moves = [...moves, ...(update.moves ?? [])].slice(-MOVES_KEPT_MAX)
+      for (const changed of listeners) changed()
+      decided = []
+      if (store !== undefined && sharedStatus.isReady()) sockets.onHeadChange(store, update.moves ?? [])
+    }
+  })
+  const feedEnd = (): Promise<number> => {
+    const { promise, resolve, reject } = Promise.withResolvers<number>()
+    const nonce = ++lastNonce
+    pending.set(nonce, { settle: resolve, fail: reject })
+    applier.post({ kind: 'askFeedEnd', nonce })
+    return promise
+  }
+
+  const storeOpened = Promise.withResolvers<void>()
+  scope.defer(() => storeOpened.resolve())
+  let store: Store | undefined
+  let link: LinkServer | undefined
+  let draining = false
+  const requireStore = (): Store => {
+    if (store === undefined)
+      throw new Fault('replica/not-ready', 'the store does not exist yet: waiting for the feed')
+    return store
+  }
+  const rpcHandler = createRpcHandler(options, {
+    store: {
+      identity: () => requireStore().identity(),
+      forks: () => requireStore().forks(),
+      keepsTrie: () => requireStore().keepsTrie(),
+      hasPartialState: () => requireStore().hasPartialState(),
+      snapshot: () => requireStore().snapshot(),
+      initialise: rejectWrites,
+      commit: rejectWrites,
+      bulk: rejectWrites,
+      dropAboveHead: rejectWrites,
+      flushDiffLayers: rejectWrites,
+      finishRestart: rejectWrites,
+      historyBytes: () => requireStore().historyBytes(),
+    },
+    sharedStatus,
+    isOpen: () => store !== undefined,
+    missed: deps.missed,
+    config: storedConfig(deps.config, requireStore, sharedStatus),
+    clock: deps.clock,
+    log: deps.log,
+    meter: deps.meter,
+    onceChanged(wake) {
+      onceListeners.add(wake)
+      return () => onceListeners.delete(wake)
+    },
+    offload: deps.compute && createOffload(deps.compute, deps.spools),
+    isShort,
+  })
+  const gate = createGate(options, { isShort, refused: (reason) => rejected.add(1, { reason }) })
+  const sockets = createWebSocketHandler({ ...deps, rpcHandler, gate }, scope)
+  scope.spawn('open the link', async (signal) => {
+    await orAborted(opened.promise, signal)
+    if (signal.aborted) return
+    store = deps.openStore()
+    scope.defer(() => rpcHandler.releaseIdleSnapshot())
+    storeOpened.resolve()
+    await deps.linkFree
+    if (signal.aborted || draining) return
+    const onChange: LinkServerDeps['onChange'] = (changed) => {
+      listeners.add(changed)
+      return () => listeners.delete(changed)
+    }
+    const port = await openLink(options, deps, {
+      rpcHandler,
+      store,
+      onChange,
+      feedEnd,
+      decided: () => decided,
+      moves: () => moves,
+    })
+    link = port
+    scope.defer(() => port.close())
+    if (draining) port.drain()
+  })
+  return {
+    handle: createReplicaHttpHandler({
+      rpcHandler,
+      log: deps.log,
+      clientOf: gate.clientOf,
+      condition: sharedStatus.shownCondition,
+      whyNotReady: () => whyNotReady(sharedStatus, { draining, opened: store !== undefined }),
+      metrics: deps.renderMetrics,
+    }),
+    sockets: sockets.deps,
+    gate,
+    onBroken(cause) {
+      responsesAborted.add(1)
+      deps.log.warn('streamed response aborted', { error: messageOf(cause), code: faultCode(cause) })
+    },
+    storeOpened: storeOpened.promise,
+    drain() {
+      draining = true
+      return link?.drain() ?? { closed: Promise.resolve(), done: Promise.resolve() }
+    },
+  }
+}
+
+function rejectWrites(): never {
+  throw new Fault('replica/read-only', 'only the applier writes the store')
+}
+
+async function openLink(
+  options: RpcServiceOptions,
+  { transport, clock, random, log, sharedStatus, memory, tracer, serveState }: RpcServiceDeps,
+  {
+    rpcHandler,
+    store,
+    decided,
+    ...port
+  }: { rpcHandler: RpcHandler; store: Store; decided: () => readonly HeadContext[] } & Pick<
+    LinkServerDeps,
+    'onChange' | 'feedEnd' | 'moves'
+  >,
+) {
+  const identity = store.identity()
+  if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
+  const { cluster, chainId, genesisHash, generation } = identity
+  const member: LinkServerOptions['member'] = {
+    ...{ cluster, chainId: Number(chainId), genesisHash, generation },
+    ...{ role: 'replica', name: options.id, streams: options.streams ?? 1 },
+    ...{ headOptions: headOptions(options), holds: identity.holds, keepsTrie: store.keepsTrie() },
+  }
+  const { served } = rpcHandler
+  const isShort = (): boolean => memory?.isShort() === true
+  const status: LinkServerDeps['status'] = () =>
+    linkStatus({ store, sharedStatus, served, decided: decided(), clock, isShort: isShort() })
+  const answer: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
+  return startLinkServer(
+    { address: options.link, member, secret: options.secret },
+    {
+      transport,
+      clock,
+      random,
+      log,
+      handle: answer,
+      forward: createFilterStore(clock),
+      state: serveState,
+      status,
+      ...port,
+      isShort,
+      tracer,
+    },
+  )
+}

@@ -1,0 +1,75 @@
+/**
+ * Serves WebSocket connections on a replica's own port. Subscriptions follow the head that this replica
+ * serves.
+ */
+import type { HeadMove } from '#chain/block/head-move.ts'
+import type { BodyHandler } from '#rpc/subscriptions/response-texts.ts'
+import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
+import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
+import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import type { Random } from '#io/random.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import type { RpcResponse } from '#rpc/response.ts'
+import { CODE } from '#rpc/errors.ts'
+import type { RpcGate } from '#rpc/gate.ts'
+import type { Store } from '#store/store.ts'
+import { responseTexts } from './http-handler.ts'
+
+export interface WebSocketHandlerDeps {
+  readonly rpcHandler: RpcHandler
+  readonly gate: RpcGate
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly meter: Meter
+}
+
+export interface WebSocketHandler {
+  readonly deps: SocketDeps
+  /** Notifies subscriptions that the served head may have changed. */
+  onHeadChange(store: Pick<Store, 'snapshot'>, moves: readonly HeadMove[]): void
+}
+
+export function createWebSocketHandler(
+  { rpcHandler, gate, clock, random, log, meter }: WebSocketHandlerDeps,
+  scope: Scope,
+): WebSocketHandler {
+  const metrics = createEventMetrics(meter)
+  const ask = async (
+    body: Uint8Array,
+    signal: AbortSignal,
+    client?: CallerKey,
+  ): Promise<RpcResponse | undefined> => {
+    try {
+      const answer = await rpcHandler.handle(body, { signal, client })
+      return 'kind' in answer ? undefined : answer
+    } catch (error) {
+      if (!signal.aborted) log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
+      return undefined
+    }
+  }
+  const answer: BodyHandler = async (body, { signal, client }) => {
+    const answered = await ask(body, signal, client)
+    if (answered === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
+    return { jsons: responseTexts(answered), free: answered.free }
+  }
+  const events = createChainEvents({ request: ask, clock, log, metrics }, scope)
+  return {
+    deps: { handle: answer, events, gate, clock, random, log, metrics },
+    onHeadChange(store, moves) {
+      for (const move of moves) events.addMove(move)
+      const snapshot = store.snapshot()
+      try {
+        events.served(rpcHandler.served(snapshot))
+      } finally {
+        snapshot.release()
+      }
+    },
+  }
+}

@@ -1,0 +1,151 @@
+/**
+ * Fetches missing state on demand, verifies its Merkle proofs, and writes it to the base state.
+ *
+ * The call that missed the state does not wait: it is forwarded to a master's execution client, and the next
+ * call that reads the same state is served locally. A value is stored only from a block at which its key was
+ * missing. At a later block the key may have changed, and an older snapshot would then read the new value.
+ */
+import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Counter } from '#io/meter.ts'
+import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
+import type { MissingKeys } from './missing-keys.ts'
+import { provenAccount } from './proven-keys.ts'
+
+/** Missing accounts queued for fetching; further ones are left to a later call. */
+const ACCOUNTS_MAX = 10_000
+/** Concurrent fetches of missing accounts. */
+const FETCHES_MAX = 8
+/** geth's limit on the slots in one eth_getProof. */
+const SLOTS_MAX = 1_024
+
+/** Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available. */
+export type ExecutionClientRpc = (method: string, params: readonly unknown[]) => Promise<unknown>
+
+export interface StateFetcher {
+  /**
+   * Queues keys for background fetching. Keys above the limit are dropped, and a later call reports them
+   * again.
+   */
+  enqueue(missing: MissingKeys): void
+  /** Fetches keys immediately, for a waiting trace. Resolves to false if some were not stored. */
+  fetch(missing: MissingKeys, isWanted: () => boolean): Promise<boolean>
+  /** Stores state that is already verified. Returns false if the base state cannot be written. */
+  store(first: MissingKeys['first'], found: readonly FetchedValue[]): boolean
+}
+
+interface AccountFetch extends Omit<MissingKeys, 'keys'> {
+  readonly address: Hex
+  readonly slots: Set<Hex>
+  isAccountMissed: boolean
+}
+
+/**
+ * Creates a fetcher that requests state with eth_getProof and eth_getCode, and writes the verified values to
+ * `base`.
+ */
+export function createStateFetcher({
+  base,
+  request,
+  log,
+  kept,
+}: {
+  readonly base: Pick<BaseStore, 'insert'>
+  readonly request: ExecutionClientRpc
+  readonly log: Logger
+  readonly kept: Counter
+}): StateFetcher {
+  /**
+   * Queued fetches by address. The newest request decides the block, because execution clients prune old
+   * state.
+   */
+  const waiting = new Map<Hex, AccountFetch>()
+  let running = 0
+
+  const failed = (error: unknown, address?: Hex): false => {
+    if (faultCode(error) === undefined) throw error
+    log.warn('cannot verify or store fetched state', { address, why: messageOf(error) })
+    return false
+  }
+  const store: StateFetcher['store'] = (first, found) => {
+    try {
+      base.insert(first, found)
+    } catch (error) {
+      return failed(error)
+    }
+    kept.add(found.filter(({ kind }) => kind !== 'code').length)
+    return true
+  }
+  const fetch = async (wanted: AccountFetch): Promise<boolean> => {
+    const { first, block, stateRoot, address, slots, isAccountMissed } = wanted
+    const at = { blockHash: block }
+    const slotList = [...slots]
+    try {
+      const proof = await request('eth_getProof', [address, slotList, at])
+      if (proof === undefined) return false
+      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: slotList })
+      const code = codeHash && (await fetchCode(request, [address, at], codeHash))
+      const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
+      return store(first, code ? [...missed, code] : missed)
+    } catch (error) {
+      return failed(error, address)
+    }
+  }
+  const next = (): void => {
+    while (running < FETCHES_MAX) {
+      const [wanted] = waiting.values()
+      if (wanted === undefined) return
+      waiting.delete(wanted.address)
+      running++
+      void fetch(wanted).finally(() => {
+        running--
+        next()
+      })
+    }
+  }
+  return {
+    store,
+    async fetch({ keys, ...target }, isWanted) {
+      // Fetch in chunks, so that no account exceeds the slot limit.
+      for (let at = 0; at < keys.length; at += SLOTS_MAX) {
+        const part = new Map<Hex, AccountFetch>()
+        addTo(part, { ...target, keys: keys.slice(at, at + SLOTS_MAX) })
+        for (const left = [...part.values()]; left.length > 0; ) {
+          const some = left.splice(0, FETCHES_MAX).map(fetch)
+          if ((await Promise.all(some)).includes(false) || !isWanted()) return false
+        }
+      }
+      return true
+    },
+    enqueue(missing) {
+      addTo(waiting, missing)
+      next()
+    },
+  }
+}
+
+function addTo(all: Map<Hex, AccountFetch>, { keys, ...target }: MissingKeys): void {
+  for (const key of keys) {
+    const { address } = key
+    let wanted = all.get(address)
+    if (wanted === undefined && all.size >= ACCOUNTS_MAX) continue
+    if (wanted?.block !== target.block)
+      all.set(address, (wanted = { ...target, address, slots: new Set(), isAccountMissed: false }))
+    if (key.kind === 'account') wanted.isAccountMissed = true
+    if (key.kind === 'slot' && wanted.slots.size < SLOTS_MAX) wanted.slots.add(key.slot)
+  }
+}
+
+async function fetchCode(
+  request: ExecutionClientRpc,
+  params: readonly unknown[],
+  codeHash: Hex,
+): Promise<FetchedValue | undefined> {
+  const text = await request('eth_getCode', params)
+  if (typeof text !== 'string' || !/^0x([0-9a-f]{2})*$/.test(text)) return undefined
+  const code = fromHex(text)
+  const hash = keccak256(code)
+  return toHex(hash) === codeHash ? { kind: 'code', hash, code } : undefined
+}

@@ -1,0 +1,64 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { CONCURRENT_FETCHES_MAX, createStateSupplierFactory, FETCH_ROUNDS_MAX } from './state-supplier.ts'
+
+const block = '0x01' as BlockHash
+const WITNESS: StateNeed = { of: 7, kind: 'witness', block }
+const KEYS: StateNeed = {
+  of: 7,
+  kind: 'keys',
+  cold: { first: block, block, stateRoot: new Uint8Array(32), keys: [] },
+}
+const { signal } = new AbortController()
+
+function rig(answers: Readonly<Record<string, unknown>> = {}) {
+  const asked: string[] = []
+  const clock = createVirtualClock()
+  const ask = async (method: string) => {
+    asked.push(method)
+    return answers[method]
+  }
+  return {
+    asked,
+    clock,
+    begin: createStateSupplierFactory({
+      request: ask,
+      clock,
+      fetcher: { store: () => true, fetch: async () => true },
+    }),
+  }
+}
+
+test('concurrent traces of one block share one witness request', async () => {
+  const { asked, begin } = rig({ debug_executionWitness: 'nodes' })
+  for (const supplied of await Promise.all(Array.from({ length: 10 }, () => begin()(WITNESS, signal))))
+    assert.deepEqual(supplied, { of: 7, kind: 'witness', json: 'nodes' })
+  assert.equal(asked.length, 1)
+})
+
+test('without a witness, the supplier returns the oldest state that the execution client reports', async () => {
+  const { begin } = rig({ eth_capabilities: { state: { oldestBlock: '0x9' } } })
+  assert.deepEqual(await begin()(WITNESS, signal), { of: 7, kind: 'noWitness', oldestState: 9 })
+  assert.deepEqual(await rig().begin()(WITNESS, signal), { of: 7, kind: 'nothing' })
+})
+
+test('the supplier gives up after its round limit, after its timeout, or on abort', async () => {
+  const { asked, begin, clock } = rig()
+  const [eager, slow] = [begin(), begin()]
+  for (let i = 0; i < FETCH_ROUNDS_MAX; i++) assert.ok(await eager(KEYS, signal))
+  assert.equal(await eager(KEYS, signal), undefined)
+  await clock.advance(replicaRpcLimits.traceStateFetchTimeoutMs.value + 1)
+  assert.equal(await slow(WITNESS, signal), undefined)
+  assert.equal(await begin()(WITNESS, AbortSignal.abort()), undefined)
+  assert.deepEqual(asked, [])
+})
+
+test('a stalled witness request does not delay other traces below the concurrency limit', async () => {
+  const { begin } = rig({ debug_executionWitness: new Promise(() => {}) })
+  void begin()(WITNESS, signal)
+  for (let i = 0; i < 2 * CONCURRENT_FETCHES_MAX; i++) assert.ok(await begin()(KEYS, signal))
+})

@@ -1,0 +1,94 @@
+/**
+ * Supplies missing state to traces (see traced-state.ts): queries a master's execution client and writes the
+ * verified values to the base state. A waiting trace does not occupy a compute worker, and traces of the same
+ * block share one witness.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { Clock } from '#io/clock.ts'
+import type { ExecutionClientRpc, StateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
+import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+
+const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
+/** Rounds of proof requests per trace, after which it falls back to an execution client. */
+export const FETCH_ROUNDS_MAX = 16
+/** Traces that fetch missing state concurrently. */
+export const CONCURRENT_FETCHES_MAX = 4
+const NOTHING: SuppliedState = { kind: 'nothing' }
+
+export interface SupplierDeps {
+  readonly request: ExecutionClientRpc
+  readonly fetcher: Pick<StateFetcher, 'fetch' | 'store'>
+  readonly clock: Clock
+}
+
+/**
+ * Creates a factory that returns one `StateSupplier` per trace. Each supplier has its own timeout and round
+ * limit, and all share one concurrency limit.
+ */
+export function createStateSupplierFactory(deps: SupplierDeps): () => StateSupplier {
+  const handleNeed = createNeedHandler(deps)
+  const limit = createLimiter()
+  return () => {
+    const untilMs = deps.clock.nowMs() + TIME_MAX_MS
+    let rounds = 0
+    return async (need, signal) => {
+      if (need.kind === 'keys' && ++rounds > FETCH_ROUNDS_MAX) return undefined
+      const isWanted = (): boolean => !signal.aborted && deps.clock.nowMs() <= untilMs
+      // Always store proven state, so that the next attempt gets further.
+      const supplied = await limit(async () =>
+        need.kind === 'keep' || isWanted() ? handleNeed(need, isWanted) : undefined,
+      )
+      return supplied && { ...supplied, of: need.of }
+    }
+  }
+}
+
+/** Creates a FIFO concurrency limiter. The compute queue bounds how many tasks can wait. */
+function createLimiter() {
+  const waiting: (() => void)[] = []
+  let tasks = 0
+  return async <T>(task: () => Promise<T>): Promise<T> => {
+    if (++tasks > CONCURRENT_FETCHES_MAX) await new Promise<void>((resolve) => waiting.push(resolve))
+    try {
+      return await task()
+    } finally {
+      tasks--
+      waiting.shift()?.()
+    }
+  }
+}
+
+function createNeedHandler({ request, fetcher }: SupplierDeps) {
+  /** Each witness is cached from its request until the block's state is stored. */
+  const witnesses = new Map<BlockHash, Promise<unknown>>()
+  const witnessOf = async (block: BlockHash): Promise<SuppliedState> => {
+    const pending = witnesses.get(block) ?? request('debug_executionWitness', [block])
+    witnesses.set(block, pending)
+    if (witnesses.size > CONCURRENT_FETCHES_MAX) witnesses.delete(witnesses.keys().next().value as BlockHash)
+    const json = await pending
+    if (json !== undefined) return { kind: 'witness', json }
+    witnesses.delete(block)
+    const known = (await request('eth_capabilities', [])) as
+      | { readonly state?: { readonly oldestBlock?: unknown } }
+      | undefined
+    const oldestState = Number(known?.state?.oldestBlock)
+    return Number.isSafeInteger(oldestState) ? { kind: 'noWitness', oldestState } : NOTHING
+  }
+  return async (need: StateNeed, isWanted: () => boolean): Promise<SuppliedState | undefined> => {
+    switch (need.kind) {
+      case 'witness':
+        return witnessOf(need.block)
+      case 'keep':
+        witnesses.delete(need.block)
+        return fetcher.store(need.first, need.found) ? NOTHING : undefined
+      case 'prestates': {
+        const jsons: unknown[] = []
+        for (const params of need.calls) if (isWanted()) jsons.push(await request('debug_traceCall', params))
+        return { kind: 'prestates', jsons }
+      }
+      case 'keys':
+        return (await fetcher.fetch(need.cold, isWanted)) ? NOTHING : undefined
+    }
+  }
+}

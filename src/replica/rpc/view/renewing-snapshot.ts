@@ -1,0 +1,188 @@
+/**
+ * A self-renewing store snapshot at a fixed head, for calls that run longer than a read transaction may stay
+ * open. The underlying snapshot is replaced periodically, and each read uses the newest one. The call is
+ * aborted if the store can no longer serve the head.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { StateView } from '#chain/state-view.ts'
+import type { Pace } from '#lib/pace.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { Store } from '#store/store.ts'
+import { HeadUnavailable, canServeHead } from './rpc-context.ts'
+import { SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
+
+export interface RenewingSnapshot {
+  readonly snapshot: Snapshot
+  /**
+   * Replaces the underlying snapshot if it is too old, unless a read is in progress.
+   *
+   * @throws HeadUnavailable
+   */
+  readonly pace: Pace
+  release(): void
+}
+
+/**
+ * Opens a renewing snapshot at `head`. The caller must release it.
+ *
+ * @throws HeadUnavailable if the store cannot serve that head
+ */
+export function openRenewingSnapshot(
+  store: Pick<Store, 'snapshot'>,
+  head: BlockRef,
+  clock: Clock,
+): RenewingSnapshot {
+  const underlying: Underlying = { current: openAt(store, head), activeReads: 0, head }
+  let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
+  const snapshot = Object.assign(facade(underlying), fieldsOf(underlying.current))
+  return {
+    snapshot,
+    pace() {
+      if (underlying.activeReads > 0 || clock.nowMs() < untilMs) return
+      const fresh = openAt(store, head)
+      underlying.current.release()
+      underlying.current = fresh
+      Object.assign(snapshot, fieldsOf(fresh))
+      untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
+    },
+    release: () => underlying.current.release(),
+  }
+}
+
+function openAt(store: Pick<Store, 'snapshot'>, head: BlockRef): Snapshot {
+  const snapshot = store.snapshot()
+  if (canServeHead(snapshot, head)) return snapshot
+  snapshot.release()
+  throw new HeadUnavailable(head)
+}
+
+interface Underlying {
+  current: Snapshot
+  /** Reads in progress that call `pace`. Their transaction must stay open. */
+  activeReads: number
+  readonly head: BlockRef
+}
+
+/**
+ * Copies the snapshot's plain fields. Getters are avoided because V8 allocates those of an object literal in
+ * the old generation, where they retain each call's garbage.
+ */
+function fieldsOf(from: Snapshot) {
+  const { sequence, heads, position, historyFrom, chainFrom, hasPartialState } = from
+  const { headersFrom, catchingUpTo, indexed, compress } = from
+  return {
+    sequence,
+    heads,
+    position,
+    historyFrom,
+    chainFrom,
+    hasPartialState,
+    holds: from.holds,
+    headersFrom,
+    catchingUpTo,
+    indexed,
+    compress,
+  }
+}
+
+/**
+ * Delegates each method to the snapshot that is current at call time. There is no spread, so that a new
+ * `Snapshot` member fails to compile until it is added here.
+ */
+function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>> {
+  const reading = <T>(read: (from: Snapshot) => T): T => {
+    underlying.activeReads++
+    try {
+      return read(underlying.current)
+    } finally {
+      underlying.activeReads--
+    }
+  }
+  return {
+    identity: () => underlying.current.identity(),
+    first: () => underlying.current.first(),
+    baseMarker: () => underlying.current.baseMarker(),
+    stateSyncMarker: () => underlying.current.stateSyncMarker(),
+    localRows: (number, wanted) => underlying.current.localRows(requireRetained(underlying, number), wanted),
+    joinPoint: () => underlying.current.joinPoint(),
+    machine: () => underlying.current.machine(),
+    nextMaintenanceTask: () => underlying.current.nextMaintenanceTask(),
+    stateAt: (number) => stateAt(underlying, number),
+    seeksAt: (number) => underlying.current.seeksAt(number),
+    changedBy: (number) => underlying.current.changedBy(requireRetained(underlying, number - 1) + 1),
+    nextSlot: (address, from, number) =>
+      underlying.current.nextSlot(address, from, requireRetained(underlying, number)),
+    proofsAt(number, pace) {
+      const proofs = derived(underlying, (from) => from.proofsAt(requireRetained(underlying, number), pace))
+      if (proofs() === undefined) return undefined
+      const read = <T>(prove: (from: NonNullable<ReturnType<typeof proofs>>) => T): T =>
+        reading(() => prove(proofs() as NonNullable<ReturnType<typeof proofs>>))
+      return {
+        stateRoot: () => read((from) => from.stateRoot()),
+        account: (address) => read((from) => from.account(address)),
+        storageRoot: (address) => read((from) => from.storageRoot(address)),
+        slot: (address, slot) => read((from) => from.slot(address, slot)),
+      }
+    },
+    trieRows(number = underlying.head.number, pace) {
+      const rows = derived(underlying, (from) => from.trieRows(requireRetained(underlying, number), pace))
+      return rows() && { get: (key) => reading(() => rows()?.get(key)) }
+    },
+    hashAt: (number) => underlying.current.hashAt(number),
+    header: (number) => underlying.current.header(number),
+    numberOf: (hash) => underlying.current.numberOf(hash),
+    block: (number) => underlying.current.block(number),
+    rawBlock: (number, header) => underlying.current.rawBlock(number, header),
+    visitTransactions: (number, visit) => underlying.current.visitTransactions(number, visit),
+    transactionGroup: (number, group) => underlying.current.transactionGroup(number, group),
+    logContext(number) {
+      const location = derived(underlying, (from) => from.logContext(number))
+      const first = location()
+      return first && { ...first, transactionHash: (index) => location()?.transactionHash(index) }
+    },
+    transactionHashes: (number) => underlying.current.transactionHashes(number),
+    receipts: (number, pace) => reading((from) => from.receipts(number, pace)),
+    gasUsed: (number) => underlying.current.gasUsed(number),
+    receiptList: (number) => underlying.current.receiptList(number),
+    receipt: (number, index, list) => underlying.current.receipt(number, index, list),
+    transaction: (hash) => underlying.current.transaction(hash),
+    logs: (number, visit) => reading((from) => from.logs(number, visit)),
+    indexedLogs: (search, range, visit) => reading((from) => from.indexedLogs(search, range, visit)),
+    side: (key) => underlying.current.side(key),
+    release: () => underlying.current.release(),
+  }
+}
+
+function stateAt(underlying: Underlying, number: number): StateView {
+  const view = derived(underlying, (from) => from.stateAt(requireRetained(underlying, number)))
+  return {
+    account: (address, out) => view().account(address, out),
+    slot: (address, slot, out) => view().slot(address, slot, out),
+    code: (hash) => view().code(hash),
+    blockHash: (at, out) => view().blockHash(at, out),
+  }
+}
+
+/** Caches a value derived from the snapshot, and derives it again after each renewal. */
+function derived<T>(underlying: Underlying, derive: (from: Snapshot) => T): () => T {
+  let from = underlying.current
+  let found = derive(from)
+  return () => {
+    if (from !== underlying.current) {
+      from = underlying.current
+      found = derive(from)
+    }
+    return found
+  }
+}
+
+/**
+ * Checks that a block's state has not been pruned since the call started.
+ *
+ * @throws HeadUnavailable
+ */
+function requireRetained({ current, head }: Underlying, number: number): number {
+  if (number < current.historyFrom) throw new HeadUnavailable(head)
+  return number
+}

@@ -1,0 +1,413 @@
+/**
+ * The context that JSON-RPC method handlers run in: one store snapshot and one head for all calls of a
+ * request (P8 in docs/promises.md).
+ *
+ * Resolves block tags, numbers and hashes against that head, and defines the exceptions with which a handler
+ * signals that a call must wait, be forwarded or be offloaded.
+ */
+import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import type { Header } from '#chain/header/header.ts'
+import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
+import type { StateView } from '#chain/state-view.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { assert } from '#lib/assert.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Pace } from '#lib/pace.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { Spools } from '#io/storage/spools.ts'
+import type { Json } from '#rpc/encode/encode.ts'
+import { CODE, failed, type RpcError } from '#rpc/errors.ts'
+import type { BlockSelector, Tag } from '#rpc/decode/params.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
+import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
+import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
+import { type Branch, branchTo } from './side-chain.ts'
+import type { ResultCache } from './result-cache.ts'
+import type { Paging } from './result-page.ts'
+
+const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
+/** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
+export const SEEKS_MAX = 512
+
+export type Fallback = { readonly result: Json } | { readonly error: RpcError }
+
+/**
+ * Thrown by a handler to forward the call to a master's execution client. `fallback` is the response if none
+ * is reachable.
+ */
+export class ForwardRequired extends Error {
+  override name = 'ForwardRequired'
+  readonly fallback: Fallback
+  /** Missing state that, once fetched, lets the call run locally. */
+  readonly need: StateNeed | undefined
+
+  constructor(fallback: Fallback, need?: StateNeed) {
+    super('the call must be forwarded to a master')
+    this.fallback = fallback
+    this.need = need
+  }
+}
+
+/** Forwards a call because this replica has pruned the block's state. */
+export class StatePruned extends ForwardRequired {}
+
+export const NO_CLIENT: RpcError = {
+  code: CODE.server,
+  message: 'this request needs an execution client, and none is reachable',
+}
+
+/** Forwards a call for a block below the oldest stored one, with geth's error as the fallback (EIP-4444). */
+export function prunedHistory({ snapshot }: Pick<RpcContext, 'snapshot'>): ForwardRequired {
+  if (snapshot.hasPartialState) return notSynced() // an execution client has the block
+  return new ForwardRequired({ error: { code: CODE.pruned, message: 'pruned history unavailable' } })
+}
+
+/**
+ * Forwards a call that needs data which a partial-state store lacks: state that has not changed since the
+ * start block, or the start block itself. The fallback error is retryable.
+ */
+export function notSynced(): ForwardRequired {
+  const message =
+    'data not available: not synced to this replica, and no execution client has responded, try again'
+  return new ForwardRequired({ error: { code: CODE.limit, message } })
+}
+
+/**
+ * Forwards a call whose execution read state that a partial-state store lacks.
+ *
+ * @throws Fault store/damaged if the store has full state
+ */
+export function missingState({
+  snapshot,
+}: {
+  readonly snapshot: Pick<RpcContext['snapshot'], 'hasPartialState'>
+}): ForwardRequired {
+  if (snapshot.hasPartialState) return notSynced()
+  throw new Fault('store/damaged', 'execution read state that is missing from the store')
+}
+
+/** Forwards a call that needs the state trie, which this replica lacks. */
+export function noTrie(
+  { snapshot }: Pick<RpcContext, 'snapshot'>,
+  needed: 'proofs' | 'state roots',
+): ForwardRequired {
+  if (snapshot.hasPartialState) return notSynced()
+  const message = `${needed} require the state trie, which this replica does not store (see --trie)`
+  return new ForwardRequired({ error: { code: CODE.server, message } })
+}
+
+/** Thrown by a handler if a master has announced the block but this replica does not serve it yet. */
+export class BlockNotYetServed extends Error {
+  override name = 'BlockNotYetServed'
+  readonly number: number
+
+  constructor(number: number) {
+    super(`block ${number} is announced but not served yet`)
+    this.number = number
+  }
+}
+
+/**
+ * Thrown by `pace` on an RPC thread when a call has used up its time there. The call is then rerun on a
+ * compute worker.
+ */
+export class OffloadRequired extends Error {
+  override name = 'OffloadRequired'
+}
+
+/** Thrown by `pace` when the call has timed out or its caller has disconnected. */
+export class DeadlineExceeded extends Error {
+  override name = 'DeadlineExceeded'
+}
+
+/**
+ * Thrown by a handler if the state of the served safe or finalized block is pruned. The call is not
+ * forwarded, because an execution client would resolve these tags to other blocks.
+ */
+export class TaggedStatePruned extends Error {
+  override name = 'TaggedStatePruned'
+
+  constructor(number: number) {
+    super(`the state of block ${number} has been pruned on this replica, try again`)
+  }
+}
+
+/** Thrown if the store can no longer serve the head of a long-running call. */
+export class HeadUnavailable extends Error {
+  override name = 'HeadUnavailable'
+
+  constructor({ number, hash }: BlockRef) {
+    super(`block ${number} (${hash}) is no longer available`)
+  }
+}
+
+/**
+ * Thrown by a handler if the block is on a side chain. The call is then rerun in `context`, a view of that
+ * branch.
+ */
+export class NonCanonicalBlock extends Error {
+  override name = 'NonCanonicalBlock'
+  readonly context: RpcContext
+
+  constructor(context: RpcContext) {
+    super('the block is not canonical')
+    this.context = context
+  }
+}
+
+export interface RpcContext {
+  readonly snapshot: Snapshot
+  readonly head: HeadContext
+  readonly announcedNumber: number
+  readonly config: ChainConfig
+  /** Reports state that this replica lacks. Present if the replica fetches missing state. */
+  readonly missed?: ((missing: MissingKeys) => void) | undefined
+  /** Present if a trace may wait for missing state. */
+  readonly supplied?: SuppliedState | undefined
+  /** Present if a large trace may be spooled to disk. */
+  readonly spools?: Spools | undefined
+  readonly client?: CallerKey
+  readonly cache: ResultCache
+  /** Gas cap and timeout of one call. */
+  readonly gasMax: bigint
+  readonly timeMaxMs: number
+  /** The clock for timeouts that the request itself specifies. */
+  readonly nowMs: () => number
+  /** Present if a large result may be split into pages. */
+  readonly paging?: Paging | undefined
+  /**
+   * Cooperative checkpoint: call it in each iteration of every loop over blocks, transactions, keys, slots or
+   * logs. It may renew the snapshot, so finish reading borrowed rows first.
+   *
+   * @throws OffloadRequired, DeadlineExceeded, HeadUnavailable
+   */
+  readonly pace: Pace
+  /**
+   * Offloads the call to a compute worker. A handler calls it as soon as it knows that the call is heavy.
+   * Present only on an RPC thread that can offload.
+   *
+   * @throws OffloadRequired
+   */
+  readonly offloadNow?: (() => never) | undefined
+}
+
+/**
+ * Resolves a block selector to a block number at or below the context's head.
+ *
+ * @returns undefined if there is no such block and no master has announced it
+ * @throws BlockNotYetServed, ForwardRequired, NonCanonicalBlock
+ */
+export function findNumber(context: RpcContext, selector: BlockSelector): number | undefined {
+  const { head } = context.head
+  switch (selector.kind) {
+    case 'hash': {
+      const { snapshot } = context
+      const number = snapshot.numberOf(selector.hash)
+      if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
+      const branch = branchTo(selector.hash, head, context)
+      if (branch === undefined && snapshot.hasPartialState && snapshot.chainFrom > 0) throw notSynced() // it may predate all stored blocks
+      if (branch === undefined) return undefined
+      if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
+      throw new NonCanonicalBlock(inBranch(context, branch))
+    }
+    case 'number':
+      return withinHead(context, selector.number)
+    case 'tag':
+      return requireStored(context, tagNumber(context, selector.tag))
+  }
+}
+
+/**
+ * Passes a block number through.
+ *
+ * @throws ForwardRequired if it is below the oldest stored block
+ */
+function requireStored(context: RpcContext, number: number): number {
+  if (number < context.snapshot.chainFrom) throw prunedHistory(context)
+  return number
+}
+
+function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
+  const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
+  const { paging, spools, client, offloadNow } = context
+  return {
+    ...{ snapshot, head: { ...context.head, head }, announcedNumber },
+    ...{
+      config,
+      cache,
+      gasMax,
+      timeMaxMs,
+      nowMs,
+      pace,
+      missed,
+      supplied,
+      paging,
+      spools,
+      client,
+      offloadNow,
+    },
+  }
+}
+
+function withinHead(context: RpcContext, number: number): number | undefined {
+  const { head, announcedNumber } = context
+  if (number <= head.head.number) return requireStored(context, number)
+  if (number <= announcedNumber) throw new BlockNotYetServed(number)
+  return undefined
+}
+
+function tagNumber({ head, snapshot }: RpcContext, tag: Tag): number {
+  switch (tag) {
+    case 'latest':
+      return head.head.number
+    case 'earliest':
+      return earliestNumber(snapshot)
+    case 'safe':
+    case 'finalized': {
+      if (isUnsetFinalityTag({ head }, { kind: 'tag', tag })) throw failed('server', `${tag} block not found`)
+      return head[tag].number
+    }
+    case 'pending':
+      throw new ForwardRequired({ error: { code: -32000, message: 'pending block is not available' } })
+  }
+}
+
+/**
+ * Returns true for `safe` or `finalized` before any finality has been reported. Both heads are then at block
+ * 0, which is indistinguishable from an execution client that reports block 0 as finalized.
+ */
+export function isUnsetFinalityTag({ head }: Pick<RpcContext, 'head'>, selector: BlockSelector): boolean {
+  return (
+    selector.kind === 'tag' &&
+    (selector.tag === 'safe' || selector.tag === 'finalized') &&
+    head[selector.tag].number === 0
+  )
+}
+
+/** Returns the block that `earliest` resolves to. With partial state, it may predate the store. */
+export function earliestNumber({ hasPartialState, chainFrom }: Snapshot): number {
+  return hasPartialState ? 0 : chainFrom
+}
+
+export function headerAt({ snapshot }: Pick<RpcContext, 'snapshot'>, number: number): Header {
+  const header = snapshot.header(number)
+  assert(header !== undefined, 'every block from the base to the head has its header')
+  return header
+}
+
+/** Forwards a call for something that only an execution client can provide on this chain. */
+export function needsExecutionClient(what: string): ForwardRequired {
+  const message = `on this chain only an execution client has ${what}: use a gateway that is linked to a master`
+  return new ForwardRequired({ error: { code: CODE.server, message } })
+}
+
+/**
+ * Checks whether the chain's rule set leaves the method to the execution client.
+ *
+ * @throws ForwardRequired if it does
+ */
+export function forwardByRules(context: RpcContext, method: Rules['set']['forwarded'][number]): void {
+  const { number, timestamp } = headerAt(context, context.head.head.number)
+  if (context.config.rulesAt(number, timestamp).set.forwarded.includes(method))
+    throw needsExecutionClient(method)
+}
+
+export interface BlockState {
+  readonly view: StateView
+  readonly header: Header
+  readonly rules: Rules
+}
+
+/**
+ * Returns the state at a block, with the header and fork rules needed to execute on it.
+ *
+ * @throws as `viewAt` does
+ */
+export function stateAt(context: RpcContext, selector: BlockSelector): BlockState {
+  const number = stateNumber(context, selector)
+  const header = headerAt(context, number)
+  const rules = context.config.rulesAt(number, header.timestamp)
+  return { view: viewOf(context, number), header, rules }
+}
+
+/**
+ * Returns the state at a block.
+ *
+ * @throws RpcFailure (such as "header not found"), BlockNotYetServed, ForwardRequired, TaggedStatePruned,
+ *   OffloadRequired
+ */
+export function viewAt(context: RpcContext, selector: BlockSelector): StateView {
+  return viewOf(context, stateNumber(context, selector))
+}
+
+function viewOf(context: RpcContext, number: number): StateView {
+  const { snapshot, missed, offloadNow } = context
+  // `pace` cannot interrupt the read of a single key. Offload at the first read rather than now, because
+  // until then the call may still be forwarded.
+  if (offloadNow !== undefined && number < context.head.head.number && snapshot.seeksAt(number) > SEEKS_MAX)
+    return { account: offloadNow, slot: offloadNow, code: offloadNow, blockHash: offloadNow }
+  const view = snapshot.stateAt(number)
+  const target = missed && fetchTarget(context)
+  return target === undefined || missed === undefined ? view : new PartialStateView(view, target, missed)
+}
+
+/**
+ * Returns the block at which to fetch missing state, or undefined if none can be fetched. This is always the
+ * head: a key that is missing at an old block has not changed since, and execution clients prune old state.
+ */
+export function fetchTarget(context: RpcContext): Omit<MissingKeys, 'keys'> | undefined {
+  const { snapshot, head } = context
+  if (!snapshot.hasPartialState) return undefined
+  const { hash: block, stateRoot } = headerAt(context, head.head.number)
+  // anvil's block 0 has the empty state root, which proves nothing.
+  if (equalBytes(stateRoot, EMPTY_ROOT)) return undefined
+  return { first: (snapshot.baseMarker()?.block ?? snapshot.first()).hash, block, stateRoot }
+}
+
+function stateNumber(context: RpcContext, selector: BlockSelector): number {
+  if (selector.kind === 'tag' && selector.tag === 'pending') {
+    throw new ForwardRequired({ error: { code: -32000, message: 'pending state is not available' } })
+  }
+  const number = restoredNumber(context, selector) ?? findNumber(context, selector)
+  if (number === undefined) {
+    throw failed('server', selector.kind === 'hash' ? 'header for hash not found' : 'header not found')
+  }
+  const { snapshot, head } = context
+  if (number < snapshot.historyFrom) {
+    if (selector.kind === 'tag' && selector.tag !== 'earliest') throw new TaggedStatePruned(number)
+    if (number < snapshot.headersFrom) throw notSynced() // a backfilled block has no local state
+    const range = `${snapshot.historyFrom} to ${head.head.number}`
+    const reason =
+      snapshot.historyFrom > head.head.number
+        ? 'its branch forks off before the retained state history'
+        : `this replica holds the state of blocks ${range}`
+    const message = `historical state of block ${number} is not available: ${reason}`
+    throw new StatePruned({ error: { code: -32000, message } })
+  }
+  return number
+}
+
+/** Resolves the block of a restored snapshot, whose state is available before its body is. */
+function restoredNumber({ snapshot }: RpcContext, selector: BlockSelector): number | undefined {
+  if (selector.kind === 'tag' || snapshot.historyFrom >= snapshot.chainFrom) return undefined
+  const number = selector.kind === 'number' ? selector.number : snapshot.numberOf(selector.hash)
+  return number === snapshot.historyFrom && number === snapshot.baseMarker()?.block.number
+    ? number
+    : undefined
+}
+
+/** Returns true if the head is on this snapshot's canonical chain and its state is retained. */
+export function canServeHead(snapshot: Snapshot, head: BlockRef): boolean {
+  if (snapshot.catchingUpTo !== undefined) return false // no head is served during a multi-transaction commit
+  if (sameBlock(snapshot.heads.head, head)) return true
+  // This head's state is pruned. Forwarding "latest" instead would return a result at the client's own head.
+  if (head.number < snapshot.historyFrom) return false
+  return head.number < snapshot.heads.head.number && hashIs(snapshot.hashAt(head.number), head.hash)
+}
+
+function hashIs(found: BlockHash | undefined, wanted: BlockHash): boolean {
+  return found === wanted
+}

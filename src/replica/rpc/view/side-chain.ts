@@ -1,0 +1,77 @@
+/**
+ * Serves non-canonical blocks by hash. A reorg leaves the frames of the removed blocks in the side-chain
+ * store. A call for such a block runs in a view of its branch: the canonical chain up to the fork point,
+ * followed by the branch's blocks.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { fromHex } from '#lib/bytes.ts'
+import type { Pace } from '#lib/pace.ts'
+import { branchSnapshot } from '#store/branch-snapshot.ts'
+import { removedFrame } from '#store/progress/removed-blocks.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import type { ResultCache } from './result-cache.ts'
+import { unconfirmedBlocks } from './fork-choice-state.ts'
+
+const BLOCKS_MAX = replicaRpcLimits.sideChainBlocksMax.value
+
+export interface Branch {
+  readonly snapshot: Snapshot
+  readonly head: BlockRef
+}
+
+/**
+ * Builds a view of the side chain that ends in the given block.
+ *
+ * @returns undefined if the branch is not stored, has too few confirmations from masters, or has yet to be
+ *   served. Above the served head, only blocks that a reorg to a shorter chain has removed are served.
+ */
+export function branchTo(hash: BlockHash, served: BlockRef, reads: ReadContext): Branch | undefined {
+  const frames = framesTo(hash, served.number, reads)
+  const last = frames?.at(-1)
+  if (frames === undefined || last === undefined) return undefined
+  const unconfirmed = unconfirmedBlocks(reads.snapshot)
+  if (frames.some(({ block }) => unconfirmed.has(block.header.hash))) return undefined
+  return { snapshot: branchSnapshot(reads.snapshot, frames, reads.pace), head: refOf(last.block.header) }
+}
+
+interface ReadContext {
+  readonly snapshot: Snapshot
+  readonly cache: ResultCache
+  readonly pace: Pace
+}
+
+/** Size of a frame in memory, as a multiple of its packed size. */
+const UNPACKED_FACTOR = 4
+
+/** Loads the branch's frames, oldest first, starting at the block whose parent is canonical. */
+function framesTo(
+  hash: BlockHash,
+  headNumber: number,
+  { snapshot, cache, pace }: ReadContext,
+): readonly Frame[] | undefined {
+  const frames: Frame[] = []
+  for (let at = hash; frames.length < BLOCKS_MAX; ) {
+    pace()
+    const bytes = snapshot.side(fromHex(at)) ?? removedFrame(snapshot, at)
+    if (bytes === undefined) return undefined
+    const cached = cache.get(`frame ${at}`, () => ({
+      frame: decodeFrame(bytes, snapshot.compress, 'covered'),
+      heldBytes: UNPACKED_FACTOR * bytes.length,
+    }))
+    const frame = cached?.frame as Frame
+    const { number, parentHash } = frame.block.header
+    if (number > headNumber && !wasRemoved(snapshot, at)) return undefined
+    frames.push(frame)
+    if (snapshot.numberOf(parentHash) === number - 1)
+      return number > headNumber ? undefined : frames.reverse()
+    at = parentHash
+  }
+  return undefined
+}
+
+function wasRemoved(snapshot: Snapshot, hash: BlockHash): boolean {
+  return snapshot.numberOf(hash) === undefined && removedFrame(snapshot, hash) !== undefined
+}

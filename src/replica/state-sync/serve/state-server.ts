@@ -1,0 +1,95 @@
+/**
+ * Serves state sync requests from other members: ranges, bytecode, old blocks, prestates and join points.
+ * Each response is one short read.
+ */
+import { refOf } from '#chain/block/frame.ts'
+import type { Exchange } from '#net/exchange.ts'
+import { compareBytes } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { readPacks, estimateSlotCount } from '#store/base-state/synced-state.ts'
+import { isValidFor, readSyncMarker } from '#store/base-state/sync-marker.ts'
+import { HASH_BYTES, isEnd, isKey } from '#store/base-state/entries.ts'
+import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#store/rows/rows.ts'
+import type { Store } from '#store/store.ts'
+import { createStateResponder, type StateHandlers } from '#link/codec/state-sync.ts'
+import { CODES_MAX } from '#replica/state-sync/limits.ts'
+import { blockToRead } from '#replica/state-sync/source.ts'
+import { notReady, readDisputeState, withSyncedState } from '#replica/state-sync/store-reads.ts'
+import { offeredJoinPoint } from './join-points.ts'
+import { serveBackfillBlock } from './backfill.ts'
+import { createPrestateHandler } from './prestates.ts'
+
+/** Packs in one response to a member (240 KB). */
+const PACKS_MAX = 128
+/** Changed accounts and slots in one response to a member. */
+const ROWS_MAX = 4_096
+const NOTHING = new Uint8Array(0)
+
+/**
+ * Creates the handler for state requests from other members.
+ *
+ * @param prove the proof level that this replica requires of a frame. Frames that a master executes on a
+ *   replica's prestate never reach `root`, so a replica that requires it serves no prestates.
+ */
+export function createStateServer(
+  store: Pick<Store, 'snapshot'>,
+  copy: Pick<KeyValue, 'read'>,
+  {
+    prove,
+    isBackfilling,
+    extraHandlers,
+  }: {
+    readonly prove: string
+    readonly isBackfilling?: () => boolean
+    readonly extraHandlers?: StateHandlers | undefined
+  },
+): Exchange {
+  return createStateResponder({
+    ...extraHandlers,
+    range: ({ from }) =>
+      withSyncedState(store, (snapshot) =>
+        reading(copy, (tx) => {
+          if (!isKey(from)) throw malformed()
+          // The syncer may have written since the snapshot read its cursor.
+          const mark = readSyncMarker(tx)
+          if (mark === undefined || !isValidFor(mark, snapshot))
+            throw notReady('synced state changed during the request')
+          if (compareBytes(from, mark.next) >= 0) return { ...mark, packs: NOTHING, to: from }
+          return { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
+        }),
+      ),
+    rows: ({ from }) =>
+      withSyncedState(store, (snapshot, mark) => {
+        if (from.length !== ACCOUNT_KEY_BYTES && from.length !== SLOT_KEY_BYTES) throw malformed()
+        // Only after a complete sync does this replica have the code of every account at the rows' block.
+        if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
+        if (readDisputeState(snapshot).isDisputed) throw notReady('masters dispute a block')
+        const at = blockToRead(snapshot)
+        const { rows, next = NOTHING } = snapshot.localRows(at.number, { from, rowsMax: ROWS_MAX })
+        return { first: snapshot.first().number, readAt: refOf(at), rows, next }
+      }),
+    codes: ({ hashes }) =>
+      withSyncedState(store, (snapshot) => {
+        if (hashes.some(({ length }) => length !== HASH_BYTES)) throw malformed()
+        const state = snapshot.stateAt(snapshot.heads.head.number)
+        return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
+      }),
+    slotCount: ({ account }) =>
+      withSyncedState(store, (_, mark) => {
+        if (account.length !== HASH_BYTES) throw malformed()
+        if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
+        return { slots: reading(copy, (tx) => estimateSlotCount(tx, mark, account)) }
+      }),
+    older({ hash }) {
+      if (hash.length !== HASH_BYTES) throw malformed()
+      return serveBackfillBlock(store, hash, isBackfilling?.() === true)
+    },
+    prestate: prove === 'root' || prove === 'hash' ? () => ({ rows: [] }) : createPrestateHandler(store),
+    joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
+  })
+}
+
+function malformed(): Fault {
+  return new Fault('state-sync/malformed', 'request contains a key of the wrong length')
+}

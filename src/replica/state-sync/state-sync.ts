@@ -1,0 +1,93 @@
+/**
+ * Entry point of state sync, which makes a cluster independent of its execution client's state. A replica
+ * downloads the full state from a client or another member, and serves it to other members. See
+ * docs/whole-state.md.
+ */
+import type { Exchange } from '#net/exchange.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import type { LabelledGauge } from '#io/meter.ts'
+import type { Scope } from '#lib/scope.ts'
+import { reading } from '#io/storage/key-value.ts'
+import { readSyncMarker } from '#store/base-state/sync-marker.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { Store } from '#store/store.ts'
+import { type StateSyncerDeps, runStateSyncer } from './syncer.ts'
+import { createStateServer } from './serve/state-server.ts'
+import type { CopyOptions } from './options.ts'
+import { type SourceOptions, type SourceDeps, createSources } from './sources.ts'
+import { notReady } from './store-reads.ts'
+import type { StateHandlers } from '#link/codec/state-sync.ts'
+
+const POLL_INTERVAL_MS = 250
+
+export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onStalled'> {
+  readonly sharedStatus: SharedStatus
+  readonly condition: LabelledGauge<{ code: ['state-sync/stalled'] }>
+  /** Opens the store, which reads the synced state from `copy`. Called once the applier has caught up. */
+  readonly openStore: () => Store
+  /**
+   * Starts the fetcher of snapshot chunks, which shares the `state-sync/stalled` condition. Returns its handlers
+   * for requests from other members.
+   */
+  readonly startChunkFetcher?: (onStalled: StateSyncerDeps['onStalled']) => StateHandlers
+}
+
+/**
+ * Starts state sync as a task of `scope`. The task waits until the replica has caught up with its feed, and
+ * exits if the feed starts at genesis.
+ *
+ * @returns the handler for state requests from other members
+ */
+export function startStateSync(
+  options: SourceOptions & Pick<CopyOptions, 'joinEveryMs'> & { readonly prove: string },
+  deps: StateSyncDeps,
+  scope: Scope,
+): Exchange {
+  const { sharedStatus, clock, log } = deps
+  const conditions = createConditions(['state-sync/stalled'], {
+    log,
+    gauge: deps.condition,
+    changed: sharedStatus.setStateSyncConditions,
+  })
+  const reasons: Record<string, string | undefined> = {}
+  const stallReporter = (task: string) => (reason: string | undefined) => {
+    reasons[task] = reason
+    conditions.set('state-sync/stalled', Object.values(reasons).some(Boolean), { reason })
+  }
+  let opened: Store | undefined
+  scope.spawn('state sync', async (signal) => {
+    while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
+    const store = (opened = deps.openStore())
+    if (!store.hasPartialState()) return log.info('feed starts at genesis: state sync is not needed')
+    // If no member of the cluster syncs the state, having no source is not a failure.
+    const isIdle = (): boolean => deps.found?.().state?.slot.length === 0 && !options.stateSync
+    const sources = createSources(options, { ...deps, store })
+    while (
+      !sharedStatus.baseProgress() &&
+      (sources.length === 0 || (isIdle() && reading(deps.copy, readSyncMarker) === undefined))
+    )
+      await clock.sleep(POLL_INTERVAL_MS, signal)
+    await runStateSyncer(
+      options,
+      { ...deps, store, sources, onStalled: stallReporter('copier'), fetched: sharedStatus.baseProgress },
+      signal,
+    )
+  })
+  const snapshot: Store['snapshot'] = () => {
+    if (opened === undefined) throw notReady('replica is catching up')
+    return opened.snapshot()
+  }
+  // Only a replica with `--state-sync` never waits for another one, so only it lets others wait for its
+  // backfill.
+  const isBackfilling = (): boolean =>
+    options.stateSync && (sharedStatus.backfillProgress()?.permille ?? 1_000) < 1_000
+  const serve = createStateServer({ snapshot }, deps.copy, {
+    prove: options.prove,
+    isBackfilling,
+    extraHandlers: deps.startChunkFetcher?.(stallReporter('chunks')),
+  })
+  return async (request) => {
+    if (scope.signal.aborted) throw notReady('replica is shutting down')
+    return serve(request)
+  }
+}

@@ -1,0 +1,60 @@
+/**
+ * Guarded store reads for state sync, which runs concurrently with the applier: each checks that the synced
+ * state still matches the store's chain.
+ */
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { Fault } from '#lib/fault.ts'
+import { decodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
+import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
+import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+
+/**
+ * Runs `read` on a store snapshot for which the synced state is valid.
+ * @throws Fault state-sync/not-ready during a multi-transaction commit, or if the synced state belongs to another
+ *   chain
+ */
+export function withSyncedState<T>(
+  store: Pick<Store, 'snapshot'>,
+  read: (snapshot: Snapshot, mark: StateSyncMarker) => T,
+): T {
+  return inSnapshot(store, (snapshot) => {
+    if (snapshot.baseMarker() !== undefined)
+      throw notReady(
+        'replica is based on a snapshot: fetch it with --snapshots peer:ADDRESS instead of --state-from',
+      )
+    const mark = snapshot.stateSyncMarker()
+    if (mark === undefined) throw notReady('replica has no synced state for its chain')
+    return read(snapshot, mark)
+  })
+}
+
+/**
+ * Checks that values read at `block` may be added to the synced state: the block must be on the same chain as
+ * all blocks read before.
+ * @throws Fault state-sync/not-ready
+ */
+export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
+  withSyncedState(store, ({ hashAt }, { since }) => {
+    if (block.number < since.number || hashAt(block.number) !== block.hash)
+      throw notReady(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
+  })
+}
+
+/**
+ * Reads the fences and disputes from the stored fork-choice state (docs/proof.md). A fence replaces a block's
+ * frame without changing its hash.
+ */
+export function readDisputeState(
+  snapshot: Snapshot,
+): Pick<FeedState, 'revision' | 'voidFrom'> & { readonly isDisputed: boolean } {
+  const stored = snapshot.machine()
+  const { revision, voidFrom, dispute } =
+    stored === undefined ? UNDISPUTED : decodeState(decodeFeedProgress(stored).machine).state
+  return { revision, voidFrom, isDisputed: voidFrom !== undefined || dispute !== undefined }
+}
+
+export function notReady(why: string): Fault<'state-sync/not-ready'> {
+  return new Fault('state-sync/not-ready', why)
+}

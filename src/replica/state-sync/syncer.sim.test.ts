@@ -1,0 +1,435 @@
+/**
+ * Runs state syncers against a growing chain in virtual time. After every block, each key of each replica
+ * must be either missing or correct. `npm run sim -- --mutants` plants a bug for each rule of state sync, and
+ * these tests must catch it. SEEDS=100 runs more seeds.
+ */
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { encodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
+import { checkSyncedState } from '#store/base-state/check-synced-state.ts'
+import { readSyncMarker } from '#store/base-state/sync-marker.ts'
+import { fractionBelow } from '#store/base-state/entries.ts'
+import { decodeJoinPoint } from '#store/base-state/join-point.ts'
+import { FIRST_ROW, OVERLAY } from '#store/base-state/local-layer.ts'
+import { openStore } from '#store/open-store.ts'
+import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { inSnapshot } from '#store/store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createStateRequester } from '#link/codec/state-sync.ts'
+import { runStateSyncer } from './syncer.ts'
+import { createStateServer } from './serve/state-server.ts'
+import { stateBefore } from './serve/prestates.ts'
+import { memberSource } from './member-source.ts'
+import { clientSource } from './snap/client-source.ts'
+import { parseEnode } from './snap/enode.ts'
+import { dialSnap } from './snap/peer.ts'
+import { blockToRead, type OpenSource } from './source.ts'
+import { withSyncedState } from './store-reads.ts'
+import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './testing/changing-chain.ts'
+import { ENODE, type SnapNode, snapDialer } from './testing/snap-node.ts'
+
+const SEEDS = Array.from({ length: Number(process.env['SEEDS'] ?? 2) }, (_, i) => i)
+const BLOCK_MS = 1_000
+const BLOCKS_MAX = 600
+
+for (const seed of SEEDS) {
+  test(`state sync reaches the head's state root through kills, reorgs and pruned states (${seed})`, async () => {
+    const world = new World(seed, { finality: 8, kept: 10 })
+    const [r1, r2] = [new Replica(world), new Replica(world)]
+    r1.start()
+    r2.start(r1)
+    await world.untilSynced(() => {
+      if (world.prng.chance(0.2)) world.reorg(world.prng.between(1, 8))
+      if (world.prng.chance(0.1)) r1.start()
+      if (world.prng.chance(0.1)) r2.start(r1)
+    })
+    // Blocks deliver the same bytecode, so only the synced state shows whether it was fetched.
+    for (const { copy } of [r1, r2])
+      assert.ok(copy.read().seek('code', Uint8Array.of(0)), 'the copy has codes')
+    assert.ok(world.forgotten > 0, 'the client forgot a state that was being read')
+    assert.deepEqual([...r1.warnings, ...r2.warnings], [], 'no copy began again')
+  })
+
+  test(`a client that alters its responses delays state sync but cannot corrupt it (${seed})`, async () => {
+    const world = new World(seed)
+    const { prng } = world
+    world.node.tamper = ({ code, data }) => {
+      if (data.length < 8 || !prng.chance(0.3)) return { code, data }
+      const at = prng.between(6, data.length - 1)
+      return { code, data: data.with(at, (data[at] as number) ^ 1) }
+    }
+    new Replica(world).start()
+    await world.untilSynced()
+  })
+
+  test(`a replica that starts later fetches the changes in between and serves them to others (${seed})`, async () => {
+    const world = new World(seed)
+    let older = new Replica(world).start()
+    await world.untilSynced()
+    for (let generation = 0; generation < 2; generation++) {
+      await world.blocks(10)
+      older = new Replica(world).start(older)
+      await world.untilSynced()
+    }
+  })
+}
+
+test('a store that is filled again ignores the synced state until it has applied the blocks it was read at', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilSynced()
+  r1.stop()
+  const again = new Replica(world, { first: 0, copy: r1.copy }).start()
+  for (let number = 0; number < world.chain.length; number++) {
+    again.follow(number)
+    await world.clock.advance(BLOCK_MS)
+    again.compare()
+  }
+  assert.deepEqual([again.isWhole(), again.warnings], [true, []])
+})
+
+test('a replica that is behind rejects ranges that another replica read at a later block', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilSynced()
+  const behind = new Replica(world, { first: 0 }).start(r1)
+  await world.clock.advance(60_000)
+  assert.equal(behind.share(), 0)
+  assert.match(behind.stalled ?? '', /has not applied/)
+})
+
+test('state sync restarts when the store is reset to a newer block', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilSynced()
+  r1.stop() // its store plays a snapshot taken before the reset
+  const first = reading(r1.copy, readSyncMarker)?.readAt.number
+  const younger = new Replica(world, { first, copy: r1.copy })
+  younger.compare()
+  younger.start()
+  await world.untilSynced()
+  assert.match(younger.warnings.join(), /reset to a newer block/)
+})
+
+test('without finality, state sync reads 64 blocks below the head and restarts after a deeper reorg', async () => {
+  const world = new World(0, { finality: 1_000, kept: 128 })
+  await world.blocks(100)
+  const r1 = new Replica(world, { first: 0 })
+  r1.follow()
+  r1.start()
+  await world.untilSynced()
+  world.reorg(64)
+  assert.ok(r1.isWhole())
+  world.reorg(100)
+  assert.ok(!r1.isWhole())
+  await world.untilSynced()
+  assert.match(r1.warnings.join(), /no longer canonical/)
+})
+
+const FAILURES: Record<string, [RegExp, (world: World) => void]> = {
+  'a client at its peer limit': [
+    /too many peers/,
+    ({ node }) => (node.tamper = () => ({ code: 1, data: encodeRlp([Uint8Array.of(4)]) })),
+  ],
+  'an unresponsive client': [
+    /timed out/,
+    ({ node }) => (node.tamper = (sent) => (sent.code > 16 ? undefined : sent)),
+  ],
+  'a client without the state': [/does not serve the state/, ({ node }) => (node.stateOf = () => undefined)],
+  'a client that returns wrong bytecode': [
+    /did not return the bytecode/,
+    ({ node }) => (node.codeOf = () => Uint8Array.of(1)),
+  ],
+  'a full disk': [/disk is full/, (world) => (world.hasFreeSpace = false)],
+}
+for (const [name, [reason, begin]] of Object.entries(FAILURES))
+  test(`${name} stalls state sync with a reason, and sync resumes afterwards`, async () => {
+    const world = new World(0)
+    const healthy = { ...world.node, tamper: undefined }
+    begin(world)
+    const r1 = new Replica(world).start()
+    await world.clock.advance(200_000)
+    assert.match(r1.stalled ?? '', reason)
+    Object.assign(world.node, healthy)
+    world.hasFreeSpace = true
+    await world.clock.advance(200_000)
+    assert.deepEqual([r1.isWhole(), r1.stalled], [true, undefined])
+  })
+
+test('a join point is offered only at a finalized canonical block', async () => {
+  const world = new World(0, { finality: 8, kept: 20 })
+  const r1 = new Replica(world).start()
+  await assert.rejects(r1.ask('joinPoint', {}), /no join point yet/)
+  await world.untilSynced()
+  const offered = new Set<number>()
+  for (let i = 0; i < 45; i++) {
+    if (i % 15 === 3) world.reorg(7)
+    await world.blocks(1)
+    const answer = await r1.ask('joinPoint', {}).catch(() => undefined)
+    if (answer === undefined) continue
+    const { header, joined } = decodeJoinPoint(answer.point)
+    assert.equal(header.hash, world.chain[header.number]?.header.hash)
+    assert.ok(header.number <= world.finalized(), `block ${header.number} is finalized`)
+    offered.add(joined.position)
+  }
+  assert.ok(offered.size > 1, 'a newer join point replaces the first')
+})
+
+test('after a fence, a replica serves no state from void frames although their blocks stay canonical', async () => {
+  const world = new World(0, { finality: 8, kept: 20 })
+  const r1 = new Replica(world).start()
+  await world.untilSynced()
+  await world.blocks(3)
+  const voidFrom = world.chain.length - 6
+  world.trust = { revision: 1, voidFrom }
+  await world.blocks(12)
+  await assert.rejects(r1.ask('joinPoint', {}), /no join point/)
+  await assert.rejects(r1.ask('rows', { from: FIRST_ROW }), /dispute/)
+  const block = { rlp: new Uint8Array(0), senders: [], chainConfig: '', revision: 2 }
+  await assert.rejects(r1.ask('prestate', block), /same fences/)
+  const before = (number: number) =>
+    inSnapshot(r1.store, (snapshot) =>
+      stateBefore((world.chain[number] as TestBlock).header, snapshot, new Map()),
+    )
+  before(voidFrom)
+  assert.throws(() => before(voidFrom + 1), /has not applied the parent/)
+  assert.deepEqual(
+    await createStateRequester(createStateServer(r1.store, r1.copy, { prove: 'root' }))('prestate', block),
+    {
+      rows: [],
+    },
+  )
+})
+
+test('a replica that starts later does not write its overlay to a full disk', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilSynced()
+  world.hasFreeSpace = false
+  const r2 = new Replica(world).start(r1)
+  await world.blocks(40)
+  assert.deepEqual([r2.stalled, r2.copy.bytes(OVERLAY)], ['disk is full', 0])
+})
+
+test('the store check detects corrupt synced state and rejects an incomplete sync', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  assert.throws(() => r1.check(), { code: 'check/incomplete' })
+  await world.clock.advance(200_000)
+  r1.copy.write((tx) => {
+    const { key, value } = tx.seek('storage', new Uint8Array(1)) ?? assert.fail()
+    tx.put('storage', key.slice(), value.with(-1, (value.at(-1) as number) ^ 2))
+  })
+  assert.match(JSON.stringify(r1.check()), /differs.*the state root/)
+  r1.copy.clear('code')
+  assert.match(JSON.stringify(r1.check()), /differs.*the code of/)
+})
+
+test('the state server rejects malformed requests with a Fault', async () => {
+  const { ask } = new Replica(new World(0)).start()
+  const wrong = new Uint8Array(600)
+  await assert.rejects(ask('range', { from: wrong }), { code: 'state-sync/malformed' })
+  await assert.rejects(ask('rows', { from: wrong }), { code: 'state-sync/malformed' })
+  await assert.rejects(ask('codes', { hashes: [wrong] }), { code: 'state-sync/malformed' })
+  await assert.rejects(ask('enode', {}), /check its address/)
+})
+
+class World {
+  readonly clock = createVirtualClock()
+  readonly replicas = new Set<Replica>()
+  readonly prng
+  readonly builder
+  readonly chain: TestBlock[]
+  readonly node: SnapNode
+  readonly #finality: number
+  hasFreeSpace = true
+  trust: Partial<FeedState> = UNDISPUTED
+  /** Counts requests for a state that the client had already pruned. */
+  forgotten = 0
+
+  constructor(seed: number, { finality, kept } = { finality: 2, kept: 8 }) {
+    this.prng = createPrng(seed)
+    this.builder = createChangingChain(this.prng.child('chain'))
+    this.chain = [this.builder.first]
+    this.#finality = finality
+    this.node = {
+      codeOf,
+      stateOf: (root) => {
+        const block = this.chain.slice(-kept).find(({ header }) => toHex(header.stateRoot) === root)
+        if (block === undefined) this.forgotten++
+        return block?.served
+      },
+      pageSize: () => this.prng.between(1, 6),
+      delayMs: () => this.prng.between(1, BLOCK_MS),
+    }
+  }
+
+  finalized(head = this.chain.length - 1): number {
+    return Math.max(0, head - this.#finality)
+  }
+
+  /** Replaces the newest `depth` blocks with a branch that is one block longer. */
+  reorg(depth: number): void {
+    const { length } = this.chain
+    this.chain.length = Math.max(1, length - depth)
+    while (this.chain.length <= length) this.chain.push(this.builder.next(this.chain.at(-1) as TestBlock))
+    for (const replica of this.replicas) replica.follow()
+  }
+
+  async blocks(count: number): Promise<void> {
+    for (let i = 0; i < count; i++) {
+      this.reorg(0)
+      await this.clock.advance(BLOCK_MS)
+      this.compareAll()
+    }
+  }
+
+  compareAll(): void {
+    for (const replica of this.replicas) replica.compare()
+  }
+
+  async untilSynced(injectFault = (): void => {}): Promise<void> {
+    while (![...this.replicas].every((replica) => replica.isWhole())) {
+      assert.ok(this.chain.length < BLOCKS_MAX, 'the copy ends')
+      injectFault()
+      await this.blocks(1)
+    }
+    for (const replica of this.replicas) assert.partialDeepStrictEqual(replica.check(), { kind: 'equal' })
+  }
+}
+
+class Replica {
+  readonly warnings: string[] = []
+  readonly copy: KeyValue
+  readonly store
+  readonly ask
+  readonly #world: World
+  #running = new AbortController()
+  stalled: string | undefined
+
+  constructor(
+    world: World,
+    {
+      first = world.finalized(),
+      copy = memoryKeyValue(),
+    }: { first?: number | undefined; copy?: KeyValue } = {},
+  ) {
+    this.#world = world
+    this.copy = copy
+    this.store = openStore(memoryKeyValue(), { compress: stored, copy })
+    const { header } = world.chain[first] as TestBlock
+    this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
+    this.ask = createStateRequester(createStateServer(this.store, copy, { prove: 'receipts' }))
+    world.replicas.add(this)
+  }
+
+  /** Kills the running syncer and starts a new one that syncs from the client or from `server`. */
+  start(server?: Replica): this {
+    this.#running.abort()
+    const { signal } = (this.#running = new AbortController())
+    const { store, copy } = this
+    const deps = {
+      ...{ store, clock: this.#world.clock, meter: createMeterRegistry(), sources: [this.#source(server)] },
+      // A kill can come between any two transactions, so reads must be correct there too.
+      copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
+      log: { ...silent, warn: (message: string) => void this.warnings.push(message) },
+      onStalled: (reason: string | undefined) => (this.stalled = reason),
+      requireFreeSpace: () => {
+        if (!this.#world.hasFreeSpace) throw new Fault('state-sync/disk-low', 'disk is full')
+      },
+    }
+    void runStateSyncer({ joinEveryMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
+      if (!signal.aborted) throw error
+    })
+    return this
+  }
+
+  stop(): void {
+    this.#running.abort()
+  }
+
+  #source(server: Replica | undefined): OpenSource {
+    const { node, clock } = this.#world
+    return async (signal) => {
+      if (server !== undefined) {
+        const later = () => clock.sleep(node.delayMs(), signal)
+        return memberSource(
+          'a member',
+          (name, request) => later().then(() => server.ask(name, request)),
+          this,
+        )
+      }
+      const ask = await dialSnap(parseEnode(ENODE), { clock, dialer: snapDialer(node, clock) }, signal)
+      return clientSource('the client', ask, () => withSyncedState(this.store, blockToRead))
+    }
+  }
+
+  follow(to = this.#world.chain.length - 1): void {
+    const { chain } = this.#world
+    this.store.commit((writer) => {
+      while (writer.head().hash !== chain[writer.head().number]?.header.hash) writer.undo()
+      for (const { frame } of chain.slice(writer.head().number + 1, to + 1))
+        writer.apply(frame ?? assert.fail())
+      const finalized = refOf((chain[this.#world.finalized(to)] as TestBlock).header)
+      writer.setFinality({ finalized, safe: finalized, verified: finalized })
+      const machine = encodeState({
+        state: { ...this.#world.trust, producers: new Map() } as FeedState,
+        side: [],
+      })
+      writer.setMachine(
+        to + 1,
+        encodeFeedProgress({ decidedAt: to, lastDigest: new Uint8Array(32), machine }),
+      )
+    })
+  }
+
+  share(): number | undefined {
+    return inSnapshot(this.store, (snapshot) => {
+      const mark = snapshot.stateSyncMarker()
+      return mark && fractionBelow(mark.next)
+    })
+  }
+
+  isWhole(): boolean {
+    return this.share() === 1
+  }
+
+  check() {
+    const parts = { scratch: memoryKeyValue, onProgress() {} }
+    return inSnapshot(this.store, (snapshot) => checkSyncedState(snapshot, this.copy, parts))
+  }
+
+  /** Checks the replica's state at the head and at its oldest block. */
+  compare(): void {
+    const isWhole = this.isWhole()
+    inSnapshot(this.store, (snapshot) => {
+      for (const number of [snapshot.historyFrom, snapshot.heads.head.number]) {
+        const expected = valuesOf(viewOf(this.#world.chain[number] as TestBlock))
+        for (const [i, value] of valuesOf(snapshot.stateAt(number)).entries())
+          if (isWhole || value !== Lookup.missing)
+            assert.equal(value, expected[i], `key ${i} at block ${number}`)
+      }
+    })
+  }
+}
+
+function valuesOf(view: Pick<StateView, 'account' | 'slot'>): (string | Lookup)[] {
+  const out = new Uint8Array(ACCOUNT_BYTES)
+  const shown = (found: Lookup, length: number) => (found === Lookup.found ? toHex(out, 0, length) : found)
+  return KEYS.flatMap(({ address, slots }) => [
+    shown(view.account(address, out), ACCOUNT_BYTES),
+    ...slots.map((slot) => shown(view.slot(address, slot, out), 32)),
+  ])
+}

@@ -1,0 +1,116 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import { configAtFork } from '#chain/fork/reported-rules.ts'
+import type { AnnouncedFork } from '#chain/fork/rules.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { silent } from '#io/logger.ts'
+import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
+import { openStore } from '#store/open-store.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { storedConfig } from '#store/stored-config.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createForkTracker, MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
+import { forksAfter } from '#chain/fork/later-forks.ts'
+import { borConfig } from '#chain/testing/other-configs.ts'
+
+const LATER = 4_000_000_000
+const blobs = (max: number) => ({ target: 1, max, baseFeeUpdateFraction: 9n })
+
+function replica(json = configAtFork('prague', 1)) {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  const identity = {
+    cluster: 'c',
+    chainId: 1n,
+    genesisHash: chain.genesis.header.hash,
+    generation: 1,
+    feed: 'f',
+  }
+  store.initialise(identity, chain.genesis)
+  const first = chain.next({})
+  store.commit((writer) => writer.apply(first))
+  const [given, sharedStatus] = [
+    parseChainConfig(json),
+    createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
+  ]
+  const conditions = createConditions(REPLICA_CONDITIONS, { log: silent, gauge: { set() {} } })
+  const forks = createForkTracker(given, { store, sharedStatus, conditions })
+  const receive = (by: string, ...announced: AnnouncedFork[]) => {
+    const head = { number: 1, hash: by === 'astray' ? chain.genesis.header.hash : first.block.header.hash }
+    forks.onHeartbeat(by, { head, forks: announced }, (change) => store.commit(change) > 0)
+    forks.updateConditions()
+    return conditions.all()
+  }
+  return {
+    receive,
+    sharedStatus,
+    now: first.block.header.timestamp,
+    config: storedConfig(given, () => store, sharedStatus),
+  }
+}
+
+test("an upcoming fork follows the masters' announcements as it is scheduled, moved and cancelled", () => {
+  const { receive, config } = replica()
+  const forks = () => [LATER, LATER + 1].map((time) => config.rulesAt(9, time).fork)
+  receive('m1', { key: 'osakaTime', at: LATER })
+  receive('m2') // its client is not upgraded yet
+  assert.deepEqual(forks(), ['osaka', 'osaka'])
+  receive('m1', { key: 'osakaTime', at: LATER + 1 })
+  assert.deepEqual(forks(), ['prague', 'osaka'])
+  receive('m1')
+  assert.deepEqual(forks(), ['prague', 'prague'])
+})
+
+test('an activated fork is kept when no master announces it any more', () => {
+  const { receive, config, now } = replica()
+  receive('m1', { key: 'bpoTime', at: now, blob: blobs(15) })
+  receive('m1', { key: 'bpoTime', at: LATER, blob: blobs(21) })
+  assert.deepEqual(
+    [now - 1, now, LATER].map((time) => config.rulesAt(9, time).blob?.max),
+    [9, 15, 21],
+  )
+})
+
+test('an upgraded master names a fork that an older one cannot, and further heartbeats write nothing', () => {
+  const { receive, sharedStatus } = replica()
+  assert.deepEqual(receive('old', { key: 'unnamedTime', at: LATER }), ['fork/ahead'])
+  for (let i = 0; i < 3; i++) {
+    assert.deepEqual(receive('new', { key: 'osakaTime', at: LATER }), [])
+    assert.deepEqual(receive('old', { key: 'unnamedTime', at: LATER }), [])
+  }
+  assert.equal(sharedStatus.forksRevision(), 2)
+})
+
+test('the forks of a master that is down expire', () => {
+  const { receive } = replica()
+  assert.deepEqual(receive('m1', { key: 'moonTime', at: LATER, isRefused: true }), ['fork/stopped'])
+  for (let i = 0; i < MISSED_HEARTBEATS_MAX; i++) receive('m2')
+  assert.deepEqual(receive('m2'), [])
+})
+
+test('a fork without its required parameters is unknown', () => {
+  const { receive, config, now } = replica()
+  assert.deepEqual(receive('m1', { key: 'bpo1Time', at: now }), ['fork/passed'])
+  assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork' })
+})
+
+test('a cancelled fork is not kept just because one client activated it on its own chain', () => {
+  const { receive, now } = replica()
+  assert.deepEqual(receive('astray', { key: 'unnamedTime', at: now, isRefused: true }), ['fork/passed'])
+  assert.deepEqual(receive('astray'), [])
+})
+
+test('an address that bor schedules by block number is propagated like a fork', () => {
+  const [first, second] = ['11', '22'].map((byte) => `0x${byte.repeat(20)}`)
+  const { receive, config } = replica(borConfig(137, { burntContract: { 0: first } }))
+  const upgraded = borConfig(137, { burntContract: { 0: first, 50: second } })
+  assert.deepEqual(receive('m1', ...forksAfter(upgraded, { number: 0, timestamp: 0 })), [])
+  assert.deepEqual(
+    [49, 50].map((number) => config.rulesAt(number, 0).set.evmRules?.baseFeeRecipient?.[0]),
+    [0x11, 0x22],
+  )
+})

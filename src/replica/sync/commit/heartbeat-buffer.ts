@@ -1,0 +1,50 @@
+/**
+ * Buffers heartbeats during catch-up before they update the fork schedule. A heartbeat proves that a fork has
+ * activated only if its head is known to be canonical, so it waits until the preceding blocks are in the
+ * batch.
+ *
+ * A change to the schedule is committed separately, before the head moves. A reader that sees the new head
+ * therefore has its rules, even after a kill.
+ */
+import type { Heartbeat } from '#feed/records/records.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import type { IncomingBlocks, ForkTracker } from './fork-schedule.ts'
+
+/**
+ * Heartbeats continue while a chain is stalled, so the buffer is flushed at this size without waiting for a
+ * block.
+ */
+const HEARTBEATS_MAX = 4_096
+
+export interface HeartbeatBuffer {
+  add(by: string, heartbeat: Heartbeat): void
+  /** Commits the fork schedules of the buffered heartbeats. */
+  flush(): void
+}
+
+export function createHeartbeatBuffer(
+  incoming: IncomingBlocks,
+  deps: {
+    readonly store: Store
+    readonly sharedStatus: SharedStatus
+    readonly forks?: ForkTracker | undefined
+  },
+): HeartbeatBuffer {
+  const { store, sharedStatus, forks } = deps
+  const buffered: { readonly by: string; readonly heartbeat: Heartbeat }[] = []
+  const commit = (change: (writer: StoreWriter) => void): boolean => {
+    sharedStatus.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
+    store.commit(change)
+    return true
+  }
+  const flush = (): void => {
+    for (const { by, heartbeat } of buffered.splice(0)) forks?.onHeartbeat(by, heartbeat, commit, incoming)
+  }
+  return {
+    flush,
+    add(by, heartbeat) {
+      if (buffered.push({ by, heartbeat }) === HEARTBEATS_MAX) flush()
+    },
+  }
+}

@@ -1,0 +1,231 @@
+/**
+ * Writes the applier's transactions, and tracks the heads that are in the store. A head change is one
+ * transaction, together with the fork-choice state and the feed position. One that is too large for that is
+ * first stored as a plan (commit-plan.ts) and then carried out in several transactions. A failed transaction
+ * can be retried.
+ *
+ * The undoing and applying of blocks is in src/replica/sync/reorg/.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Compressor } from '#io/compress.ts'
+import type { Logger } from '#io/logger.ts'
+import type { FeedHeads, FeedMachine } from '#feed/fork-choice/machine.ts'
+import type { Heads } from '#store/identity.ts'
+import type { Store, StoreWriter } from '#store/store.ts'
+import type { ApplierMetrics } from '#replica/sync/metrics.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import type { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
+import { exceedsRowLimit } from '#replica/sync/commit/commit-size.ts'
+import type { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
+import type { StartingPoint } from './starting-point.ts'
+import { type HeadChangeBlocks, type UndoApplyResult, undoAndApply } from '#replica/sync/reorg/undo-apply.ts'
+import { putPlan, removePlan, type CommitPlan } from '#store/progress/commit-plan.ts'
+import type { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
+import { Fault } from '#lib/fault.ts'
+
+/** Rows of successive heads batched into one transaction: about one mainnet block (decision 19). */
+export const BATCHED_ROWS_MAX = 4_000
+/** Rows per transaction, because LMDB's dirty page list is bounded. A larger reorg takes several. */
+export const ROWS_PER_COMMIT_MAX = 30_000
+
+export interface CommitWriterOptions {
+  readonly prove: Level
+  /** Overrides the row limit of one transaction, for tests and the simulation. */
+  readonly commitRowsMax?: number
+}
+
+export interface CommitWriterDeps {
+  readonly store: Store
+  readonly sharedStatus: SharedStatus
+  readonly compress: Compressor
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: ApplierMetrics
+  readonly frames: UnappliedFrames
+}
+
+/** How far the applier has read the feed. */
+interface ReadProgress {
+  /** The next position to read. */
+  readonly position: number
+  readonly decidedAt: number
+  readonly lastRecord: Uint8Array | undefined
+}
+
+/** A committed head change. */
+export interface Committed {
+  readonly kind: 'committed'
+  readonly from: BlockRef
+  readonly heads: Heads
+}
+
+type Outcome =
+  | Committed
+  | { readonly kind: 'planned' }
+  | { readonly kind: 'wrongRoot'; readonly number: number; readonly why: string }
+
+/** Rolls back a transaction that would grow too large. */
+class TooLarge extends Error {}
+
+export class CommitWriter {
+  readonly #options: CommitWriterOptions
+  readonly #deps: CommitWriterDeps
+  readonly #machine: FeedMachine
+  readonly #sideChain: SideChainStore
+  #sequence: number
+  #heads: Heads
+  /** The position at which the heads in the store were decided. */
+  #servedAt: number
+  /** The plan of a partly committed head change. */
+  #plan: CommitPlan | undefined
+
+  constructor(options: CommitWriterOptions, deps: CommitWriterDeps, start: StartingPoint) {
+    this.#options = options
+    this.#deps = deps
+    this.#machine = start.machine
+    this.#sideChain = start.sideChain
+    this.#sequence = start.sequence
+    this.#heads = start.heads
+    this.#servedAt = start.decidedAt
+    this.#plan = start.plan
+  }
+
+  head(): BlockRef {
+    return this.#heads.head
+  }
+  hasPlan(): boolean {
+    return this.#plan !== undefined
+  }
+  /**
+   * Returns the row count at which the applier should commit: at most half a transaction, so that the next
+   * block still fits. Falling back to a plan would stop serving.
+   */
+  bufferedRowsMax(): number {
+    return Math.min(BATCHED_ROWS_MAX, this.#rowsMax() / 2)
+  }
+
+  /**
+   * Commits a head change, or stores its plan if it is too large. After `planned`, the caller must call
+   * `finishPlan`. After `wrongRoot`, the store is unchanged.
+   */
+  write(pending: PendingHeadChange, read: ReadProgress): Outcome {
+    try {
+      return this.#writeAtOnce(pending, read)
+    } catch (error) {
+      if (error instanceof Fault && error.code === 'store/state-root')
+        return { kind: 'wrongRoot', number: Number(error.detail['number']), why: error.message }
+      if (!(error instanceof TooLarge)) throw error
+      this.#writePlan(pending, read)
+      return { kind: 'planned' }
+    }
+  }
+
+  /** Carries out the planned head change to its end. Returns undefined if there is no plan. */
+  finishPlan(decidedAt: number): Committed | undefined {
+    while (this.#plan !== undefined) {
+      let plan = this.#plan
+      const { head, safe, finalized } = this.#decidedHeads()
+      let { verified } = this.#heads
+      let isDone = false
+      this.commit((writer) => {
+        const result = this.#undoAndApply(writer, plan)
+        ;({ verified, isDone } = result)
+        writer.setFinality({ safe, finalized, verified })
+        if (isDone) removePlan(writer)
+        else if (result.plan !== plan) {
+          plan = { ...result.plan, from: plan.from, decidedAt: plan.decidedAt }
+          putPlan(writer, plan)
+        }
+      })
+      this.#heads = { ...this.#heads, verified }
+      this.#plan = isDone ? undefined : plan
+      if (isDone) return this.#committed({ head, safe, finalized, verified }, decidedAt)
+    }
+    return undefined
+  }
+
+  commit(change: (writer: StoreWriter) => void): void {
+    const startedMs = this.#deps.clock.nowMs()
+    // Raise the sequence before the commit, so that a reader whose snapshot has an older one can detect that
+    // a newer one may exist.
+    this.#deps.sharedStatus.setSequence(this.#sequence + 1)
+    this.#sequence = this.#deps.store.commit(change)
+    this.#deps.metrics.commitDuration.observe((this.#deps.clock.nowMs() - startedMs) / 1_000)
+  }
+
+  #rowsMax(): number {
+    return this.#options.commitRowsMax ?? ROWS_PER_COMMIT_MAX
+  }
+
+  #writeAtOnce(pending: PendingHeadChange, read: ReadProgress): Committed {
+    const known = pending.apply.map((block) => this.#deps.frames.decoded(block))
+    if (exceedsRowLimit(known, this.#rowsMax())) throw new TooLarge() // without trying
+    const { head, safe, finalized } = this.#decidedHeads()
+    let { verified } = this.#heads
+    this.commit((writer) => {
+      const result = this.#undoAndApply(writer, pending.blocks())
+      if (!result.isDone) throw new TooLarge()
+      verified = result.verified
+      this.#sideChain.write(writer, pending.obsoleteAfter())
+      writer.setFinality({ safe, finalized, verified })
+      this.#writeFeedState(writer, read)
+    })
+    return this.#committed({ head, safe, finalized, verified }, read.decidedAt)
+  }
+
+  /**
+   * Writes the first of several transactions: everything except the undoing and applying of blocks. After it,
+   * the head change always completes.
+   */
+  #writePlan(pending: PendingHeadChange, read: ReadProgress): void {
+    const { safe, finalized } = this.#decidedHeads()
+    const plan = { ...pending.blocks(), from: this.#heads, decidedAt: this.#servedAt }
+    const obsolete = pending.obsoleteBefore()
+    this.#deps.log.info('head change is too large for one transaction: not serving until it is committed', {
+      undo: plan.undo.length,
+      apply: plan.apply.length,
+    })
+    this.commit((writer) => {
+      this.#sideChain.write(writer, obsolete)
+      putPlan(writer, plan)
+      writer.setFinality({ safe, finalized, verified: this.#heads.verified })
+      this.#writeFeedState(writer, read)
+    })
+    this.#sideChain.written(obsolete)
+    this.#plan = plan
+  }
+
+  #writeFeedState(writer: StoreWriter, { position, decidedAt, lastRecord }: ReadProgress): void {
+    if (lastRecord === undefined) return // set once any record has been processed
+    const state = { decidedAt, lastDigest: keccak256(lastRecord), machine: this.#machine.encode() }
+    writer.setMachine(position, encodeFeedProgress(state))
+  }
+
+  #undoAndApply(writer: StoreWriter, blocks: HeadChangeBlocks): UndoApplyResult {
+    const frameOf = (block: BlockRef): Frame => this.#deps.frames.read(block, writer)
+    const isEnough = (level: Level): boolean => isProven(level, this.#options.prove, this.#machine.agree())
+    const parts = { compress: this.#deps.compress, isProven: isEnough, frameOf }
+    const result = undoAndApply(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
+    const { head } = this.#decidedHeads()
+    assert(!result.isDone || writer.head().hash === head.hash, "the store's head matches fork choice")
+    return result
+  }
+
+  #committed(heads: Heads, decidedAt: number): Committed {
+    const from = this.#heads.head
+    this.#heads = heads
+    this.#servedAt = decidedAt
+    return { kind: 'committed', from, heads }
+  }
+
+  #decidedHeads(): FeedHeads {
+    const heads = this.#machine.heads()
+    assert(heads !== undefined, 'a head change comes after the generation record')
+    return heads
+  }
+}

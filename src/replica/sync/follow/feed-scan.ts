@@ -1,0 +1,104 @@
+/**
+ * First pass of catch-up: runs only fork choice over a range of the feed, to find out which blocks are
+ * finalized. It records the positions at which the head was a block that was never undone later. Frames are
+ * not decoded.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { assert } from '#lib/assert.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { type StoreReset, planReset } from '#replica/sync/commit/reset-store.ts'
+import type { StartingPoint } from './starting-point.ts'
+import { readRange } from '#replica/sync/read-ahead/read-range.ts'
+
+/** After the record at `position`, `block` is the head, and it stays canonical. */
+export interface FinalizedBlock {
+  readonly position: number
+  readonly block: BlockRef
+}
+
+export interface FeedScanOptions {
+  /** One past the last position to scan. */
+  readonly end: number
+  readonly horizonBlocks: number
+  /**
+   * The target of an interrupted catch-up. It must be reached in any case, because it was finalized when that
+   * run started.
+   */
+  readonly resumeTarget: number | undefined
+}
+
+/** This many of the newest entries are all kept. Older ones are thinned out. */
+const RECENT_KEPT = 2_048
+const THINNED_FROM = 2 * RECENT_KEPT
+const THINNED_BLOCKS = 64
+
+export interface FeedScan {
+  /**
+   * In ascending order. The last is at or below both fork choice's floor and the head minus the state history
+   * window.
+   */
+  readonly finalized: readonly FinalizedBlock[]
+  /** Position of the last record that undid a block which the store has. */
+  readonly undoneAt: number | undefined
+  /** The last `rebase` record. The store is reset there, and `finalized` lists only later blocks. */
+  readonly reset: StoreReset | undefined
+}
+
+export async function scanFeed(
+  feed: RecordLog,
+  { machine, position, heads: { head } }: StartingPoint,
+  { end, horizonBlocks, resumeTarget }: FeedScanOptions,
+  signal: AbortSignal,
+): Promise<FeedScan> {
+  let finalized: FinalizedBlock[] = []
+  const thin = createThinning(resumeTarget)
+  let undoneAt: number | undefined
+  let reset: StoreReset | undefined
+  for await (const records of readRange(feed, position, end, signal))
+    for (const record of records) {
+      for (const effect of machine.step(record.position, decodeRecord(record.bytes))) {
+        if (effect.kind === 'rebased') {
+          reset = planReset(record, effect.rebase, machine)
+          finalized = []
+          undoneAt = undefined
+        }
+        if (effect.kind !== 'headMoved') continue
+        const lowest = effect.undo.at(-1)
+        if (lowest !== undefined && lowest.number <= head.number) undoneAt = record.position
+        if (lowest !== undefined)
+          while ((finalized.at(-1)?.block.number ?? -1) >= lowest.number) finalized.pop()
+        // If one record moves the head twice, the second move counts.
+        if (finalized.at(-1)?.position === record.position) finalized.pop()
+        finalized.push({ position: record.position, block: effect.to })
+      }
+      finalized = thin(finalized)
+    }
+  const heads = machine.heads()
+  assert(heads !== undefined, 'a scan starts after the generation record')
+  const limit = Math.max(Math.min(heads.floor.number, heads.head.number - horizonBlocks), resumeTarget ?? 0)
+  return { finalized: finalized.filter(({ block }) => block.number <= limit), undoneAt, reset }
+}
+
+/** Thins a list only when it has doubled. A fixed threshold would copy a long list for each record. */
+export function createThinning(
+  resumeTarget: number | undefined,
+): (finalized: FinalizedBlock[]) => FinalizedBlock[] {
+  let lengthMax = THINNED_FROM
+  return (finalized) => {
+    if (finalized.length <= lengthMax) return finalized
+    const kept = thinned(finalized, resumeTarget)
+    lengthMax = Math.max(THINNED_FROM, 2 * kept.length)
+    return kept
+  }
+}
+
+function thinned(finalized: readonly FinalizedBlock[], resumeTarget: number | undefined): FinalizedBlock[] {
+  const recentFrom = finalized.length - RECENT_KEPT
+  let kept = Number.NEGATIVE_INFINITY
+  return finalized.filter(({ block }, i) => {
+    if (i < recentFrom && block.number !== resumeTarget && block.number - kept < THINNED_BLOCKS) return false
+    kept = block.number
+    return true
+  })
+}

@@ -1,0 +1,151 @@
+/**
+ * The state history window: how far back state can be read. The operator sets it as a block count, a span of
+ * chain time, a size, or everything. The history of unfinalized blocks is always kept, because they may have
+ * to be undone. This file also measures the block time, which converts time to blocks.
+ */
+import type { Header } from '#chain/header/header.ts'
+import { isPlausibleBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compressor } from '#io/compress.ts'
+import type { Horizon } from '#lib/options.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { readRange } from '#replica/sync/read-ahead/read-range.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+
+/** If history is too large, this many blocks are dropped before its size is checked again. */
+const BLOCKS_AT_ONCE = 16
+/** Block time assumed if neither the store nor the feed shows it: that of the fastest chains. */
+const LEAST_BLOCK_SECONDS = 0.2
+/** The assumed size of a block's history if it is unknown: that of an empty block. */
+const LEAST_BLOCK_BYTES = 4_096
+const SAMPLE_BLOCKS = 100
+const MEDIAN_BLOCKS = 16
+/** How many of the feed's newest records are searched for blocks. On mainnet most of them are heartbeats. */
+const SAMPLE_RECORDS = 512
+
+type Reads = Pick<Snapshot, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
+
+/**
+ * Returns the oldest block whose state the window requires, but never one that is already pruned.
+ * @param historyBytes returns the current size of the history
+ */
+export function oldestKept(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
+  const { heads, historyFrom } = snapshot
+  return Math.max(historyFrom, Math.min(heads.finalized.number, wanted(horizon, snapshot, historyBytes)))
+}
+
+function wanted(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
+  const head = snapshot.heads.head.number
+  switch (horizon.kind) {
+    case 'blocks':
+      return head - horizon.blocks
+    case 'time':
+      return firstAfter(snapshot, secondsOf(snapshot, head) - horizon.seconds) - 1
+    case 'bytes':
+      return snapshot.historyFrom + (historyBytes() > horizon.bytes ? BLOCKS_AT_ONCE : 0)
+    case 'all':
+      return snapshot.historyFrom
+  }
+}
+
+/**
+ * Finds the first block above `historyFrom` whose timestamp is after `seconds`. Binary search works because
+ * timestamps never decrease.
+ */
+function firstAfter(snapshot: Reads, seconds: number): number {
+  let low = snapshot.historyFrom + 1
+  let high = snapshot.heads.head.number
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2)
+    if (secondsOf(snapshot, middle) > seconds) high = middle
+    else low = middle + 1
+  }
+  return low
+}
+
+/**
+ * Estimates, on the high side, how many blocks below the head need history in a store that is far behind.
+ * @param blockSeconds the measured block time
+ */
+export function blocksWithHistory(horizon: Horizon, blockSeconds = LEAST_BLOCK_SECONDS): number {
+  switch (horizon.kind) {
+    case 'blocks':
+      return horizon.blocks
+    case 'time':
+      return Math.ceil((2 * horizon.seconds) / blockSeconds) // twice, because the chain may have become faster
+    case 'bytes':
+      return Math.ceil(horizon.bytes / LEAST_BLOCK_BYTES)
+    case 'all':
+      return Number.POSITIVE_INFINITY
+  }
+}
+
+/** Returns the recent block time in seconds, or undefined if the store has too few blocks. */
+export function blockSecondsInStore(snapshot: Reads): number | undefined {
+  const { number } = snapshot.heads.head
+  const from = Math.max(snapshot.chainFrom + 1, number - SAMPLE_BLOCKS)
+  return from < number ? blockSecondsBetween(snapshot.header(from), snapshot.header(number)) : undefined
+}
+
+/**
+ * Returns the block time for timers: the median gap between recent headers, which a chain halt does not skew.
+ * Undefined if the timestamps are unusable.
+ */
+export function headerBlockTimeMs(snapshot: Reads): number | undefined {
+  const { number } = snapshot.heads.head
+  const times: number[] = []
+  for (let n = Math.max(snapshot.chainFrom, number - MEDIAN_BLOCKS) + 1; n <= number; n++) {
+    const header = snapshot.header(n)
+    if (header !== undefined) times.push(1_000 * header.timestamp)
+  }
+  const ms = medianGapMs(times) ?? 0
+  return isPlausibleBlockTime(ms) ? ms : undefined
+}
+
+/**
+ * Measures the block time in the last records of a feed range. Returns undefined if they contain too few
+ * blocks.
+ */
+export async function blockSecondsInFeed(
+  range: { readonly from: number; readonly end: number },
+  { feed, compress }: { readonly feed: RecordLog; readonly compress: Compressor },
+  signal: AbortSignal,
+): Promise<number | undefined> {
+  let first: Uint8Array | undefined
+  let last: Uint8Array | undefined
+  for await (const records of readRange(
+    feed,
+    Math.max(range.from, range.end - SAMPLE_RECORDS),
+    range.end,
+    signal,
+  ))
+    for (const { bytes } of records) {
+      const { body } = decodeRecord(bytes)
+      if (body.kind !== 'framePart' || body.count > 1) continue
+      first ??= body.bytes
+      last = body.bytes
+    }
+  try {
+    const [older, newer] = [first, last].map((bytes) => bytes && decodeFrame(bytes, compress).block.header)
+    return blockSecondsBetween(older, newer)
+  } catch (error) {
+    if (error instanceof Fault) return undefined // the applier reports a bad frame if it needs it
+    throw error
+  }
+}
+
+/** Returns a lower bound: timestamps are whole seconds, so their difference may be one second too long. */
+function blockSecondsBetween(older: Header | undefined, newer: Header | undefined): number | undefined {
+  if (older === undefined || newer === undefined) return undefined
+  const [seconds, blocks] = [newer.timestamp - older.timestamp - 1, newer.number - older.number]
+  return seconds > 0 && blocks > 0 ? seconds / blocks : undefined
+}
+
+function secondsOf(snapshot: Reads, number: number): number {
+  const header = snapshot.header(number)
+  assert(header !== undefined, 'blocks from historyFrom to the head are stored')
+  return header.timestamp
+}

@@ -1,0 +1,81 @@
+/**
+ * Delivers the records of a feed range to catch-up, in order and exactly once. They come from a read-ahead
+ * thread while there is one, and after that are read on the applier's own thread.
+ */
+import { assert } from '#lib/assert.ts'
+import type { Logger } from '#io/logger.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import type { Reader, PreparedRecord, FeedRange } from './prepared-frame.ts'
+import { readRange } from './read-range.ts'
+
+export class RecordStream {
+  readonly #range: FeedRange
+  readonly #feed: RecordLog
+  readonly #log: Logger
+  readonly #signal: AbortSignal
+  #reader: Reader | undefined
+  #localReader: AsyncIterator<readonly PreparedRecord[]> | undefined
+  #batch: readonly PreparedRecord[] = []
+  #taken = 0
+  #next: number
+
+  constructor(
+    range: FeedRange,
+    { feed, log, reader }: { feed: RecordLog; log: Logger; reader: Reader | undefined },
+    signal: AbortSignal,
+  ) {
+    this.#range = range
+    this.#feed = feed
+    this.#log = log
+    this.#reader = reader
+    this.#signal = signal
+    this.#next = range.from
+  }
+
+  /** Returns the position of the next record. */
+  position(): number {
+    return this.#next
+  }
+
+  /** Returns the next record if it is already buffered. */
+  take(): PreparedRecord | undefined {
+    const record = this.#batch[this.#taken]
+    if (record === undefined) return undefined
+    assert(record.position === this.#next, 'records arrive in order, exactly once')
+    this.#taken++
+    this.#next++
+    return record
+  }
+
+  /** Waits for the next record. Returns undefined after the last one, or if the signal is aborted. */
+  async wait(): Promise<PreparedRecord | undefined> {
+    while (this.#taken === this.#batch.length) {
+      if (this.#signal.aborted || this.#next >= this.#range.end) return undefined
+      const batch = await this.#nextBatch()
+      if (batch === undefined) return undefined
+      this.#batch = batch
+      this.#taken = 0
+    }
+    return this.take()
+  }
+
+  async close(): Promise<void> {
+    await this.#reader?.close()
+    await this.#localReader?.return?.()
+  }
+
+  async #nextBatch(): Promise<readonly PreparedRecord[] | undefined> {
+    if (this.#reader !== undefined) {
+      const batch = await this.#reader.next()
+      if (batch !== undefined || this.#signal.aborted) return batch
+      this.#log.warn('read-ahead thread stopped: continuing catch-up without reader threads', {
+        position: this.#next,
+      })
+      await this.#reader.close()
+      this.#reader = undefined
+    }
+    this.#localReader ??= readRange(this.#feed, this.#next, this.#range.end, this.#signal)
+    const { done, value } = await this.#localReader.next()
+    return done === true ? undefined : value
+  }
+}

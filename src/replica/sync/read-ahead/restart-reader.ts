@@ -1,0 +1,64 @@
+/**
+ * Restarts a read-ahead reader that stops early because it lost the feed or one of its threads failed. The
+ * new reader starts after the last delivered record, so none is delivered twice; records that were sent but
+ * not delivered are read again. The applier waits meanwhile, because it is slower alone. After several
+ * attempts without a stable run in between, read-ahead is abandoned.
+ */
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { StartReader } from './prepared-frame.ts'
+
+/** Restarts of short-lived reader threads, after which catch-up continues without them. */
+export const RESTARTS_MAX = 6
+/** Doubles each time. Six attempts take 6.3 s, enough for a feed host or a broker to come back. */
+const PAUSE_MS_FIRST = 100
+/** A reader that ran this long failed for a new reason. A busy applier notices a failure sooner than this. */
+const STABLE_MS = 30_000
+
+export interface RestartDeps {
+  readonly clock: Clock
+  readonly log: Logger
+  /** Returns why the last reader stopped. */
+  readonly why?: () => string | undefined
+}
+
+/**
+ * Wraps `start` so that a reader that stops before the end of its range is restarted, with exponential
+ * backoff. After the last attempt, `next` returns undefined.
+ */
+export function withRestarts(start: StartReader, { clock, log, why }: RestartDeps): StartReader {
+  return async (range, signal) => {
+    let reader = await start(range, signal)
+    let startedMs = clock.nowMs()
+    let next = range.from
+    let tries = 0
+    let isClosed = false
+    /** Restarts the reader. Returns false if it gives up. */
+    const restart = async (): Promise<boolean> => {
+      if (clock.nowMs() - startedMs >= STABLE_MS) tries = 0
+      if (tries === RESTARTS_MAX) return false
+      const pauseMs = PAUSE_MS_FIRST * 2 ** tries++
+      log.warn('read-ahead stopped early: restarting it', { position: next, reason: why?.(), pauseMs })
+      await reader.close()
+      await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: no more records follow
+      if (signal.aborted || isClosed) return false
+      reader = await start({ ...range, from: next }, signal)
+      startedMs = clock.nowMs()
+      return true
+    }
+    return {
+      async next() {
+        for (;;) {
+          const records = await reader.next()
+          next += records?.length ?? 0
+          if (records !== undefined || isClosed || signal.aborted || next >= range.end) return records
+          if (!(await restart())) return undefined
+        }
+      },
+      async close() {
+        isClosed = true
+        await reader.close()
+      },
+    }
+  }
+}

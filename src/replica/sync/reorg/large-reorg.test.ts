@@ -1,0 +1,320 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import '#test/support/core.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { FIRST, genesisWorld, rootOf, worldBuilder } from '#store/testing/trie-world.ts'
+import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
+import { Applier, type ApplierOptions } from '#replica/sync/follow/applier.ts'
+import { BATCHED_ROWS_MAX } from '#replica/sync/follow/commit-writer.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { catchUp } from '#replica/sync/follow/catch-up.ts'
+import { linkStatus } from '#replica/rpc/server/link-status.ts'
+import { prepareStore } from '#replica/sync/follow/starting-point.ts'
+import { address, damaged, Feed, headAt, partsOf, stored, word } from '#replica/sync/testing/feed.ts'
+import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
+import { comparable, dumpTables } from '#store/testing/dump.ts'
+
+const options: ApplierOptions = {
+  horizon: { kind: 'blocks', blocks: 128 },
+  verify: 'digest',
+  prove: 'receipts',
+}
+const { signal } = new AbortController()
+
+class Killed extends Error {}
+
+interface RunOptions {
+  readonly rowsMax?: number
+  readonly trie?: boolean
+  /** Number of transactions after which the replica is killed. */
+  readonly transactions?: number
+  /** Number of records per batch. */
+  readonly atOnce?: number
+  /** Inspects the store after each transaction. */
+  readonly inspect?: (snapshot: Snapshot) => void
+}
+
+/**
+ * Runs a replica on `kv`, from its stored position to the feed's end. Returns false if it is killed first.
+ */
+async function runReplica(feed: Feed, kv: KeyValue, runOptions: RunOptions = {}): Promise<boolean> {
+  let left = runOptions.transactions ?? Number.POSITIVE_INFINITY
+  const watched: KeyValue = {
+    ...kv,
+    write(change) {
+      if (left-- === 0) throw new Killed()
+      const done = kv.write(change)
+      const seen = openStore(kv, { compress: stored })
+      if (seen.identity() === undefined) return done
+      const snapshot = seen.snapshot()
+      runOptions.inspect?.(snapshot)
+      snapshot.release()
+      return done
+    },
+  }
+  const clock = createVirtualClock()
+  const deps = {
+    ...{
+      store: openStore(watched, { compress: stored, trie: runOptions.trie === true }),
+      compress: stored,
+      log: silent,
+      moved: () => {},
+    },
+    // Each clock read advances by two block times, so the reorg hold never delays a head.
+    clock: { ...clock, nowMs: () => (nowMs += 100_000) },
+    sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
+    metrics: createApplierMetrics(createMeterRegistry()),
+    feed: feed.log,
+  }
+  let nowMs = 0
+  const limited = {
+    ...options,
+    ...(runOptions.rowsMax !== undefined && { commitRowsMax: runOptions.rowsMax }),
+  }
+  const { next: end } = await feed.log.bounds()
+  try {
+    await prepareStore(deps.store, feed.chain.genesis, feed.log, signal)
+    const applier = new Applier(limited, deps, await catchUp(limited, deps, signal))
+    while (applier.position() < end) {
+      const records = await feed.log.read(applier.position(), { maxBytes: 1e9 })
+      applier.apply(records.slice(0, Math.min(runOptions.atOnce ?? 1, end - applier.position())))
+    }
+    while (applier.compact());
+    return true
+  } catch (error) {
+    if (error instanceof Killed) return false
+    throw error
+  }
+}
+
+const rowsMaxOf = fc.constantFrom(1, 40, 70, 150)
+/** Four new blocks, a deep reorg, and a shallow one. */
+const deep = [0, 0, 0, 0, 4, 1].map((depth) => ({ depth, parts: 1, sibling: 'none' }) as const)
+
+test('a store killed after any transaction of a split reorg ends up identical to one that committed it at once', async () => {
+  let halves = 0
+  await fc.assert(
+    fc.asyncProperty(plansOf(7), rowsMaxOf, fc.constantFrom(1, 7, 1_000), async (plan, rowsMax, atOnce) => {
+      const feed = new Feed()
+      await publishHistory(feed, plan)
+      const whole = memoryKeyValue()
+      await runReplica(feed, whole)
+      const expected = chainRows(whole, atOnce)
+      for (let transactions = 1; ; transactions++) {
+        const kv = memoryKeyValue()
+        const isWhole = await runReplica(feed, kv, { rowsMax, transactions, atOnce })
+        halves += isMidCommit(kv) ? 1 : 0
+        // The next run may be a different version, with a different limit.
+        await runReplica(feed, kv, { rowsMax: transactions % 2 === 0 ? rowsMax : 90, atOnce })
+        const found = chainRows(kv, atOnce)
+        for (const table of Object.keys(expected))
+          assert.deepEqual(
+            found[table],
+            expected[table],
+            `${table}, killed after ${transactions} transactions`,
+          )
+        if (isWhole) return
+      }
+    }),
+    { numRuns: 6, examples: [[deep, 40, 1]] },
+  )
+  assert.ok(halves > 0, `${halves} kills in the middle of a split reorg`)
+})
+/**
+ * Dumps the rows to compare. With batches, how much is written after the last decision depends on the batch
+ * boundaries.
+ */
+function chainRows(kv: KeyValue, atOnce: number): Record<string, readonly string[]> {
+  const { meta, side, ...rest } = allRows(kv)
+  return atOnce === 1 ? { meta, side, ...rest } : rest
+}
+function isMidCommit(kv: KeyValue): boolean {
+  const store = openStore(kv, { compress: stored })
+  if (store.identity() === undefined) return false
+  const snapshot = store.snapshot()
+  snapshot.release()
+  return snapshot.catchingUpTo !== undefined
+}
+
+test('between two transactions of a split reorg, a reader sees a consistent store or that nothing may be served', async () => {
+  let halves = 0
+  await fc.assert(
+    fc.asyncProperty(plansOf(12), rowsMaxOf, async (plan, rowsMax) => {
+      const feed = new Feed()
+      await publishHistory(feed, plan)
+      const served = createServedHeads('eager')
+      const shown = new Map<number, string>()
+      await runReplica(feed, memoryKeyValue(), {
+        inspect: (snapshot) =>
+          snapshot.position > 0 &&
+          shown.set(snapshot.position, JSON.stringify([snapshot.heads, served(snapshot)])),
+      })
+      const limited = createServedHeads('eager')
+      let before = JSON.stringify(undefined)
+      await runReplica(feed, memoryKeyValue(), {
+        rowsMax,
+        inspect(snapshot) {
+          if (snapshot.position === 0) return
+          const now = JSON.stringify(limited(snapshot))
+          if (snapshot.catchingUpTo !== undefined) {
+            halves++
+            assert.equal(now, before, 'the reported heads do not change until the reorg is complete')
+            return
+          }
+          assert.equal(JSON.stringify([snapshot.heads, limited(snapshot)]), shown.get(snapshot.position))
+          before = now
+        },
+      })
+    }),
+    { numRuns: 25, examples: [[deep, 40]] },
+  )
+  assert.ok(halves > 0, `${halves} looks at half a switch`)
+})
+
+test('gateways see the replica as unavailable, at its old head, until the last transaction of a split reorg', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const old = feed.branch(undefined, 'old', 6)
+  const other = feed.branch(undefined, 'other', 8)
+  for (const frames of [old, other])
+    await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
+  const served = createServedHeads('eager')
+  const reported: string[] = []
+  await runReplica(feed, memoryKeyValue(), {
+    rowsMax: 60,
+    inspect(snapshot) {
+      const store = { snapshot: () => ({ ...snapshot, release: () => {} }) }
+      const { phase, head } = linkStatus({
+        store,
+        sharedStatus,
+        served,
+        decided: [],
+        clock: createVirtualClock(),
+      })
+      const now = `${phase} ${head.head.number}`
+      if (now !== reported.at(-1)) reported.push(now)
+    },
+  })
+  assert.deepEqual(reported, ['ready 0', 'catchingUp 0', 'ready 6', 'catchingUp 6', 'ready 8'])
+})
+
+test('with a trie, a reorg from two mainnet-sized blocks to three fits in one transaction', async () => {
+  const feed = new Feed(worldBuilder())
+  await feed.begin()
+  const log = { address: address(2), topics: [word(1), word(2), word(3)], data: word(0) }
+  const content = { stateRoot: rootOf(genesisWorld), logs: [Array.from({ length: 27 }, () => log)] }
+  for (const length of [2, 3]) {
+    let parent: Frame | undefined
+    for (let i = 0; i < length; i++) {
+      parent = feed.chain.next({ ...content, parent: parent ?? feed.chain.genesis, extra: `${length}` })
+      await feed.publish('m1', ...partsOf(parent))
+    }
+    await feed.publish('m1', headAt(parent as Frame))
+  }
+  const seen = new Set<number | string>()
+  await runReplica(feed, memoryKeyValue(), {
+    ...{ trie: true, rowsMax: 6 * 50 },
+    inspect: ({ catchingUpTo, heads }) => seen.add(catchingUpTo === undefined ? heads.head.number : 'a plan'),
+  })
+  assert.deepEqual([...seen], [FIRST, FIRST + 2, FIRST + 3])
+})
+
+test('a long branch from one record is split at the row limit, and a short one takes one transaction', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const frames = feed.branch(undefined, '', 32)
+  const top = frames.at(-1) as Frame
+  await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(top))
+  for (const [rowsMax, transactions] of [
+    [10_000, 1],
+    [200, 5],
+  ] as const) {
+    const heads: number[] = []
+    const kv = memoryKeyValue()
+    await runReplica(feed, kv, {
+      rowsMax,
+      atOnce: 1_000,
+      inspect({ heads: { head } }) {
+        if (head.number !== heads.at(-1)) heads.push(head.number)
+      },
+    })
+    const snapshot = openStore(kv, { compress: stored }).snapshot()
+    assert.deepEqual(snapshot.heads.head, refOf(top.block.header))
+    assert.equal(snapshot.catchingUpTo, undefined)
+    snapshot.release()
+    assert.equal(heads.at(-1), 32)
+    assert.equal(heads.filter((number) => number > 0).length, transactions, heads.join())
+  }
+})
+
+for (const kind of ['wrong', 'damaged'] as const)
+  test(`a store killed at any point while fencing ${kind} frames ends up identical to one that never saw them`, async () => {
+    const [honest, fenced] = [new Feed(), new Feed()]
+    const frames = honest.branch(undefined, 'a', 4)
+    const { delta, deltaHash } = honest.block(undefined, 'lie', 11)
+    for (const feed of [honest, fenced]) await feed.begin()
+    for (const [i, frame] of frames.entries()) {
+      await honest.publish('m1', ...partsOf(frame), headAt(frame))
+      const bad = kind === 'wrong' ? partsOf({ ...frame, delta, deltaHash }) : damaged(partsOf(frame))
+      await fenced.publish('m1', ...(i < 2 ? partsOf(frame) : bad), headAt(frame))
+    }
+    await fenced.publish('m2', { kind: 'fence', master: 'm1', from: 2 })
+    for (const frame of frames.slice(1)) await fenced.publish('m2', ...partsOf(frame), headAt(frame))
+    const rowsOf = (kv: KeyValue) => ({ ...comparable(dumpTables(kv)), side: dumpTables(kv).side })
+    const expected = memoryKeyValue()
+    await runReplica(honest, expected)
+    for (const runOptions of [{ rowsMax: 1 }, { rowsMax: 70, atOnce: 5 }, {}, { atOnce: 100 }])
+      for (let transactions = 1, isWhole = false; !isWhole; transactions++) {
+        const kv = memoryKeyValue()
+        isWhole = await runReplica(fenced, kv, { ...runOptions, transactions })
+        await runReplica(fenced, kv, runOptions)
+        assert.deepEqual(rowsOf(kv), rowsOf(expected), JSON.stringify({ ...runOptions, transactions }))
+      }
+  })
+
+test('a burst of blocks with one head event each never takes the replica out of service', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  for (const frame of feed.branch(undefined, '', 20))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame))
+  const marks = new Set<number | undefined>()
+  await runReplica(feed, memoryKeyValue(), {
+    rowsMax: 150,
+    atOnce: 1_000,
+    inspect: ({ catchingUpTo }) => void marks.add(catchingUpTo),
+  })
+  assert.deepEqual([...marks], [undefined])
+})
+
+test('consecutive heads share a transaction only up to the row count of a mainnet block', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  // A slot counts as two rows, so two of these blocks reach the limit.
+  const slots = Array.from({ length: BATCHED_ROWS_MAX / 4 }, (_, i) => ({
+    address: address(1 + (i >> 8)),
+    key: word(i & 0xff),
+  }))
+  let parent: Frame | undefined
+  for (let number = 1; number <= 5; number++) {
+    const changes = slots.map((slot) => ({ ...slot, value: word(number) }))
+    parent = feed.chain.next({ parent: parent ?? feed.chain.genesis, slots: changes })
+    await feed.publish('m1', ...partsOf(parent), headAt(parent))
+  }
+  const stops = new Set<number>()
+  await runReplica(feed, memoryKeyValue(), {
+    atOnce: 1_000,
+    inspect: ({ heads }) => stops.add(heads.head.number),
+  })
+  assert.deepEqual([...stops], [0, 2, 4, 5])
+})

@@ -1,0 +1,85 @@
+/**
+ * Plans a reorg or a plain extension of the chain: merges all uncommitted fork-choice decisions into one list
+ * of blocks to undo and one to apply, starting from the store's head. A block that a later decision undoes
+ * before it was committed is neither applied nor undone.
+ */
+import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import { assert } from '#lib/assert.ts'
+import type { HeadChangeBlocks } from './undo-apply.ts'
+
+export class PendingHeadChange {
+  /** Newest first. */
+  readonly undo: BlockRef[] = []
+  /** Oldest first. */
+  readonly apply: BlockRef[] = []
+  /** Side-chain frames that can be deleted once the head change is committed. */
+  readonly dropped = new Set<BlockHash>()
+  /** The store's blocks from this number on have frames that a fence has voided. */
+  #voidFrom: number | undefined
+
+  /** Restores the head change that was unfinished when the replica stopped. */
+  static of(plan: HeadChangeBlocks): PendingHeadChange {
+    const pending = new PendingHeadChange()
+    pending.undo.push(...plan.undo)
+    pending.apply.push(...plan.apply)
+    for (const hash of plan.dropped) pending.dropped.add(hash)
+    pending.#voidFrom = plan.voidFrom
+    return pending
+  }
+
+  /** Merges one head move into the pending change. */
+  move(undo: readonly BlockRef[], apply: readonly BlockRef[], voidFrom?: number): void {
+    if (voidFrom !== undefined) this.#void(voidFrom)
+    for (const block of undo) {
+      const last = this.apply.at(-1)
+      if (last === undefined) this.undo.push(block)
+      else {
+        assert(sameBlock(last, block), 'only the head can be undone')
+        this.apply.pop()
+      }
+    }
+    for (const block of apply) {
+      const back = this.apply.length === 0 ? this.undo.at(-1) : undefined
+      const isVoid = block.number >= (this.#voidFrom ?? Number.POSITIVE_INFINITY)
+      if (back !== undefined && sameBlock(back, block) && !isVoid) this.undo.pop()
+      else this.apply.push(block)
+    }
+  }
+  /**
+   * Records a fence. It voids all non-canonical frames, including those that the store has not undone yet.
+   */
+  fenced(): void {
+    const lowest = this.undo.at(-1)
+    if (lowest !== undefined) this.#void(lowest.number)
+  }
+  #void(from: number): void {
+    this.#voidFrom = Math.min(from, this.#voidFrom ?? from)
+  }
+  drop(blocks: readonly BlockRef[]): void {
+    for (const { hash } of blocks) this.dropped.add(hash)
+  }
+
+  isEmpty(): boolean {
+    return this.undo.length === 0 && this.apply.length === 0
+  }
+  /** Returns the current plan. */
+  blocks(): HeadChangeBlocks {
+    return { undo: this.undo, apply: this.apply, dropped: [...this.dropped], voidFrom: this.#voidFrom }
+  }
+  /**
+   * Returns the dropped blocks whose frames can be deleted up front, because the head change does not apply
+   * them.
+   */
+  obsoleteBefore(): Set<BlockHash> {
+    const obsolete = new Set(this.dropped)
+    for (const { hash } of this.apply) obsolete.delete(hash)
+    return obsolete
+  }
+  /**
+   * Returns the blocks whose frames leave the side-chain store after the head change: the applied and the
+   * dropped.
+   */
+  obsoleteAfter(): Set<BlockHash> {
+    return new Set([...this.apply.map(({ hash }) => hash), ...this.dropped])
+  }
+}

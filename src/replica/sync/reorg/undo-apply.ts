@@ -1,0 +1,80 @@
+/**
+ * Carries out a reorg or a plain extension of the chain: undoes and applies as many blocks as fit in one
+ * store transaction. A block is never split, so a block over the row limit gets a transaction of its own.
+ *
+ * The largest block that 60 million gas allows changes about 16,000 slots (31,000 rows of state and history,
+ * at random keys) or writes 160,000 logs (at adjacent keys). The first case touches at most three pages per
+ * slot, or about eight with a trie; the second, a few thousand pages in total. A durable store keeps 131,071
+ * dirty pages in memory, and LMDB spills further ones to disk. test/e2e/store/large-commit.e2e.test.ts
+ * commits a block of 45,000 rows.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { Frame, Level } from '#chain/block/frame.ts'
+import { fromHex } from '#lib/bytes.ts'
+import type { Compressor } from '#io/compress.ts'
+import { pruneRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
+import type { StoreWriter } from '#store/store.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import { estimateRows } from '#replica/sync/commit/commit-size.ts'
+import { nextStep, type CommitPlan } from '#store/progress/commit-plan.ts'
+
+export type HeadChangeBlocks = Pick<CommitPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>
+
+export interface UndoApplyDeps {
+  readonly compress: Compressor
+  readonly isProven: (level: Level) => boolean
+  /** Returns the frame of a block to apply. */
+  readonly frameOf: (block: BlockRef, writer: StoreWriter) => Frame
+}
+
+export interface UndoApplyResult {
+  /** True if the head change is complete, false if the transaction is full. */
+  readonly isDone: boolean
+  /** The highest verified block on the writer's chain. */
+  readonly verified: BlockRef
+  /** The plan that the next transaction continues with. */
+  readonly plan: HeadChangeBlocks
+}
+
+/**
+ * Advances a head change from the writer's head: undoes or applies at least one block, and continues until
+ * about `rowsMax` rows are written.
+ */
+export function undoAndApply(
+  writer: StoreWriter,
+  initialPlan: HeadChangeBlocks,
+  initialVerified: BlockRef,
+  rowsMax: number,
+  { compress, isProven, frameOf }: UndoApplyDeps,
+): UndoApplyResult {
+  let plan = initialPlan
+  const { voidFrom = Number.POSITIVE_INFINITY } = plan
+  const dropped = new Set(plan.dropped)
+  let verified = initialVerified
+  let rows = 0
+  for (let step = nextStep(plan, writer.head()); step !== undefined; step = nextStep(plan, writer.head())) {
+    const { kind, block } = step
+    if (rows >= rowsMax) return { isDone: false, verified, plan }
+    if (kind === 'undo') {
+      const frame = writer.undo()
+      rows += estimateRows(frame)
+      if (block.number < voidFrom) {
+        const encoded = encodeFrame(frame, compress)
+        if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encoded)
+        retainRemoved(writer, frame.block.header, encoded)
+      }
+      if (verified.hash === block.hash) verified = writer.head()
+      continue
+    }
+    const frame = frameOf(block, writer)
+    if (rows > 0 && rows + estimateRows(frame) > rowsMax) return { isDone: false, verified, plan }
+    rows += estimateRows(frame)
+    if (plan.voidFrom !== undefined) plan = { undo: [], apply: plan.apply, dropped: [] }
+    const isNext = verified.hash === writer.head().hash
+    writer.apply(frame)
+    if (isNext && isProven(frame.level)) verified = block
+    writer.removeSide(fromHex(block.hash))
+    pruneRemoved(writer, frame.block.header.timestamp)
+  }
+  return { isDone: true, verified, plan }
+}

@@ -1,0 +1,88 @@
+/**
+ * Holds the complete frames that have arrived on the feed but are not applied yet, and verifies each once.
+ * Frames received since the last commit are cached in decoded form for the next commit. Older ones are read
+ * from the side-chain store.
+ */
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import { assert } from '#lib/assert.ts'
+import type { Compressor } from '#io/compress.ts'
+import type { Logger } from '#io/logger.ts'
+import type { CompleteFrame } from '#feed/fork-choice/effects.ts'
+import type { ApplierMetrics } from '#replica/sync/metrics.ts'
+import type { Store, StoreWriter } from '#store/store.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import type { VerifyMode } from '#feed/codec/frame-check.ts'
+import { verifyFrameForStore } from './verify-frame.ts'
+import type { SideChainStore } from './side-chain-store.ts'
+
+interface UnappliedFramesDeps {
+  readonly store: Pick<Store, 'hasPartialState'>
+  readonly compress: Compressor
+  readonly log: Logger
+  readonly metrics: Pick<ApplierMetrics, 'framesRejected'>
+}
+
+export class UnappliedFrames {
+  readonly #sideChain: SideChainStore
+  readonly #verify: VerifyMode
+  readonly #deps: UnappliedFramesDeps
+  readonly #decoded = new Map<string, Frame>()
+
+  constructor(sideChain: SideChainStore, verify: VerifyMode, deps: UnappliedFramesDeps) {
+    this.#sideChain = sideChain
+    this.#verify = verify
+    this.#deps = deps
+  }
+
+  /**
+   * Assembles and verifies a frame whose last part has arrived. A bad frame is logged, and the reason is kept
+   * in the side-chain store.
+   */
+  add(named: CompleteFrame): void {
+    const { store, compress, log, metrics } = this.#deps
+    const { block, producer } = named
+    const bytes = this.#sideChain.takeParts(producer)
+    const verdict = verifyFrameForStore(
+      bytes,
+      named,
+      { verify: this.#verify, hasPartialState: store.hasPartialState() },
+      compress,
+    )
+    if (verdict.kind === 'good') {
+      this.#sideChain.putFrame(block.hash, bytes)
+      this.#decoded.set(block.hash, verdict.frame)
+      return
+    }
+    this.#sideChain.reject(block.hash, verdict.why)
+    metrics.framesRejected.add(1)
+    const facts = { code: 'replica/bad-frame', block: describeBlock(block), producer, why: verdict.why }
+    log.error('frame failed verification and will not be applied', facts)
+  }
+
+  /**
+   * Rejects a descendant of a bad frame. Nothing is committed during a halt, so keeping such frames would
+   * exhaust memory.
+   */
+  skip({ block, producer }: CompleteFrame): void {
+    this.#sideChain.dropParts(producer)
+    this.#sideChain.reject(block.hash, 'an ancestor failed verification')
+  }
+
+  /** Returns the cached frame, or undefined if it arrived before the last commit. */
+  decoded({ hash }: BlockRef): Frame | undefined {
+    return this.#decoded.get(hash)
+  }
+
+  read(block: BlockRef, writer: StoreWriter): Frame {
+    const decoded = this.decoded(block)
+    if (decoded !== undefined) return decoded
+    const bytes = this.#sideChain.frame(block.hash, writer)
+    assert(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
+    return decodeFrame(bytes, this.#deps.compress)
+  }
+
+  committed(): void {
+    this.#decoded.clear()
+  }
+}

@@ -1,0 +1,46 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { sizeOf } from '#lib/bytes.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import type { Call } from '#rpc/envelope.ts'
+import { textsOf } from './response-texts.ts'
+
+/** Buffers a response of 60 pieces of 10 bytes. */
+async function outcomeOf(quota: FairShareQuota, signal = new AbortController().signal): Promise<string> {
+  let left = 60
+  let isCancelled = false
+  const stream = {
+    next: () => (left-- > 0 ? ['0123456789'] : undefined),
+    cancel: () => void (isCancelled = true),
+  }
+  const {
+    texts: [text = []],
+  } = await textsOf({ jsons: [stream] }, [{ idText: '1' } as Call], {
+    quota,
+    signal,
+    client: 7,
+  })
+  return isCancelled ? `error ${JSON.parse(String(text[0])).error.code}` : `${sizeOf(text)} bytes`
+}
+
+test('textsOf rejects some concurrent long responses over the shared quota, and then releases it', async () => {
+  const quota = new FairShareQuota(1_000)
+  const crowd = await Promise.all([1, 2, 3].map(() => outcomeOf(quota)))
+  assert.deepEqual(crowd.sort(), ['600 bytes', 'error -32005', 'error -32005'])
+  assert.equal(await outcomeOf(quota), '600 bytes')
+})
+
+test('textsOf stops buffering a response once the connection is lost', async () => {
+  assert.equal(await outcomeOf(new FairShareQuota(1_000), AbortSignal.abort()), 'error -32005')
+})
+
+test('textsOf omits `sent` when errors replace a batch, so a filter does not advance', async () => {
+  const broken = { next: () => Promise.reject(new Error('lost')), cancel() {} }
+  const collector = {
+    signal: new AbortController().signal,
+    client: 'a' as never,
+    quota: new FairShareQuota(1),
+  }
+  const { sent } = await textsOf({ jsons: ['[]', broken], sent: assert.fail }, [], collector)
+  assert.equal(sent, undefined)
+})

@@ -1,0 +1,58 @@
+/**
+ * Checker for P6 (no collective stall): operators never hold permission to stall two execution clients at
+ * once, and every maintenance window ends. Mutual exclusion is checked only from the permissions that
+ * operators received and from their actions, not from the leases on the feed.
+ */
+import { createReadBack } from '#master/feed/read-back.ts'
+import type { FeedMonitor } from '#sim/cluster/feed-monitor.ts'
+import type { World } from '#sim/world/world.ts'
+
+export interface MaintenanceMonitor {
+  /** Records that an operator received permission to stall the master's execution client. */
+  onGranted(master: string): void
+  /** Records that the operator has finished and the execution client is running again. */
+  onWorkDone(master: string): void
+  /** Records that the lease was released. */
+  onReleased(master: string): void
+  /** Returns the number of completed maintenance windows. */
+  count(): number
+  /**
+   * Describes a maintenance window that an operator or the feed still has open. Returns undefined if there is
+   * none.
+   */
+  pendingWork(): string | undefined
+}
+
+export function createMaintenanceMonitor(world: World, feed: FeedMonitor): MaintenanceMonitor {
+  const stalled = new Set<string>()
+  const open = new Set<string>()
+  let count = 0
+  return {
+    onGranted(master) {
+      world.trace.line('operator', `may stall the execution client of ${master}`)
+      for (const other of stalled)
+        world.violate('P6', `the execution clients of ${other} and ${master} may be stalled at the same time`)
+      stalled.add(master)
+      open.add(master)
+    },
+    onWorkDone(master) {
+      world.trace.line('operator', `finished work on the execution client of ${master}`)
+      stalled.delete(master)
+    },
+    onReleased(master) {
+      open.delete(master)
+      count++
+    },
+    count: () => count,
+    pendingWork() {
+      if (open.size > 0) return `the execution client of ${[...open].join(', ')} is under maintenance`
+      const reader = createReadBack('reader', NOT_RANDOM, { onAlarm() {}, onLease() {} })
+      for (const record of feed.records()) reader.apply(record)
+      const [lease] = reader.leases.open()
+      return lease && `a lease of ${lease.holder} is open on the feed`
+    },
+  }
+}
+
+/** The reader needs no real randomness, because it publishes nothing. */
+const NOT_RANDOM = { bytes: (length: number) => new Uint8Array(length), unit: () => 0.5 }

@@ -1,0 +1,158 @@
+/**
+ * JSON-RPC handler of the simulated execution client. Serves the methods that a master calls, using the
+ * blocks from the block builder.
+ */
+import type { Transaction } from '#chain/transaction/transaction.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import { logJson, blockInfoOf, receiptJson, transactionJson } from '#rpc/encode/encode.ts'
+import type { BuiltBlock } from './block-builder.ts'
+import { ancestorAt, type ClientView } from './consensus.ts'
+import { CHAIN_ID, CONFIG } from './genesis.ts'
+import { NOT_FOUND, type Outcome, handleStateMethod, type StateHistory } from './state-rpc.ts'
+
+const ALREADY_KNOWN: Outcome = { errorMessage: 'already known' }
+
+/** Pending transactions, by hash. */
+export interface TxPool {
+  has(hash: string): boolean
+  add(hash: string): void
+}
+
+export interface ClientContext extends StateHistory {
+  readonly known: FindBlock
+  readonly pool: TxPool
+}
+
+type FindBlock = (hash: string) => BuiltBlock | undefined
+
+export function handleRpc(
+  text: string,
+  context: ClientContext,
+): { readonly response: string; readonly subscribes: boolean } {
+  const { id, method, params } = JSON.parse(text) as { id: number; method: string; params: unknown[] }
+  const find = (selector: unknown): BuiltBlock | undefined =>
+    resolveBlock(selector, context.view, context.known)
+  const outcome =
+    handleStateMethod(method, params, { ...context, find }) ?? handleChainMethod(method, params, context)
+  const rest =
+    outcome === undefined
+      ? `"error":{"code":-32601,"message":"the method ${method} does not exist/is not available"}`
+      : typeof outcome === 'string'
+        ? `"result":${outcome}`
+        : `"error":{"code":-32000,"message":"${outcome.errorMessage}"}`
+  return { response: `{"jsonrpc":"2.0","id":${id},${rest}}`, subscribes: method === 'eth_subscribe' }
+}
+
+/** Handles the methods that do not read state. Returns undefined for an unknown method. */
+function handleChainMethod(
+  method: string,
+  params: readonly unknown[],
+  { view, known, pool }: ClientContext,
+): Outcome | undefined {
+  switch (method) {
+    case 'eth_chainId':
+      return `"0x${CHAIN_ID.toString(16)}"`
+    case 'web3_clientVersion':
+      return '"simulated/v1.0.0"'
+    case 'admin_nodeInfo':
+      return `{"protocols":{"eth":{"config":${JSON.stringify(CONFIG)}}}}`
+    case 'eth_subscribe':
+      return '"0x1"'
+    case 'eth_getBlockByHash':
+      return blockText(known(String(params[0])), params[1])
+    case 'eth_getBlockByNumber':
+      return blockText(resolveBlock(params[0], view, known), params[1])
+    case 'eth_getLogs':
+      return logsOf(known((params[0] as { blockHash: string }).blockHash))
+    case 'eth_getTransactionReceipt':
+      return receiptOf(String(params[0]), view.head) ?? 'null'
+    case 'eth_getTransactionByHash':
+      return transactionOf(String(params[0]), view.head) ?? 'null'
+    case 'eth_sendRawTransaction':
+      return addToPool(toHex(keccak256(fromHex(String(params[0])))), pool)
+    default:
+      return undefined
+  }
+}
+
+/** Adds a transaction to the pool. Like geth, it rejects a duplicate with "already known". */
+function addToPool(hash: string, pool: TxPool): Outcome {
+  if (pool.has(hash)) return ALREADY_KNOWN
+  pool.add(hash)
+  return `"${hash}"`
+}
+
+/**
+ * Resolves a block selector. Like geth, it finds any block that the client has imported by its hash,
+ * canonical or not.
+ */
+function resolveBlock(selector: unknown, view: ClientView, known: FindBlock): BuiltBlock | undefined {
+  if (typeof selector === 'object' && selector !== null)
+    return known((selector as { blockHash: string }).blockHash)
+  if (selector === 'latest' || selector === 'pending') return view.head
+  if (selector === 'safe') return view.safe
+  if (selector === 'finalized') return view.finalized.number === 0 ? undefined : view.finalized
+  return ancestorAt(view.head, Number(selector))
+}
+
+function logsOf(block: BuiltBlock | undefined): Outcome {
+  if (block === undefined) return NOT_FOUND
+  const all = block.receipts.flatMap(({ logs }, i) => {
+    const transaction = block.block.transactions[i] as Transaction
+    return logs.map((log) => ({ log, transaction, i }))
+  })
+  return JSON.stringify(
+    all.map(({ log, transaction, i }, index) =>
+      logJson(log, blockInfoOf(block.header), toHex(transaction.hash), i, index),
+    ),
+  )
+}
+
+function blockText(block: BuiltBlock | undefined, full: unknown): string {
+  return block === undefined ? 'null' : full === true ? block.json.full : block.json.hashes
+}
+
+function receiptOf(hash: string, head: BuiltBlock): string | undefined {
+  const found = find(hash, head)
+  return found && JSON.stringify(receiptJson(receiptInputOf(found.built, found.index)))
+}
+
+function transactionOf(hash: string, head: BuiltBlock): string | undefined {
+  const found = find(hash, head)
+  if (found === undefined) return undefined
+  const { block, header } = found.built
+  const transaction = block.transactions[found.index] as Transaction
+  return JSON.stringify(
+    transactionJson(transaction, block.senders[found.index] as Uint8Array, header, found.index),
+  )
+}
+
+function find(
+  hash: string,
+  head: BuiltBlock,
+): { readonly built: BuiltBlock; readonly index: number } | undefined {
+  for (let built: BuiltBlock | undefined = head; built !== undefined; built = built.parent) {
+    const index = built.block.transactions.findIndex((transaction) => toHex(transaction.hash) === hash)
+    if (index >= 0) return { built, index }
+  }
+  return undefined
+}
+
+function receiptInputOf(built: BuiltBlock, index: number): Parameters<typeof receiptJson>[0] {
+  const { block, receipts, header } = built
+  const gasBefore = receipts[index - 1]?.cumulativeGasUsed ?? 0n
+  const receipt = receipts[index] as BuiltBlock['receipts'][number]
+  return {
+    header,
+    transaction: block.transactions[index] as Parameters<typeof receiptJson>[0]['transaction'],
+    sender: block.senders[index] as Uint8Array,
+    index,
+    receipt: {
+      ...receipt,
+      gasUsed: receipt.cumulativeGasUsed - gasBefore,
+      firstLogIndex: receipts.slice(0, index).reduce((sum, { logs }) => sum + logs.length, 0),
+    },
+    blobGasPrice: 1n,
+  }
+}

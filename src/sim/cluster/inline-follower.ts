@@ -1,0 +1,43 @@
+/**
+ * Wires a production master's follower and executor together on a single event loop. For a dishonest master
+ * it wraps the follower's frame source, so that it publishes forged frames.
+ */
+import { createFollower, type Follower } from '#master/follower.ts'
+import type { BestEffortCalls } from '#master/client/cancellable-calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
+import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
+import { createStatelessExecutor, type StatelessExecutorDeps } from '#master/execute/stateless-executor.ts'
+import { mailboxPair } from '#io/mailbox.ts'
+import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
+import { executeSource } from '#master/source/execute.ts'
+import { statelessSource } from '#master/source/stateless.ts'
+import { forgingSource } from '#sim/fault/dishonest-master.ts'
+
+/** The simulated client serves witnesses, so masters never request access lists. */
+const NO_ACCESS_LISTS: BestEffortCalls = { request: async () => [] }
+
+/**
+ * Dependencies of a stateless master. `heavy` is the second connection to the execution client, used for
+ * witnesses.
+ */
+type StatelessDeps = StatelessExecutorDeps & { readonly heavy: ExecutionClient }
+
+/**
+ * Creates a follower whose executor runs on the same thread. The executor is stateful if a store is passed,
+ * and stateless otherwise. If `forgeFrom` is set, frames are forged from that block number on.
+ */
+export function createInlineFollower(
+  { forgeFrom, ...options }: FollowerOptions & { readonly forgeFrom: number | undefined },
+  deps: Omit<FollowerDeps, 'executor' | 'source'> & (ExecutorDeps | StatelessDeps),
+): Follower {
+  const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
+  if ('store' in deps) createExecutor(executorEnd, deps)
+  else createStatelessExecutor(executorEnd, deps)
+  const honest =
+    'store' in deps
+      ? executeSource(deps.genesis, deps)
+      : statelessSource({ ...deps, bestEffortCalls: NO_ACCESS_LISTS })
+  const source = forgeFrom === undefined ? honest : forgingSource(honest, forgeFrom)
+  return createFollower(options, { ...deps, executor: createExecutorClient(followerEnd), source })
+}

@@ -1,0 +1,87 @@
+/**
+ * Dishonest master for the `liars` scenario: it adds a forged account to its deltas until an operator fences
+ * it.
+ */
+import type { Frame } from '#chain/block/frame.ts'
+import { deltaHash } from '#chain/delta/delta-hash.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
+import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
+import type { Prng } from '#lib/prng.ts'
+import { toEncodedFrame } from '#master/execute/shared.ts'
+import type { Source } from '#master/source/source.ts'
+import { noCompression } from '#sim/storage/no-compression.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+
+/** Address of the forged account. No block touches it, and it sorts last in every delta. */
+const FORGED_ADDRESS = new Uint8Array(20).fill(0xff)
+
+export interface Dishonesty {
+  /** Index of the dishonest master. It claims the same execution client as the next master. */
+  readonly masterIndex: number
+  /** Number of the first forged block. */
+  readonly from: number
+  readonly quorum: number
+  readonly fenceAtMs: number
+}
+
+/**
+ * Draws the parameters of the scenario. Without a master quorum a forged block could be finalized, which no
+ * fence can undo, so such runs have no finality. Attached clusters need finality and therefore always use a
+ * quorum.
+ */
+export function drawDishonesty(masters: number, blocksBefore: number | undefined, random: Prng): Dishonesty {
+  return {
+    // The first master usually leads, so choosing it makes replicas apply the forged frames.
+    masterIndex: random.chance(0.6) ? 0 : random.between(1, masters - 1),
+    from: (blocksBefore ?? 0) + random.between(1, 8),
+    quorum: blocksBefore !== undefined || random.chance(0.3) ? 2 : 1,
+    fenceAtMs: random.between(800, 3_000),
+  }
+}
+
+export function forgingSource(honest: Source, from: number): Source {
+  return {
+    async identify(client) {
+      const chain = await honest.identify(client)
+      return {
+        ...chain,
+        async execute(fetched, executor) {
+          const outcome = await chain.execute(fetched, executor)
+          if (outcome === 'gap' || 'refusal' in outcome || outcome.frame.block.number < from) return outcome
+          return {
+            frame: toEncodedFrame(
+              withForgedAccount(decodeFrame(outcome.frame.bytes, noCompression)),
+              noCompression,
+            ),
+          }
+        },
+      }
+    },
+  }
+}
+
+function withForgedAccount(frame: Frame): Frame {
+  const { accounts } = frame.delta
+  const extended = (columns: Omit<typeof accounts, 'count' | 'addresses'>, balance: bigint) => ({
+    exists: concatBytes(columns.exists, Uint8Array.of(1)),
+    nonces: concatBytes(columns.nonces, new Uint8Array(8)),
+    balances: concatBytes(columns.balances, bigintTo(balance, 32)),
+    codeHashes: concatBytes(columns.codeHashes, fromHex(EMPTY_CODE_HASH)),
+  })
+  const addresses = concatBytes(accounts.addresses, FORGED_ADDRESS)
+  const delta = {
+    ...frame.delta,
+    accounts: { count: accounts.count + 1, addresses, ...extended(accounts, 2n) },
+  }
+  const before = frame.before && { ...frame.before, ...extended(frame.before, 1n) }
+  return { ...frame, delta, deltaHash: deltaHash(delta), level: 'receipts', ...(before && { before }) }
+}
+
+/** Returns the number of the lowest retained block whose state contains the forged account. */
+export function firstForgedBlock(snapshot: Snapshot): number | undefined {
+  const account = new Uint8Array(ACCOUNT_BYTES)
+  for (let number = snapshot.historyFrom; number <= snapshot.heads.head.number; number++)
+    if (snapshot.stateAt(number).account(FORGED_ADDRESS, account) === Lookup.found) return number
+  return undefined
+}

@@ -1,0 +1,332 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SWITCHED } from '#gateway/group/store.ts'
+import type { FrontSettings } from '#gateway/group/options.ts'
+import { startIdleProcess } from '#sim/control/run-seed.ts'
+import { createWorld } from '#sim/world/world.ts'
+import { createDriver } from '#test/sim/runner/in-process.ts'
+import { LEASE_MS, GroupHarness, type HarnessGateway } from './harness.ts'
+
+const drive = createDriver()
+const STEP_MS = LEASE_MS / 4
+
+/**
+ * Starts a gateway group that serves the first of two feeds. The gateway that starts first is the
+ * coordinator.
+ */
+async function setup(settings: Partial<FrontSettings> = {}, coordinatorSettings = settings) {
+  const world = createWorld(1, 'short')
+  const harness = new GroupHarness(world)
+  const [coordinator, second, third] = harness.gateways as [HarnessGateway, HarnessGateway, HarnessGateway]
+  const feeds = [harness.addFeed(), harness.addFeed()] as const
+  const pass = async (ms: number): Promise<void> => {
+    const untilMs = world.scheduler.nowMs() + ms
+    world.scheduler.after(ms, undefined, () => {})
+    await drive(() => world.scheduler.turn(untilMs))
+  }
+  const done = async <T>(work: Promise<T>): Promise<T> => {
+    let isDone = false
+    void work.then(() => (isDone = true))
+    await drive(() => !isDone && world.scheduler.turn(100 * LEASE_MS))
+    return work
+  }
+  /** Produces blocks and sends requests to every running gateway for this many lease durations. */
+  const run = async (leaseDurations: number): Promise<void> => {
+    for (let ms = 0; ms < leaseDurations * LEASE_MS; ms += STEP_MS) {
+      harness.produceBlock()
+      for (const gateway of harness.gateways) if (!gateway.process.isPaused()) void harness.request(gateway)
+      await pass(STEP_MS)
+    }
+    await pass(STEP_MS)
+    assert.equal(world.violation(), undefined)
+  }
+  const isAtTip = ({ group }: HarnessGateway): boolean =>
+    group?.served()?.head.hash === harness.chain.headAt(0).head.hash
+  for (const gateway of harness.gateways) {
+    gateway.settings = gateway === coordinator ? coordinatorSettings : settings
+    gateway.process.start()
+    await pass(LEASE_MS)
+  }
+  await run(1)
+  const isolate = ({ process: { name } }: HarnessGateway): void => {
+    harness.store.partitioned.add(name)
+    for (const { process } of harness.gateways) harness.network.cut(name, process.name)
+  }
+  const stored = () => done(harness.readStored())
+  return { world, harness, coordinator, second, third, feeds, pass, done, run, isAtTip, isolate, stored }
+}
+
+test('new blocks and read leases cause no control store writes', async () => {
+  const { harness, run, stored, isAtTip } = await setup()
+  const { revision } = await stored()
+  await run(5)
+  assert.equal((await stored()).revision, revision)
+  assert.ok(harness.gateways.every(isAtTip))
+})
+
+for (const who of ['coordinator', 'second'] as const)
+  for (const [action, leaseDurations] of [
+    ['kill', 2],
+    ['pause', 2],
+    ['stop', 0.25],
+  ] as const)
+    test(`after a ${action} of the ${who} gateway no request fails, and the head advances within ${leaseDurations} lease durations`, async () => {
+      const { harness, run, pass, third, isAtTip, ...gateways } = await setup()
+      gateways[who].process[action]('is killed')
+      await pass(20)
+      await run(leaseDurations)
+      assert.ok(isAtTip(third))
+      assert.equal(harness.counts.refusals, 0)
+    })
+
+test('a gateway partitioned from the coordinator rejects requests and is not ready, but does not depose it', async () => {
+  const { harness, coordinator, second, third, run, done, stored, isAtTip } = await setup()
+  harness.network.cut(coordinator.process.name, second.process.name)
+  await run(6)
+  assert.equal(await done(harness.request(second)), undefined)
+  assert.deepEqual([second.group?.isReady(), third.group?.isReady(), isAtTip(third)], [false, true, true])
+  assert.equal((await stored()).record?.term, 1)
+})
+
+test('a gateway that delayed two head switches cannot delay another, and still serves requests', async () => {
+  const { harness, second, third, run, isAtTip } = await setup()
+  const moved: boolean[] = []
+  for (let i = 0; i < 3; i++) {
+    second.process.pause()
+    await run(0.25)
+    moved.push(isAtTip(third))
+    second.process.resume()
+    await run(1)
+  }
+  assert.deepEqual([moved, harness.counts.refusals], [[false, false, true], 0])
+})
+
+test('a coordinator resigns when its replicas are stalled', async () => {
+  const { harness, coordinator, third, run, isAtTip } = await setup()
+  coordinator.isLagging = true
+  await run(4)
+  assert.notEqual(harness.coordinator(), coordinator)
+  assert.ok(isAtTip(third))
+})
+
+test('a new coordinator with lagging replicas serves nothing until they reach the end of the feed', async () => {
+  const { harness, coordinator, second, third, run, done, isolate, isAtTip } = await setup()
+  third.isLagging = true
+  isolate(third)
+  await run(3)
+  for (const { process } of [coordinator, second]) process.kill('is killed')
+  harness.store.partitioned.clear()
+  await run(4)
+  assert.equal(await done(harness.request(third)), undefined)
+  third.isLagging = false
+  await run(3)
+  assert.ok(isAtTip(third))
+})
+
+test('a new coordinator waits for the longer leases of its predecessor to expire', async () => {
+  const { coordinator, third, run, isolate, isAtTip } = await setup({}, { leaseDurationMs: 5 * LEASE_MS })
+  isolate(coordinator)
+  await run(0)
+  await run(9)
+  assert.ok(isAtTip(third))
+})
+
+test('a wall clock jump invalidates the read lease', async () => {
+  const { second } = await setup()
+  const bind = () => second.group?.bind(second.process.incarnation()?.clock.nowMs() ?? 0, 0)
+  assert.ok(bind())
+  second.process.setClock(1, 5_000)
+  assert.equal(bind(), undefined)
+})
+
+test('the gateway group recreates a deleted head record', async () => {
+  const { world, harness, run, done, isAtTip } = await setup()
+  await done(
+    harness.store
+      .client(startIdleProcess(world, 'careless'))
+      .write([{ key: 'fronts/main/head', value: null }]),
+  )
+  await run(3)
+  assert.ok(harness.gateways.every(isAtTip))
+})
+
+test('with session consistency a gateway serves its own heads, and marks them, while the control store is down', async () => {
+  const { harness, second, run, done, isAtTip } = await setup({ consistency: 'session' })
+  const isMarked = async (): Promise<boolean> => 'isOwn' in ((await done(harness.request(second))) as object)
+  for (const { process } of harness.gateways) harness.store.partitioned.add(process.name)
+  await run(4)
+  assert.deepEqual([await isMarked(), isAtTip(second), second.group?.isReady()], [true, true, true])
+  harness.store.partitioned.clear()
+  await run(3)
+  assert.deepEqual([await isMarked(), isAtTip(second), harness.counts.refusals], [false, true, 0])
+})
+
+test('a resumed gateway requests a read lease before falling back to its own head', async () => {
+  const { world, harness, second, run, done } = await setup({ consistency: 'session' })
+  second.process.pause()
+  await run(4)
+  const response = harness.request(second)
+  second.process.resume()
+  assert.deepEqual(await done(response), harness.lastServed)
+  assert.doesNotMatch(world.trace.lines().join(), /gateway\/no-lease/)
+})
+
+test('a feed switch waits for the target feed to reach the served head, and survives a restart of all gateways', async () => {
+  const { harness, feeds, run, done, stored } = await setup()
+  feeds[1].isStopped = true
+  await run(2)
+  await done(harness.requestFeedSwitch({ generation: 2 }))
+  await run(1)
+  assert.equal((await stored()).order?.answer, 'herd/2 has not reached the served block')
+  feeds[1].isStopped = false
+  await run(2)
+  assert.deepEqual([(await stored()).order?.answer, harness.counts.refusals], [SWITCHED, 0])
+  for (const { process } of harness.gateways) process.killAndRestart('is killed')
+  await run(6)
+  assert.ok(harness.gateways.every(({ group }) => group?.served()?.feed === 'herd/2'))
+})
+
+test('the served head does not advance while a feed switch is being written', async () => {
+  const { harness, feeds, run, pass, done } = await setup({ leaseDurationMs: 2_000, failoverMs: 0 })
+  feeds[1].isStopped = true
+  await done(harness.requestFeedSwitch({ generation: 2 }))
+  const compared = harness.lastServed?.head
+  harness.store.delayMsMax = 150
+  await pass(400)
+  await run(8)
+  assert.deepEqual([harness.lastServed?.feed, harness.lastServed?.head], ['herd/2', compared])
+})
+
+test('a feed switch waits for a gateway that is not connected to the target feed', async () => {
+  const { harness, second, feeds, pass, done, stored } = await setup()
+  const { name } = harness.feeds.pop() as (typeof feeds)[1]
+  second.group?.take({ kind: 'lost', id: name }, name)
+  await pass(70)
+  await done(harness.requestFeedSwitch({ generation: 2 }))
+  await pass(30)
+  assert.match((await stored()).order?.answer ?? '', /^gateway2.* is not connected/)
+})
+
+test('a feed recreated under the same name is served only after a forced switch', async () => {
+  const { world, harness, feeds, run, done, isAtTip } = await setup({ failoverMs: 0 })
+  await run(6)
+  feeds[0].head = harness.chain.headAt(1)
+  for (const { group } of harness.gateways) group?.take({ kind: 'lost', id: 'herd/1' }, 'herd/1')
+  await run(3)
+  assert.ok(harness.gateways.every(({ group }) => !group?.isReady()))
+  assert.match(world.trace.lines().join(), /gateway\/feed-missing/)
+  await done(harness.requestFeedSwitch({ generation: 1, isForced: true }))
+  await run(1)
+  assert.ok(harness.gateways.every(isAtTip))
+})
+
+test('the group fails over to the other feed when the masters of the served feed are down', async () => {
+  const { harness, feeds, run, isAtTip } = await setup()
+  feeds[0].isStopped = true
+  await run(3)
+  assert.ok(harness.gateways.every(isAtTip))
+  assert.deepEqual([harness.counts.switches, harness.counts.refusals], [1, 0])
+})
+
+test('the group fails over from a feed that keeps falling behind, but not from one with a small constant lag', async () => {
+  const { harness, feeds, run, third } = await setup({ failoverMs: 3 * LEASE_MS })
+  const [served] = feeds
+  const heads = [served.head]
+  served.isStopped = true
+  const follow = async (pick: () => typeof served.head | undefined): Promise<void> => {
+    for (let i = 0; i < 12; i++) {
+      await run(0.25)
+      heads.push(harness.chain.headAt((heads.at(-1)?.position ?? 0) + 1))
+      served.head = pick() ?? served.head
+    }
+  }
+  await follow(() => heads.splice(0, heads.length - 1).at(-1))
+  assert.equal(harness.counts.switches, 0)
+  let turns = 0
+  for (let i = 0; i < 3; i++) await follow(() => (turns++ % 3 === 0 ? heads.shift() : undefined))
+  assert.equal(third.group?.served()?.feed, 'herd/2')
+})
+
+test('a feed that follows another chain is served only after a forced switch', async () => {
+  const { harness, feeds, run, pass, done, stored } = await setup()
+  for (const feed of [...feeds, harness.addFeed(harness.chain.foreignHead())]) feed.isStopped = true
+  await done(harness.requestFeedSwitch({ generation: 3 }))
+  await run(4)
+  assert.match((await stored()).order?.answer ?? '', /follows another chain/)
+  await done(harness.requestFeedSwitch({ generation: 3, isForced: true }))
+  await pass(LEASE_MS)
+  assert.equal(harness.lastServed?.feed, 'herd/3')
+})
+
+test('a coordinator not connected to the standby feed leaves the failover to another gateway', async () => {
+  const { coordinator, third, feeds, run, isAtTip } = await setup()
+  coordinator.lost.add(feeds[1])
+  feeds[0].isStopped = true
+  await run(6)
+  assert.ok(isAtTip(third))
+})
+
+test('the group does not fail over when only the coordinator has lost the served feed', async () => {
+  const { harness, coordinator, feeds, pass } = await setup()
+  coordinator.lost.add(feeds[0])
+  await pass(6 * LEASE_MS)
+  assert.deepEqual([harness.counts.switches, harness.coordinator() === coordinator], [0, false])
+})
+
+test('the group fails over from a feed without an index, and does not switch back to it', async () => {
+  const { harness, feeds, run, done } = await setup()
+  feeds[0].holds = 'state'
+  await run(3)
+  await done(harness.requestFeedSwitch({ generation: 1 }))
+  await run(3)
+  assert.deepEqual([harness.lastServed?.feed, harness.counts.switches], ['herd/2', 1])
+})
+
+for (const failoverMode of ['safe', 'unclean'])
+  test(`after the loss of a site, --failover-mode ${failoverMode} ${failoverMode === 'unclean' ? 'fails over' : 'waits'}`, async () => {
+    const { harness, coordinator, third, feeds, run, isAtTip } = await setup({ failoverMode })
+    coordinator.process.kill('is killed')
+    for (const { lost, process } of harness.gateways) {
+      lost.add(feeds[0])
+      harness.store.partitioned.add(process.name)
+    }
+    await run(2)
+    harness.store.partitioned.clear()
+    await run(5)
+    assert.equal(isAtTip(third), failoverMode === 'unclean')
+  })
+
+test('restoring the control store to before a feed switch does not revert to the old feed', async () => {
+  const { harness, coordinator, third, feeds, run, done, stored, isAtTip } = await setup({ failoverMs: 0 })
+  const { record } = await stored()
+  assert.ok(record)
+  feeds[0].isStopped = true
+  await done(harness.requestFeedSwitch({ generation: 2 }))
+  await run(2)
+  coordinator.process.kill('is killed')
+  for (const { process } of harness.gateways) harness.store.partitioned.add(process.name)
+  await run(2)
+  assert.ok(await done((await stored()).writeRecord(record)))
+  harness.store.partitioned.clear()
+  await run(4)
+  assert.ok(isAtTip(third))
+})
+
+test('restarted gateways do not lower the finalized block', async () => {
+  const { harness, feeds, pass, third } = await setup({ failoverMs: 0 })
+  const { head } = feeds[0]
+  feeds[0].head = { ...head, position: head.position + 1, finalized: { ...head.finalized, number: 0 } }
+  for (const { process } of harness.gateways) {
+    process.killAndRestart('is killed')
+    await pass(6 * LEASE_MS)
+  }
+  assert.equal(third.group?.served()?.position, head.position)
+})
+
+test('a correction at the served position propagates to all gateways', async () => {
+  const { harness, feeds, pass } = await setup()
+  const { head } = feeds[0]
+  feeds[0].head = { ...head, safe: head.finalized }
+  await pass(2 * LEASE_MS)
+  for (const { group } of harness.gateways) assert.deepEqual(group?.served()?.safe, head.finalized)
+})

@@ -1,0 +1,212 @@
+/**
+ * Test harness for a gateway group: three production group members on a simulated network and control store.
+ * Each gateway receives status updates from one replica per feed, with its own lag. No blocks are executed,
+ * so runs are cheap. Every response is checked against all earlier responses.
+ */
+import { readGroup, type TargetFeed } from '#gateway/group/store.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { openScope } from '#lib/scope.ts'
+import { sameHead } from '#chain/block/decided-head.ts'
+import type { GroupHead } from '#gateway/head/leases/messages.ts'
+import { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import type { FrontSettings } from '#gateway/group/options.ts'
+import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
+import { aborted } from '#lib/abort.ts'
+import { startIdleProcess } from '#sim/control/run-seed.ts'
+import { createNetwork, type Network } from '#sim/net/network.ts'
+import { createTransport } from '#sim/net/transport.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
+import { noopMeter } from '#sim/world/meter.ts'
+import { SimProcess } from '#sim/world/process.ts'
+import type { World } from '#sim/world/world.ts'
+import { SimChain, type SimFeed } from './chain.ts'
+import { SimStore } from './store.ts'
+
+export const LEASE_MS = 200
+const STATUS_MS = 250
+
+export interface HarnessGateway {
+  readonly process: SimProcess
+  group: GatewayGroup | undefined
+  /** Settings that apply at the gateway's next start. */
+  settings: Partial<FrontSettings>
+  /** True while the gateway's replicas do not read their feeds. */
+  isLagging: boolean
+  /** Feeds whose replicas the gateway is not connected to. */
+  readonly lost: Set<SimFeed>
+  readonly applied: Map<SimFeed, SimFeed['head']>
+}
+
+export class GroupHarness {
+  readonly network: Network
+  readonly store: SimStore
+  readonly chain: SimChain
+  readonly feeds: SimFeed[] = []
+  readonly gateways: readonly HarnessGateway[]
+  readonly counts = { answers: 0, refusals: 0, headSwitches: 0, switches: 0 }
+  /** The latest head that any gateway has served under a read lease. */
+  lastServed: GroupHead | undefined
+  readonly #world: World
+  readonly #operator: Incarnation
+
+  constructor(world: World) {
+    this.#world = world
+    this.#operator = startIdleProcess(world, 'operator')
+    this.network = createNetwork(world)
+    this.store = new SimStore(world)
+    this.chain = new SimChain(world.random.child('chain'))
+    this.gateways = [1, 2, 3].map((n) => {
+      const process = new SimProcess(`gateway${n}`, world, (incarnation) =>
+        this.#run(gateway, `127.0.0.1:${n}`, incarnation),
+      )
+      const gateway: HarnessGateway = {
+        process,
+        group: undefined,
+        settings: {},
+        isLagging: false,
+        lost: new Set(),
+        applied: new Map(),
+      }
+      return gateway
+    })
+  }
+
+  addFeed(head = this.chain.headAt(this.#world.random.between(1, 50))): SimFeed {
+    const feed = { name: `herd/${this.feeds.length + 1}`, head, isStopped: false }
+    this.feeds.push(feed)
+    return feed
+  }
+
+  produceBlock(): void {
+    const { random, scheduler } = this.#world
+    this.chain.grow()
+    for (const feed of this.feeds)
+      scheduler.after(random.unit() * 30, undefined, () => {
+        if (feed.isStopped) return
+        feed.head = this.chain.headAt(feed.head.position + random.between(1, 3))
+        for (const gateway of this.gateways)
+          gateway.process.incarnation()?.after(random.unit() * 20, () => this.#sendStatus(gateway, feed))
+      })
+  }
+
+  /** Sends a request now. A paused gateway handles it after resuming, and a dead one never responds. */
+  request({ process, group }: HarnessGateway): Promise<GroupHead | undefined> {
+    const { promise, resolve } = Promise.withResolvers<GroupHead | undefined>()
+    const [incarnation, before] = [process.incarnation(), this.lastServed]
+    const onResponse = (head: GroupHead | undefined): void => {
+      this.counts[head === undefined ? 'refusals' : 'answers']++
+      if (head && before && !('isOwn' in head) && head.position < before.position)
+        this.#world.violate(
+          'P3',
+          `${process.name} serves position ${head.position}, after position ${before.position} was served`,
+        )
+      resolve(head)
+    }
+    incarnation?.after(0, () => {
+      const arrivedMs = incarnation.clock.nowMs()
+      const bind = () => group?.bind(arrivedMs, 0) as GroupHead | undefined
+      void group?.wait(bind, arrivedMs + LEASE_MS / 2, incarnation.signal).then(onResponse)
+    })
+    return promise
+  }
+
+  coordinator(): HarnessGateway | undefined {
+    return this.gateways.find(({ group }) => group?.hasAuthority())
+  }
+
+  /** Checks that at most one coordinator has authority. Call it after each turn. */
+  checkInvariants(): void {
+    if (this.gateways.filter(({ group }) => group?.hasAuthority()).length > 1)
+      this.#world.violate('P3', 'two coordinators have authority')
+  }
+
+  readStored(): ReturnType<typeof readGroup> {
+    return readGroup(this.store.client(this.#operator), 'main')
+  }
+
+  async requestFeedSwitch(wanted: TargetFeed): Promise<void> {
+    await (await this.readStored()).writeOrder({ ...wanted, lease: '1' })
+  }
+
+  async #run(gateway: HarnessGateway, groupListen: string, incarnation: Incarnation): Promise<void> {
+    const scope = openScope(incarnation.name)
+    const metrics = createGatewayMetrics(noopMeter)
+    const times = { leaseDurationMs: LEASE_MS, failoverMs: LEASE_MS }
+    const group: GatewayGroup = new GatewayGroup(
+      {
+        id: incarnation.name,
+        group: 'main',
+        groupListen,
+        consistency: 'strict',
+        failoverMode: 'safe',
+        secret: undefined,
+        ...times,
+        ...gateway.settings,
+      },
+      {
+        ...{ clock: incarnation.clock, random: incarnation.random, log: incarnation.log, metrics },
+        conditions: createConditions(GATEWAY_CONDITIONS, { log: incarnation.log, gauge: metrics.condition }),
+        transport: createTransport(incarnation, this.network),
+        control: this.store.client(incarnation),
+        giveUp() {},
+        moved: (head) => this.#onHeadChange(gateway, head as GroupHead),
+        hashAt: (_, at, number) =>
+          incarnation.clock.sleep(incarnation.random.unit() * 10).then(() => this.chain.hashAt(at, number)),
+        requestFeedEnd: (feed, nonce) => {
+          const { head } = this.feeds.find(({ name }) => name === feed) as SimFeed
+          incarnation.after(1, () => group.take({ kind: 'feedEnd', nonce, next: head.position + 1 }, feed))
+        },
+      },
+      scope,
+    )
+    gateway.group = group
+    incarnation.onEnd(() => (gateway.group = undefined))
+    const heartbeat = (): void => {
+      for (const feed of this.feeds) this.#sendStatus(gateway, feed)
+      incarnation.after(STATUS_MS, heartbeat)
+    }
+    heartbeat()
+    await Promise.race([aborted(incarnation.signal), scope.failed])
+    await scope.close()
+  }
+
+  #sendStatus({ group, isLagging, applied, lost }: HarnessGateway, feed: SimFeed): void {
+    if (lost.has(feed)) return group?.take({ kind: 'lost', id: feed.name }, feed.name)
+    const head = (isLagging ? applied.get(feed) : undefined) ?? feed.head
+    applied.set(feed, head)
+    const { name } = feed
+    group?.take(
+      {
+        kind: 'status',
+        id: name,
+        group: name,
+        role: 'replica',
+        holds: feed.holds,
+        applied: head.position + 1,
+        head,
+        routable: true,
+      },
+      name,
+    )
+  }
+
+  /**
+   * Checks a new served head, and acts as a subscriber that is notified of it and immediately queries the
+   * other gateways.
+   */
+  #onHeadChange(gateway: HarnessGateway, head: GroupHead): void {
+    const { trace, violate } = this.#world
+    const before = this.lastServed ?? head
+    trace.line(gateway.process.name, `serves block ${head.head.number} of ${head.feed} at ${head.position}`)
+    if ('isOwn' in head || head.position < before.position) return
+    this.lastServed = head
+    if (sameHead(head, before)) return
+    this.counts[head.feed === before.feed ? 'headSwitches' : 'switches']++
+    if (head.position === before.position) violate('P3', `two different heads have position ${head.position}`)
+    if (head.head.number < before.head.number)
+      violate('P3', `block ${head.head.number} follows block ${before.head.number}`)
+    if (this.chain.hashAt(head, before.finalized.number) !== before.finalized.hash)
+      violate('P3', `finalized block ${before.finalized.number} is no longer on the served chain`)
+    for (const other of this.gateways) if (other !== gateway) void this.request(other)
+  }
+}

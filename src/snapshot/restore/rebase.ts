@@ -1,0 +1,160 @@
+/**
+ * Rebases the store onto a newer snapshot: makes the snapshot its base layer, drops the rows of the local
+ * layer that the snapshot covers, and stores the snapshot's blocks. It runs on the applier's thread, in short
+ * transactions between new blocks.
+ */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Compressor } from '#io/compress.ts'
+import { type Logger, createProblemLog } from '#io/logger.ts'
+import type { Row } from '#io/storage/key-value.ts'
+import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
+import type { ReadKey } from '#store/chunks/lookup.ts'
+import { chunkName, type Manifest } from '#store/chunks/manifest.ts'
+import { getU32 } from '#store/codec/bytes.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+
+/** Time budget of one transaction that stores a snapshot's blocks while the replica serves. */
+const RESTORE_STEP_MS = 20
+const POLL_INTERVAL_MS = 250
+/** Time budget of one transaction that removes rows which the new snapshot covers. */
+const SWEEP_MS = 2
+
+export interface BlockDeps {
+  readonly store: Pick<Store, 'snapshot'>
+  /** Commits a change. Returns false if the store cannot be written now. */
+  readonly commit: (change: (writer: StoreWriter) => void) => boolean
+  readonly base: Repository
+  readonly compress: Compressor
+  readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
+}
+
+export interface RebaseDeps extends BlockDeps {
+  readonly chunks: (id: string) => ReadKey
+  /** Requests a chunk from the chunk fetcher (chunk-fetcher.ts). */
+  readonly wanted: (name: string) => void
+  /**
+   * Returns which layer is held while a snapshot of this store is taken: first the local layer, then only the
+   * base.
+   */
+  readonly held: () => 'top' | 'base' | undefined
+  readonly log: Logger
+}
+
+/**
+ * Checks whether the store can rebase onto a snapshot. Its state root was verified, so a snapshot from any
+ * feed will do if its block is on this chain.
+ */
+export function canRebaseOnto(
+  { block, hasPlainKeys }: Pick<Manifest, 'block' | 'hasPlainKeys'>,
+  view: Snapshot,
+): boolean {
+  if (!view.hasPartialState || hasPlainKeys || view.catchingUpTo !== undefined) return false
+  const mark = view.baseMarker()
+  if (mark !== undefined && mark.next.length > 0) return false
+  const oldest = mark === undefined ? view.headersFrom : Math.max(mark.sweptAt, mark.block.number + 1)
+  return (
+    block.number >= oldest &&
+    block.number <= view.heads.finalized.number &&
+    view.hashAt(block.number) === block.hash
+  )
+}
+
+/**
+ * Polls the local manifests, rebases the store whenever a suitable snapshot is complete, and stores its
+ * blocks. Retries after a Fault. The store must have caught up.
+ * @throws the signal's reason when it is aborted
+ */
+export async function runRebaseLoop(deps: RebaseDeps, signal: AbortSignal): Promise<never> {
+  const problem = createProblemLog(deps.log, {
+    message: 'cannot rebase onto snapshot or store its blocks: retrying',
+    resolved: 'snapshot rebase resumed',
+  })
+  let own: { readonly files: string; readonly found: readonly Manifest[] } | undefined
+  const poll = async (): Promise<void> => {
+    const files = JSON.stringify(await deps.base.first.list('manifests'))
+    if (own?.files !== files) own = { files, found: (await deps.base.list('manifests')).found }
+    signal.throwIfAborted()
+    await rebase(own.found, deps, signal)
+    const id = inSnapshot(deps.store, (view) => view.baseMarker()?.id)
+    const current = own.found.find((one) => one.id === id)
+    const missing = current && (await storeBlocks(current, deps, signal))
+    if (missing !== undefined) deps.wanted(missing)
+  }
+  for (;;) {
+    const faults: Fault[] = []
+    await collectFault(faults, poll())
+    signal.throwIfAborted()
+    if (faults[0] === undefined) problem.resolved()
+    else problem.report({ code: faults[0].code, reason: faults[0].message })
+    await deps.clock.sleep(POLL_INTERVAL_MS, signal)
+  }
+}
+
+async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortSignal): Promise<void> {
+  const { store, commit, clock, log, held } = deps
+  const next = inSnapshot(store, (view) => own.find((one) => canRebaseOnto(one, view)))
+  if (next !== undefined && held() === undefined && commit((writer) => writer.setBaseSnapshot(next)))
+    log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
+  const needsSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMarker()?.next.length))
+  while (held() !== 'top' && needsSweep()) {
+    const untilMs = clock.nowMs() + SWEEP_MS
+    if (!commit((writer) => writer.sweep(deps.chunks, () => clock.nowMs() < untilMs))) return
+    if (!needsSweep()) log.info('rebased store onto snapshot')
+    await clock.sleep(2 * SWEEP_MS, signal)
+  }
+}
+
+/**
+ * Stores the snapshot's blocks that are older than the store's oldest block, newest first.
+ *
+ * @returns the name of a chunk that it needs but cannot read, or undefined
+ * @throws Fault snapshot/unproven, store/*
+ */
+export async function storeBlocks(
+  { blocks }: Pick<Manifest, 'blocks'>,
+  parts: BlockDeps,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  for (;;) {
+    const number = inSnapshot(parts.store, ({ chainFrom }) => chainFrom - 1)
+    const chunk = blocks.find(({ last }) => Number(last) >= number)
+    if (chunk === undefined || Number(chunk.first) > number) return undefined
+    const rows = await collectFault([], allRows(parts.base.rows([chunk])))
+    if (rows === undefined) return chunkName(chunk.hash)
+    do await parts.clock.sleep(0, signal)
+    while (prependSome(rows, parts))
+    if (inSnapshot(parts.store, ({ chainFrom }) => chainFrom > Number(chunk.first))) return undefined
+  }
+}
+
+async function allRows(stream: AsyncIterable<Row[]>): Promise<Map<number, Uint8Array>> {
+  const frames = new Map<number, Uint8Array>()
+  for await (const rows of stream) for (const { key, value } of rows) frames.set(getU32(key, 0), value)
+  return frames
+}
+
+/** Stores as many blocks as fit in one short transaction. Returns false if it stored none. */
+function prependSome(
+  frames: ReadonlyMap<number, Uint8Array>,
+  { store, commit, compress, clock }: BlockDeps,
+): boolean {
+  let { number, hash } = inSnapshot(store, ({ chainFrom, hashAt, header }) => ({
+    number: chainFrom - 1,
+    hash: hashAt(chainFrom - 1) ?? header(chainFrom)?.parentHash,
+  }))
+  if (!frames.has(number)) return false
+  return commit((writer) => {
+    const untilMs = clock.nowMs() + RESTORE_STEP_MS
+    do {
+      const frame = decodeFrame(frames.get(number) as Uint8Array, compress, 'covered')
+      if (frame.block.header.hash !== hash)
+        throw new Fault('snapshot/unproven', `block ${number} of the snapshot is not on this chain`)
+      writer.prepend(frame)
+      hash = frame.block.header.parentHash
+    } while (frames.has(--number) && clock.nowMs() < untilMs)
+  })
+}

@@ -1,0 +1,119 @@
+/** Object storage in a local directory, with one file per object. */
+import { randomUUID } from 'node:crypto'
+import { closeSync, existsSync, openSync, readFileSync, readSync } from 'node:fs'
+import { mkdir, open, readdir, rename, rm, stat, statfs, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { readFully } from '#io/node/disk/read-fully.ts'
+import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
+
+/** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
+const OPEN_FILE_TTL_MS = 2_000
+/** Chunk files that one thread keeps open. */
+const OPEN_FILES_MAX = 256
+/**
+ * Objects up to this size are written even if the disk is nearly full, because a prune must write its lock.
+ */
+const SMALL_BYTES_MAX = 4_096
+
+/**
+ * Opens the directory `root` as object storage. Writes are atomic and flushed to disk. The methods throw
+ * Fault snapshot/storage.
+ * @param freeBytesMin disk space that writes must leave free, for a store on the same disk
+ */
+export function openDirectoryStorage(root: string, freeBytesMin = 0): ObjectStore {
+  const failed = (cause: unknown): never => {
+    throw new Fault('snapshot/storage', `cannot access ${root}: ${messageOf(cause)}`, { root }, { cause })
+  }
+  const absent = (cause: unknown): undefined =>
+    (cause as NodeJS.ErrnoException).code === 'ENOENT' ? undefined : failed(cause)
+  return {
+    address: root,
+    async list(folder) {
+      const listed: ObjectInfo[] = []
+      for (const file of (await readdir(join(root, folder)).catch(absent)) ?? []) {
+        const found = await stat(join(root, folder, file)).catch(absent)
+        if (found?.isFile()) listed.push({ file, bytes: found.size, writtenAtMs: Math.floor(found.mtimeMs) })
+      }
+      return listed
+    },
+    get: (name) => readWhole(join(root, name)).catch(absent),
+    put: (name, bytes) => replace(join(root, name), bytes, freeBytesMin).catch(failed),
+    remove: (name) => rm(join(root, name), { force: true }).catch(failed),
+  }
+}
+
+async function readWhole(path: string): Promise<Uint8Array> {
+  await using file = await open(path, 'r')
+  return await readFully(file, 0, (await file.stat()).size)
+}
+
+async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): Promise<void> {
+  const made = await mkdir(dirname(path), { recursive: true })
+  const { bavail, bsize } = await statfs(dirname(path))
+  if (bytes.length > SMALL_BYTES_MAX && bavail * bsize < freeBytesMin + bytes.length)
+    throw new Error(`disk has only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: free up space`)
+  const unfinished = `${path}.${randomUUID()}`
+  try {
+    await writeFile(unfinished, bytes, { flush: true })
+    await rename(unfinished, path)
+  } catch (error) {
+    await rm(unfinished, { force: true })
+    throw error
+  }
+  for (const changed of made === undefined ? [path] : [path, dirname(path), made]) {
+    await using folder = await open(dirname(changed), 'r')
+    await folder.sync()
+  }
+}
+
+/**
+ * Opens the directory `root` for synchronous reads of its objects, with a cache of open files. A missing or
+ * unreadable file reads as 0 bytes, or as undefined in `readAll`.
+ * @param keptOpen `briefly` closes the file after each read, so that every read sees the file that now has
+ *   the name
+ */
+export function openDirectoryFiles(
+  root: string,
+  keptOpen: 'briefly' | 'for a while',
+): ObjectFiles & { close(): void } {
+  const files = new Map<string, number>()
+  let timer: NodeJS.Timeout | undefined
+  const forget = (name: string): void => {
+    closeSync(files.get(name) as number)
+    files.delete(name)
+  }
+  const close = (): void => {
+    clearTimeout(timer)
+    timer = undefined
+    for (const name of files.keys()) forget(name)
+  }
+  const openFile = (name: string): number | undefined => {
+    const path = join(root, name)
+    // An exception costs ten times as much, and most chunks are absent during a restore.
+    const file = existsSync(path) ? orAbsent(() => openSync(path, 'r')) : undefined
+    if (file !== undefined) files.set(name, file)
+    if (files.size > OPEN_FILES_MAX) forget(files.keys().next().value as string)
+    timer ??= setTimeout(close, OPEN_FILE_TTL_MS).unref()
+    return file
+  }
+  return {
+    read(name, offset, into) {
+      const file = files.get(name) ?? openFile(name)
+      const length = file === undefined ? 0 : orAbsent(() => readSync(file, into, 0, into.length, offset))
+      if (keptOpen === 'briefly') close()
+      return length ?? 0
+    },
+    readAll: (name) => orAbsent(() => new Uint8Array(readFileSync(join(root, name)))),
+    close,
+  }
+}
+
+function orAbsent<T>(call: () => T): T | undefined {
+  try {
+    return call()
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
+    return undefined
+  }
+}

@@ -1,0 +1,81 @@
+/**
+ * Reads the base state of a partial-state store: the keys that have no row in the store itself.
+ *
+ * A key is looked up in the synced state first or, if the store is based on a snapshot, in that snapshot's
+ * chunks. If these do not cover the key yet, it is looked up in the base store, which caches state fetched on
+ * demand.
+ */
+import type { Address, Hash32 } from '#chain/block/block-ref.ts'
+import { Lookup } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
+import type { BaseMarker } from '#store/chunks/base-marker.ts'
+import { codeKey } from '#store/chunks/keys.ts'
+import type { ReadKey } from '#store/chunks/lookup.ts'
+import { getParts } from '#store/parts.ts'
+import { decodeAccount, decodeSlot } from '#store/rows/rows.ts'
+import { type BaseReader, type ReadonlyBaseStore, slotKey } from './base.ts'
+import { readSyncedValue } from './synced-state.ts'
+import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } from './sync-marker.ts'
+
+/**
+ * The sources of base state: the synced state (`copy`), the base store, and snapshot chunks by manifest id.
+ */
+export interface BaseSources {
+  readonly copy?: Pick<KeyValue, 'read'> | undefined
+  readonly base?: ReadonlyBaseStore | undefined
+  readonly chunks?: ((id: string) => ReadKey) | undefined
+}
+
+export class BaseLayers implements BaseReader {
+  /** The state sync marker, or undefined if there is no synced state that is valid for this chain. */
+  readonly syncMarker: StateSyncMarker | undefined
+  readonly #copy: ReadTx | undefined
+  readonly #chunks: ReadKey | undefined
+  readonly #openBase: () => BaseReader | undefined
+  #base: BaseReader | undefined
+
+  constructor({ copy, base, chunks }: BaseSources, chain: StoreChain, snapshot?: BaseMarker) {
+    this.#chunks = snapshot && chunks?.(snapshot.id)
+    this.#copy = snapshot ? undefined : copy?.read()
+    const marker = this.#copy && readSyncMarker(this.#copy)
+    this.syncMarker = marker && isValidFor(marker, chain) ? marker : undefined
+    this.#openBase = () => (this.#base ??= base?.reader((snapshot?.block ?? chain.first()).hash))
+  }
+
+  account(address: Address, out: Uint8Array): Lookup {
+    const row = this.#value(keccak256(address))
+    if (row === undefined) return this.#openBase()?.account(address, out) ?? Lookup.missing
+    if (row.length === 0) return Lookup.absent
+    decodeAccount(row, out)
+    return Lookup.found
+  }
+
+  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
+    const row = this.#value(slotKey(address, slot))
+    if (row === undefined) return this.#openBase()?.slot(address, slot, out) ?? Lookup.missing
+    decodeSlot(row, out)
+    return row.length === 0 ? Lookup.absent : Lookup.found
+  }
+
+  /**
+   * Reads code by hash. Code is content-addressed, so it is valid on every chain and needs no marker check.
+   */
+  code(codeHash: Hash32): Uint8Array | undefined {
+    const code = this.#copy
+      ? getParts(this.#copy, 'code', codeHash)
+      : this.#chunks?.(codeKey(codeHash))?.slice()
+    return code?.length ? code : this.#openBase()?.code(codeHash)
+  }
+
+  release(): void {
+    this.#copy?.release()
+    this.#base?.release()
+  }
+
+  #value(key: Uint8Array): Uint8Array | undefined {
+    return this.#copy && this.syncMarker
+      ? readSyncedValue(this.#copy, this.syncMarker, key)
+      : this.#chunks?.(key)
+  }
+}

@@ -1,0 +1,295 @@
+/**
+ * Checks the diff layer rules of README.md. Random scripts run against a store and against a model that keeps
+ * the full state of every block. `SCRIPTS=3000` runs more scripts, and `npm run sim -- --mutants --only
+ * store:` injects a bug for each rule.
+ */
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { stateRoot } from '#chain/block/roots.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
+import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
+import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import { reading } from '#io/storage/key-value.ts'
+import { FIRST_ROW } from '#store/base-state/local-layer.ts'
+import { readStatus, type DiffLayerStatus } from '#store/meta.ts'
+import { openStore } from '#store/open-store.ts'
+import { blockRows } from '#store/rows/block-rows.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { dumpRows } from '#store/testing/dump.ts'
+import { type ChainBuilder, createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { MERGE_POLICY, type MergePolicy } from './limits.ts'
+
+const SCRIPTS = Number(process.env['SCRIPTS'] ?? 40)
+const KINDS = ['a whole state', 'a base', 'a trie'] as const
+const ADDRESSES = [makeAddress(1), makeAddress(2)]
+/** In the store's key order. A key without a slot represents the account's balance. */
+const KEYS: readonly { readonly address: Uint8Array; readonly slot?: Uint8Array }[] = [
+  ...ADDRESSES.map((address) => ({ address })),
+  ...ADDRESSES.flatMap((address) =>
+    [0n, 1n, 2n ** 200n, 2n ** 256n - 1n].map((n) => ({ address, slot: bigintTo(n, 32) })),
+  ),
+]
+const FIRST: State = KEYS.map((_, i) => BigInt(i % 3))
+const codeHash = fromHex(EMPTY_CODE_HASH)
+
+/** A value for each key. */
+type State = readonly bigint[]
+
+interface Expected {
+  /** By block number. */
+  readonly states: readonly State[]
+  /** Keys that the store must have locally. All others are missing. */
+  readonly known: ReadonlySet<number>
+}
+
+for (const kind of KINDS)
+  test(`diff layers: with ${kind}, every snapshot reads the state of each block at any stage of a merge`, () => {
+    for (let seed = 0; seed < SCRIPTS; seed++) {
+      const prng = createPrng(`${kind} ${seed}`)
+      const runBlocks = prng.pick([1, 2, 4])
+      const policy = {
+        runBlocks,
+        blocksMax: 3 * runBlocks,
+        changesMax: prng.pick([5, 16, 999]),
+        stepChanges: prng.between(1, 4),
+      }
+      assert.doesNotThrow(() => runScript(new Pair(kind, policy, prng), prng), `seed ${seed}`)
+    }
+  })
+
+test('apply writes no state rows, and an idle merge step merges few changes', () => {
+  const pair = new Pair('a whole state', { ...MERGE_POLICY, stepChanges: 20 })
+  const stateRows = () =>
+    (({ accounts, storage, history }) => [accounts, storage, history])(dumpRows(pair.kv))
+  const before = stateRows()
+  for (let i = 0; i < 30; i++) pair.apply()
+  pair.merge()
+  assert.deepEqual(stateRows(), before)
+  pair.apply()
+  pair.merge()
+  assert.equal(pair.waiting().merge?.to, 15)
+  while (inSnapshot(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'merge') pair.merge()
+  assert.equal(pair.waiting().blocks, 16)
+})
+
+test('diff layers stay within their limits if the writer is never idle', () => {
+  for (const changesMax of [40, 9_999]) {
+    const pair = new Pair('a whole state', { ...MERGE_POLICY, changesMax })
+    for (let i = 0; i < 150; i++) {
+      pair.apply()
+      assert.ok(pair.waiting().blocks <= 48 + 16 && pair.waiting().changes <= 2 * changesMax)
+    }
+  }
+})
+
+test('pruning and merging leave no stale rows', () => {
+  const pair = new Pair('a whole state', MERGE_POLICY)
+  const metaRows = dumpRows(pair.kv).meta.length
+  for (let i = 0; i < 63; i++) pair.apply()
+  pair.store.flushDiffLayers()
+  do pair.store.commit((writer) => void writer.pruneHistory(63, 3))
+  while (inSnapshot(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'prune')
+  const { history, changes, meta } = dumpRows(pair.kv)
+  assert.deepEqual([history, changes, meta.length], [[], [], metaRows])
+})
+
+function runScript(pair: Pair, prng: Prng): void {
+  const times = (count: number, step: () => void) => new Array<() => void>(count).fill(step)
+  const steps = [
+    ...times(12, () => pair.apply()),
+    ...times(8, () => pair.merge()),
+    ...times(2, () => pair.undo(prng.between(1, 4))),
+    () => pair.apply({ clears: true }),
+    () => pair.replaceHead(),
+    () => pair.fail(),
+    () => pair.prune(prng.between(0, 7)),
+    () => (prng.chance(0.3) ? pair.catchUp() : pair.reopen()),
+  ]
+  // Acts as another thread that reads only occasionally.
+  const reader = openStore(pair.kv, { compress: stored })
+  let held = { snapshot: reader.snapshot(), expected: pair.expected() }
+  for (let i = 0; i < 60; i++) {
+    prng.pick(steps)()
+    if (prng.chance(0.5)) continue
+    const now = { snapshot: reader.snapshot(), expected: pair.expected() }
+    // An old snapshot may read state for the first time after a newer one.
+    for (const { snapshot, expected } of prng.chance(0.5) ? [now, held] : [held])
+      compare(snapshot, expected, prng)
+    held.snapshot.release()
+    held = now
+  }
+}
+
+class Pair {
+  readonly kv = memoryKeyValue()
+  store: Store
+  readonly reopen: () => void
+  readonly #kind: (typeof KINDS)[number]
+  readonly #prng: Prng
+  readonly #builder: ChainBuilder
+  readonly #frames: Frame[] = []
+  readonly #states = [FIRST]
+  readonly #known = new Set<number>()
+
+  constructor(kind: (typeof KINDS)[number], policy: MergePolicy, prng = createPrng('pair')) {
+    const open = (): Store => openStore(this.kv, { compress: stored, trie: kind === 'a trie', policy })
+    this.#kind = kind
+    this.#prng = prng
+    this.#builder = createChainBuilder({
+      ...changesOf(FIRST, (i) => FIRST[i] !== 0n || i < 2),
+      stateRoot: rootOf(FIRST),
+    })
+    const { identity, genesis } = this.#builder
+    this.store = open()
+    this.store.initialise(
+      identity,
+      kind === 'a base' ? { header: genesis.header, hashesBelow: new Uint8Array() } : genesis,
+    )
+    this.reopen = () => void (this.store = open())
+  }
+
+  expected(): Expected {
+    return { states: [...this.#states], known: new Set(this.#kind === 'a base' ? this.#known : KEYS.keys()) }
+  }
+  waiting(): DiffLayerStatus {
+    return reading(this.kv, readStatus).diffLayers
+  }
+  apply({ clears = false } = {}): void {
+    this.store.commit((writer) => writer.apply(this.#keep(this.#next(clears && this.#kind !== 'a base'))))
+  }
+  merge(): void {
+    this.store.commit((writer) => writer.merge())
+  }
+  undo(depth: number): void {
+    const { historyFrom } = reading(this.kv, readStatus)
+    this.store.commit((writer) => {
+      for (let left = depth; left > 0 && writer.head().number > historyFrom; left--) {
+        assert.deepEqual(writer.undo(), this.#frames.pop())
+        this.#states.pop()
+      }
+    })
+  }
+  /** Replaces the head block. Without a trie the new block has the same hash, as after a fence. */
+  replaceHead(): void {
+    this.undo(1)
+    this.apply()
+  }
+  fail(): void {
+    const change = (writer: StoreWriter): void => {
+      writer.apply(this.#next(false).frame)
+      writer.merge()
+      throw new Error('the disk is full')
+    }
+    assert.throws(() => this.store.commit(change), /disk/)
+  }
+  prune(kept: number): void {
+    this.store.commit((writer) => void writer.pruneHistory(Math.max(0, writer.head().number - kept), 9))
+  }
+  catchUp(): void {
+    const [bulk, frame] = [this.store.bulk(), this.#keep(this.#next(false))]
+    bulk.add(blockRows(frame, stored))
+    bulk.finish((writer) => assert.deepEqual(writer.head(), refOf(frame.block.header)))
+  }
+
+  #next(clears: boolean): { frame: Frame; after: State } {
+    const prng = this.#prng
+    const before = this.#states.at(-1) as State
+    const cleared = clears ? ADDRESSES.filter(() => prng.chance(0.7)) : []
+    const start = KEYS.map(({ address, slot }, i) =>
+      slot && cleared.includes(address) ? 0n : (before[i] as bigint),
+    )
+    const after = start.map((value, i) =>
+      prng.chance(i % 2 ? 0.7 : 0.15) ? prng.pick([0n, 0n, 1n, 300n, 2n ** 255n]) : value,
+    )
+    const frame = this.#builder.next({
+      ...{ parent: this.#frames.at(-1) ?? this.#builder.genesis, cleared },
+      ...changesOf(after, (i) => after[i] !== start[i]),
+      ...(this.#kind === 'a trie' && { stateRoot: rootOf(after) }),
+    })
+    return {
+      after,
+      frame:
+        this.#kind === 'a base' ? { ...frame, before: valuesBefore(frame.delta, viewOf(before)) } : frame,
+    }
+  }
+
+  #keep({ frame, after }: { frame: Frame; after: State }): Frame {
+    for (const i of KEYS.keys()) if (after[i] !== this.#states.at(-1)?.[i]) this.#known.add(i)
+    this.#frames.push(frame)
+    this.#states.push(after)
+    return frame
+  }
+}
+
+function compare(snapshot: Snapshot, { states, known }: Expected, prng: Prng): void {
+  const out = new Uint8Array(72)
+  for (let number = snapshot.historyFrom; number < states.length; number++) {
+    const view = snapshot.stateAt(number)
+    KEYS.forEach(({ address, slot }, i) => {
+      const found = slot ? view.slot(address, slot, out.subarray(8)) : view.account(address, out)
+      const value = found === Lookup.missing ? undefined : bigintFrom(out.subarray(8, 40))
+      assert.equal(value, known.has(i) ? states[number]?.[i] : undefined, `key ${i} at block ${number}`)
+    })
+  }
+  const number = prng.between(snapshot.historyFrom, states.length - 1)
+  const filled = KEYS.filter(({ slot }, i) => slot && known.has(i) && states[number]?.[i] !== 0n)
+  for (const { address, slot } of filled)
+    assert.deepEqual(snapshot.nextSlot(address, slot as Uint8Array, number), slot)
+  for (const address of snapshot.hasPartialState ? [] : ADDRESSES)
+    assert.equal(
+      snapshot.stateAt(number).hasStorage?.(address),
+      filled.some((key) => key.address === address),
+    )
+  if (!snapshot.hasPartialState) return
+  const listed: string[] = []
+  for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
+    const { rows, next } = snapshot.localRows(number, { from, rowsMax: 3 })
+    listed.push(...rows.map(({ key }) => toHex(key, 1)))
+    from = next
+  }
+  assert.deepEqual(
+    listed,
+    KEYS.filter((_, i) => known.has(i)).map(({ address, slot }) => textOf(address, slot)),
+  )
+}
+
+function textOf(address: Uint8Array, slot: Uint8Array = new Uint8Array()): string {
+  return toHex(concatBytes(address, slot))
+}
+
+function changesOf(state: State, isListed: (i: number) => boolean) {
+  const listed = KEYS.flatMap((key, i) => (isListed(i) ? [{ ...key, value: state[i] as bigint }] : []))
+  return {
+    accounts: listed.flatMap(({ address, slot, value }) =>
+      slot ? [] : [{ address, after: { nonce: 1n, balance: value, codeHash } }],
+    ),
+    slots: listed.flatMap(({ address, slot, value }) =>
+      slot ? [{ address, key: slot, value: bigintTo(value, 32) }] : [],
+    ),
+  }
+}
+
+function rootOf(state: State): Uint8Array {
+  const { accounts, slots } = changesOf(state, () => true)
+  return stateRoot(accounts, slots)
+}
+
+function viewOf(state: State): StateView {
+  const word = (address: Uint8Array, slot?: Uint8Array): Uint8Array =>
+    bigintTo(
+      state[KEYS.findIndex((key) => textOf(key.address, key.slot) === textOf(address, slot))] as bigint,
+      32,
+    )
+  return {
+    account: (address, out) => (out.set(concatBytes(bigintTo(1n, 8), word(address), codeHash)), Lookup.found),
+    slot: (address, slot, out) => (out.set(word(address, slot)), Lookup.found),
+    code: () => undefined,
+    blockHash: () => Lookup.absent,
+  }
+}

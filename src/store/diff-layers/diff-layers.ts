@@ -1,0 +1,151 @@
+/**
+ * Reads state from diff layers. As in geth, the newest blocks are served from their own lists of changes, and
+ * are merged into the state tables later in batches (README.md).
+ */
+import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import { mergedTo, type Status } from '#store/meta.ts'
+import { Tag } from '#store/rows/rows.ts'
+import { rowIn } from '#store/history/runs.ts'
+import { hashOfKey, DiffLayer } from './diff-layer.ts'
+
+const SLOT_TAG = Uint8Array.of(Tag.slot)
+
+/** The diff layers of a snapshot, from the oldest up to the head. */
+export type DiffLayers = readonly DiffLayer[]
+
+/** Caches the diff layers that this thread has loaded. */
+export class DiffLayerCache {
+  #blocks: DiffLayers = []
+  #undone = 0
+
+  /**
+   * Returns the diff layers of a snapshot, to which both `tx` and `status` must belong. The result is
+   * immutable.
+   */
+  at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): DiffLayers {
+    const { blocks, undone } = status.diffLayers
+    const [known, first] = [this.#blocks, mergedTo(status) + 1]
+    const offset = first - (known[0]?.number ?? first)
+    const isSameChain = undone === this.#undone
+    if (isSameChain && offset === 0 && known.length === blocks) return known
+    this.#blocks = Array.from({ length: blocks }, (_, i) => {
+      const block = known[offset + i]
+      return block && (isSameChain || block.isIn(tx)) ? block : new DiffLayer(tx, first + i)
+    })
+    this.#undone = undone
+    return this.#blocks
+  }
+
+  /** Empties the cache. Call this after a failed transaction, whose layers were never stored. */
+  clear(): void {
+    this.#blocks = []
+  }
+}
+
+/**
+ * Returns the value set by the key's newest change up to block `number`, or undefined if no layer changed it.
+ */
+export function valueAfterLayers(
+  blocks: DiffLayers,
+  tagged: Uint8Array,
+  number: number,
+): Uint8Array | undefined {
+  const hash = hashOfKey(tagged, 0)
+  for (let b = blocks.length - 1; b >= 0; b--) {
+    const block = blocks[b] as DiffLayer
+    const i = block.number <= number ? block.find(tagged, hash) : -1
+    if (i >= 0) return block.after(i)
+  }
+  return undefined
+}
+
+/** Returns the value before the key's oldest change in the layers. Only a partial-state store records it. */
+export function valueBeforeLayers(blocks: DiffLayers, tagged: Uint8Array): Uint8Array | undefined {
+  const hash = hashOfKey(tagged, 0)
+  for (const block of blocks) {
+    const i = block.find(tagged, hash)
+    if (i >= 0) return block.before(i)
+  }
+  return undefined
+}
+
+/** Returns the first `count` distinct tagged keys at or after `from`. */
+export function keysInLayers(blocks: DiffLayers, from: Uint8Array, count: number): Uint8Array[] {
+  const keys: Uint8Array[] = []
+  const changes = new SortedChanges(blocks, from)
+  for (let change = changes.peek(); change && keys.length < count; change = changes.next())
+    if (keys.length === 0 || !equalBytes(change.key, keys.at(-1) as Uint8Array)) keys.push(change.key)
+  return keys
+}
+
+/**
+ * Yields the tagged keys of an account's non-zero slots after block `number`, in no particular order. The
+ * tables must contain no change of a later block. Between two results it skips only keys that a diff layer
+ * changed.
+ */
+export function* nonZeroSlots(
+  tx: Pick<ReadTx, 'seek' | 'next'>,
+  blocks: DiffLayers,
+  { address, number }: { readonly address: Uint8Array; readonly number: number },
+): Generator<Uint8Array> {
+  const prefix = concatBytes(SLOT_TAG, address)
+  const changes = new SortedChanges(
+    blocks.filter((block) => block.number <= number),
+    prefix,
+  )
+  for (let change = changes.peek(); change && equalBytes(change.key.subarray(0, prefix.length), prefix); ) {
+    const { block, index, key } = change
+    change = changes.next()
+    const isNewest = change === undefined || !equalBytes(change.key, key)
+    if (isNewest && block.after(index).length > 0) yield key
+  }
+  for (let row = tx.seek('storage', address); row && rowIn(address, row); row = tx.next('storage')) {
+    const tagged = concatBytes(SLOT_TAG, row.key)
+    if (row.value.length > 0 && valueAfterLayers(blocks, tagged, number) === undefined) yield tagged
+  }
+}
+
+export interface Change {
+  readonly block: DiffLayer
+  readonly index: number
+  readonly key: Uint8Array
+}
+
+/**
+ * Iterates over the changes of several diff layers from a tagged key on, ordered by key and then by block.
+ */
+export class SortedChanges {
+  /** The next change of each layer, sorted so that the smallest is last. */
+  readonly #cursors: Change[] = []
+
+  constructor(blocks: DiffLayers, from: Uint8Array) {
+    for (const block of blocks) this.#add(block, block.firstFrom(from))
+  }
+
+  peek(): Change | undefined {
+    return this.#cursors.at(-1)
+  }
+
+  /** Drops the smallest change and returns the next one. */
+  next(): Change | undefined {
+    const { block, index } = this.#cursors.pop() as Change
+    this.#add(block, index + 1)
+    return this.peek()
+  }
+
+  #add(block: DiffLayer, index: number): void {
+    if (index === block.count) return
+    const cursors = this.#cursors
+    const key = block.key(index)
+    let low = 0
+    for (let high = cursors.length; low < high; ) {
+      const middle = (low + high) >>> 1
+      const other = cursors[middle] as Change
+      if ((compareBytes(other.key, key) || other.block.number - block.number) > 0) low = middle + 1
+      else high = middle
+    }
+    for (let i = cursors.length; i > low; i--) cursors[i] = cursors[i - 1] as Change
+    cursors[low] = { block, index, key }
+  }
+}

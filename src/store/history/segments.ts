@@ -1,0 +1,237 @@
+/**
+ * Partitions state history into segments: aligned block ranges whose number prefixes each history key. New
+ * rows go into short segments, so that the rows of a block share pages and pruning frees whole pages.
+ * However, a reader searches every segment from its block up to the head, and an archive would have very
+ * many.
+ *
+ * So while the applier is idle, it compacts several old segments into a wider one, and later into wider ones
+ * still (widening). A reader then searches a few short segments near the head and a few wide ones further
+ * back. A key's older changes move first, so during a move a reader checks the wider segment first.
+ */
+import { assert } from '#lib/assert.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
+import { findEntry, STATE_HISTORY, TRIE_HISTORY, valueOf } from './history-runs.ts'
+import { moveToRun } from './runs.ts'
+
+/** Log2 of the number of blocks per segment, for each level. */
+const SHIFTS = [4, 7, 10, 13] as const
+export const LEVELS = SHIFTS.length
+const LEVEL_AT = 2 ** 28
+
+/** A level is used only if the history spans at least this many of its segments. */
+const RETAINED_SEGMENTS_MIN = 2
+
+export type HistoryTable = 'history' | 'trieHistory'
+
+/** The progress of compacting history into wider segments. It is part of the store's status. */
+export interface Widening {
+  /**
+   * One block number for each level above the first, in ascending order of levels. Rows of blocks below it
+   * are at that level or a higher one.
+   */
+  readonly from: readonly number[]
+  /** The level into which rows are being moved, starting at its block in `from`; 0 for none. */
+  readonly moving: number
+  /**
+   * Below this block, the trie's history has one row for each key. From this block on, it is still in the
+   * rows of `trieChanges`.
+   */
+  readonly keyed: number
+}
+
+export const NOT_WIDENED: Widening = { from: [0, 0, 0], moving: 0, keyed: 0 }
+
+const SEGMENT_BYTES = 4
+const BLOCK_BYTES = 4
+
+/**
+ * Builds the history key of a changed key: `segment 4 ‖ tagged key ‖ block 4`. New rows are written at level
+ * 0.
+ */
+export function historyKey(tagged: Uint8Array, block: number, level = 0): Uint8Array {
+  const key = new Uint8Array(SEGMENT_BYTES + tagged.length + BLOCK_BYTES)
+  putU32(key, 0, segmentOf(block, level))
+  for (let i = 0; i < tagged.length; i++) key[SEGMENT_BYTES + i] = tagged[i] as number
+  putU32(key, SEGMENT_BYTES + tagged.length, block)
+  return key
+}
+
+/** Returns the prefix of the run that receives a block's history when the block is merged. */
+export function newestRun(block: number): Uint8Array {
+  return u32(segmentOf(block, 0))
+}
+
+/** Returns the key of a state history row whose segment ends at or below `block`, if there is one. */
+export function findPrunableRow(tx: Pick<ReadTx, 'seek'>, block: number): Uint8Array | undefined {
+  for (let level = 0; level < LEVELS; level++) {
+    const key = tx.seek('history', u32(segmentOf(0, level)))?.key
+    if (key === undefined) break
+    if (getU32(key, 0) < segmentOf(block + 1, level)) return key.slice()
+  }
+  return undefined
+}
+
+function segmentOf(block: number, level: number): number {
+  return level * LEVEL_AT + (block >>> (SHIFTS[level] as number))
+}
+
+function blocksOf(level: number): number {
+  return 2 ** (SHIFTS[level] as number)
+}
+
+/** Returns the level of a block's rows. During a move, some of them are already one level higher. */
+function levelOf(block: number, { from }: Widening): number {
+  let level = 0
+  while (level < from.length && block < (from[level] as number)) level++
+  return level
+}
+
+/** Returns the first block of the next segment to fill at a level. */
+function nextOf(level: number, { from }: Widening): number {
+  return from[level - 1] as number
+}
+
+/**
+ * Looks up the value of a key at block `number`, which is the previous value recorded by its first later
+ * change.
+ *
+ * @param probe a {@link historyKey} for the key; its segment and block are overwritten
+ * @returns a view that is valid until the next call, or undefined if the key has not changed up to the head
+ */
+export function valueBefore(
+  tx: Pick<ReadTx, 'seek'>,
+  table: HistoryTable,
+  probe: Uint8Array,
+  { number, head, widening }: { readonly number: number; readonly head: number; readonly widening: Widening },
+): Uint8Array | undefined {
+  let block = number + 1
+  putU32(probe, probe.length - BLOCK_BYTES, block)
+  const up = widening.moving
+  let isMovingPassed = up === 0
+  while (block <= head) {
+    const level = levelOf(block, widening)
+    if (!isMovingPassed && level === up - 1 && block < nextOf(up, widening) + blocksOf(up)) {
+      isMovingPassed = true
+      const moved = firstOf(tx, table, probe, segmentOf(block, up))
+      if (moved !== undefined) return moved
+    }
+    const found = firstOf(tx, table, probe, segmentOf(block, level))
+    if (found !== undefined) return found
+    block = ((block >>> (SHIFTS[level] as number)) + 1) * blocksOf(level)
+  }
+  return undefined
+}
+
+/** Estimates how many segments {@link valueBefore} searches for a key that has not changed. */
+export function countSegments({ number, head, widening }: Parameters<typeof valueBefore>[3]): number {
+  let count = 0
+  let below = head + 1
+  for (let level = 0; level < LEVELS; level++) {
+    const from = Math.min(below, Math.max(number + 1, widening.from[level] ?? 0))
+    count += Math.ceil((below - from) / blocksOf(level))
+    below = from
+  }
+  return count
+}
+
+/** Lists every segment that may hold rows of the blocks above `number`. */
+export function segmentsAbove({ number, head, widening }: Parameters<typeof valueBefore>[3]): number[] {
+  const up = widening.moving
+  const segments = up === 0 ? [] : [segmentOf(nextOf(up, widening), up)]
+  for (let block = number + 1; block <= head; ) {
+    const level = levelOf(block, widening)
+    segments.push(segmentOf(block, level))
+    block = ((block >>> (SHIFTS[level] as number)) + 1) * blocksOf(level)
+  }
+  return segments
+}
+
+function firstOf(
+  tx: Pick<ReadTx, 'seek'>,
+  table: HistoryTable,
+  probe: Uint8Array,
+  segment: number,
+): Uint8Array | undefined {
+  putU32(probe, 0, segment)
+  if (table === 'history') {
+    const entry = findEntry(tx, probe, probe.length - SEGMENT_BYTES - BLOCK_BYTES)
+    return entry && valueOf(entry)
+  }
+  const row = tx.seek(table, probe)
+  if (row?.key.length !== probe.length) return undefined
+  for (let i = 0; i < probe.length - BLOCK_BYTES; i++) if (row.key[i] !== probe[i]) return undefined
+  return row.value
+}
+
+/** Removes the trie's history of a key and block at any level. Returns false where there is none. */
+export function removeHistory(
+  tx: WriteTx,
+  tagged: Uint8Array,
+  { block, widening }: { readonly block: number; readonly widening: Widening },
+): boolean {
+  const level = levelOf(block, widening)
+  const key = historyKey(tagged, block, level)
+  // Almost always the row is at the level of its block, so the other levels are computed only if needed.
+  if (tx.remove('trieHistory', key)) return true
+  return otherLevels(level).some((other) => {
+    putU32(key, 0, segmentOf(block, other))
+    return tx.remove('trieHistory', key)
+  })
+}
+
+/**
+ * Lists the other levels at which a row can be: one higher during a move, or lower if its segment was skipped
+ * because it was partly pruned.
+ */
+function otherLevels(level: number): number[] {
+  const below = Array.from({ length: level }, (_, i) => level - 1 - i)
+  return [level + 1, ...below].filter((each) => each < LEVELS)
+}
+
+/** Returns the block up to which the trie's history must have one row per key before rows can be moved. */
+export function keyedTo(widening: Widening): number {
+  return widening.moving === 1 ? nextOf(1, widening) + blocksOf(1) : nextOf(1, widening)
+}
+
+/** Plans the next move: skips pruned segments and selects one that is old enough. */
+export function nextWidening(
+  widening: Widening,
+  { finalized, historyFrom, merged }: Readonly<Record<'finalized' | 'historyFrom' | 'merged', number>>,
+): Widening {
+  const { from, moving, keyed } = widening
+  if (moving > 0) return widening
+  const passed = from.map((next, i) => {
+    const blocks = blocksOf(i + 1)
+    return Math.max(next, Math.floor(historyFrom / blocks) * blocks)
+  })
+  const ready = passed.findIndex((next, i) => {
+    const blocks = blocksOf(i + 1)
+    const below = i === 0 ? merged + 1 : (passed[i - 1] as number)
+    // Rows that will be pruned soon are not worth moving.
+    const isKeptLong = finalized - historyFrom >= RETAINED_SEGMENTS_MIN * blocks
+    return isKeptLong && next + blocks <= Math.min(below, finalized + 1 - blocks / 4)
+  })
+  return { from: passed, moving: ready + 1, keyed: Math.max(keyed, passed[0] as number) }
+}
+
+/** Moves about `rowsMax` entries into the segment that {@link nextWidening} selected. */
+export function widen(tx: WriteTx, widening: Widening, rowsMax: number): Widening {
+  const { from, moving, keyed } = widening
+  assert(moving > 0, 'a segment must be selected before rows are moved')
+  assert(keyed >= keyedTo(widening), 'trie history must be keyed before rows are moved')
+  const [first, narrow] = [nextOf(moving, widening), blocksOf(moving - 1)]
+  const runs = {
+    from: Array.from({ length: blocksOf(moving) / narrow }, (_, i) =>
+      u32(segmentOf(first + i * narrow, moving - 1)),
+    ),
+    to: u32(segmentOf(first, moving)),
+  }
+  if (moveToRun(tx, STATE_HISTORY, runs, rowsMax) > 0 || moveToRun(tx, TRIE_HISTORY, runs, rowsMax) > 0)
+    return widening
+  return {
+    from: from.map((next, i) => (i === moving - 1 ? next + blocksOf(moving) : next)),
+    moving: 0,
+    keyed,
+  }
+}

@@ -1,0 +1,101 @@
+/** Sends one request to geth and to Drover, and compares results, error codes, messages and data. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { firstDifference, parseExactly, shown } from '#test/conformance/runner/compare.ts'
+import { httpEndpoint } from '#test/conformance/runner/http-endpoint.ts'
+import { type RpcReply, type Deviation, type Deviations, deviationOf, NO_RESPONSE } from './deviations.ts'
+import { batchText, type Request, requestText } from './requests.ts'
+
+export type By = 'replica' | 'gateway'
+export interface Urls extends Readonly<Record<By, string>> {
+  readonly geth: string
+}
+
+export type Outcome =
+  | { readonly kind: 'same' }
+  | { readonly kind: 'allowed'; readonly deviation: Deviation }
+  | { readonly kind: 'different'; readonly what: string; readonly geth: string; readonly ours: string }
+
+/** Attempts for a request that differs while heads are moving. */
+const TRIES = 5
+const TRY_AGAIN = -32_005
+const RETRY_DELAY_MS = 250
+const RETRIES_MAX = 100
+const HEAD: Request = { method: 'eth_getBlockByNumber', params: ['latest', false] }
+
+export interface NodePair {
+  compare(request: Request, by: By): Promise<Outcome>
+  /** Sends the requests as one batch, and returns the first difference. */
+  compareBatch(requests: readonly Request[], by: By): Promise<Outcome>
+}
+
+export function createNodePair(urls: Urls, sides: readonly string[], more?: Deviations): NodePair {
+  const endpoints = {
+    geth: httpEndpoint(urls.geth),
+    replica: httpEndpoint(urls.replica),
+    gateway: httpEndpoint(urls.gateway),
+  }
+  const judge = (request: Request, [theirs, own]: readonly [unknown, unknown], by: By): Outcome => {
+    const what = firstDifference(theirs, own, { words: 'count' })
+    if (what === undefined) return { kind: 'same' }
+    const deviation = deviationOf(
+      { request, geth: theirs as RpcReply, ours: own as RpcReply, by, sides },
+      more,
+    )
+    return deviation === undefined
+      ? { kind: 'different', what, geth: shown(theirs), ours: shown(own) }
+      : { kind: 'allowed', deviation }
+  }
+  const once = async (requests: readonly Request[], text: string, by: By): Promise<Outcome> => {
+    const [theirs, own] = await Promise.all([
+      endpoints.geth.send(text).then(parsed, orNoResponse),
+      sendWithRetry(by, text),
+    ])
+    if (!Array.isArray(theirs) || !Array.isArray(own) || theirs.length !== own.length)
+      return judge(requests[0] as Request, [theirs, own], by)
+    const outcomes = requests.map((request, i) => judge(request, [theirs[i], own[i]], by))
+    const worst = (kind: Outcome['kind']): Outcome | undefined => outcomes.find((one) => one.kind === kind)
+    return worst('different') ?? worst('allowed') ?? { kind: 'same' }
+  }
+  /** Retries while the node responds that it is overloaded. */
+  const sendWithRetry = async (by: By, text: string): Promise<unknown> => {
+    for (let tries = 0; ; tries++) {
+      const answer = parsed(await endpoints[by].send(text))
+      const isBusy = ([answer].flat() as RpcReply[]).some(({ error }) => error?.code === TRY_AGAIN)
+      if (!isBusy || tries >= RETRIES_MAX) return answer
+      await sleep(RETRY_DELAY_MS)
+    }
+  }
+  const heads = async (): Promise<string> => {
+    const texts = await Promise.all(Object.values(endpoints).map((each) => each.send(requestText(HEAD))))
+    const hashes = new Set(
+      texts.map((text) => (JSON.parse(text) as { result?: { hash: string } }).result?.hash),
+    )
+    return hashes.size === 1 ? String([...hashes][0]) : ''
+  }
+  const steady = async (requests: readonly Request[], text: string, by: By): Promise<Outcome> => {
+    let outcome = await once(requests, text, by)
+    for (let tries = 1; outcome.kind === 'different' && tries < TRIES; tries++) {
+      const before = await heads()
+      outcome = await once(requests, text, by)
+      if (before !== '' && before === (await heads())) break
+    }
+    return outcome
+  }
+  return {
+    compare: (request, by) => steady([request], requestText(request), by),
+    compareBatch: (requests, by) => steady(requests, batchText(requests), by),
+  }
+}
+
+function orNoResponse(error: unknown): RpcReply {
+  if (String(error).includes('TimeoutError')) return NO_RESPONSE
+  throw error
+}
+
+function parsed(text: string): unknown {
+  try {
+    return parseExactly(text)
+  } catch {
+    return `no JSON: ${text.slice(0, 80)}`
+  }
+}

@@ -1,0 +1,109 @@
+/**
+ * A group of three gateways in front of two independent clusters of one chain. Callers switch between the
+ * gateways, and every response is checked for consistency.
+ */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { post } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { Clients } from '#test/consistency/clients.ts'
+import { overWebSocket } from '#test/consistency/transports.ts'
+import { startGatewayGroup, statusAt } from './gateway-group.ts'
+import { waitForNewBlocks } from './assertions.ts'
+import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
+
+const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
+
+test('a gateway group that shares one control store', needs('geth'), async (t) => {
+  await using ends = new AsyncDisposableStack()
+  const rig = await openGethRig(
+    { blockTimeMs: 500, replicas: 1, masterOptions: () => ['--cluster', 'herd'] },
+    ends,
+  )
+  const masterOptions = (): string[] => ['--cluster', 'spare']
+  const spare = await startCluster({
+    ...rig.chain,
+    replicas: 1,
+    masterOptions,
+  })
+  ends.defer(() => spare.stop())
+  for (const { gateway } of [rig.cluster, spare]) await gateway.process.stop()
+  const soon = ['--failover-after', '2s']
+  const group = ends.use(
+    await startGatewayGroup([rig.cluster, spare], {
+      gateways: [soon, soon, [...soon, '--consistency', 'session']],
+    }),
+  )
+  const [first, second, lenient] = group.urls as [string, string, string]
+  const clients = new Clients({
+    urls: [first, second],
+    reference: rig.reference.http,
+    account: CHANGING_ACCOUNT,
+    clients: 4,
+    pauseMs: 20,
+  })
+  ends.defer(async () => void (await clients.stop()))
+  const switchTo = (...words: string[]) =>
+    DroverProcess.run('switch', ...words, ...group.control, '--control-timeout=60s')
+
+  await t.test('keeps serving while its coordinator is paused', async () => {
+    const coordinator = await group.coordinator()
+    coordinator.signal('SIGSTOP')
+    await waitForNewBlocks(coordinator === group.gateways[0] ? second : first, 2).finally(() =>
+      coordinator.signal('SIGCONT'),
+    )
+    await group.serving()
+  })
+  await t.test('switches to another cluster, and reports a switch that times out', async () => {
+    const cluster = (await statusAt(first)).cluster === 'spare' ? 'herd' : 'spare'
+    const { output } = await switchTo('--cluster', cluster)
+    assert.match(output, new RegExp(`the gateways serve ${cluster}/1`))
+    assert.match(
+      (await switchTo('--generation', '7', '--timeout', '500ms')).output,
+      /have not switched within/,
+    )
+  })
+  await t.test('fails over to the other cluster when the masters of the served one die', async () => {
+    const { cluster } = await statusAt(first)
+    for (const master of (cluster === 'spare' ? spare : rig.cluster).masters) await master.kill('SIGKILL')
+    await waitFor(
+      'the failover',
+      60_000,
+      async () => (await statusAt(first)).cluster !== cluster || undefined,
+    )
+    await waitForNewBlocks(second, 2)
+  })
+  await t.test('has served one consistent head throughout', async () => {
+    const { counts, violations } = await clients.stop()
+    t.diagnostic(JSON.stringify(counts))
+    assert.deepEqual(violations, [])
+    assert.ok(counts.requests > 20 && counts.notifications > 0)
+  })
+  await t.test(
+    'rejects requests without the control store, or marks responses as session-consistent',
+    async () => {
+      await group.members[0]?.kill('SIGKILL')
+      await waitFor(
+        'a rejection',
+        60_000,
+        async () => (await post(first, NUMBER)).status === 503 || undefined,
+      )
+      const socket = overWebSocket([first.replace('http', 'ws')], 0, { subscribing() {}, notified() {} })
+      const refusal = await socket.send(
+        JSON.stringify({ ...NUMBER, method: 'eth_subscribe', params: ['newHeads'] }),
+      )
+      socket.close()
+      assert.match(JSON.stringify(refusal), /-32005/)
+      // Each gateway detects the loss independently.
+      await waitFor(
+        'a response marked as session-consistent',
+        60_000,
+        async () => (await post(lenient, NUMBER)).headers.get('x-consistency') === 'session' || undefined,
+      )
+      await waitForNewBlocks(lenient, 1)
+    },
+  )
+})

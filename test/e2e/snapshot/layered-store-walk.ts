@@ -1,0 +1,185 @@
+/**
+ * Differential random walk: a snapshot-based store and a flat store get the same blocks, reorgs, merges and
+ * prunes. In between, the first one takes snapshots, rebases and sweeps. There are few keys and values, so
+ * keys often return to an earlier value.
+ */
+import assert from 'node:assert/strict'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { bigintTo, equalBytes, fromHex } from '#lib/bytes.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import { canRebaseOnto } from '#snapshot/restore/rebase.ts'
+import { writeLayers } from '#snapshot/create/layers.ts'
+import { readState } from '#snapshot/create/read-state.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type StoreWriter } from '#store/store.ts'
+import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import '#test/support/core.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+const ADDRESSES = [1, 2, 3, 4].map((n) => makeAddress(n))
+const WORDS = [0n, 1n, 2n].map((n) => bigintTo(n, 32))
+const codeHash = fromHex(EMPTY_CODE_HASH)
+
+/**
+ * Runs `operations` random steps and returns how often each kind ran.
+ * @throws if the two stores differ
+ */
+export async function walkLayeredStore(seed: number, operations: number): Promise<Walk['counts']> {
+  const prng = createPrng(seed)
+  const walk = new Walk(prng)
+  await walk.begin()
+  const weights = {
+    block: 6,
+    undo: 1,
+    finalize: 2,
+    merge: 4,
+    prune: 1,
+    snapshot: 1,
+    rebase: 2,
+    sweep: 6,
+    read: 3,
+  }
+  const names = Object.entries(weights).flatMap(([name, weight]) =>
+    Array<keyof typeof weights>(weight).fill(name as never),
+  )
+  for (let i = 0; i < operations; i++) await walk[prng.pick(names)]()
+  return walk.counts
+}
+
+class Walk {
+  readonly counts = { reads: 0, folds: 0, layered: 0, sweeps: 0 }
+  readonly #prng: Prng
+  readonly #location = memoryRepository(300)
+  readonly #chunks = this.#location.chunks()
+  readonly #chain = createChainBuilder()
+  readonly #kv = memoryKeyValue()
+  readonly #scratch = memoryKeyValue()
+  readonly #flat = openStore(memoryKeyValue(), { compress: stored })
+  readonly #top = openStore(this.#kv, { compress: stored, policy: EAGER_MERGES, chunks: this.#chunks })
+  readonly #frames: Frame[] = []
+  readonly #snapshots: Manifest[] = []
+  #final = 0
+
+  constructor(prng: Prng) {
+    this.#prng = prng
+  }
+
+  async begin(): Promise<void> {
+    const { identity, genesis } = this.#chain
+    this.#flat.initialise(identity, genesis)
+    this.#top.initialise(identity, { header: genesis.header, hashesBelow: new Uint8Array(0) })
+    await this.snapshot()
+    this.rebase()
+  }
+
+  block(): void {
+    const { pick, between } = this.#prng
+    const balance = BigInt(between(0, 2))
+    const frame = this.#chain.next({
+      parent: this.#frames.at(-1) ?? this.#chain.genesis,
+      extra: `${between(0, 1e9)}`,
+      accounts:
+        between(0, 2) > 0
+          ? []
+          : [{ address: pick(ADDRESSES), after: balance ? { nonce: 1n, balance, codeHash } : undefined }],
+      slots: [{ address: pick(ADDRESSES), key: pick(WORDS), value: pick(WORDS) }],
+    })
+    const before = inSnapshot(this.#flat, (view) =>
+      valuesBefore(frame.delta, view.stateAt(this.#frames.length)),
+    )
+    this.#frames.push(frame)
+    this.#both((writer) => writer.apply({ ...frame, before }))
+  }
+
+  undo(): void {
+    for (let left = this.#prng.between(1, 6); left > 0 && this.#frames.length > this.#final; left--) {
+      const frame = this.#frames.pop()
+      this.#flat.commit((writer) => writer.undo())
+      this.#top.commit((writer) => assert.deepEqual(writer.undo().delta, frame?.delta))
+    }
+  }
+
+  finalize(): void {
+    this.#final = Math.min(this.#frames.length, this.#final + this.#prng.between(0, 4))
+    const mark = this.#refAt(this.#final)
+    this.#top.commit((writer) => writer.setFinality({ safe: mark, finalized: mark, verified: mark }))
+  }
+
+  merge(): void {
+    this.#top.commit((writer) => writer.merge())
+  }
+
+  prune(): void {
+    const to = this.#final - this.#prng.between(0, 8)
+    this.#both((writer) => writer.pruneHistory(to, 100))
+  }
+
+  async snapshot(): Promise<void> {
+    const { repository } = this.#location
+    const parts = {
+      repository,
+      base: repository,
+      kv: this.#kv,
+      copy: undefined,
+      scratch: this.#scratch,
+      step: async () => {},
+    }
+    const state = await readState(this.#final, (read) => inSnapshot(this.#top, read), parts)
+    const layers = await writeLayers(state(), this.#snapshots.at(-1)?.layers ?? [], parts)
+    this.#snapshots.push(
+      await repository.publish('manifests', { layers, block: this.#refAt(this.#final) } as Manifest),
+    )
+  }
+
+  rebase(): void {
+    const next = inSnapshot(this.#top, (view) =>
+      this.#snapshots.slice(-4).find((one) => canRebaseOnto(one, view)),
+    )
+    if (next === undefined) return
+    this.#top.commit((writer) => writer.setBaseSnapshot(next))
+    this.counts.folds++
+    if (next.layers.length > 1) this.counts.layered++
+    this.read()
+  }
+
+  sweep(): void {
+    const before = this.#kv.bytes('storage')
+    this.#top.commit((writer) => writer.sweep(this.#chunks, () => this.#prng.chance(0.4)))
+    if (this.#kv.bytes('storage') < before) this.counts.sweeps++
+  }
+
+  read(): void {
+    const number = inSnapshot(this.#top, ({ historyFrom }) =>
+      this.#prng.between(historyFrom, this.#frames.length),
+    )
+    const all = (view: Snapshot): Uint8Array => {
+      const [state, out] = [view.stateAt(number), new Uint8Array(ACCOUNT_BYTES)]
+      return Uint8Array.from(
+        ADDRESSES.flatMap((address) => [
+          ...[state.account(address, out.fill(0)), out[39] as number],
+          ...WORDS.flatMap((slot) => [state.slot(address, slot, out), out[31] as number]),
+        ]),
+      )
+    }
+    assert.ok(
+      equalBytes(inSnapshot(this.#top, all), inSnapshot(this.#flat, all)),
+      `the state of block ${number} differs`,
+    )
+    this.counts.reads++
+  }
+
+  #refAt(number: number) {
+    return refOf((this.#frames[number - 1]?.block ?? this.#chain.genesis).header)
+  }
+
+  #both(change: (writer: StoreWriter) => void): void {
+    for (const store of [this.#flat, this.#top]) store.commit(change)
+  }
+}

@@ -1,0 +1,210 @@
+/**
+ * Checks which requests a replica serves after it has restored a snapshot, but before it has reached the
+ * feed's end.
+ */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, fromHex, fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
+import { type RpcHandlerDeps, createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createMethods } from '#replica/rpc/methods/methods.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import { initialiseOnSnapshot } from '#store/chunks/fill-store.ts'
+import type { JoinPoint } from '#store/base-state/join-point.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { encodeAccount } from '#store/rows/rows.ts'
+import { inSnapshot, type StoreWriter } from '#store/store.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import '#test/support/core.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+const ALICE = makeAddress(0xa11ce)
+const alice = toHex(ALICE)
+const codeHash = fromHex(EMPTY_CODE_HASH)
+const REJECTED = 'refused'
+
+type Call = readonly [method: string, ...params: unknown[]]
+
+/** Restores a snapshot of block 16, whose finalized head is older. Alice's balance at block n is n. */
+async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) {
+  const [chain, kv, { repository, chunks }] = [
+    createChainBuilder({ number: 16 }),
+    memoryKeyValue(),
+    memoryRepository(),
+  ]
+  const { header, config } = chain.genesis
+  const row = { key: keccak256(ALICE), value: encodeAccount(new Uint8Array(8), bigintTo(16n, 32), codeHash) }
+  const layers = [await repository.writeRun([[row]], 'none')]
+  const { id } = await repository.publish('manifests', {
+    layers,
+    block: refOf(header),
+  } as unknown as Manifest)
+  const older = { number: 15, hash: header.parentHash }
+  initialiseOnSnapshot(kv, id, {
+    identity: chain.identity,
+    header,
+    hashesBelow: new Uint8Array(0),
+  } as JoinPoint)
+  const store = openStore(kv, { compress: stored, chunks: chunks() })
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  const write = (change: (writer: StoreWriter) => void): void =>
+    sharedStatus.setSequence(store.commit(change))
+  write((writer) => writer.setFinality({ safe: older, finalized: older, verified: refOf(header) }))
+  const rpcHandler = createRpcHandler(
+    { clientVersion: '', serve: 'eager', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
+    {
+      ...{
+        store,
+        sharedStatus,
+        config,
+        clock: createVirtualClock(),
+        log: silent,
+        meter: createMeterRegistry(),
+      },
+      ...{ onceChanged: () => () => {}, isOpen: () => true, ...more },
+    },
+  )
+  const grow = (): Frame => {
+    const number = inSnapshot(store, ({ heads }) => heads.head.number)
+    const after = { nonce: 0n, balance: BigInt(number + 1), codeHash }
+    const logs = [[{ address: ALICE, topics: [], data: new Uint8Array(0) }]]
+    const frame = chain.next({ accounts: [{ address: ALICE, after }], logs })
+    const before = inSnapshot(store, (view) => valuesBefore(frame.delta, view.stateAt(number)))
+    write((writer) => writer.apply({ ...frame, before }))
+    return frame
+  }
+  const mark = (final: Frame, verified: Frame): void => {
+    const finalized = refOf(final.block.header)
+    write((writer) =>
+      writer.setFinality({ safe: finalized, finalized, verified: refOf(verified.block.header) }),
+    )
+  }
+  const ask = async (calls: readonly Call[], request: Partial<RequestContext> = {}): Promise<unknown[]> => {
+    const body = JSON.stringify(
+      calls.map(([method, ...params]) => ({ jsonrpc: '2.0', id: 1, method, params })),
+    )
+    const answer = await rpcHandler.handle(utf8(body), { signal: new AbortController().signal, ...request })
+    assert.ok('items' in answer)
+    assert.equal(answer.block, undefined, 'no head is shown')
+    return answer.items.map(resultOf)
+  }
+  return { first: refOf(header), grow, mark, ask, rpcHandler }
+}
+
+function resultOf(item: ResponseItem): unknown {
+  if (item.kind === 'retry') return REJECTED
+  assert.ok(item.kind === 'answered' || item.kind === 'encoded', item.kind)
+  const { result, error } = JSON.parse(item.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item.json)
+  assert.equal(error, undefined)
+  return result
+}
+
+test("the state of the snapshot's block is served before any block is applied", async () => {
+  const { first, ask } = await restored()
+  const calls: Call[] = [
+    ['eth_getBalance', alice, '0x10'],
+    ['eth_getBalance', alice, first.hash],
+    ['eth_call', { to: alice }, { blockHash: first.hash }],
+  ]
+  assert.deepEqual(await ask(calls), ['0x10', '0x10', '0x'])
+})
+
+test('a finalized block is served with its own state and logs', async () => {
+  const { grow, mark, ask } = await restored()
+  const [final, head] = [grow(), grow()]
+  mark(final, head)
+  const [balance, block, logs] = await ask([
+    ['eth_getBalance', alice, '0x11'],
+    ['eth_getBlockByHash', final.block.header.hash, false],
+    ['eth_getLogs', { fromBlock: '0x11', toBlock: '0x11' }],
+  ])
+  assert.deepEqual([balance, (block as { number: string }).number, (logs as []).length], ['0x11', '0x11', 1])
+})
+
+test('a call whose result the rest of the feed could change is rejected, along with its batch', async () => {
+  const { grow, mark, ask } = await restored()
+  const [final, head] = [grow(), grow()]
+  mark(final, head)
+  const unknown = `0x${'55'.repeat(32)}`
+  const calls: Call[] = [
+    ...[
+      'latest',
+      'safe',
+      'finalized',
+      'pending',
+      'earliest',
+      null,
+      '0x12',
+      '0x99',
+      head.block.header.hash,
+      unknown,
+      'x',
+    ].map((selector): Call => ['eth_getBalance', alice, selector]),
+    ['eth_getBalance', alice],
+    ['eth_blockNumber'],
+    ['eth_syncing'],
+    ['eth_getBlockByNumber', '0x99', false],
+    ['eth_getBlockByHash', unknown, false],
+    ['eth_getTransactionReceipt', unknown],
+    ['eth_getTransactionByHash', final.block.header.hash],
+    ['eth_getLogs', { fromBlock: '0x11' }],
+    ['eth_getLogs', { fromBlock: '0x11', toBlock: '0x12' }],
+    ['eth_getLogs', { blockHash: unknown }],
+    ['debug_traceBlockByNumber', '0x11'],
+  ]
+  for (const call of calls)
+    assert.deepEqual(
+      await ask([['eth_getBalance', alice, '0x11'], call]),
+      [REJECTED, REJECTED],
+      JSON.stringify(call),
+    )
+})
+
+test('an older block that is not stored yet is rejected, never reported as missing', async () => {
+  const { ask } = await restored()
+  const calls: Call[] = [
+    ['eth_getBlockByNumber', '0x5', false],
+    ['eth_getLogs', { fromBlock: '0x5', toBlock: '0x10' }],
+    ['eth_getBalance', alice, '0xf'],
+  ]
+  assert.deepEqual(await ask(calls), [REJECTED, REJECTED, REJECTED])
+})
+
+test('requests for an unverified block, with a higher X-Min-Block, or from a gateway are rejected', async () => {
+  const { first, grow, mark, ask } = await restored()
+  const [verified, final] = [grow(), grow()]
+  mark(final, verified)
+  const calls: Call[] = [['eth_getBalance', alice, '0x11']]
+  const head = { position: 0, head: first, safe: first, finalized: first }
+  assert.deepEqual(await ask([['eth_getBalance', alice, '0x12']]), [REJECTED])
+  assert.deepEqual(
+    [await ask(calls), await ask(calls, { minBlock: 18 }), await ask(calls, { head })],
+    [['0x11'], [REJECTED], [REJECTED]],
+  )
+})
+
+test('a paged result is rejected, because the next catch-up batch would interrupt it', async () => {
+  const item: ResponseItem = { kind: 'encoded', parts: ['{"jsonrpc":"2.0","id":1,"result":['] }
+  const methods = new Map(createMethods(''))
+  const getLogs = methods.get('eth_getLogs')
+  assert.ok(getLogs !== undefined)
+  const { rpcHandler } = await restored({
+    methods: methods.set('eth_getLogs', { ...getLogs, costClass: 'compute' }),
+    offload: async () => ({ kind: 'answered', item, next: { number: 16 } }),
+  })
+  const params = [{ fromBlock: '0x10', toBlock: '0x10' }]
+  const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getLogs', params }))
+  const answer = await rpcHandler.handle(body, { signal: new AbortController().signal })
+  assert.deepEqual('items' in answer && answer.items.map(resultOf), [REJECTED])
+})

@@ -1,0 +1,68 @@
+/** A folder and a real S3 server keep objects alike. */
+import assert from 'node:assert/strict'
+import { getRandomValues } from 'node:crypto'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places.ts'
+import { openDirectoryStorage } from '#snapshot/storage/directory.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import { needs } from '#test/support/needs.ts'
+import { startS3 } from './s3-server.ts'
+
+function folderFor(t: TestContext): string {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-places-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  return dir
+}
+
+async function assertStoresObjects(
+  t: TestContext,
+  location: string,
+  more: Partial<PlaceSettings> = {},
+): Promise<void> {
+  const repository = await openRepository(
+    { ...NO_SECURITY, snapshots: [location], s3Endpoint: undefined, ...more },
+    t.signal,
+  )
+  const { first } = repository
+  assert.deepEqual([await first.list('chunks'), await first.get('chunks/none')], [[], undefined])
+  const content = new Uint8Array(9 << 20)
+  getRandomValues(content.subarray(-100))
+  const blob = await repository.put(content)
+  assert.deepEqual(new Uint8Array(await repository.get(blob)), content)
+  assert.ok((await repository.inventory())(blob))
+  await first.put(`chunks/${blob.hash}`, Uint8Array.of(1))
+  await assert.rejects(repository.get(blob), { code: 'snapshot/damaged' })
+  for (let i = 0; i < 2; i++) await first.remove(`chunks/${blob.hash}`)
+  assert.deepEqual(await first.list('chunks'), [])
+}
+
+test('a directory stores objects', (t) => assertStoresObjects(t, join(folderFor(t), 'new')))
+
+test('a directory on a full disk rejects a chunk, but still accepts the lock of a prune', async (t) => {
+  const folder = openDirectoryStorage(folderFor(t), Number.MAX_SAFE_INTEGER)
+  await assert.rejects(folder.put('chunks/a', new Uint8Array(1 << 20)), {
+    code: 'snapshot/storage',
+    message: /free up space/,
+  })
+  await folder.put('locks/a', Uint8Array.of(1))
+  assert.deepEqual(await folder.list('chunks'), [])
+})
+
+test('a peer is read-only', async (t) => {
+  const settings = { ...NO_SECURITY, snapshots: ['peer:127.0.0.1:1'], s3Endpoint: undefined }
+  const { first } = await openRepository(settings, t.signal)
+  for (const write of [() => first.put('chunks/a', Uint8Array.of(1)), () => first.remove('chunks/a')])
+    await assert.rejects(write, { code: 'snapshot/storage', message: /is read-only/ })
+})
+
+test('S3 stores objects', needs('s3'), async (t) => {
+  const { place: location, endpoint, stop } = await startS3(folderFor(t))
+  t.after(stop)
+  await assertStoresObjects(t, location, { s3Endpoint: endpoint })
+  await assert.rejects(assertStoresObjects(t, 's3://no-such-bucket', { s3Endpoint: endpoint }), {
+    code: 'snapshot/storage',
+  })
+})
