@@ -8,8 +8,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The gateway is gone
-          description: Users get no answer from it. The replicas still answer at their own addresses. Start it again. It needs no data for that.
+          summary: Gateway is down
+          description: Requests to it fail. The replicas still serve at their own addresses. Restart it. It needs no stored data.
       - alert: DroverGatewayHasNoHead
         expr: up{job="drover-gateway"} == 1 unless on (instance) drover_gateway_head_block
         for: 1m
@@ -17,175 +17,175 @@ groups:
           severity: warning
         annotations:
           summary: Waiting for the first block
-          description: Requests are answered as soon as one replica has it.
+          description: Requests are served as soon as one replica has it.
       - alert: DroverNoRoutableReplicas
         expr: drover_gateway_routable_replicas == 0
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: No replica can answer
-          description: "Users wait, then get an error. Look at the first replica’s log: what stops one often stops all."
+          summary: No replica is available
+          description: "Requests wait, then fail. Check the first replica’s log: one cause often stops all replicas."
       - alert: DroverMastersDisagree
         expr: max by (cluster) (drover_replica_condition{code="feed/disputed"}) == 1
         for: 0s
         labels:
           severity: critical
         annotations:
-          summary: Two masters differ about a block
-          description: 'The head stays at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, whose state may be wrong. The masters’ logs name both, and a key. Ask a client that you trust for that key. Then shut the wrong master out: drover fence MASTER --from BLOCK.'
+          summary: Masters disagree about a block
+          description: 'The head stays at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, whose state may be wrong. The masters’ logs name both masters and a key. Check that key on a node that you trust, then fence the wrong master: drover fence MASTER --from BLOCK.'
       - alert: DroverClientDown
         expr: min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: The execution client is gone
-          description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. No new block comes. Transactions are refused. If attached to a running node: Transactions are refused, and so are reads that only the client can answer. Start the client again. The masters go on by themselves.'
+          summary: Execution client is down
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. No new blocks arrive. Transactions are rejected. If attached to a running node: Transactions are rejected, and so are reads that need the execution client. Restart the execution client. The masters resume automatically.'
       - alert: DroverChainStalled
         expr: max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1 unless on (cluster) min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: The chain stands still
-          description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. Drover works: the client has no newer block. Look at the execution client and at the consensus client beside it.'
+          summary: Chain stalled
+          description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. Drover is working, but the execution client has no newer block. Check the execution client and its consensus client.
       - alert: DroverFeedStalled
         expr: up{job="drover-feed-host"} == 0 or min by (cluster) (drover_master_condition{code="feed/unreachable"}) == 1
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: The feed stands still
-          description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which grows old. A running master still takes transactions. If attached to a running node: State that no replica has can be read until the client is 128 blocks ahead. Look at the feed host or the brokers: they may be gone, or their disk is full.'
+          summary: Feed stalled
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. A running master still accepts transactions. If attached to a running node: State that no replica has stays readable until the execution client is 128 blocks ahead. Check the feed host or the brokers: they may be down or out of disk space.'
       - alert: DroverAllMastersDown
         expr: max by (cluster) (up{job="drover-master"}) == 0
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: All masters are gone
-          description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which grows old. Transactions are refused. If attached to a running node: Transactions are refused, and so are reads that only the client can answer. Start one master: it goes on where the feed ends.'
+          summary: All masters are down
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions are rejected. If attached to a running node: Transactions are rejected, and so are reads that need the execution client. Start a master. It resumes from the end of the feed.'
       - alert: DroverMastersStalled
         expr: max by (cluster) (drover_master_client_head_block) > max by (cluster) (drover_master_head_block) and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) == 0 and on (cluster) max by (cluster) (drover_master_condition{code="feed/unreachable"}) == 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: The masters take no new block
-          description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which grows old. Transactions still reach the client. If attached to a running node: State that no replica has can be read until the client is 128 blocks ahead. A block may not equal its header, or the feed is slow: the masters’ logs name it.'
+          summary: Masters stalled
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions still reach the execution client. If attached to a running node: State that no replica has stays readable until the execution client is 128 blocks ahead. A block may not match its header, or the feed is slow. Check the masters’ logs.'
       - alert: DroverMastersBehind
         expr: max by (cluster) (drover_master_client_head_block) - max by (cluster) (drover_master_head_block) > 3 and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: The masters catch up
-          description: 'Users see {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and the client is {{ $value }} blocks ahead. If attached to a running node: State that no replica has can be read until the client is 128 blocks ahead. Wait. If the distance grows, the machine of the masters is too slow.'
+          summary: Masters are catching up
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and the execution client is {{ $value }} blocks ahead. If attached to a running node: State that no replica has stays readable until the execution client is 128 blocks ahead. Wait. If the lag grows, the masters’ machine is too slow.'
       - alert: DroverReplicaDown
         expr: up{job="drover-replica"} == 0
         for: 30s
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is gone"
-          description: 'Routable replicas: {{ with printf "max(drover_gateway_routable_replicas{cluster=%q})" $labels.cluster | query }}{{ . | first | value | printf "%.0f" }}{{ else }}none{{ end }}. Start it again: it goes on at the block it had.'
+          summary: Replica {{ $labels.instance }} is down
+          description: 'Routable replicas: {{ with printf "max(drover_gateway_routable_replicas{cluster=%q})" $labels.cluster | query }}{{ . | first | value | printf "%.0f" }}{{ else }}none{{ end }}. Restart it: it resumes from its last block.'
       - alert: DroverReplicaBehind
         expr: max by (cluster, instance) (drover_replica_condition{code=~"replica/catching-up|replica/behind"}) == 1
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} catches up"
-          description: 'Routable replicas: {{ with printf "max(drover_gateway_routable_replicas{cluster=%q})" $labels.cluster | query }}{{ . | first | value | printf "%.0f" }}{{ else }}none{{ end }}. Wait. If the distance grows, the disk or the processor is too slow.'
+          summary: Replica {{ $labels.instance }} is catching up
+          description: 'Routable replicas: {{ with printf "max(drover_gateway_routable_replicas{cluster=%q})" $labels.cluster | query }}{{ . | first | value | printf "%.0f" }}{{ else }}none{{ end }}. Wait. If the lag grows, the disk or the CPU is too slow.'
       - alert: DroverMasterDown
         expr: up{job="drover-master"} == 0 and on (cluster) max by (cluster) (up{job="drover-master"}) == 1
         for: 30s
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is gone"
-          description: Another master takes new blocks. Start it again before the other one fails.
+          summary: Master {{ $labels.instance }} is down
+          description: Another master is publishing new blocks. Restart it before the other one fails.
       - alert: DroverReplicaBadFrame
         expr: drover_replica_condition{code="replica/bad-frame"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: applying has stopped below a bad frame"
-          description: Read the reason in the log; fence the master of the frame, or with a corrected release remove the folder of the store.
+          summary: "{{ $labels.instance }}: sync has stopped at a bad frame"
+          description: See the log for the reason; fence the master that published the frame, or install a fixed release and remove the store's directory.
       - alert: DroverStoreDiskLow
         expr: drover_replica_condition{code="store/disk-low"} == 1 or drover_master_condition{code="store/disk-low"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the disk is full: no block is written until there is room"
-          description: "Free disk space; writing resumes automatically."
-      - alert: DroverCopyStalled
+          summary: "{{ $labels.instance }}: the disk is full: block writes are paused"
+          description: Free disk space; writing resumes automatically.
+      - alert: DroverStateSyncStalled
         expr: drover_replica_condition{code="state-sync/stalled"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the copy of the state does not go on: the execution client answers for what is missing"
-          description: The log of the replica has the reason; it tries again by itself.
-      - alert: DroverFeedAway
+          summary: "{{ $labels.instance }}: state sync is stalled: the execution client serves the missing state"
+          description: See the replica's log for the reason; it retries automatically.
+      - alert: DroverFeedUnreachable
         expr: drover_replica_condition{code="feed/unreachable"} == 1 or drover_master_condition{code="feed/unreachable"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the feed cannot be reached or refuses: it is tried again until it answers"
-          description: The log has the reason; look at the feed host or the brokers, and at the network between.
+          summary: "{{ $labels.instance }}: the feed is unreachable or rejects the connection: retrying"
+          description: See the log for the reason; check the feed host or the brokers, and the network.
       - alert: DroverFeedSilent
         expr: drover_replica_condition{code="feed/silent"} == 1 or drover_master_condition{code="feed/silent"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the feed is silent: no record of any master comes"
-          description: Look at the masters, and at the feed host or the brokers.
+          summary: "{{ $labels.instance }}: the feed is silent: no records from any master"
+          description: Check the masters, and the feed host or the brokers.
       - alert: DroverFeedStale
         expr: drover_replica_condition{code="feed/stale"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the feed has been silent for longer than --stale-after: this replica leaves until it hears it again"
-          description: Look at the masters, and at the feed host or the brokers.
-      - alert: DroverFeedShort
+          summary: "{{ $labels.instance }}: the feed has been silent for longer than --stale-after: this replica is out of service until records arrive again"
+          description: Check the masters, and the feed host or the brokers.
+      - alert: DroverFeedLowRetention
         expr: drover_replica_condition{code="feed/low-retention"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the feed covers this store for a short time only: stopped for longer it is lost"
-          description: Do not stop this replica for long, and let the feed keep more.
-      - alert: DroverFeedUnagreed
+          summary: "{{ $labels.instance }}: feed retention is low: this replica could not catch up after more than a short downtime"
+          description: Avoid stopping this replica for long, and increase the retention of the feed.
+      - alert: DroverFeedUnconfirmed
         expr: drover_master_condition{code="feed/unconfirmed"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many clients as --master-quorum requires"
-          description: Look at the other masters and their clients; masters with the same --client-id count once.
-      - alert: DroverMemoryShort
+          summary: "{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many execution clients as --master-quorum requires"
+          description: Check the other masters and their execution clients; masters with the same --client-id count once.
+      - alert: DroverMemoryLow
         expr: drover_memory_pressure == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: memory is short: new requests are refused until there is more"
+          summary: "{{ $labels.instance }}: memory is low: rejecting new requests"
           description: Give the process more memory, or add replicas.
-      - alert: DroverGatewayHeadHeld
+      - alert: DroverGatewayHeadStalled
         expr: drover_gateway_condition{code="gateway/head-stalled"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the served head is stalled although a newer head exists"
-          description: "Compare the releases and options of the replicas; see the gateway log for the reason."
+          description: Compare the releases and options of the replicas; see the gateway log for the reason.
       - alert: DroverGatewayFeedMissing
         expr: drover_gateway_condition{code="gateway/feed-missing"} == 1
         for: 15s
@@ -193,30 +193,30 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the linked replicas do not have the head that the gateways serve"
-          description: Give all gateways the same replicas. If that feed is gone for good, run drover switch --force.
-      - alert: DroverGatewayNoGrant
+          description: Configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force.
+      - alert: DroverGatewayNoLease
         expr: drover_gateway_condition{code="gateway/no-lease"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the gateway gets no read grant, so it cannot share the head of the others"
-          description: Check the quorum of the control store, and that each gateway reaches the --group-listen of the others.
-      - alert: DroverMaintenanceLong
+          summary: "{{ $labels.instance }}: the gateway cannot obtain a read lease, so it cannot serve the head of its group"
+          description: Check the quorum of the control store, and that each gateway can reach the --group-listen address of the others.
+      - alert: DroverMaintenanceOverdue
         expr: drover_master_condition{code="maintenance/overdue"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: maintenance of an execution client goes on for longer than was said"
-          description: Drover maintain --status shows whose it is.
-      - alert: DroverMasterClientAway
+          summary: "{{ $labels.instance }}: maintenance of an execution client is taking longer than announced"
+          description: Drover maintain --status shows which execution client is affected.
+      - alert: DroverMasterClientUnreachable
         expr: drover_master_condition{code="master/client-unreachable"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the execution client does not answer"
+          summary: "{{ $labels.instance }}: the execution client is unreachable"
           description: Check the execution client and the --client address.
       - alert: DroverMasterClientBehind
         expr: drover_master_condition{code="master/client-behind"} == 1
@@ -225,7 +225,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the execution client is behind the cluster's head"
-          description: Look at its consensus client and its peers; --engine and --peer-clients help it.
+          description: Check its consensus client and its peers; --engine and --peer-clients help it catch up.
       - alert: DroverForkAhead
         expr: drover_replica_condition{code="fork/ahead"} == 1 or drover_master_condition{code="fork/ahead"} == 1
         for: 5m
@@ -233,7 +233,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the chain has scheduled a fork that this release does not know"
-          description: Upgrade drover before the fork, replicas first; drover status has its name and date.
+          description: Upgrade drover before the fork, replicas first; drover status shows its name and date.
       - alert: DroverForkStopped
         expr: drover_replica_condition{code="fork/stopped"} == 1 or drover_master_condition{code="fork/stopped"} == 1
         for: 15s
@@ -248,7 +248,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the head is past a fork that this release does not know: execution clients answer calls, fees, transactions and receipts"
+          summary: "{{ $labels.instance }}: the head is past a fork that this release does not know: execution clients serve calls, fees, transactions and receipts"
           description: Upgrade this replica; its store is kept.
       - alert: DroverClientStateChanged
         expr: drover_gateway_condition{code="client/state-changed"} == 1
@@ -256,8 +256,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: a client for development has changed its state without a block: it answers the reads that differ"
-          description: "Nothing: replicas learn the new state with the next block that changes it."
+          summary: "{{ $labels.instance }}: a dev node has changed its state without a block: it serves the reads that differ"
+          description: "No action needed: replicas receive the new state with the next block that changes it."
       - alert: DroverServedHeadBehind
         expr: max by (cluster) (drover_master_client_head_block) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
         for: 2m

@@ -16,8 +16,8 @@ const NEWEST = {
   link: 1,
   state: 1,
   control: 1,
-  overlay: 1,
-  flip: 1,
+  gossip: 1,
+  headSwitch: 1,
   feedHost: 1,
   feedRecord: 1,
 }

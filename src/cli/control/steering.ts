@@ -38,9 +38,9 @@ export const addCommand = clientCommand({
     },
   },
   async run(control, [word = ''], { isLearner, replaced }) {
-    const seats: MemberSpec[] = [{ ...memberIn(word), as: isLearner ? 'learner' : 'voter' }]
-    if (replaced !== undefined) seats.push({ id: replaced, as: 'removed' })
-    say(linesOf(await own(control).admin({ kind: 'changeMembers', seats })))
+    const assignments: MemberSpec[] = [{ ...memberIn(word), as: isLearner ? 'learner' : 'voter' }]
+    if (replaced !== undefined) assignments.push({ id: replaced, as: 'removed' })
+    say(linesOf(await own(control).admin({ kind: 'changeMembers', assignments })))
   },
 })
 
@@ -52,7 +52,10 @@ export const removeCommand = clientCommand({
   run: async (control, [id]) =>
     say(
       linesOf(
-        await own(control).admin({ kind: 'changeMembers', seats: [{ id: numberIn(id), as: 'removed' }] }),
+        await own(control).admin({
+          kind: 'changeMembers',
+          assignments: [{ id: numberIn(id), as: 'removed' }],
+        }),
       ),
     ),
 })

@@ -88,8 +88,8 @@ export const entrySchema = v.object({
   incarnation: integer(),
   upMs: integer(),
   facts: v.object({
-    memberRecord: fact(memberRecordSchema),
-    healthReport: fact(healthReportSchema),
+    record: fact(memberRecordSchema),
+    report: fact(healthReportSchema),
     votes: fact(votes),
     trend: fact(trend),
   }),

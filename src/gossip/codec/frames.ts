@@ -50,8 +50,8 @@ const request = v.variant('kind', [
   v.object({ kind: v.literal('scan'), work }),
   v.object({ kind: v.literal('copy') }),
   v.object({ kind: v.literal('genesis'), hash: hashSchema, from: integer() }),
-  v.object({ kind: v.literal('stateSlot'), wish: v.picklist(['hold', 'release']) }),
-  v.object({ kind: v.literal('pulse') }),
+  v.object({ kind: v.literal('stateSlot'), action: v.picklist(['hold', 'release']) }),
+  v.object({ kind: v.literal('report') }),
   v.object({ kind: v.literal('query'), timeoutMs }),
   v.object({ kind: v.literal('set'), ...settingFields }),
 ])
@@ -61,7 +61,7 @@ const RESULTS = {
   /** An empty piece marks the end of the file. */
   genesis: v.object({ piece: text(PIECE_CHARACTERS_MAX, /^/) }),
   stateSlot: v.object({}),
-  pulse: healthReportSchema,
+  report: healthReportSchema,
   query: v.object({ answers: boundedArray(pair(address, healthReportSchema), MEMBERS_MAX) }),
   set: v.object({}),
 } satisfies Record<Request['kind'], unknown>
@@ -97,7 +97,7 @@ const frame = v.variant('kind', [
   // Only the caller knows the kind of the request, so it validates the result with `parseResult`.
   v.object({ kind: v.literal('result'), id: integer(), result: v.optional(v.unknown()) }),
   v.object({ kind: v.literal('refusal'), id: integer(), why: text(2_048) }),
-  v.object({ kind: v.literal('answer'), id, pulse: healthReportSchema }),
+  v.object({ kind: v.literal('answer'), id, report: healthReportSchema }),
 ])
 
 export type Frame = Readonly<v.InferOutput<typeof frame>>

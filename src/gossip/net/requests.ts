@@ -65,5 +65,5 @@ export function ignoreFault(error: unknown): undefined {
 
 function timeoutFor(request: Request): number {
   if (request.kind === 'query') return request.timeoutMs + PROBE_TIMEOUT_MS
-  return request.kind === 'scan' || request.kind === 'pulse' ? PROBE_TIMEOUT_MS : 5 * PROBE_TIMEOUT_MS
+  return request.kind === 'scan' || request.kind === 'report' ? PROBE_TIMEOUT_MS : 5 * PROBE_TIMEOUT_MS
 }

@@ -205,7 +205,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     indexUs: () => get('indexUs'),
     setIndexUs: (us) => set('indexUs', Math.round(us)),
     feedRetention() {
-      const retention = get('cover')
+      const retention = get('retention')
       if (retention === 0) return undefined
       const seconds =
         retention === RETENTION_UNKNOWN
@@ -219,7 +219,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
       set('feedFirst', first)
       const isUnlimited = seconds === Number.POSITIVE_INFINITY
       set(
-        'cover',
+        'retention',
         seconds === undefined
           ? RETENTION_UNKNOWN
           : isUnlimited

@@ -38,7 +38,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     finalityLag: 2,
   })
   t.after(rig.stop)
-  const pool = await startPool(rig.socket, () => [], 'overlay')
+  const pool = await startPool(rig.socket, () => [], 'gossip')
   const added: DroverProcess[] = []
   t.after(() => Promise.all(added.map((one) => one.kill('SIGKILL'))).then(pool.stop))
   const r1 = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '100')

@@ -6,7 +6,7 @@ import { SpooledResult, writeTrace } from './trace-output.ts'
 
 const MIB = new Uint8Array(2 ** 20)
 
-function rig({ hasRoom: hasDiskSpace = true, isInBatch = false } = {}) {
+function rig({ hasDiskSpace = true, isInBatch = false } = {}) {
   const sizes = new Map<string, number>()
   const spools: Spools = {
     create: () => 'only',
