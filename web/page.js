@@ -1,88 +1,95 @@
-/** Draws the one document that the stream sends, whole each time. */
-import { drawCosts, drawEvents, drawIndependence, drawLoad } from './below.js'
-import { drawLanes } from './lanes.js'
-import { drawFigures, drawVerdict } from './top.js'
-import { drawOffers } from './try.js'
-import { clockTime, duration, roughly, write } from './words.js'
+/**
+ * Entry point of the dashboard. Subscribes to the server-sent events at `/stream` and renders each one. Every
+ * event carries the complete cluster status, so there is nothing to merge after a reconnect.
+ */
+import { renderDevControls } from './dev-controls.js'
+import { setHtml } from './dom.js'
+import { formatApproxDuration, formatDuration, formatTime } from './format.js'
+import { renderEvents, renderResources, renderSyncProgress, renderTraffic } from './panels.js'
+import { renderStats, renderVerdict } from './summary.js'
+import { renderTimeline } from './timeline.js'
 
 /** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
 
-/** The server sends something each second. */
-const SILENT_MS = 3_000
+/** The server sends an update at least once a second. */
+const STREAM_TIMEOUT_MS = 3_000
 const SECOND_MS = 1_000
-const MARKS = { good: '', watch: '▲ ', bad: '■ ' }
+const TITLE_PREFIXES = { good: '', watch: '▲ ', bad: '■ ' }
 
 /** @type {ClusterStatus | undefined} */
 let status
-let heardAt = 0
-/** The server's clock minus this one. */
-let aheadMs = 0
+let receivedAt = 0
+/** The server's clock minus the browser's. */
+let clockOffsetMs = 0
 
-const isLost = () => status !== undefined && Date.now() - heardAt > SILENT_MS
+const isDisconnected = () => status !== undefined && Date.now() - receivedAt > STREAM_TIMEOUT_MS
 
-/** Without a gateway, the page cannot know what users get. */
-const isGatewayGone = () =>
+/** Most of the data comes from the gateway, so it is stale while the gateway is down. */
+const isGatewayDown = () =>
   status?.members.some(({ role, state }) => role === 'gateway' && state === 'down') === true
 
-/** An old "all is well" is worse than none. @returns {Verdict} */
-const silence = () => ({
+/** Replaces the last verdict, because a stale "healthy" is worse than none. @returns {Verdict} */
+const disconnectedVerdict = () => ({
   level: 'bad',
-  title: 'This page has lost its server',
-  effect: `What is below was so at ${clockTime(heardAt)}.`,
-  since: heardAt + aheadMs,
-  advice: 'Wait: the page tries again by itself. In a terminal, drover status tells the same.',
+  title: 'Disconnected from the dashboard server',
+  effect: `The data below was last updated at ${formatTime(receivedAt)}.`,
+  since: receivedAt + clockOffsetMs,
+  advice: 'This page reconnects automatically. Meanwhile, run drover status in a terminal.',
 })
 
-function draw() {
+function render() {
   if (status === undefined) return
   const { chain, members, traffic, events, dev } = status
-  const verdict = isLost() ? silence() : status.verdict
-  document.title = `${MARKS[verdict.level]}Drover: ${verdict.title}`
-  write('chain', chain.id === null ? 'no chain yet' : `chain ${chain.id}${paceText(chain.blockTimeMs)}`)
-  drawVerdict(verdict)
-  drawFigures(status)
-  drawLanes(status)
-  drawIndependence(status.independence)
-  drawLoad(traffic)
-  drawCosts(members)
-  drawEvents(events)
-  drawOffers(dev)
+  const verdict = isDisconnected() ? disconnectedVerdict() : status.verdict
+  document.title = `${TITLE_PREFIXES[verdict.level]}Drover: ${verdict.title}`
+  setHtml(
+    'chain',
+    chain.id === null ? 'no chain yet' : `chain ${chain.id}${blockTimeText(chain.blockTimeMs)}`,
+  )
+  renderVerdict(verdict)
+  renderStats(status)
+  renderTimeline(status)
+  renderSyncProgress(status.independence)
+  renderTraffic(traffic)
+  renderResources(members)
+  renderEvents(events)
+  renderDevControls(dev)
   tick()
 }
 
 /** @param {number | null} ms */
-function paceText(ms) {
+function blockTimeText(ms) {
   if (ms === null) return ''
-  return ` · a block every ${roughly(ms > 500 ? Math.round(ms / 100) * 100 : ms)}`
+  return ` · block time ${formatApproxDuration(ms > 500 ? Math.round(ms / 100) * 100 : ms)}`
 }
 
-/** Updates the figures that change with time alone. */
+/** Updates the elapsed times and the connection indicator, which change without a new status. */
 function tick() {
-  const now = Date.now() + aheadMs
-  for (const each of document.querySelectorAll('[data-since]')) {
-    const seconds = Math.max(1, Math.round((now - Number(each.getAttribute('data-since'))) / SECOND_MS))
-    each.textContent = duration(seconds * SECOND_MS).replace('.0', '')
+  const now = Date.now() + clockOffsetMs
+  for (const element of document.querySelectorAll('[data-since]')) {
+    const seconds = Math.max(1, Math.round((now - Number(element.getAttribute('data-since'))) / SECOND_MS))
+    element.textContent = formatDuration(seconds * SECOND_MS).replace('.0', '')
   }
-  document.body.classList.toggle('lost', isLost())
-  document.body.classList.toggle('old', isLost() || isGatewayGone())
-  write('connection', status === undefined ? 'connecting …' : isLost() ? 'lost' : 'live')
+  document.body.classList.toggle('disconnected', isDisconnected())
+  document.body.classList.toggle('stale', isDisconnected() || isGatewayDown())
+  setHtml('connection', status === undefined ? 'connecting …' : isDisconnected() ? 'disconnected' : 'live')
 }
 
-function listen() {
+function connect() {
   const stream = new EventSource('/stream')
   stream.addEventListener('message', ({ data }) => {
     status = /** @type {ClusterStatus} */ (JSON.parse(data))
-    heardAt = Date.now()
-    aheadMs = status.at - heardAt
-    draw()
+    receivedAt = Date.now()
+    clockOffsetMs = status.at - receivedAt
+    render()
   })
-  // A browser retries a broken connection, but gives up after an HTTP error, such as a proxy's 502.
+  // EventSource retries a broken connection, but not an HTTP error such as a proxy's 502.
   stream.addEventListener('error', () => {
     stream.close()
-    setTimeout(listen, SECOND_MS)
+    setTimeout(connect, SECOND_MS)
   })
 }
 
-listen()
-setInterval(() => (isLost() ? draw() : tick()), SECOND_MS)
+connect()
+setInterval(() => (isDisconnected() ? render() : tick()), SECOND_MS)
 tick()

@@ -37,7 +37,7 @@ test(
     for (let i = 0; i < 5; i++) await click('back')
     assert.equal(await shown(), logOf('1', -5))
 
-    const sums = await browser.open(`${server.url}/arithmetic.html`, VIEW)
+    const sums = await browser.open(`${server.url}/topologies.html`, VIEW)
     await waitFor(
       'the links of a mesh',
       60_000,

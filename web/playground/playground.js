@@ -1,20 +1,24 @@
-/** The page keeps a list of actions and a place in time. Everything else is played again from the seed. */
+/**
+ * Entry point of the gossip playground. Its only state is the list of user actions and the current step. After
+ * each change, the simulation is replayed from the seed.
+ */
 import { NODES_MAX, nameOf, play } from '#sim/gossip/play.ts'
-import { byId, fillTable } from './elements.js'
-import { pictureOf } from './picture.js'
+import { byId, renderTable } from './dom.js'
+import { graphSvg } from './graph.js'
 
 /** @import { Action, Moment, Script } from '#sim/gossip/play.ts' */
 
 const STEP_MS = 600
-const ARTICLE_ROOT = 5
-const KINDS = /** @type {const} */ (['broadcast', 'add', 'slow', 'kill', 'cycle'])
+/** Node F, from which the article broadcasts. */
+const EXAMPLE_ROOT = 5
+const ACTION_KINDS = /** @type {const} */ (['broadcast', 'add', 'slow', 'kill', 'cycle'])
 
 /** @type {Action[]} */
 let actions = []
 /** @type {Moment[]} */
 let moments = []
-let place = 0
-let chosen = 0
+let step = 0
+let selected = 0
 let timer = 0
 
 function replay() {
@@ -24,71 +28,78 @@ function replay() {
 
 function reset() {
   actions = []
-  chosen = byId('preset').value === 'article' ? ARTICLE_ROOT : 0
+  selected = byId('preset').value === 'article' ? EXAMPLE_ROOT : 0
   replay()
-  go(0)
+  goToStep(0)
 }
 
-/** It follows the action that is shown, and replaces all later ones. @param {Action['kind']} kind */
-function act(kind) {
-  actions = [...actions.slice(0, (moments[place]?.action ?? -1) + 1), { kind, node: chosen }]
+/** Inserts an action after the current one, discards any later ones, and plays it. @param {Action['kind']} kind */
+function addAction(kind) {
+  actions = [...actions.slice(0, (moments[step]?.action ?? -1) + 1), { kind, node: selected }]
   replay()
-  run(moments.findIndex(({ action }) => action === actions.length - 1))
+  playFrom(moments.findIndex(({ action }) => action === actions.length - 1))
 }
 
-/** @param {number} from */
-function run(from) {
-  go(from)
-  if (place < moments.length - 1) timer = setTimeout(() => run(place + 1), STEP_MS)
+/** Animates the steps from this one to the last. @param {number} from */
+function playFrom(from) {
+  goToStep(from)
+  if (step < moments.length - 1) timer = setTimeout(() => playFrom(step + 1), STEP_MS)
 }
 
-/** @param {number} to */
-function go(to) {
+/** Stops the animation and shows this step. @param {number} to */
+function goToStep(to) {
   clearTimeout(timer)
-  place = Math.max(0, Math.min(to, moments.length - 1))
-  show()
+  step = Math.max(0, Math.min(to, moments.length - 1))
+  render()
 }
 
-function show() {
-  const moment = /** @type {Moment} */ (moments[place])
+function render() {
+  const moment = /** @type {Moment} */ (moments[step])
   const { nodes, broadcasts } = moment
-  chosen = Math.min(chosen, nodes.length - 1)
+  selected = Math.min(selected, nodes.length - 1)
   if (byId('node').children.length !== nodes.length)
     byId('node').replaceChildren(...nodes.map((_, node) => new Option(nameOf(node), `${node}`)))
-  byId('node').value = `${chosen}`
-  for (const kind of KINDS) byId(kind).disabled = kind !== 'cycle' && nodes[chosen]?.state === 'dead'
+  byId('node').value = `${selected}`
+  for (const kind of ACTION_KINDS) byId(kind).disabled = kind !== 'cycle' && nodes[selected]?.state === 'dead'
   byId('add').disabled ||= nodes.length >= NODES_MAX
-  byId('picture').innerHTML = pictureOf(moment, chosen)
-  byId('place').textContent = `step ${place} of ${moments.length - 1}`
-  const known = Math.max(...nodes.map(({ active, passive }) => active.length + passive.length))
-  byId('known').textContent =
-    `Payloads include the one that a client gives to the origin. No node knows more than ${known} others.`
-  const rows = broadcasts.map((one, i) => [i + 1, one.payloads, one.ihave, one.prune, one.graft, one.reached])
-  fillTable('counts', ['broadcast', 'payloads', 'ihave', 'prune', 'graft', 'reached'], rows)
+  byId('graph').innerHTML = graphSvg(moment, selected)
+  byId('step').textContent = `step ${step} of ${moments.length - 1}`
+  const peersMax = Math.max(...nodes.map(({ active, passive }) => active.length + passive.length))
+  byId('note').textContent =
+    `Payload counts include the initial message to the origin. No node has more than ${peersMax} peers in its views.`
+  const rows = broadcasts.map((counts, i) => [
+    i + 1,
+    counts.payloads,
+    counts.ihave,
+    counts.prune,
+    counts.graft,
+    counts.reached,
+  ])
+  renderTable('counts', ['Broadcast', 'Payloads', 'IHAVE', 'PRUNE', 'GRAFT', 'Reached'], rows)
   byId('log').textContent = moments
-    .slice(0, place + 1)
+    .slice(0, step + 1)
     .flatMap(({ log }) => log)
     .join('\n')
   byId('log').scrollTop = byId('log').scrollHeight
 }
 
 /** @param {string | null | undefined} node */
-function choose(node) {
-  chosen = Number(node ?? chosen)
-  show()
+function selectNode(node) {
+  selected = Number(node ?? selected)
+  render()
 }
 
-for (const kind of KINDS) byId(kind).onclick = () => act(kind)
+for (const kind of ACTION_KINDS) byId(kind).onclick = () => addAction(kind)
 byId('reset').onclick = byId('preset').onchange = reset
 byId('mode').onchange = byId('seed').onchange = () => {
   replay()
-  go(moments.length)
+  goToStep(moments.length)
 }
-byId('back').onclick = () => go(place - 1)
-byId('forward').onclick = () => go(place + 1)
-byId('run').onclick = () => run(place + 1)
-byId('end').onclick = () => go(moments.length)
-byId('node').onchange = () => choose(byId('node').value)
-byId('picture').onclick = ({ target }) =>
-  choose(/** @type {Element} */ (target).closest('.node')?.getAttribute('data-node'))
+byId('back').onclick = () => goToStep(step - 1)
+byId('forward').onclick = () => goToStep(step + 1)
+byId('play').onclick = () => playFrom(step + 1)
+byId('end').onclick = () => goToStep(moments.length)
+byId('node').onchange = () => selectNode(byId('node').value)
+byId('graph').onclick = ({ target }) =>
+  selectNode(/** @type {Element} */ (target).closest('.node')?.getAttribute('data-node'))
 reset()

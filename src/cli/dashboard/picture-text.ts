@@ -20,7 +20,7 @@ export function pictureText(status: ClusterStatus): readonly string[] {
     '',
     ...columns(figures(status).map((cells) => ['', ...cells])),
     '',
-    ...columns([['', 'member', 'state', 'for', 'block', 'of a core', 'memory', 'disk'], ...rows]),
+    ...columns([['', 'member', 'state', 'for', 'head', 'CPU', 'memory', 'disk'], ...rows]),
     ...independenceText(status.independence),
   ]
 }
@@ -37,7 +37,7 @@ export function independenceText(independence: Independence | null): readonly st
   return [
     '',
     ...(rows.length > 0 ? columns(rows) : []),
-    `Still needs the client: ${independence.needsClient.join('; ')}.`,
+    `Still served by the execution client: ${independence.needsClient.join('; ')}.`,
   ]
 }
 
@@ -49,10 +49,10 @@ function figures({ served, blocks, traffic }: ClusterStatus): readonly (readonly
     .sort((a, b) => a - b)
   const { perSecond, failed, p50Ms, p99Ms } = traffic
   return [
-    ['block that users see', count(served?.number), note(count(served?.finalized), 'is final')],
-    ['from client to users', duration(ways[ways.length >> 1]), note('slowest', duration(ways.at(-1)))],
-    ['requests a second', count(perSecond.at(-1)), note(count(failed), 'failed in the last minute')],
-    ['time to answer', duration(p50Ms), note('99 of 100 within', duration(p99Ms))],
+    ['head', count(served?.number), note('finalized', count(served?.finalized))],
+    ['block propagation p50', duration(ways[ways.length >> 1]), note('max', duration(ways.at(-1)))],
+    ['req/s', count(perSecond.at(-1)), note(count(failed), 'failed in the last minute')],
+    ['latency p50', duration(p50Ms), note('p99', duration(p99Ms))],
   ]
 }
 
@@ -81,7 +81,7 @@ function stateText({ state, role, behind, active }: Member, isLeaderKnown: boole
   if (state === 'catching up') return `${count(behind)} behind`
   if (state !== 'at head') return state
   if (role === 'master' && isLeaderKnown) return active ? 'leader' : 'standby'
-  return role === 'replica' && !active ? 'not asked' : 'at head'
+  return role === 'replica' && !active ? 'not routable' : 'at head'
 }
 
 function costText(cost: ResourceUsage | null): readonly string[] {

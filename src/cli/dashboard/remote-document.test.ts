@@ -35,5 +35,8 @@ test('an old "all is well" is not shown as new', () => {
   const last = { verdict: { title: 'Healthy' } } as ClusterStatus
   assert.equal(agedDocument(last, 1_000).verdict.title, 'Healthy')
   const { title, effect } = agedDocument(last, 8_000).verdict
-  assert.equal(`${title}. ${effect}`, 'The dashboard does not answer. What is below was so 8 s ago.')
+  assert.equal(
+    `${title}. ${effect}`,
+    'Disconnected from the dashboard server. The data below was last updated 8 s ago.',
+  )
 })

@@ -70,9 +70,9 @@ export function agedDocument(last: ClusterStatus, silentMs: number): ClusterStat
   return {
     ...last,
     verdict: {
-      ...{ level: 'bad', title: 'The dashboard does not answer', since: null },
-      effect: `What is below was so ${seconds} s ago.`,
-      advice: 'Wait: it is asked again. drover status --watch --gateway URL does without it.',
+      ...{ level: 'bad', title: 'Disconnected from the dashboard server', since: null },
+      effect: `The data below was last updated ${seconds} s ago.`,
+      advice: 'Reconnecting. To query the cluster directly, run drover status --watch --gateway URL.',
     },
   }
 }

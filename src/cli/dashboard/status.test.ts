@@ -20,9 +20,9 @@ test('the status says how each master stands and from where on it needs the feed
     { kind: 'silent', url: 'http://b:1', why: 'HTTP 401' },
     kept('m3', 8, ['master/client-behind']),
   ]).split('\n')
-  assert.match(rows[0] ?? '', /^master +state +source +needs feed from +address$/)
+  assert.match(rows[0] ?? '', /^master +state +source +restart position +address$/)
   assert.match(rows[1] ?? '', /^m1 +serves +witness +42 +http:\/\/m1:1$/)
-  assert.match(rows[2] ?? '', /^m2 +is silent +– +– +http:\/\/b:1 does not answer: HTTP 401$/)
+  assert.match(rows[2] ?? '', /^m2 +is silent +– +– +http:\/\/b:1 is unavailable: HTTP 401$/)
   assert.match(rows[3] ?? '', /^m3 +is 20 blocks behind +witness +8 +http:\/\/m3:1$/)
   assert.match(rows[4] ?? '', /^ {2}m3: the execution client is behind .*\(master\/client-behind\)/)
   assert.deepEqual(rows.slice(5), [''])
@@ -30,7 +30,7 @@ test('the status says how each master stands and from where on it needs the feed
 
 test('a master that nobody named is listed as such', () => {
   const rows = renderMasters([kept('m1', 42), kept('m3', 8)]).split('\n')
-  assert.match(rows[3] ?? '', /^m2 +is silent +– +– +not named: add it to --master$/)
+  assert.match(rows[3] ?? '', /^m2 +is silent +– +– +not queried: add it to --master$/)
 })
 
 const line = (more: Partial<ReplicaSummary>): ReplicaSummary => ({
@@ -60,13 +60,13 @@ test('the status of replicas tells what is wrong with them in the words of /read
   }
   const text = renderStatus(status)
   assert.match(text, /^r2: the disk is full\. Block writes are paused\. No request failed .*\n\ncluster /)
-  assert.match(text, /^head +7 0xab, for 21 s$/m)
+  assert.match(text, /^head +7 0xab, age 21 s$/m)
   assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
   assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)
   assert.match(text, /^127\.0\.0\.1:24151 +away +– /m)
   assert.match(text, /^ {2}r1: the feed is unreachable .*\(feed\/unreachable\): see the log for the reason/m)
   assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): free disk space/m)
-  assert.match(text, /^m1 +answers +3 +4 +0 +127\.0\.0\.1:8641$/m)
+  assert.match(text, /^m1 +connected +3 +4 +0 +127\.0\.0\.1:8641$/m)
   assert.match(text, /^ {2}r4: of\/another-release$/m)
 })
 
@@ -113,8 +113,8 @@ test('beside a running node the status says how far each copy is, and what still
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
   assert.match(
     text,
-    /needs the client: state not yet synced on r2; blocks and logs below 7; state and traces/,
+    /served by the execution client: state not yet synced on r2; blocks and logs below 7; state and traces/,
   )
-  assert.match(shown(copying('r1', 1_000, 0)), /needs the client: blocks and logs/)
-  assert.doesNotMatch(shown(line({})), /needs the client/)
+  assert.match(shown(copying('r1', 1_000, 0)), /served by the execution client: blocks and logs/)
+  assert.doesNotMatch(shown(line({})), /served by the execution client/)
 })

@@ -49,11 +49,11 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
   const head =
     status.head === null
       ? 'none yet'
-      : `${status.head.number} ${status.head.hash}, for ${status.head.ageSeconds} s`
+      : `${status.head.number} ${status.head.hash}, age ${status.head.ageSeconds} s`
   const lines = [
     verdictOf(status),
     '',
-    `cluster    ${status.cluster ?? 'not known yet'}`,
+    `cluster    ${status.cluster ?? 'unknown'}`,
     `head       ${head}`,
     `safe       ${status.safe ?? '–'}`,
     `finalized  ${status.finalized ?? '–'}`,
@@ -62,9 +62,9 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
     ...nextForks.map(forkLine),
     ...conditionLines('gateway', status.conditions),
     '',
-    ...(first > 0 ? [`feed       begins at position ${first}: a new master needs a snapshot`, ''] : []),
+    ...(first > 0 ? [`feed       starts at position ${first}: a new master needs a snapshot`, ''] : []),
     ...columns([
-      ['replica', 'state', 'head', 'behind', 'feed heard', 'in flight', 'feed covers', 'address'],
+      ['replica', 'state', 'head', 'lag', 'last record', 'in flight', 'feed retention', 'address'],
       ...status.replicas.map((replica) => [
         replica.id,
         stateOf(replica),
@@ -80,7 +80,7 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
     ...independenceText(independenceOf(status)),
     '',
     ...columns([
-      ['master', 'its client', 'head', 'behind', 'in flight', 'address'],
+      ['master', 'client', 'head', 'lag', 'in flight', 'address'],
       ...status.masters.map(({ id, client, head, behind, inFlight, address }) => [
         id,
         CLIENT_TEXTS[client],
@@ -107,11 +107,11 @@ function verdictOf(status: GatewayStatus): string {
 }
 
 const CLIENT_TEXTS = {
-  there: 'answers',
+  there: 'connected',
   maintained: 'under maintenance',
-  silent: 'does not answer',
-  away: 'is away',
-  unlinked: 'unknown: the master is away',
+  silent: 'not responding',
+  away: 'unreachable',
+  unlinked: 'unknown (master unreachable)',
 } as const satisfies Record<MasterSummary['client'], string>
 
 /** The same state as the replica's own `/ready` reports. */
@@ -132,15 +132,15 @@ export function renderMasters(masters: readonly MasterPlace[]): string {
   // An unreachable master cannot report its name. If exactly one name is missing too, the two are matched.
   const [only] = silent.length === 1 && unheard.length === 1 ? unheard : []
   const where =
-    unheard.length <= silent.length ? 'one of those that do not answer' : 'not named: add it to --master'
+    unheard.length <= silent.length ? 'one of the unreachable addresses' : 'not queried: add it to --master'
   const rows = masters.map((master) =>
     master.kind === 'kept'
       ? [master.id, states[master.id] ?? '–', master.source ?? '–', String(master.needsFrom), master.url]
-      : [only ?? '–', states[only ?? ''] ?? '–', '–', '–', `${master.url} does not answer: ${master.why}`],
+      : [only ?? '–', states[only ?? ''] ?? '–', '–', '–', `${master.url} is unavailable: ${master.why}`],
   )
   const others = only === undefined ? unheard.map((id) => [id, states[id] ?? '–', '–', '–', where]) : []
   return [
-    ...columns([['master', 'state', 'source', 'needs feed from', 'address'], ...rows, ...others]),
+    ...columns([['master', 'state', 'source', 'restart position', 'address'], ...rows, ...others]),
     ...answering.flatMap(({ id, conditions }) => conditionLines(id, conditions)),
     '',
   ].join('\n')
@@ -148,7 +148,7 @@ export function renderMasters(masters: readonly MasterPlace[]): string {
 
 /** How long a replica may be stopped before the feed has dropped what it needs. */
 function coverText({ feedFirst, feedCoverSeconds }: ReplicaSummary): string {
-  if (feedFirst === 0) return 'all of it'
+  if (feedFirst === 0) return 'complete'
   if (feedCoverSeconds === null) return '–'
   const unit = UNITS.find(({ seconds }) => feedCoverSeconds >= seconds)
   return unit === undefined

@@ -14,7 +14,7 @@ test('an avoided name that no replica or master has is pointed out', () => {
       ...{ replicas: {}, holders: [], snapshots: [], settings: { avoid } },
       trending: { methods: [], contracts: [], distinctContracts: { value: 0, error: 0 } },
     } as unknown as GossipReport)
-  assert.match(textWith('r1, r11,g1'), /avoided, but no replica or master +r11, g1$/)
-  assert.doesNotMatch(textWith(' r1 '), /avoided/)
-  assert.doesNotMatch(textWith(''), /avoided/)
+  assert.match(textWith('r1, r11,g1'), /unknown names in avoid +r11, g1$/)
+  assert.doesNotMatch(textWith(' r1 '), /unknown names/)
+  assert.doesNotMatch(textWith(''), /unknown names/)
 })

@@ -16,7 +16,7 @@ export function reportText({
   settings,
 }: GossipReport): string {
   const rows = members.map((one) => {
-    const health = one.health === 'alive' && !one.hasAnswered ? 'no answer' : one.health
+    const health = one.health === 'alive' && !one.hasAnswered ? 'no response' : one.health
     return [
       one.name,
       one.role,
@@ -32,12 +32,12 @@ export function reportText({
     (name) => !members.some((one) => one.name === name && one.link !== undefined),
   )
   const summary = [
-    ['replicas', load ? `${bounded(load.count)}, with ${bounded(load.sum)} calls a second` : ''],
-    ['their heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
-    ['copies of the state', holders.join(', ') || 'none'],
+    ['replicas', load ? `${bounded(load.count)}, serving ${bounded(load.sum)} req/s` : ''],
+    ['replica heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
+    ['full state', holders.join(', ') || 'none'],
     ['snapshots', snapshots.map(offerText).join(', ') || 'none'],
-    ['methods in 10 s', ranked(trending.methods)],
-    ['contracts in 10 s', ranked(trending.contracts)],
+    ['top methods (10 s)', ranked(trending.methods)],
+    ['top contracts (10 s)', ranked(trending.contracts)],
     ['distinct contracts', bounded(trending.distinctContracts)],
     [
       'settings',
@@ -45,9 +45,9 @@ export function reportText({
         .map((pair) => pair.join('='))
         .join(' '),
     ],
-    ['avoided, but no replica or master', strangers.join(', ')],
+    ['unknown names in avoid', strangers.join(', ')],
   ]
-  const titles = ['name', 'role', 'health', 'heard', 'head', 'load', 'overlay', 'link']
+  const titles = ['name', 'role', 'health', 'last seen', 'head', 'req/s', 'gossip', 'link']
   return [columns([titles, ...rows]), '', columns(summary.filter(([, text]) => text !== ''))]
     .flat()
     .join('\n')

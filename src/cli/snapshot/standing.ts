@@ -39,10 +39,10 @@ export async function snapshotLines(
           faults,
           openFeed({ ...values, feed }, newest, scope).then((log) => joiningText(found, log)),
         )
-      : newest && 'add --feed to see whether the feed can be joined there'
+      : newest && 'add --feed to check whether new members can join from this snapshot'
   return [
     `snapshot   ${newest ? `${shortId(newest)} of block ${newest.block.number}, taken ${ago(newest.takenAtMs)}` : 'none'}`,
-    `restored   ${trial ? `${shortId(trial)} in ${timeText(trial.restoreMs)}, tried ${ago(trial.atMs)}` : 'never tried: see drover snapshot retain'}`,
+    `restored   ${trial ? `${shortId(trial)} in ${timeText(trial.restoreMs)}, tested ${ago(trial.atMs)}` : 'never tested: see drover snapshot retain'}`,
     ...(joining ? [`joining    ${joining}`] : []),
     ...faults.map(({ message }) => `  ${message}`),
   ]
@@ -50,12 +50,12 @@ export async function snapshotLines(
 
 async function joiningText(all: readonly Manifest[], feed: RecordLog): Promise<string> {
   const [identity, { first }] = [await feed.identity(), await feed.bounds()]
-  if (first === 0) return 'new replicas and masters can join without a time limit: the feed is whole'
+  if (first === 0) return 'new replicas and masters can join at any time: the feed has not been trimmed'
   const own = all.filter((one) => one.feed === identity && one.position >= first)
   const best = own.find(({ checkpoint }) => checkpoint) ?? own[0] ?? (all[0] as Manifest)
   const why = (await joinCheckFromRecords(feed, [best]))(best)
-  if (why !== undefined) return `NO snapshot can be joined: ${why}. Create a new one`
+  if (why !== undefined) return `NO usable snapshot: ${why}. Create a new one`
   const marginMs = best.takenAtMs - ((await writtenAtMs(feed, first)) ?? best.takenAtMs)
   const who = best.checkpoint ? 'new replicas and masters' : 'new replicas, but NO masters,'
-  return `${who} can join at ${shortId(best)}, until the feed drops ${timeText(marginMs)} more (drover snapshot retain never does)`
+  return `${who} can join from ${shortId(best)} until another ${timeText(marginMs)} of the feed is trimmed (drover snapshot retain never trims that far)`
 }

@@ -49,8 +49,8 @@ test('the dashboard shows the timeline of each block, and the effects of a kill 
   try {
     const page = await browser.open(url, { width: 1280, scheme: 'light' })
     await waitForText(page, '#verdict h1', /^Healthy$/)
-    await waitForText(page, '#chosen', /^Block [\d,]+ · \d+ transactions? · .* · users had it after \d+ ms$/)
-    await waitForText(page, '#load', /eth_call/)
+    await waitForText(page, '#block-summary', /^Block [\d,]+ · \d+ transactions? · .* · served after \d+ ms$/)
+    await waitForText(page, '#traffic', /eth_call/)
     // The master, two replicas and the gateway each have a block.
     await waitForExpression(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
 
@@ -65,25 +65,25 @@ test('the dashboard shows the timeline of each block, and the effects of a kill 
     assert.ok(worst)
     await waitForText(page, '#verdict h1', /^Healthy$/)
 
-    await page.evaluate(`document.querySelector('[data-replace]').click()`)
+    await page.evaluate(`document.querySelector('[data-reorg]').click()`)
     await waitForText(
       page,
       '#events',
       /Reorg replaced 3 blocks\. The served head (stayed at|advanced to) block [\d,]+\./,
     )
-    const struck = await page.evaluate(`document.querySelectorAll('#columns .column.replaced').length`)
+    const struck = await page.evaluate(`document.querySelectorAll('#columns .column.reorged').length`)
     assert.equal(struck, 3)
 
     const gateway = findListenerPid(address) as number
     process.kill(gateway, 'SIGSTOP')
-    const dimmed = `getComputedStyle(document.querySelector('#figures')).opacity`
+    const dimmed = `getComputedStyle(document.querySelector('#stats')).opacity`
     const title = `document.querySelector('#verdict h1').textContent`
     await waitForExpression(page, `${title} === 'Gateway is down' && ${dimmed} < 1`)
     process.kill(gateway, 'SIGCONT')
     await waitForExpression(page, `${title} === 'Healthy' && ${dimmed} === '1'`)
 
     await dev.stop()
-    await waitForText(page, '#verdict h1', /^This page has lost its server$/)
+    await waitForText(page, '#verdict h1', /^Disconnected from the dashboard server$/)
     const broken = page.errors.filter((error) => !error.includes('/stream'))
     assert.deepEqual(broken, [])
 

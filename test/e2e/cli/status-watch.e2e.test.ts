@@ -23,7 +23,7 @@ test('one picture of a cluster is printed, whichever member is asked', {
     for (const { code, output } of pictures) {
       assert.equal(code, 0, output)
       assert.match(output, /^[●▲] .+\n {2}.*replica/)
-      assert.match(output, /^ {2}block that users see {2}\d+ /m)
+      assert.match(output, /^ {2}head +\d+ /m)
       for (const id of ['client', 'm1', 'r1', 'r2', 'gateway'])
         assert.match(output, new RegExp(`^[●▲] +${id} .* \\d+ `, 'm'))
     }

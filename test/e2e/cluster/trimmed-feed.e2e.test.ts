@@ -88,9 +88,9 @@ test('a cluster survives feed retention and killed masters', {
       while ((await feedBytes(cluster)) < RETAIN_BYTES / 2) await mine()
       const output = await waitFor('the replica to report its feed coverage', WAIT_MS, async () => {
         const run = await DroverProcess.run('status', '--gateway', gateway.url)
-        return /^r1 .* all of it /m.test(run.output) ? run.output : undefined
+        return /^r1 .* complete /m.test(run.output) ? run.output : undefined
       })
-      assert.doesNotMatch(output, /begins at position/)
+      assert.doesNotMatch(output, /starts at position/)
     })
 
     const all = operators.join(',')
@@ -131,7 +131,7 @@ test('a cluster survives feed retention and killed masters', {
         const [, from] = new RegExp(`^${id} +.+? +(\\d+) +${operators[index]}$`, 'm').exec(output) ?? []
         assert.ok(Number(from) >= next, output)
       }
-      assert.match(output, /^– +– +– +– +http:\/\/127\.0\.0\.1:1 does not answer/m)
+      assert.match(output, /^– +– +– +– +http:\/\/127\.0\.0\.1:1 is unavailable/m)
     })
 
     await t.test(
@@ -145,7 +145,7 @@ test('a cluster survives feed retention and killed masters', {
           assert.equal(replica?.feedFirst, first)
           assert.ok((replica.feedCoverSeconds ?? 0) > 0, String(replica.feedCoverSeconds))
           const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
-          assert.match(output, new RegExp(`begins at position ${first}: a new master needs a snapshot`))
+          assert.match(output, new RegExp(`starts at position ${first}: a new master needs a snapshot`))
           assert.match(output, /^r1 .* \d+ (s|min|h|d) /m)
           return true
         })

@@ -1,0 +1,94 @@
+/** Renders the panels below the block timeline: sync progress, traffic, resources and events. */
+import { byId, escapeHtml, setHtml, statusIcon } from './dom.js'
+import { formatApproxDuration, formatBytes, formatDuration, formatTime, UNKNOWN } from './format.js'
+
+/** @import { ClusterStatus, ResourceUsage, Member, Traffic } from '../src/dashboard/contract.ts' */
+
+const WINDOW_SECONDS = 60
+const BAR_WIDTH = 10
+const CHART_HEIGHT = 40
+
+/** Renders the request rate as a bar chart, with rate and latency by method. @param {Traffic} traffic */
+export function renderTraffic({ perSecond, methods, failed }) {
+  const peak = Math.max(1, ...perSecond)
+  const bars = perSecond.map((requests, i) => {
+    const height = (requests / peak) * (CHART_HEIGHT - 2)
+    const x = (WINDOW_SECONDS - perSecond.length + i) * BAR_WIDTH
+    return `<rect x="${x}" y="${CHART_HEIGHT - height}" width="${BAR_WIDTH - 2}" height="${height}"/>`
+  })
+  const rows = methods.map((load) => {
+    const rate = load.perSecond.toFixed(load.perSecond < 9.95 ? 1 : 0)
+    return `<tr><td>${escapeHtml(load.method)}</td><td>${rate}</td><td>${formatDuration(load.p50Ms)}</td><td>${formatDuration(load.p99Ms)}</td></tr>`
+  })
+  const label = `Request rate over the last ${WINDOW_SECONDS} seconds, peaking at ${peak} per second`
+  const chart = `<svg class="rate-chart" viewBox="0 0 ${WINDOW_SECONDS * BAR_WIDTH} ${CHART_HEIGHT}" preserveAspectRatio="none" role="img" aria-label="${label}">${bars.join('')}</svg>`
+  const header = '<tr><th>Method</th><th>req/s</th><th>p50</th><th>p99</th></tr>'
+  setHtml(
+    'traffic',
+    rows.length === 0
+      ? `<p class="muted">${failed === null ? 'No metrics from the gateway.' : 'No requests yet.'}</p>`
+      : `${chart}<table>${header}${rows.join('')}</table>`,
+  )
+}
+
+const ROLE_LABELS = { client: 'execution client', master: 'master', replica: 'replica', gateway: 'gateway' }
+
+/**
+ * Renders CPU, memory and disk usage, averaged by role so that one replica can be compared with one node.
+ * @param {readonly Member[]} members
+ */
+export function renderResources(members) {
+  const rows = Object.entries(ROLE_LABELS).flatMap(([role, label]) => {
+    const usages = members.flatMap((member) =>
+      member.role === role && member.cost !== null ? [member.cost] : [],
+    )
+    if (usages.length === 0) return []
+    const note = usages.length > 1 ? ` <small>avg of ${usages.length}</small>` : ''
+    const cores = mean(usages, (usage) => usage.cores)
+    const cpu = cores === null ? UNKNOWN : `${Math.round(cores * 100)} %`
+    const memory = formatBytes(mean(usages, (usage) => usage.memoryBytes))
+    const disk = formatBytes(mean(usages, (usage) => usage.diskBytes))
+    return [`<tr><td>${label}${note}</td><td>${cpu}</td><td>${memory}</td><td>${disk}</td></tr>`]
+  })
+  const header = '<tr><th>Role</th><th title="100 % is one core">CPU</th><th>Memory</th><th>Disk</th></tr>'
+  setHtml(
+    'resources',
+    rows.length === 0 ? '<p class="muted">No metrics yet.</p>' : `<table>${header}${rows.join('')}</table>`,
+  )
+}
+
+/**
+ * Averages the known values, or returns null if there are none.
+ * @param {readonly ResourceUsage[]} usages
+ * @param {(usage: ResourceUsage) => number | null} select
+ */
+function mean(usages, select) {
+  const values = usages.flatMap((usage) => select(usage) ?? [])
+  return values.length === 0 ? null : values.reduce((sum, value) => sum + value, 0) / values.length
+}
+
+/** Renders the event log, newest first. @param {ClusterStatus['events']} events */
+export function renderEvents(events) {
+  const rows = events.map(
+    ({ at, level, text }) =>
+      `<li><time>${formatTime(at)}</time>${statusIcon(level)}<span>${escapeHtml(text)}</span></li>`,
+  )
+  setHtml('events', rows.length === 0 ? '<li class="muted">No events yet.</li>' : rows.join(''))
+}
+
+/**
+ * Renders each replica's state sync and backfill progress, and the requests that still need the execution
+ * client. The panel is hidden unless the cluster is attached to a running node.
+ * @param {ClusterStatus['independence']} progress
+ */
+export function renderSyncProgress(progress) {
+  byId('sync-panel').hidden = progress === null
+  if (progress === null) return
+  const rows = progress.fills.map(({ id, what, share, leftMs }) => {
+    const eta = leftMs === null ? '' : `, about ${formatApproxDuration(leftMs)} left`
+    const text = share === 1 ? 'complete' : `${(100 * share).toFixed(1)} %${eta}`
+    return `<label><span>${escapeHtml(id)} ${escapeHtml(what)}</span><progress value="${share}"></progress><span>${text}</span></label>`
+  })
+  const needs = escapeHtml(progress.needsClient.join('; '))
+  setHtml('sync', `${rows.join('')}<p class="muted">Still served by the execution client: ${needs}.</p>`)
+}

@@ -1,0 +1,63 @@
+/** Renders the top of the dashboard: the health verdict and the four headline stats. */
+import { byId, escapeHtml, setHtml, statusIcon } from './dom.js'
+import { formatCount, formatDuration, formatTime, pluralize, UNKNOWN } from './format.js'
+
+/** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
+
+/** Renders the verdict with its impact, recommended action and start time. @param {Verdict} verdict */
+export function renderVerdict({ level, title, effect, since, advice }) {
+  byId('verdict').className = level
+  const summary = `<div><h1>${escapeHtml(title)}</h1><p>${escapeHtml(effect)}</p></div>`
+  const action =
+    advice === null ? '' : `<div class="advice"><b>What to do</b><p>${escapeHtml(advice)}</p></div>`
+  const started =
+    since === null ? '' : `since ${formatTime(since)} <span data-since="${since}" aria-hidden="true"></span>`
+  setHtml('verdict', `${statusIcon(level)}${summary}${action}<p class="since">${started}</p>`)
+}
+
+/** Renders the head, block propagation, request rate and latency. @param {ClusterStatus} status */
+export function renderStats(status) {
+  setHtml('stats', [headStat(status), propagationStat(status), ...trafficStats(status)].join(''))
+}
+
+/** @param {string} label @param {string} value @param {string} detail */
+const stat = (label, value, detail) => `<div><dt>${label}</dt><dd>${value}</dd><p>${detail}</p></div>`
+
+/** @param {number | null | undefined} ms */
+const p50 = (ms) => (ms == null ? UNKNOWN : `<small>p50</small> ${formatDuration(ms)}`)
+
+/** @param {ClusterStatus} status */
+function headStat({ served: head }) {
+  if (head === null) return stat('Head', UNKNOWN, 'no blocks yet')
+  const { rollbacks } = head
+  const rollbackText =
+    rollbacks === null ? '' : `${rollbacks > 0 ? pluralize(rollbacks, 'rollback') : 'no rollbacks'} · `
+  const finality = head.finalized ? `finalized ${formatCount(head.finalized)}` : 'none finalized'
+  return stat('Head', formatCount(head.number), `${rollbackText}${finality}`)
+}
+
+/** Summarises the time from the execution client to the served head. @param {ClusterStatus} status */
+function propagationStat({ blocks }) {
+  const delaysMs = blocks
+    .flatMap(({ servedAt, firstSeenAt, replaced }) =>
+      servedAt === null || replaced ? [] : servedAt - firstSeenAt,
+    )
+    .sort((a, b) => a - b)
+  const detail =
+    delaysMs.length === 0
+      ? 'no blocks yet'
+      : `max ${formatDuration(delaysMs.at(-1))} over ${pluralize(delaysMs.length, 'block')}`
+  return stat('Block propagation', p50(delaysMs[delaysMs.length >> 1]), detail)
+}
+
+/** @param {ClusterStatus} status */
+function trafficStats({ traffic, members }) {
+  if (members.some(({ role, state }) => role === 'gateway' && state === 'down'))
+    return ['Requests', 'Latency'].map((label) => stat(label, UNKNOWN, 'gateway is down'))
+  const { failed, perSecond, p50Ms, p99Ms } = traffic
+  const failures = failed === null ? '' : `${formatCount(failed)} failed in the last minute`
+  return [
+    stat('Requests', `${formatCount(perSecond.at(-1))} <small>req/s</small>`, failures),
+    stat('Latency', p50(p50Ms), p99Ms === null ? '' : `p99 ${formatDuration(p99Ms)}`),
+  ]
+}

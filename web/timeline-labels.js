@@ -1,0 +1,83 @@
+/** Renders the text around the block timeline: member names and states, and the timings of the selected block. */
+import { escapeHtml, setHtml, statusIcon } from './dom.js'
+import { formatBytes, formatCount, formatDuration, pluralize } from './format.js'
+
+/** @import { BlockTimeline, Level, Member } from '../src/dashboard/contract.ts' */
+
+/** Returns the index of the last row above the feed line. @param {readonly Member[]} members */
+export const lastRowAboveFeed = (members) =>
+  members.findLastIndex(({ role }) => role === 'client' || role === 'master')
+
+/** Renders each member's name and state to the left of its row. @param {readonly Member[]} members */
+export function renderMemberLabels(members) {
+  // The leader is only known if the dashboard reads the feed or the masters' metrics.
+  const isLeaderKnown = members.some(({ role, active }) => role === 'master' && active)
+  const rows = members.map((member, i) => {
+    const level = levelOf(member)
+    const state = escapeHtml(stateText(member, isLeaderKnown))
+    const label = `${statusIcon(level)}<b>${escapeHtml(member.id)}</b><span title="${state}">${state}</span>`
+    return `<div class="${level}">${label}</div>${i === lastRowAboveFeed(members) ? '<i>feed</i>' : ''}`
+  })
+  setHtml('members', rows.join(''))
+}
+
+/** @param {Member} member @returns {Level} */
+function levelOf({ state, role }) {
+  if (state === 'at head' || state === 'starting') return 'good'
+  return role === 'replica' || role === 'master' ? 'watch' : 'bad'
+}
+
+/** @param {Member} member @param {boolean} isLeaderKnown */
+function stateText({ state, role, behind, active, version }, isLeaderKnown) {
+  if (state === 'catching up') return `${pluralize(behind ?? 0, 'block')} behind`
+  if (state !== 'at head') return state
+  if (role === 'client') return (version ?? '').replace(/\/v?/, ' ').split(/[-/+]/)[0] ?? ''
+  if (role === 'master' && !isLeaderKnown) return 'master'
+  if (role === 'master') return active ? 'master, leader' : 'master, standby'
+  if (role === 'gateway') return 'serving'
+  return active ? 'replica' : 'replica, not routable'
+}
+
+/**
+ * Renders the selected block's delay at each member, relative to the execution client, and its summary line.
+ * @param {readonly Member[]} members
+ * @param {BlockTimeline | undefined} block
+ */
+export function renderBlockDetails(members, block) {
+  if (block === undefined) {
+    setHtml('delays', '')
+    return setHtml('block-summary', 'Waiting for the next block from the execution client.')
+  }
+  const rows = members.map((member, i) => {
+    const at = arrivalTime(member, block)
+    const delayMs = at === null ? null : at - block.firstSeenAt
+    const text = delayMs === null ? '' : delayMs === 0 ? '0 ms' : `+${formatDuration(delayMs)}`
+    const attributes = member.role === 'gateway' ? ' class="total"' : ''
+    return `<div${attributes}>${text}</div>${i === lastRowAboveFeed(members) ? '<i></i>' : ''}`
+  })
+  setHtml('delays', rows.join(''))
+  setHtml('block-summary', blockSummary(block))
+}
+
+/** Returns when the block reached a member, or null if unknown. @param {Member} member @param {BlockTimeline} block */
+function arrivalTime({ id, role }, { firstSeenAt, published, applied, servedAt }) {
+  if (role === 'client') return firstSeenAt
+  if (role === 'gateway') return servedAt
+  if (role === 'replica') return applied[id] ?? null
+  return published?.by === id ? published.at : null
+}
+
+/** @param {BlockTimeline} block */
+function blockSummary({ number, transactions, published, replaced, servedAt, firstSeenAt }) {
+  const outcome = replaced
+    ? 'reorged out'
+    : servedAt === null
+      ? 'propagating'
+      : `served after <b>${formatDuration(servedAt - firstSeenAt)}</b>`
+  return [
+    `<b>Block ${formatCount(number)}</b>`,
+    ...(transactions === null ? [] : [pluralize(transactions, 'transaction')]),
+    ...(published === null ? [] : [`${formatBytes(published.bytes)} on the feed`]),
+    outcome,
+  ].join(' · ')
+}
