@@ -40,7 +40,7 @@ export function parseChainConfig(value: unknown): ChainConfig {
   if (first.at > 0) return knownUntil(unknownForks, family.read(json))
   throw new Fault(
     'chain/unsupported-rules',
-    `genesis activates a fork that this release does not support: config.${first.key}. Upgrade drover, or create a test chain without that key (docs/operations.md, "A test chain of geth")`,
+    `genesis activates a fork that this release does not support: config.${first.key}. Upgrade drover, or create a test chain without that key (docs/operations.md, "A geth test chain")`,
     { key: first.key },
   )
 }

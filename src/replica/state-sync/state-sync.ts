@@ -1,7 +1,7 @@
 /**
  * Entry point of state sync, which makes a cluster independent of its execution client's state. A replica
  * downloads the full state from a client or another member, and serves it to other members. See
- * docs/whole-state.md.
+ * docs/state-sync.md.
  */
 import type { Exchange } from '#net/exchange.ts'
 import { createConditions } from '#telemetry/conditions.ts'
