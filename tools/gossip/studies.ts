@@ -81,7 +81,7 @@ const admission: Study = ({ nodes, seed }) => {
     const cells = runs.map(({ syncs, staleSeconds }) => `${syncs.toFixed(3)} / ${Math.round(staleSeconds)} s`)
     return { name, cells, ys: runs.map(({ syncs }) => syncs) }
   })
-  const title = `Syncs for each node and minute (seed ${seed})`
+  const title = `Syncs per node per minute (seed ${seed})`
   return { rows: rowsOf('nodes', xs, lines), plot: { title, xTitle: 'nodes', xs, lines } }
 }
 

@@ -74,7 +74,7 @@ test(
       assert.equal(truth?.level, setup.level === 'agreed' ? 'receipts' : setup.level)
       for (const { lie, cells } of rows) {
         const found = await follow(net, setup, lie)
-        const harmless = found.told === 0 ? 'not asked' : 'ignored'
+        const harmless = found.told === 0 ? 'not requested' : 'ignored'
         cells.push(found.stop ?? (found.frame?.frameDigest === truth?.frameDigest ? harmless : '**served**'))
       }
     }
@@ -122,7 +122,7 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
       const falsified = proxies[0]?.falsified()
       if (head === FALSIFIED_BLOCK) return { told: falsified, frame }
       if (isDisputed) return { told: falsified, stop: 'disputed' }
-      return isRefused && head === FALSIFIED_BLOCK - 1 ? { told: falsified, stop: 'refused' } : undefined
+      return isRefused && head === FALSIFIED_BLOCK - 1 ? { told: falsified, stop: 'rejected' } : undefined
     })
   } finally {
     abort.abort()
