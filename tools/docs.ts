@@ -169,22 +169,24 @@ export function renderRpc(): string {
   const types = Object.entries(TYPES).flatMap(([name, type]) =>
     'description' in type ? [`| ${name} | ${type.description} |`] : [],
   )
-  return `# Methods
+  return `# JSON-RPC methods
 
-Made from the table of methods by \`node tools/docs.ts\`. \`rpc.discover\` gives the same list as an
-[OpenRPC](https://open-rpc.org) document.
+This page lists the JSON-RPC methods that Drover supports. It is generated from the method table by
+\`node tools/docs.ts\`, and \`rpc.discover\` returns the same list as an [OpenRPC](https://open-rpc.org) document.
 
-\`?\` marks a parameter that may be left out, and a result that may be \`null\`. Where a replica and a client are
-named, the client is asked for what no replica has: pending state, its pool, what is older than the feed. That
-needs a gateway with a master. Types in capitals are those of the
-[execution API](https://ethereum.github.io/execution-apis/). A WebSocket also answers \`eth_subscribe\`,
-\`eth_unsubscribe\` and \`debug_subscribe\` ([subscriptions](subscriptions.md)).
+\`?\` marks an optional parameter, or a result that may be \`null\`. Capitalised types are those of the
+[execution API](https://ethereum.github.io/execution-apis/), and the other types are explained at the end.
 
-| method | parameters | result | what | answered by |
+In the last column, "client" is a master's execution client. Where it is listed with "replica", it serves only what no
+replica has: pending state, its transaction pool, and data older than the feed. That requires a gateway that is linked
+to a master. Over a WebSocket, Drover also supports \`eth_subscribe\`, \`eth_unsubscribe\` and \`debug_subscribe\`
+([subscriptions](subscriptions.md)).
+
+| method | parameters | result | description | served by |
 |---|---|---|---|---|
 ${rows.join('\n')}
 
-| type | what |
+| type | description |
 |---|---|
 ${types.join('\n')}
 `
