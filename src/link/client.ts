@@ -95,7 +95,7 @@ function createLink(
     lastStatus: () => lastStatus,
     inFlight: requests.count,
     request: requests.sendRequest,
-    requestFeedEnd: (nonce) => connection.send(encodeToServer({ kind: 'askFeedEnd', nonce })),
+    requestFeedEnd: (nonce) => connection.send(encodeToServer({ kind: 'requestFeedEnd', nonce })),
     wantPending: (isWanted) => connection.send(encodeToServer({ kind: 'wantPending', isWanted })),
     abortRequests: () => requests.endAll('silent'),
     ended: ended.promise,

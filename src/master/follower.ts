@@ -209,7 +209,7 @@ async function follow(
       saveCheckpoints(link.identity, { ...deps, folder, readBack }, until),
     )
   scope.spawn('publish', (until) => publisher.run(until))
-  scope.spawn('beat', (until) => sendHeartbeats(session, publisher, blockTime, chain.version, until))
+  scope.spawn('heartbeat', (until) => sendHeartbeats(session, publisher, blockTime, chain.version, until))
 
   const frames = createFrameReader(link.read)
   const feed = {

@@ -141,7 +141,7 @@ export function buildHeartbeat(session: Session, version: string): Heartbeat {
   const forks = (session.rules?.now().forks ?? []).map((fork) =>
     fork.at === session.unsupportedFork?.at ? { ...fork, isRefused: true as const } : fork,
   )
-  return { kind: 'beat', phase, head, client, ...(forks.length > 0 && { forks }) }
+  return { kind: 'heartbeat', phase, head, client, ...(forks.length > 0 && { forks }) }
 }
 
 /** Polls the client's latest, safe and finalized blocks until the signal is aborted. */

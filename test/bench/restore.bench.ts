@@ -191,7 +191,7 @@ async function appendHeartbeat(feed: RecordLog): Promise<void> {
   const [client, { next }] = [{ id: 'bench', version: 'bench' }, await feed.bounds()]
   const head = refOf(genesis.header)
   await feed.append([
-    record({ kind: 'beat', phase: 'syncing', head, client, startBlockNumber: 0, readTo: next }),
+    record({ kind: 'heartbeat', phase: 'syncing', head, client, startBlockNumber: 0, readTo: next }),
   ])
 }
 

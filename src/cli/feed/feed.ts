@@ -187,8 +187,8 @@ function describeBody(body: RecordBody, schema: number): string {
       ].filter(Boolean)
       return `head ${describeBlock(body.head)}${marks.length > 0 ? `, ${marks.join(', ')}` : ''}`
     }
-    case 'beat':
-      return `beat ${body.phase}, client at ${body.head.number} (${body.client.version})`
+    case 'heartbeat':
+      return `heartbeat ${body.phase}, client at ${body.head.number} (${body.client.version})`
     case 'maintenanceLease':
       return `asks for maintenance ${formatLeaseId(body.lease)} of client ${body.client}: ${body.reason}${body.override ? ' (override)' : ''}`
     case 'maintenanceRelease':

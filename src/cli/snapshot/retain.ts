@@ -42,7 +42,7 @@ import {
   type Task,
 } from './task.ts'
 
-/** Some hundred blocks, with the beats between them. */
+/** Some hundred blocks, with the heartbeats between them. */
 const TRIAL_RECORDS = 5_000
 /** Clocks differ, and the head of a copied client may be unknown. */
 const CLIENT_MARGIN_MS = 600_000

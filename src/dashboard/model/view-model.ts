@@ -119,7 +119,7 @@ export function createViewModel(dev: () => DevCapabilities | null, startedAt: nu
     onFeedRecord({ producer, body, writtenAtMs = 0 }, receivedAt) {
       const ownTime = clocks.of(producer, writtenAtMs, receivedAt)
       const at = ownTime(writtenAtMs)
-      if (body.kind === 'beat') clientVersion = body.client.version
+      if (body.kind === 'heartbeat') clientVersion = body.client.version
       if (body.kind === 'framePart') frameEnded(producer, body, at)
       // If the execution client is followed directly, it reports its head sooner than the feed does.
       if (body.kind === 'headEvent' && isClientConnected !== true) {
@@ -127,7 +127,7 @@ export function createViewModel(dev: () => DevCapabilities | null, startedAt: nu
         // A lagging master reports an ancestor of the head, which is not a reorg.
         if (!timelines.isCanonical(body.head.hash)) reorg.setHead(body.head.hash, report?.head?.number)
       }
-      return body.kind !== 'beat'
+      return body.kind !== 'heartbeat'
     },
     onFeedLost() {
       feedHead = undefined

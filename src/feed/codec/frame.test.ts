@@ -259,7 +259,7 @@ const body = fc.oneof(
     receivedAtMs: fc.integer({ min: 1 }),
   }),
   fc.record({
-    kind: fc.constant('beat' as const),
+    kind: fc.constant('heartbeat' as const),
     phase: fc.constantFrom(
       'syncing' as const,
       'serving' as const,

@@ -115,7 +115,7 @@ function encodeBody(body: RecordBody): { case: NonNullable<BodyMessage['case']>;
       return { case: 'framePart', value: encodePart(body) }
     case 'headEvent':
       return { case: 'headEvent', value: encodeHeadEvent(body) }
-    case 'beat':
+    case 'heartbeat':
       return { case: 'heartbeat', value: encodeHeartbeat(body) }
     case 'maintenanceLease': {
       const { lease, client, reason, others, alarmAfterMs, override } = body
@@ -192,7 +192,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
     case 'heartbeat': {
       const { value } = body
       return {
-        kind: 'beat',
+        kind: 'heartbeat',
         phase: enumName(PHASES, value.phase, 'phase'),
         head: ref(value.head, 'head'),
         client: {

@@ -23,7 +23,7 @@ function feed() {
     grow: (to: number) => (highest = to),
     heartbeat: (master: string, phase: Phase, { head = highest, client = `c${master.slice(1)}` } = {}) =>
       append(master, {
-        kind: 'beat',
+        kind: 'heartbeat',
         phase,
         head: { number: head, hash: HASH },
         client: { id: client, version: 'x' },

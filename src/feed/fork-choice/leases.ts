@@ -91,7 +91,7 @@ export class Leases {
     const master = this.#master(id)
     master.lastPosition = position
     switch (body.kind) {
-      case 'beat':
+      case 'heartbeat':
         master.phase = body.phase
         master.client = body.client.id
         master.head = body.head.number
@@ -148,7 +148,7 @@ export class Leases {
           ? []
           : [this.#end(lease, lease.holder === producer ? 'release' : 'operator')]
       }
-      case 'beat':
+      case 'heartbeat':
         return body.phase !== 'serving'
           ? []
           : this.open()

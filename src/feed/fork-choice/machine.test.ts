@@ -21,7 +21,7 @@ for (const file of globSync(`${import.meta.dirname}/testdata/*.txt`).toSorted())
     const output = runHistory(commands)
     if (process.env['UPDATE'] === '1') writeFileSync(file, `${title}\n${input}\n----\n${output}\n`)
     else assert.equal(output, expected.trimEnd())
-    if (!output.includes('REFUSED')) assertRestorable(commands)
+    if (!output.includes('REJECTED')) assertRestorable(commands)
   })
 }
 
@@ -105,20 +105,20 @@ const head = fc
   .tuple(producer, block, fc.option(block, { freq: 2 }), fc.option(block, { freq: 1 }))
   .map(
     ([p, name, safe, final]) =>
-      `head ${p} ${name}${safe ? ` safe=${safe}` : ''}${final ? ` final=${final}` : ''}`,
+      `head ${p} ${name}${safe ? ` safe=${safe}` : ''}${final ? ` finalized=${final}` : ''}`,
   )
 const heartbeat = fc
   .tuple(producer, fc.constantFrom('serving', 'serving', 'serving', 'syncing'))
-  .map(([p, phase]) => `beat ${p} ${phase}`)
+  .map(([p, phase]) => `heartbeat ${p} ${phase}`)
 const restart = fc
   .tuple(producer, fc.integer({ min: 1, max: 3 }), fc.integer({ min: 1, max: 2 }))
-  .map(([p, epoch, incarnation]) => `life ${p} ${epoch} ${incarnation}`)
+  .map(([p, epoch, incarnation]) => `incarnation ${p} ${epoch} ${incarnation}`)
 /**
  * A rebase that rarely matches the current head, and mostly has a serving peer. In those cases it must be
  * ignored.
  */
 const rebase = fc
-  .tuple(producer, block, fc.constantFrom('7', '7 final=6', '8 safe=8 final=3'))
+  .tuple(producer, block, fc.constantFrom('7', '7 finalized=6', '8 safe=8 finalized=3'))
   .map(([p, after, base]) => `rebase ${p} after=${after} base=${base}`)
 const anyCommand = fc.oneof(
   { weight: 6, arbitrary: rebase },
@@ -134,12 +134,12 @@ const anyCommand = fc.oneof(
  */
 const generation = fc.constantFrom(
   'generation m1',
-  'generation m1 back',
-  'generation m1 back base=2',
+  'generation m1 rewind',
+  'generation m1 rewind base=2',
   'generation m1 base=2',
   'generation m1 base=2 safe=1',
-  'generation m1 base=2 safe=2 final=1',
-  'generation m1 base=2 final=2',
+  'generation m1 base=2 safe=2 finalized=1',
+  'generation m1 base=2 finalized=2',
 )
 /** Random records, mixed with most of the tree's frames, so that most heads have complete frames. */
 const plainHistories = fc
@@ -167,7 +167,7 @@ const derived = fc
     const checked = blocks.map((name, i) => `${name}:${delta(i)}`).join()
     return [
       ...blocks.map((name, i) => `frame ${p} ${name} ${blocks[i - 1] ?? 0} delta=${delta(i)}`),
-      `head ${p} ${blocks.at(-1)} checked=${checked} client=${c} final=${blocks[final] ?? 0}`,
+      `head ${p} ${blocks.at(-1)} checked=${checked} client=${c} finalized=${blocks[final] ?? 0}`,
     ]
   })
 const fence = fc
@@ -185,7 +185,7 @@ const disputeHistories = fc
       maxLength: 14,
     }),
   )
-  .map(([first, agree, steps]) => [`${first} agree=${agree}`, ...steps.flat()])
+  .map(([first, agree, steps]) => [`${first} quorum=${agree}`, ...steps.flat()])
 const histories = fc.oneof(plainHistories, disputeHistories)
 
 test('restoreFeedMachine yields the same decisions from every position of any history', () => {
@@ -195,12 +195,12 @@ test('restoreFeedMachine yields the same decisions from every position of any hi
 test('FeedMachine applies only complete frames, never reverts finality, and keeps safe and finalized canonical', () => {
   fc.assert(
     fc.property(histories, (commands) => {
-      const whole = new Set<string>()
+      const complete = new Set<string>()
       let finalized = 0
       for (const { effects, canonical, heads } of run(commands).states) {
         for (const effect of effects) {
-          if (effect.kind === 'frameComplete') whole.add(effect.frame.block.hash)
-          if (effect.kind === 'headMoved') for (const { hash } of effect.apply) assert.ok(whole.has(hash))
+          if (effect.kind === 'frameComplete') complete.add(effect.frame.block.hash)
+          if (effect.kind === 'headMoved') for (const { hash } of effect.apply) assert.ok(complete.has(hash))
         }
         assert.ok(heads !== undefined && heads.finalized.number >= finalized)
         finalized = heads.finalized.number
@@ -220,19 +220,19 @@ test('FeedMachine agrees with the reference implementation on random histories',
     fc.property(histories, (commands) => {
       const { records, states } = run(commands)
       const last = states.at(-1)
-      assert.deepEqual({ ...last?.heads, leader: last?.leader }, withoutTop(decideSlowly(records)))
+      assert.deepEqual({ ...last?.heads, leader: last?.leader }, decisionsOf(decideSlowly(records)))
     }),
     { numRuns: 250 },
   )
 })
-function withoutTop({ head: decided, safe, finalized, floor, leader }: ReturnType<typeof decideSlowly>) {
+function decisionsOf({ head: decided, safe, finalized, floor, leader }: ReturnType<typeof decideSlowly>) {
   return { head: decided, safe, finalized, floor, leader }
 }
 
 test('FeedMachine tracks the highest schema and does not rank the operator who raises it', () => {
   const history = new History()
   const machine = createFeedMachine()
-  const schemas = ['generation m1', 'raise operator 3', 'beat m1', 'raise operator 2'].map((command) => {
+  const schemas = ['generation m1', 'raise operator 3', 'heartbeat m1', 'raise operator 2'].map((command) => {
     for (const record of history.command(command)) machine.step(history.records.length - 1, record)
     return machine.schema()
   })
@@ -244,7 +244,7 @@ test('FeedMachine tracks the highest schema and does not rank the operator who r
 test('validateFence explains why a fence would not help', () => {
   const why = (master: string, from: number): string => {
     const machine = createFeedMachine()
-    runHistory(['generation m1', 'chain m1 1 4', 'head m1 4 final=1', 'frame m2 3 2 delta=x'], machine)
+    runHistory(['generation m1', 'chain m1 1 4', 'head m1 4 finalized=1', 'frame m2 3 2 delta=x'], machine)
     return machine.validateFence({ kind: 'fence', master, from }) ?? 'it helps'
   }
   assert.match(why('m9', 3), /no master m9, only m1, m2/)
@@ -258,16 +258,16 @@ test('the encoded machine state stays small', () => {
     'generation m1',
     'chain m1 1 40',
     'head m1 40',
-    'beat m1',
+    'heartbeat m1',
     'frame m2 40b 39',
-    'beat m2',
+    'heartbeat m2',
   ])
   assert.ok((states.at(-1)?.bytes.length ?? 0) < 12_000)
 })
 
 test('FeedMachine keeps the safe block when finality stalls beyond the retained chain', () => {
   const [history, machine] = [new History(), createFeedMachine()]
-  const commands = ['generation', 'chain m1 1 5', 'head m1 5 safe=4 final=2']
+  const commands = ['generation', 'chain m1 1 5', 'head m1 5 safe=4 finalized=2']
   for (let to = 55; to < 65_700; to += 50) commands.push(`chain m1 ${to - 49} ${to}`, `head m1 ${to}`)
   for (const command of commands) history.command(command)
   history.records.forEach((record, position) => machine.step(position, record))
@@ -278,7 +278,7 @@ test('FeedMachine keeps the safe block when finality stalls beyond the retained 
 test('a dev node rewinds the head only as far as the feed can resume from', () => {
   const headsAfter = (...commands: readonly string[]): number | undefined => {
     const [history, machine] = [new History(), createFeedMachine()]
-    for (const command of ['generation m1 back', 'chain m1 1 1030', 'head m1 1030', ...commands])
+    for (const command of ['generation m1 rewind', 'chain m1 1 1030', 'head m1 1030', ...commands])
       history.command(command)
     history.records.forEach((record, position) => machine.step(position, record))
     return machine.heads()?.head.number

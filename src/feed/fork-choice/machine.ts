@@ -219,7 +219,7 @@ function applyRecord({ state, tree }: MachineState, position: number, record: Fe
         : evaluateLatest(state, tree, id, producer)
       return [...effects, ...disputes, ...headEffects]
     }
-    case 'beat':
+    case 'heartbeat':
       producer.phase = body.phase
       producer.lastHeartbeats = [...producer.lastHeartbeats.slice(1 - DOWN_AFTER_HEARTBEATS), position]
       return [...effects, ...evaluateLatest(state, tree, id, producer)]

@@ -14,9 +14,9 @@ for (const file of globSync(`${import.meta.dirname}/testdata/publishing/*.txt`).
   const [title = '', ...rest] = readFileSync(file, 'utf8').split('\n')
   test(`${basename(file, '.txt')}: ${title.replace(/^# /, '')}`, () => {
     const [input = '', expected = ''] = rest.join('\n').split(/\n?----\n/)
-    const story = new PublishingScenario()
-    for (const line of input.split('\n')) story.run(line)
-    const output = story.output.join('\n')
+    const scenario = new PublishingScenario()
+    for (const line of input.split('\n')) scenario.run(line)
+    const output = scenario.output.join('\n')
     if (process.env['UPDATE'] === '1') writeFileSync(file, `${title}\n${input}\n----\n${output}\n`)
     else assert.equal(output, expected.trimEnd())
   })

@@ -148,7 +148,7 @@ export const PHASES = ['syncing', 'serving', 'maintaining', 'draining'] as const
 export type Phase = (typeof PHASES)[number]
 
 export interface Heartbeat {
-  readonly kind: 'beat'
+  readonly kind: 'heartbeat'
   readonly phase: Phase
   /** The client's head as this master last saw it. */
   readonly head: BlockRef

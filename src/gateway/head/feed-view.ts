@@ -46,7 +46,7 @@ const STALL_MESSAGES = {
     'replicas report different heads for the same feed position and no master confirms one: compare their releases and options',
   unconfirmed:
     'too few replicas have reached the newer head and no master confirms it: check why the others lag',
-  refused: 'the newer head has a lower finalized block than the served one, or no trusted replica has it',
+  rejected: 'the newer head has a lower finalized block than the served one, or no trusted replica has it',
 } satisfies Record<StallReason, string>
 
 /**
@@ -115,7 +115,7 @@ function createEffects(
     switch (effect.kind) {
       case 'serve':
         return // `changed` follows, when the holders are known
-      case 'askFeedEnd':
+      case 'requestFeedEnd':
         return deps.requestFeedEnd(effect.id, effect.nonce)
       case 'evict':
         log.warn('replica is unresponsive, removed from routing', { address: effect.id })

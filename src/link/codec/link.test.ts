@@ -103,7 +103,7 @@ const toServer: fc.Arbitrary<ToServer> = fc.oneof(
     traceparent: fc.string({ minLength: 1 }),
   }),
   record({ kind: fc.constant('cancel'), id: u32 }),
-  record({ kind: fc.constant('askFeedEnd'), nonce: u32 }),
+  record({ kind: fc.constant('requestFeedEnd'), nonce: u32 }),
   record({ kind: fc.constant('taken'), id: u32, bytes: u32 }),
   record({ kind: fc.constant('wantMoves') }),
   record({ kind: fc.constant('wantPending'), isWanted: fc.boolean() }),

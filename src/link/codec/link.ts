@@ -43,7 +43,7 @@ export type ToServer =
    * many more.
    */
   | { readonly kind: 'taken'; readonly id: number; readonly bytes: number }
-  | { readonly kind: 'askFeedEnd'; readonly nonce: number }
+  | { readonly kind: 'requestFeedEnd'; readonly nonce: number }
   /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
   | { readonly kind: 'wantMoves' }
   /**
@@ -180,7 +180,7 @@ const HAS_CLIENT = 4
 /** Capacity for all fields except the body. A request contains three block references. */
 const ENVELOPE_BYTES = 160
 
-const TO_SERVER = ['request', 'cancel', 'askFeedEnd', 'taken', 'wantMoves', 'wantPending'] as const
+const TO_SERVER = ['request', 'cancel', 'requestFeedEnd', 'taken', 'wantMoves', 'wantPending'] as const
 const TO_CALLER = [
   'status',
   'piece',
@@ -213,7 +213,7 @@ export function encodeToServer(message: ToServer, memo?: HeadMemo): Uint8Array {
       return out.u32(message.id).done()
     case 'taken':
       return out.u32(message.id).u32(message.bytes).done()
-    case 'askFeedEnd':
+    case 'requestFeedEnd':
       return out.u32(message.nonce).done()
     case 'wantMoves':
       return out.done()
@@ -251,7 +251,7 @@ function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer 
       return { kind, id: reader.u32() }
     case 'taken':
       return { kind, id: reader.u32(), bytes: reader.u32() }
-    case 'askFeedEnd':
+    case 'requestFeedEnd':
       return { kind, nonce: reader.u32() }
     case 'wantMoves':
       return { kind }

@@ -32,7 +32,7 @@ test('watchAgreement reports missing votes, and reports a dispute even without i
     { readBack, frames: { at: async () => undefined }, localHeadNumber: () => 1 },
     abort.signal,
   )
-  await after(0, 'generation m1 agree=2', 'frame m1 1 0')
+  await after(0, 'generation m1 quorum=2', 'frame m1 1 0')
   assert.deepEqual(await after(4_000, 'head m1 1 checked=1 client=a'), [128])
   assert.deepEqual(await after(2_000), [128, 'feed/unconfirmed'])
   assert.deepEqual(await after(9_000, 'head m2 1 checked=1 client=b'), [129])

@@ -269,7 +269,7 @@ export function createReadBack(
       if (heads === undefined) return
       frames.setHeads(heads)
       for (const effect of leases.step(position, record, heads.head.number)) callbacks.onLease(effect)
-      if (record.body.kind === 'beat') trackClient(record.producer, record.body.client)
+      if (record.body.kind === 'heartbeat') trackClient(record.producer, record.body.client)
     },
     claimEpoch() {
       assert(epoch === undefined, 'a process claims only one epoch')

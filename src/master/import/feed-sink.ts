@@ -106,10 +106,10 @@ export async function openFeedSink(
   let head = start
   let phase: Phase = 'syncing'
   const heartbeat = (): void =>
-    publisher.heartbeat({ kind: 'beat', phase, head, client: { id: 'file', version: VERSION } })
+    publisher.heartbeat({ kind: 'heartbeat', phase, head, client: { id: 'file', version: VERSION } })
   scope.spawn('follow feed', (until) => link.follow(until))
   scope.spawn('publish', (until) => publisher.run(until))
-  scope.spawn('beat', async (until) => {
+  scope.spawn('heartbeat', async (until) => {
     for (; !until.aborted; await clock.sleep(options.heartbeatMs, until)) heartbeat()
   })
   const sink: FeedSink = {

@@ -38,13 +38,13 @@ const command = fc.oneof(
     weight: 8,
     arbitrary: fc
       .tuple(master, block, fc.option(block))
-      .map(([m, name, final]) => `head ${m} ${name}${final === null ? '' : ` final=${final}`}`),
+      .map(([m, name, final]) => `head ${m} ${name}${final === null ? '' : ` finalized=${final}`}`),
   },
   {
     weight: 8,
     arbitrary: fc
       .tuple(master, fc.constantFrom('serving', 'serving', 'syncing', 'maintaining'), client)
-      .map((words) => `beat ${words.join(' ')}`),
+      .map((words) => `heartbeat ${words.join(' ')}`),
   },
   { weight: 2, arbitrary: fc.tuple(master, lease, client).map((words) => `lease ${words.join(' ')}`) },
   { weight: 1, arbitrary: fc.tuple(master, lease).map((words) => `release ${words.join(' ')}`) },
@@ -57,7 +57,7 @@ const command = fc.oneof(
     weight: 1,
     arbitrary: fc
       .tuple(master, fc.integer({ min: 1, max: 3 }), fc.integer({ min: 1, max: 2 }))
-      .map((words) => `life ${words.join(' ')}`),
+      .map((words) => `incarnation ${words.join(' ')}`),
   },
 )
 const histories = fc
@@ -147,7 +147,11 @@ test('resuming from a checkpoint at any record is equivalent to reading the feed
 test('a checkpoint of a long chain keeps finalized blocks indexed and stays small enough to write often', () => {
   const commands = ['generation m1']
   for (let at = 1; at <= 3_000; at += 100)
-    commands.push(`chain m1 ${at} ${at + 99}`, `head m1 ${at + 99} final=${Math.max(0, at - 40)}`, 'beat m1')
+    commands.push(
+      `chain m1 ${at} ${at + 99}`,
+      `head m1 ${at + 99} finalized=${Math.max(0, at - 40)}`,
+      'heartbeat m1',
+    )
   const records = bytesOf(commands)
   const splitAt = Math.floor(records.length * 0.8)
   const through = reader()
@@ -190,7 +194,13 @@ function memoryFolder(): { folder: Disk; files: Map<string, Uint8Array>; refuse(
   return { folder, files, refuse: (yes) => (refused = yes) }
 }
 
-const COMMANDS = ['generation m1', 'chain m1 1 6', 'head m1 6', 'beat m1 serving', 'beat m1 serving']
+const COMMANDS = [
+  'generation m1',
+  'chain m1 1 6',
+  'head m1 6',
+  'heartbeat m1 serving',
+  'heartbeat m1 serving',
+]
 
 async function keptFeed() {
   const feed = createMemoryRecordLog()
@@ -239,7 +249,7 @@ test('resumeFromCheckpoint ignores a checkpoint that is corrupt, from another fe
   await shorter.append(bytesOf(COMMANDS.slice(0, -1)))
   assert.equal((await positionAfter(folder, shorter, await feed.identity()))[0], 0)
   const other = createMemoryRecordLog()
-  await other.append(bytesOf([...COMMANDS.slice(0, -1), 'beat m1 syncing', 'beat m1 serving']))
+  await other.append(bytesOf([...COMMANDS.slice(0, -1), 'heartbeat m1 syncing', 'heartbeat m1 serving']))
   assert.equal((await positionAfter(folder, other, await feed.identity()))[0], 0)
   for (let at = 0; at < bytes.length; at += 97) {
     const corrupted = bytes.slice()
@@ -259,7 +269,7 @@ test('saveCheckpoints retries after a disk error and writes nothing while no rec
   const before = [...files.values()][0]
   await clock.advance(60_000)
   assert.equal([...files.values()][0], before)
-  const [position] = await feed.append(bytesOf(['generation m1', 'beat m2 serving']).slice(1))
+  const [position] = await feed.append(bytesOf(['generation m1', 'heartbeat m2 serving']).slice(1))
   for (const record of await feed.read(position as number, { maxBytes: 1_000 })) first.readBack.apply(record)
   refuse(true)
   await clock.advance(60_000)

@@ -71,7 +71,10 @@ function masterAfter(...commands: readonly string[]) {
 }
 
 test('crossGaps writes a rebase and logs why if no master can fill the gap', async () => {
-  const { read, published, lines, done, walk, advance } = master('beat m1 syncing', 'beat m2 syncing')
+  const { read, published, lines, done, walk, advance } = master(
+    'heartbeat m1 syncing',
+    'heartbeat m2 syncing',
+  )
   assert.equal(await advance(), 'gap')
   assert.deepEqual(
     published.map((body) => body.kind === 'rebase' && [body.after.number, body.base.number]),
@@ -86,28 +89,32 @@ test('crossGaps writes a rebase and logs why if no master can fill the gap', asy
 })
 
 test('crossGaps waits for the frames of serving peers and skips no block', async () => {
-  const { read, published, lines, advance } = master('beat m1 serving', 'beat m2 syncing')
+  const { read, published, lines, advance } = master('heartbeat m1 serving', 'heartbeat m2 syncing')
   for (let i = 0; i < 2; i++) assert.equal(await advance(), 'gap')
   assert.match(lines.join(), /^execution client lacks the state for the next blocks; waiting[^,]*$/)
   // The other master's frames are applied from the feed first.
   read('frame m1 15 14')
   read('head m1 15')
-  for (let i = 0; i < 3; i++) read('beat m2 syncing')
+  for (let i = 0; i < 3; i++) read('heartbeat m2 syncing')
   await advance()
   assert.deepEqual(published, [])
 })
 
 test('crossGaps rebases alone if its only peer misses three heartbeats', async () => {
-  const { read, published, advance } = master('beat m1 serving', 'beat m2 syncing', 'beat m2 syncing')
+  const { read, published, advance } = master(
+    'heartbeat m1 serving',
+    'heartbeat m2 syncing',
+    'heartbeat m2 syncing',
+  )
   await advance()
   assert.deepEqual(published, [])
-  read('beat m2 syncing')
+  read('heartbeat m2 syncing')
   await advance()
   assert.equal(published.length, 1)
 })
 
 test('crossGaps also rebases if the client has reorged away from the end of the feed', async () => {
-  const { published, walk, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
+  const { published, walk, once, advance } = master('heartbeat m1 syncing', 'heartbeat m2 syncing')
   walk.restart(refNamed('13')) // the fork point
   await once()
   assert.equal(published.length, 0, 'the feed may have the next blocks')
@@ -119,7 +126,7 @@ test('crossGaps also rebases if the client has reorged away from the end of the 
 })
 
 test('crossGaps skips no block while a syncing peer fills the gap', async () => {
-  const { read, published, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
+  const { read, published, once, advance } = master('heartbeat m1 syncing', 'heartbeat m2 syncing')
   await advance(20_000)
   for (const number of [15, 16, 17]) {
     read(`frame m1 ${number} ${number - 1}`)
@@ -133,9 +140,9 @@ test('crossGaps skips no block while a syncing peer fills the gap', async () => 
 
 test("crossGaps does not wait forever for a peer whose frames need this master's vote", async () => {
   const { read, published, advance } = masterAfter(
-    'generation m1 agree=2 base=14',
-    'beat m1 serving',
-    'beat m2 syncing',
+    'generation m1 quorum=2 base=14',
+    'heartbeat m1 serving',
+    'heartbeat m2 syncing',
   )
   for (const number of [15, 16]) {
     assert.deepEqual(published, [])
@@ -147,8 +154,8 @@ test("crossGaps does not wait forever for a peer whose frames need this master's
 
 test("crossGaps passes a peer's proposal to the choice of the start block", async () => {
   const { offered, once } = masterAfter(
-    'generation m1 agree=2 base=14',
-    'beat m1 syncing',
+    'generation m1 quorum=2 base=14',
+    'heartbeat m1 syncing',
     'rebase m1 after=14 base=390 client=c1',
   )
   await once()
@@ -156,7 +163,7 @@ test("crossGaps passes a peer's proposal to the choice of the start block", asyn
 })
 
 test('crossGaps does not wait if there is no peer', async () => {
-  const { published, once } = master('beat m2 syncing', 'beat m2 syncing', 'beat m2 syncing')
+  const { published, once } = master('heartbeat m2 syncing', 'heartbeat m2 syncing', 'heartbeat m2 syncing')
   await once()
   assert.equal(published.length, 1)
 })

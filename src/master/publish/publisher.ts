@@ -263,7 +263,7 @@ function bodiesOf(item: QueueItem<EncodedFrame>, partBytesMax: number | undefine
 
 function count(bodies: readonly RecordBody[], metrics: MasterMetrics): void {
   for (const body of bodies) {
-    if (body.kind === 'beat') metrics.heartbeatsPublished.add(1)
+    if (body.kind === 'heartbeat') metrics.heartbeatsPublished.add(1)
     if (body.kind !== 'framePart') continue
     metrics.publishedBytes.add(body.bytes.length)
     if (body.index === body.count - 1) metrics.framesPublished.add(1)

@@ -125,7 +125,7 @@ class ReferenceForkChoice {
       })
     } else if (body.kind === 'fence') {
       this.#fence(body)
-    } else if (body.kind === 'beat') {
+    } else if (body.kind === 'heartbeat') {
       producer.serving = body.phase === 'serving'
       producer.heartbeats.push(position)
       if (producer.event !== undefined) this.#evaluate(record.producer, producer.event.event)

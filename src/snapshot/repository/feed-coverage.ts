@@ -53,7 +53,7 @@ export async function hasGapAfter(feed: RecordLog, { position, block }: Manifest
   let coveredTo = position
   for await (const { bytes } of recordsBetween(feed, Math.max(position, next - RECENT_RECORDS), next)) {
     const { body } = decodeRecord(bytes)
-    if (body.kind !== 'beat' || body.startBlockNumber === undefined) continue
+    if (body.kind !== 'heartbeat' || body.startBlockNumber === undefined) continue
     if (body.startBlockNumber > block.number) return true
     // Not the heartbeat's own position: its master may not have read a `rebase` record that precedes it.
     coveredTo = Math.max(coveredTo, body.readTo ?? 0)

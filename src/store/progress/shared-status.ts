@@ -247,4 +247,4 @@ export type ApplierNotification =
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number | undefined }
 
 /** Messages from the RPC threads to the applier. */
-export type RpcThreadRequest = { readonly kind: 'askFeedEnd'; readonly nonce: number }
+export type RpcThreadRequest = { readonly kind: 'requestFeedEnd'; readonly nonce: number }

@@ -132,5 +132,5 @@ test('two masters publish each block once, and one continues alone', {
 })
 
 function isServing({ body }: FeedRecord): boolean {
-  return body.kind === 'beat' && body.phase === 'serving'
+  return body.kind === 'heartbeat' && body.phase === 'serving'
 }

@@ -159,7 +159,9 @@ test(
       ),
     )
     await waitFor('a serving heartbeat at the head', WAIT_MS, async () =>
-      (await bodiesOf(world.log, 'beat')).find(({ phase, head }) => phase === 'serving' && head.number === 5),
+      (await bodiesOf(world.log, 'heartbeat')).find(
+        ({ phase, head }) => phase === 'serving' && head.number === 5,
+      ),
     )
     await stateEqualsAnvil(master.store, world.anvil)
   },
@@ -212,7 +214,7 @@ test('a restarted master catches up and publishes each block once', skip, async 
   await world.anvil.mine(3)
   await world.followed()
   await first.stop()
-  assert.equal((await bodiesOf(world.log, 'beat')).at(-1)?.phase, 'draining')
+  assert.equal((await bodiesOf(world.log, 'heartbeat')).at(-1)?.phase, 'draining')
   await world.send()
   await world.anvil.mine(4)
   const second = world.startMaster()
@@ -298,7 +300,7 @@ test('a master resumes after its client is killed and restarted with the same ch
   const saved = await world.anvil.rpc('anvil_dumpState', true)
   await world.anvil.stop()
   await waitFor('a heartbeat with the phase syncing', WAIT_MS, async () =>
-    (await bodiesOf(world.log, 'beat')).at(-1)?.phase === 'syncing' ? true : undefined,
+    (await bodiesOf(world.log, 'heartbeat')).at(-1)?.phase === 'syncing' ? true : undefined,
   )
   await world.anvil.start() // for a moment its head is block 0 again
   await world.anvil.rpc('anvil_loadState', saved)
@@ -360,7 +362,7 @@ async function refusedAfter(world: World, master: RunningMaster): Promise<void> 
     /blocks_rejected_total 1$/m.test(master.metrics) ? true : undefined,
   )
   await waitFor('a heartbeat with the phase syncing', WAIT_MS, async () =>
-    (await bodiesOf(world.log, 'beat')).at(-1)?.phase === 'syncing' ? true : undefined,
+    (await bodiesOf(world.log, 'heartbeat')).at(-1)?.phase === 'syncing' ? true : undefined,
   )
   assert.equal((await countCompleteFrames(world.log)).size, 1)
 }

@@ -60,7 +60,7 @@ test(
     }
     const waitForPhase = (wanted: string): Promise<true> =>
       waitFor(`a heartbeat with the phase ${wanted}`, WAIT_MS, async () =>
-        (await bodiesOf(log, 'beat')).at(-1)?.phase === wanted ? true : undefined,
+        (await bodiesOf(log, 'heartbeat')).at(-1)?.phase === wanted ? true : undefined,
       )
     try {
       for (let i = 0; i < 5; i++) {

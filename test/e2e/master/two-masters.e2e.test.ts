@@ -74,7 +74,7 @@ class Pair implements AsyncDisposable {
   async serves(id: string): Promise<void> {
     await waitFor(`${id} serves`, WAIT_MS, async () =>
       (await recordsOf(this.log)).find(
-        ({ producer, body }) => producer === id && body.kind === 'beat' && body.phase === 'serving',
+        ({ producer, body }) => producer === id && body.kind === 'heartbeat' && body.phase === 'serving',
       ),
     )
   }

@@ -115,7 +115,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     for await (const { position, bytes } of recordsBetween(feed, 0, next)) {
       const { body } = decodeRecord(bytes)
       if (body.kind === 'generation') first = body.base.number
-      if (body.kind !== 'beat') continue
+      if (body.kind !== 'heartbeat') continue
       bases.add(body.startBlockNumber)
       assert.ok(body.readTo !== undefined && body.readTo <= position)
     }

@@ -1,18 +1,18 @@
 /**
  * A text notation for feed histories in tests. A block is written as its number and the name of its branch,
- * `5b`, or as `5` on the trunk. Each command produces one record, except `chain` (several) and `life` (none):
- * - `generation P [agree=N] [back] [base=B [safe=B] [final=B]]`: `base` makes it an attached feed, and `back`
+ * `5b`, or as `5` on the trunk. Each command produces one record, except `chain` (several) and `incarnation` (none):
+ * - `generation P [quorum=N] [rewind] [base=B [safe=B] [finalized=B]]`: `base` makes it an attached feed, and `rewind`
  *   the feed of a dev node
- * - `rebase P after=B base=B [safe=B] [final=B] [client=C]`
+ * - `rebase P after=B base=B [safe=B] [finalized=B] [client=C]`
  * - `frame P BLOCK PARENT [PART/OF] [delta=D]`
  * - `chain P FROM TO`
- * - `head P BLOCK [safe=B] [final=B] [checked=B[:D],…] [client=C]`
+ * - `head P BLOCK [safe=B] [finalized=B] [checked=B[:D],…] [client=C]`
  * - `fence P MASTER FROM`
- * - `beat P [PHASE] [client=C]`: a heartbeat
+ * - `heartbeat P [PHASE] [client=C]`
  * - `lease P ID [client=C]` and `release P ID`
  * - `raise P SCHEMA`: all other records have schema 1
  * - `foreign P`: a record from another cluster
- * - `life P EPOCH [INCARNATION]`: sets the epoch and incarnation of P's later records
+ * - `incarnation P EPOCH [INCARNATION]`: sets the epoch and incarnation of P's later records
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -37,7 +37,7 @@ export class History {
   command(line: string): readonly FeedRecord[] {
     const [verb = '', producer = 'm1', ...args] = line.split(/\s+/)
     const before = this.records.length
-    if (verb === 'life') {
+    if (verb === 'incarnation') {
       const [epoch, incarnation] = args
       this.#incarnations.set(producer, {
         epoch: Number(epoch),
@@ -79,8 +79,8 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
       baseHeader: new Uint8Array(),
       baseStateRoot: hashOf(base ?? '0'),
       settings: {
-        agree: Number(option(args, 'agree') ?? 1),
-        ...(args.includes('back') && { goesBack: true }),
+        agree: Number(option(args, 'quorum') ?? 1),
+        ...(args.includes('rewind') && { goesBack: true }),
       },
       ...(base && { startBlock: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...finalityIn(args) } }),
     }
@@ -123,7 +123,7 @@ function clientIn(args: readonly string[]): { client?: string } {
 }
 
 function finalityIn(args: readonly string[]): { safe?: BlockRef; finalized?: BlockRef } {
-  const [safe, finalized] = ['safe', 'final'].map((name) => option(args, name))
+  const [safe, finalized] = ['safe', 'finalized'].map((name) => option(args, name))
   return {
     ...(safe !== undefined && { safe: refNamed(safe) }),
     ...(finalized !== undefined && { finalized: refNamed(finalized) }),
@@ -149,7 +149,7 @@ function frameOf(args: readonly string[], producer: string): FramePart {
 
 function heartbeatOf(args: readonly string[]): RecordBody {
   const client = { id: option(args, 'client') ?? 'c', version: 'v' }
-  return { kind: 'beat', phase: (args[0] ?? 'serving') as Phase, head: refNamed('0'), client }
+  return { kind: 'heartbeat', phase: (args[0] ?? 'serving') as Phase, head: refNamed('0'), client }
 }
 
 export function option(args: readonly string[], name: string): string | undefined {
@@ -182,7 +182,7 @@ export function runHistory(commands: readonly string[], machine: FeedMachine = c
             output.push(`${command}: ${print(effect)}`)
       } catch (error) {
         if (!(error instanceof Fault)) throw error
-        output.push(`${command}: REFUSED ${error.code}`)
+        output.push(`${command}: REJECTED ${error.code}`)
       }
     }
   }
@@ -207,7 +207,7 @@ function print(effect: FeedEffect): string {
     case 'partsDropped':
       return `parts dropped of ${effect.producer}`
     case 'frameComplete':
-      return `whole ${nameOf(effect.frame.block)} by ${effect.frame.producer}`
+      return `complete ${nameOf(effect.frame.block)} by ${effect.frame.producer}`
     case 'headMoved': {
       const { from, to, by, undo, apply } = effect
       return `head ${nameOf(from)} → ${nameOf(to)} by ${by}  undo ${names(undo)}  apply ${names(apply)}`
@@ -217,7 +217,7 @@ function print(effect: FeedEffect): string {
     case 'sideDropped':
       return `side dropped ${names(effect.blocks)}`
     case 'rebased':
-      return `begun again at ${nameOf(effect.rebase.base)}`
+      return `rebased to ${nameOf(effect.rebase.base)}`
     case 'fenced':
       return `fenced ${effect.master} from ${effect.from}  void ${names(effect.blocks)}`
     case 'alarm':

@@ -1,14 +1,14 @@
 /**
- * Runs text scenarios that test the publishing of one master, `me`. Other masters' records are written as
+ * Runs text scenarios that test the publishing of one master, `self`. Other masters' records are written as
  * commands of history.ts, and the master reads them back immediately. Additional commands:
- * - `me ID` and `grace MS`
+ * - `self ID` and `grace MS`
  * - `at MS`: advances the time
  * - `proven BLOCK PARENT [delta=D] [passed]`: the block also becomes the client's head, unless `passed` is
  *   given
- * - `named BLOCK` and `marks SAFE FINAL`: set the client's head, and its safe and finalized heads
+ * - `client-head BLOCK` and `finality SAFE FINALIZED`: set the client's head, safe and finalized blocks
  * - `unread RECORD`: the record is on the feed, but is not read back until the master catches up
  * - `lose append N`: the first N records are written, but the connection is lost before the response
- * - `feed lost` and `feed back`
+ * - `feed lost` and `feed restored`
  */
 import { assert } from '#lib/assert.ts'
 import { createFeedMachine } from '#feed/fork-choice/machine.ts'
@@ -36,7 +36,7 @@ export class PublishingScenario {
   readonly #machine = createFeedMachine()
   readonly #completeFrames = new CompleteFrames()
   readonly #queue = new PublishQueue<NamedFrame>()
-  #me = 'm2'
+  #self = 'm2'
   #nowMs = 0
   #graceMs = GRACE_MS_MIN
   #openSinceMs = 0
@@ -60,7 +60,7 @@ export class PublishingScenario {
   }
 
   readonly #commands: Record<string, (args: readonly string[]) => void> = {
-    me: ([id = '']) => (this.#me = id),
+    self: ([id = '']) => (this.#self = id),
     grace: ([ms]) => (this.#graceMs = Number(ms)),
     at: ([ms]) => {
       for (; this.#waitMs <= Number(ms); this.#act()) this.#nowMs = this.#waitMs
@@ -73,8 +73,8 @@ export class PublishingScenario {
       this.#queue.addFrame({ block, parent, delta, ...rest }, this.#nowMs)
       if (!more.includes('passed')) this.#queue.addHead(block)
     },
-    named: ([block = '']) => this.#queue.addHead(refNamed(block)),
-    marks: ([safe = '', finalized = '']) => this.#queue.setFinality(refNamed(safe), refNamed(finalized)),
+    'client-head': ([block = '']) => this.#queue.addHead(refNamed(block)),
+    finality: ([safe = '', finalized = '']) => this.#queue.setFinality(refNamed(safe), refNamed(finalized)),
     unread: (args) => void this.#history.command(args.join(' ')),
     lose: ([, records]) => (this.#written = Number(records)),
     feed: ([state]) => {
@@ -104,7 +104,7 @@ export class PublishingScenario {
       assert(steps < STEPS_MAX, 'the master must finish in a bounded number of steps')
       const context: PublishContext = {
         ...{ nowMs: this.#nowMs, graceMs: this.#graceMs, openSinceMs: this.#openSinceMs },
-        rank: this.#machine.rank(this.#me),
+        rank: this.#machine.rank(this.#self),
         needs: (block, delta) => this.#completeFrames.needs(block, delta),
       }
       const suppressed = this.#queue.dropPublished(context)
@@ -116,7 +116,7 @@ export class PublishingScenario {
         return this.#print(`rank ${context.rank ?? 'unknown'} waits until ${next.untilMs}`)
       }
       if (next.kind === 'catchUp') {
-        this.#print('look')
+        this.#print('read feed')
         this.#readBack()
         this.#queue.caughtUp(this.#nowMs)
       } else this.#append(next.items)
@@ -126,8 +126,8 @@ export class PublishingScenario {
   #append(items: readonly QueueItem<NamedFrame>[]): void {
     const records = items.map((item) =>
       item.kind === 'head'
-        ? `head ${this.#me} ${nameOf(item.event.head)}`
-        : `frame ${this.#me} ${nameOf(item.frame.block)} ${item.frame.parent} delta=${item.frame.delta}`,
+        ? `head ${this.#self} ${nameOf(item.event.head)}`
+        : `frame ${this.#self} ${nameOf(item.frame.block)} ${item.frame.parent} delta=${item.frame.delta}`,
     )
     const labels = items.map((item) =>
       item.kind === 'head' ? `head ${nameOf(item.event.head)}` : `frame ${nameOf(item.frame.block)}`,

@@ -66,7 +66,7 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
       voidTo = record.position
       rebase(now, record.body)
     }
-    const accepted = all.filter(({ body, position }) => position > voidTo || body.kind === 'beat')
+    const accepted = all.filter(({ body, position }) => position > voidTo || body.kind === 'heartbeat')
     const before = accepted.filter(({ position }) => position < end - 1)
     if (record?.body.kind === 'fence') {
       const { master, from } = record.body
@@ -110,7 +110,7 @@ function isRebaseValid(
 ): boolean {
   const isServing = (id: string): boolean => {
     const records = accepted.filter(({ producer }) => producer === id)
-    const heartbeats = records.flatMap(({ body }) => (body.kind === 'beat' ? [body] : []))
+    const heartbeats = records.flatMap(({ body }) => (body.kind === 'heartbeat' ? [body] : []))
     return heartbeats.at(-1)?.phase === 'serving' && !isSilent(id, accepted)
   }
   const others = new Set(accepted.map(({ producer }) => producer).filter((id) => id !== own))
@@ -212,7 +212,7 @@ function decide(
   const framesBefore = agreedFrames(now, before)
   const isReady = (event: Positioned<HeadEvent>): boolean => {
     if (event === record) return true
-    if (record.body.kind === 'beat') return event.producer === record.producer
+    if (record.body.kind === 'heartbeat') return event.producer === record.producer
     return chainOf(event.body.head, base, framesBefore) === undefined // completed by this record, if at all
   }
   for (const event of newestEvents(accepted).filter(isReady)) {
@@ -314,16 +314,16 @@ function evaluateSlowly(
 
 function isLeaderDown({ leader }: Decisions, accepted: AcceptedRecords): boolean {
   if (leader === undefined) return true
-  const heartbeats = accepted.filter(({ body }) => body.kind === 'beat')
+  const heartbeats = accepted.filter(({ body }) => body.kind === 'heartbeat')
   const own = heartbeats.filter(({ producer }) => producer === leader).at(-1)?.body
-  if (own?.kind !== 'beat' || own.phase !== 'serving') return true
+  if (own?.kind !== 'heartbeat' || own.phase !== 'serving') return true
   return isSilent(leader, accepted)
 }
 
 /** Checks whether another master has sent three heartbeats since this one's last record. */
 function isSilent(id: string, accepted: AcceptedRecords): boolean {
   const last = Math.max(...accepted.filter(({ producer }) => producer === id).map(({ position }) => position))
-  const since = accepted.filter(({ body, position }) => body.kind === 'beat' && position > last)
+  const since = accepted.filter(({ body, position }) => body.kind === 'heartbeat' && position > last)
   return since.some(
     (heartbeat) => since.filter(({ producer }) => producer === heartbeat.producer).length >= 3,
   )

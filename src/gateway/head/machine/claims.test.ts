@@ -31,7 +31,7 @@ function start(): ScriptStep {
     const words = line.split(' ')
     const [group = '', verb, head = ''] = words
     const nowMs = numberIn(line, 'at')
-    if (verb === 'says') return stepClaims(view, claim(group, head, nowMs)).map(print)
+    if (verb === 'reports') return stepClaims(view, claim(group, head, nowMs)).map(print)
     if (verb === 'leaves') return stepClaims(view, { kind: 'left', group }).map(print)
     if (group === 'count')
       return count(
@@ -50,9 +50,9 @@ function start(): ScriptStep {
 function print(effect: ClaimsEffect): string {
   switch (effect.kind) {
     case 'decided':
-      return `decided ${printHead(effect.head)}, named since ${effect.sinceMs}`
+      return `decided ${printHead(effect.head)}, reported since ${effect.sinceMs}`
     case 'undecided':
-      return `position ${effect.position} is ${effect.disputed ? 'disputed' : 'open'}, named since ${effect.sinceMs}`
+      return `position ${effect.position} is ${effect.disputed ? 'disputed' : 'open'}, reported since ${effect.sinceMs}`
     case 'distrust':
       return `distrust ${effect.group} for position ${effect.position}`
     case 'trust':

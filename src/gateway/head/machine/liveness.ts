@@ -20,7 +20,7 @@ export interface Liveness {
 }
 
 export type LivenessInput =
-  | { readonly kind: 'heard'; readonly id: string; readonly nowMs: number }
+  | { readonly kind: 'seen'; readonly id: string; readonly nowMs: number }
   /** Stops monitoring the replica. */
   | { readonly kind: 'left'; readonly id: string }
   | { readonly kind: 'tick'; readonly nowMs: number }
@@ -33,7 +33,7 @@ export function createLiveness(): Liveness {
 export function stepLiveness(view: Liveness, input: LivenessInput): readonly string[] {
   if (input.kind === 'tick') return findSilent(view, input.nowMs)
   view.suspects.delete(input.id)
-  if (input.kind === 'heard') view.lastSeenMs.set(input.id, input.nowMs)
+  if (input.kind === 'seen') view.lastSeenMs.set(input.id, input.nowMs)
   else view.lastSeenMs.delete(input.id)
   return []
 }

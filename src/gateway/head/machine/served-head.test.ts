@@ -56,8 +56,8 @@ function print(effect: HeadEffect): string {
   switch (effect.kind) {
     case 'serve':
       return `serve ${printHead(effect.head)}`
-    case 'askFeedEnd':
-      return `ask ${effect.id} for the feed's end, nonce ${effect.nonce}`
+    case 'requestFeedEnd':
+      return `request the feed's end from ${effect.id}, nonce ${effect.nonce}`
     case 'evict':
       return `evict ${effect.id}`
     case 'distrust':
@@ -94,7 +94,7 @@ const feedArbitrary = fc
     return heads
   })
 
-const WHATS = [
+const ACTIONS = [
   'advance',
   'advance',
   'advance',
@@ -107,11 +107,11 @@ const WHATS = [
 ] as const
 const actionArbitrary = fc.record({
   replica: fc.integer({ min: 0, max: 3 }),
-  what: fc.constantFrom(...WHATS),
+  what: fc.constantFrom(...ACTIONS),
   by: fc.integer({ min: 1, max: 4 }),
   waitMs: fc.integer({ min: 0, max: 160 }),
 })
-type Action = { replica: number; what: (typeof WHATS)[number]; by: number; waitMs: number }
+type Action = { replica: number; what: (typeof ACTIONS)[number]; by: number; waitMs: number }
 
 test('the served head is monotonic and only its holders are routable, under any reports, losses and delays', () => {
   let served = 0
@@ -152,7 +152,7 @@ class Simulation {
   readonly #applied = [0, 0, 0, 0]
   readonly #lastSeenMs = this.#applied.map(() => Number.NEGATIVE_INFINITY)
   #view: ServedHead = createServedHead(NONCE)
-  #life = 0
+  #incarnation = 0
   #nowMs = 0
   #armedMs = Number.POSITIVE_INFINITY
   #feedEnd = 1
@@ -191,9 +191,9 @@ class Simulation {
     this.#feedEnd = Math.max(this.#feedEnd, ...applied)
     if (what === 'wait') return
     if (what === 'end')
-      return this.#input({ kind: 'feedEnd', nonce: NONCE + this.#life, next: this.#feedEnd, nowMs })
+      return this.#input({ kind: 'feedEnd', nonce: NONCE + this.#incarnation, next: this.#feedEnd, nowMs })
     if (what === 'restart') {
-      this.#view = createServedHead(NONCE + ++this.#life)
+      this.#view = createServedHead(NONCE + ++this.#incarnation)
       this.#armedMs = Number.POSITIVE_INFINITY
       return
     }
@@ -224,11 +224,11 @@ class Simulation {
     }
     const served = servedHead(this.#view)
     for (const id of holders(this.#view)) {
-      assert(this.#nowMs <= (this.#lastSeenMs[Number(id)] ?? 0) + SILENT_MS + 1, 'no silent replica is asked')
       assert(
-        (this.#applied[Number(id)] ?? 0) > (served?.position ?? 0),
-        'a replica that is asked holds the head',
+        this.#nowMs <= (this.#lastSeenMs[Number(id)] ?? 0) + SILENT_MS + 1,
+        'no silent replica is routable',
       )
+      assert((this.#applied[Number(id)] ?? 0) > (served?.position ?? 0), 'a routable replica holds the head')
     }
   }
 

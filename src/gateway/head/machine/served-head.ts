@@ -47,7 +47,7 @@ export type HeadInput =
 
 export type HeadEffect =
   | { readonly kind: 'serve'; readonly head: DecidedHead }
-  | { readonly kind: 'askFeedEnd'; readonly id: string; readonly nonce: number }
+  | { readonly kind: 'requestFeedEnd'; readonly id: string; readonly nonce: number }
   /** This stream is silent: abandon its requests in flight. */
   | { readonly kind: 'evict'; readonly id: string }
   /** The member claimed a head other than the decided one. Its streams receive no requests until `trust`. */
@@ -67,9 +67,9 @@ export type HeadEffect =
  * Why the head is stalled:
  * - `disputed`: members claim different heads.
  * - `unconfirmed`: too few members claim the head.
- * - `refused`: its finalized block is below the served one, or no trusted replica has it.
+ * - `rejected`: its finalized block is below the served one, or no trusted replica has it.
  */
-export type StallReason = 'disputed' | 'unconfirmed' | 'refused'
+export type StallReason = 'disputed' | 'unconfirmed' | 'rejected'
 
 export interface ServedHead extends Streams {
   nonce: number
@@ -160,7 +160,7 @@ function requestFeedEnd(view: ServedHead, nowMs: number, effects: HeadEffect[]):
   if (view.startEnd !== undefined || nowMs < view.requestedMs + FEED_END_RETRY_MS) return
   for (const [id, { role }] of view.streams) {
     if (role === 'master') continue
-    effects.push({ kind: 'askFeedEnd', id, nonce: view.nonce })
+    effects.push({ kind: 'requestFeedEnd', id, nonce: view.nonce })
     view.requestedMs = nowMs
   }
 }
@@ -225,7 +225,7 @@ function detectStall(view: ServedHead, heads: readonly Head[], nowMs: number, ef
 }
 
 function stallReason(head: Head): StallReason {
-  if (head.kind === 'decided') return 'refused'
+  if (head.kind === 'decided') return 'rejected'
   return head.disputed ? 'disputed' : 'unconfirmed'
 }
 

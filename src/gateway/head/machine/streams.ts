@@ -79,7 +79,7 @@ export function recordStatus(view: Streams, status: Status): boolean {
     head,
     votesUntilMs: isVoter ? nowMs + VOTE_KEPT_MS : 0,
   })
-  stepLiveness(view.liveness, { kind: isVoter ? 'heard' : 'left', id, nowMs })
+  stepLiveness(view.liveness, { kind: isVoter ? 'seen' : 'left', id, nowMs })
   if (routable && !isRepeated)
     for (const one of [...passed, head])
       stepClaims(view.claims, { kind: 'claim', group, role, servesProven, head: one, nowMs })

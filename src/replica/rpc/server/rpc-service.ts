@@ -158,7 +158,7 @@ export async function startRpcService(
     const { promise, resolve, reject } = Promise.withResolvers<number>()
     const nonce = ++lastNonce
     pending.set(nonce, { settle: resolve, fail: reject })
-    applier.post({ kind: 'askFeedEnd', nonce })
+    applier.post({ kind: 'requestFeedEnd', nonce })
     return promise
   }
 

@@ -14,7 +14,7 @@ function thread() {
     post: (update) => void received.push(update),
     onMessage: (handler) => void (take = handler),
   }
-  return { end, received, ask: (nonce: number) => take({ kind: 'askFeedEnd', nonce }) }
+  return { end, received, ask: (nonce: number) => take({ kind: 'requestFeedEnd', nonce }) }
 }
 
 test('the multiplexer broadcasts each head change to every RPC thread', () => {

@@ -35,7 +35,10 @@ export function announcingStep(
     // A master whose head is still higher reports it again in its next heartbeat.
     if (effects.some((effect) => effect.kind === 'headMoved' && effect.to.number < effect.from.number))
       reported.clear()
-    if ((body.kind === 'beat' || body.kind === 'headEvent') && machine.positionOf(producer) === position) {
+    if (
+      (body.kind === 'heartbeat' || body.kind === 'headEvent') &&
+      machine.positionOf(producer) === position
+    ) {
       // A master that lags its client publishes a head event for each block up to the head in its heartbeats.
       const isCatchingUp = body.kind === 'headEvent' && body.head.number >= before
       const number = Math.max(body.head.number, isCatchingUp ? (reported.get(producer)?.number ?? 0) : 0)

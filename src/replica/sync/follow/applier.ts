@@ -220,7 +220,7 @@ export class Applier {
 
   #step(position: number, bytes: Uint8Array): void {
     const { body, ...envelope } = decodeRecord(bytes)
-    if (body.kind === 'beat')
+    if (body.kind === 'heartbeat')
       this.#deps.forks?.onHeartbeat(envelope.producer, body, (change) => this.tryCommit(change))
     const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects)

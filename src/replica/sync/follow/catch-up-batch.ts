@@ -111,7 +111,7 @@ export class CatchUpBatch {
 
   #step({ position, bytes, frame }: PreparedRecord): void {
     const { body, ...envelope } = decodeRecord(bytes)
-    if (body.kind === 'beat') this.#heartbeats.add(envelope.producer, body)
+    if (body.kind === 'heartbeat') this.#heartbeats.add(envelope.producer, body)
     const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects) {
       if (effect.kind === 'headMoved' || effect.kind === 'finalityMoved') this.#decidedAt = position

@@ -103,7 +103,7 @@ async function skipTo(
   for await (const records of readRange(deps.feed, from, reset.position, signal))
     for (const { bytes } of records) {
       const { producer, body } = decodeRecord(bytes)
-      if (body.kind === 'beat') heartbeats.add(producer, body)
+      if (body.kind === 'heartbeat') heartbeats.add(producer, body)
     }
   if (signal.aborted) return
   heartbeats.flush()

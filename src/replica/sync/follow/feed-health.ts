@@ -83,7 +83,7 @@ export function createFeedHealth(
       backSinceMs = undefined
       return
     }
-    // Beats may be further apart than RECOVERY_MS, so the time between two records counts.
+    // Heartbeats may be further apart than RECOVERY_MS, so the time between two records counts.
     const isBack = silentMs <= options.staleAfterMs && sharedStatus.applied() >= sharedStatus.feedEnd()
     if (!isBack) backSinceMs = undefined
     else backSinceMs ??= nowMs
@@ -169,7 +169,7 @@ function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
     if (next <= position || position !== lastPosition) return
     const [last] = await feed.read(next - 1, { maxBytes: 1 })
     const body = last && decodeRecord(last.bytes).body
-    if (body?.kind === 'beat' || body?.kind === 'headEvent')
+    if (body?.kind === 'heartbeat' || body?.kind === 'headEvent')
       sharedStatus.announceAhead(body.head.number, next - 1)
   }
   const measure = (nowMs: number, position: number): void => {

@@ -129,5 +129,5 @@ export function headAt(frame: Frame, finalized?: Frame): RecordBody {
 }
 
 export function heartbeatAt(head: BlockRef): RecordBody {
-  return { kind: 'beat', phase: 'serving', head, client: { id: 'c', version: 'v' } }
+  return { kind: 'heartbeat', phase: 'serving', head, client: { id: 'c', version: 'v' } }
 }
