@@ -11,12 +11,12 @@
  *   --only TEXT         only methods whose name contains it
  *   --keep              leaves the nodes running until ctrl-C, to inspect differences
  *   --url GETH --replica URL [--gateway URL]   compares running nodes
- *   --living            judges a cluster that is attached to a geth with a history, while blocks come:
+ *   --attached          judges a cluster that is attached to a geth with a history, while blocks come:
  *     --accounts N      accounts at genesis, with three slots each
  *     --history N       blocks before the cluster starts
  *     --finality N      blocks between the client's finalized block and its head
  *     --older N         blocks below the cluster's first head that are asked for too
- *     --subject WHO     attached; copying, which also copies the whole state; genesis, for a cluster that reads the whole chain; client, for geth itself
+ *     --subject WHO     attached; state-sync, which also syncs the full state; genesis, for a cluster that reads the whole chain; client, for geth itself
  *     --reorg-every N   blocks between reorganisations of depth 1 to 8; 0: none
  *     --kill-every N    blocks between kills of a master or replica, or restarts of the client; 0: none
  */
@@ -53,7 +53,7 @@ const values = readFlags('differential', {
   gateway: { type: 'string' },
   young: { type: 'boolean', default: false },
   keep: { type: 'boolean', default: false },
-  living: { type: 'boolean', default: false },
+  attached: { type: 'boolean', default: false },
   accounts: { type: 'string', default: '2000' },
   history: { type: 'string', default: '150' },
   finality: { type: 'string', default: '32' },
@@ -78,7 +78,7 @@ const isWhole =
   from === 0
 const moves = wholeFlag(values, 'moves', isWhole ? Math.ceil(requests / 1_000) : 0, 0)
 
-if (values.living) {
+if (values.attached) {
   const subject = wordFlag(values, 'subject', SUBJECTS) ?? 'attached'
   const code = await runAttached({
     ...{ requests, subject, seed: values.seed, accounts: wholeFlag(values, 'accounts', 2_000) },

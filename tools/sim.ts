@@ -5,11 +5,11 @@
  *   --jobs J               runs J seeds or mutants in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
  *   --scenario control     the control store instead of the cluster (docs/control.md)
- *   --scenario flip        the read grants of several gateways alone (docs/gateways.md)
+ *   --scenario head-switch only the read leases of a gateway group (docs/gateways.md)
  *   --seed S               runs one seed and prints its full trace
  *   --notable              runs the seeds that once found a bug (src/sim/notable-seeds.json)
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
- *   overlay …              runs worlds of thousands of overlay nodes instead (tools/gossip/command.ts)
+ *   gossip …               simulates thousands of gossip nodes instead (tools/gossip/command.ts)
  */
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
@@ -17,9 +17,9 @@ import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
 
-if (process.argv[2] === 'overlay') {
-  const { runOverlay } = await import('./gossip/command.ts')
-  runOverlay(process.argv.slice(3))
+if (process.argv[2] === 'gossip') {
+  const { runGossip } = await import('./gossip/command.ts')
+  runGossip(process.argv.slice(3))
   process.exit()
 }
 
@@ -42,7 +42,7 @@ const values = readFlags('sim', {
 })
 
 const isAll = values.scenario === 'all'
-const isSubject = /^(control|flip)/.test(values.scenario)
+const isSubject = /^(control|head-switch)/.test(values.scenario)
 const options: ScenarioOptions = {
   scenario: isAll || isSubject ? 'mixed' : scenarioOf(values.scenario),
   masters: values.masters === undefined ? undefined : wholeFlag(values, 'masters', 1),
@@ -51,9 +51,9 @@ const options: ScenarioOptions = {
   users: wholeFlag(values, 'users', defaultOptions.users, 0),
   faultsMs: wholeFlag(values, 'faults-ms', defaultOptions.faultsMs, 0),
 }
-// Mutants must be caught reproducibly, and `flip-search` numbers its searches from 1.
+// Mutants must be caught reproducibly, and `head-switch-search` numbers its searches from 1.
 const isFixed =
-  values.mutants || values.notable || values.seed !== undefined || values.scenario === 'flip-search'
+  values.mutants || values.notable || values.seed !== undefined || values.scenario === 'head-switch-search'
 const from = wholeFlag(values, 'from', isFixed ? 1 : Date.now(), 0)
 const jobs = wholeFlag(values, 'jobs', 1)
 const seeds = wholeFlag(values, 'seeds', 100)

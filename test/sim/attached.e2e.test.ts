@@ -6,7 +6,7 @@ import { simulate } from './simulate.ts'
 const SEEDS = sized(6, 20)
 
 test('clusters attach to running nodes and fetch missing state on demand', async () => {
-  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'living')
+  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'attached')
   assert.match(
     output,
     new RegExp(`^${SEEDS} seeds from 1, 0 failed, \\d+ answers checked, [1-9]\\d{2,} on-demand reads`, 'm'),

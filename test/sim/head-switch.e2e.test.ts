@@ -5,13 +5,16 @@ import { simulate } from './simulate.ts'
 // Seed 7 found that a backlog of requests for zero-length leases never drained.
 test('read leases keep the served head monotonic in the first seeds of each simulation', async () => {
   assert.match(
-    await simulate('--scenario', 'flip', '--seeds', '30', '--from', '1'),
-    /30 seeds of flip are clean/,
+    await simulate('--scenario', 'head-switch', '--seeds', '30', '--from', '1'),
+    /30 seeds of head-switch are clean/,
   )
 })
 
 test('no interleaving of a single head switch moves the served head backwards', async () => {
-  assert.match(await simulate('--scenario', 'flip-search', '--seeds', '1'), /all \d{4,} states are clean/)
+  assert.match(
+    await simulate('--scenario', 'head-switch-search', '--seeds', '1'),
+    /all \d{4,} states are clean/,
+  )
 })
 
 test('a full cluster with three gateways passes the simulation', async () => {

@@ -1,5 +1,5 @@
 /**
- * `npm run sim -- overlay`: the overlay's production machines in large worlds (docs/gossip.md).
+ * `npm run sim -- gossip`: the overlay's production machines in large worlds (docs/gossip.md).
  *   --study NAME   graph, crash, trees, admission or knee
  *   --seeds N      of `graph`: N seeds from --seed on
  *   --json         a line of JSON for each row, in place of a table
@@ -13,10 +13,10 @@ import { type Row, STUDIES } from './studies.ts'
 /** Fewer leave no survivor in the largest crash. */
 const NODES_MIN = 20
 
-export function runOverlay(args: readonly string[]): void {
+export function runGossip(args: readonly string[]): void {
   const text = { type: 'string' } as const
   const flags = readFlags(
-    'sim overlay',
+    'sim gossip',
     { study: text, nodes: text, seed: text, seeds: text, plot: text, json: { type: 'boolean' } },
     args,
   )

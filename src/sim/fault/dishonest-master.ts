@@ -1,5 +1,5 @@
 /**
- * Dishonest master for the `liars` scenario: it adds a forged account to its deltas until an operator fences
+ * Dishonest master for the `dishonest-master` scenario: it adds a forged account to its deltas until an operator fences
  * it.
  */
 import type { Frame } from '#chain/block/frame.ts'

@@ -23,14 +23,14 @@ export const SCENARIOS = [
   'reorgs',
   'clocks',
   'lagging',
-  'switches',
+  'interrupted-reorgs',
   'tries',
   'deep-reorgs',
   'maintenance',
-  'sleepers',
-  'strays',
-  'living',
-  'liars',
+  'paused-masters',
+  'faulty-replicas',
+  'attached',
+  'dishonest-master',
   'gateways',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
@@ -74,11 +74,11 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
   reorgs: ['reorg', 'split', 'clientRestart', 'clientSlow', 'clientSilent'],
   lagging: ['gatewayRestart', 'replicaLags', 'reorg'],
   clocks: ['clockRate', 'clockJump', 'pause', 'reorg'],
-  switches: ['reorg', 'split', 'killInSwitch', 'replicaLags'],
+  'interrupted-reorgs': ['reorg', 'split', 'killInSwitch', 'replicaLags'],
   tries: ['reorg', 'split', 'killInSwitch', 'killAtCommit', 'kill', 'replicaLags', 'clientSlow'],
   maintenance: ['kill', 'pause', 'breakConnection', 'partition', 'slowNetwork', 'clientRestart'],
-  strays: ['wrongReplica', 'stall', 'reorg'],
-  liars: [
+  'faulty-replicas': ['wrongReplica', 'stall', 'reorg'],
+  'dishonest-master': [
     'kill',
     'killAtCommit',
     'killInSwitch',
@@ -88,8 +88,8 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
     'reorg',
     'split',
   ],
-  sleepers: ['sleep', 'clientSlow', 'slowNetwork', 'reorg'],
-  living: [
+  'paused-masters': ['sleep', 'clientSlow', 'slowNetwork', 'reorg'],
+  attached: [
     ...(['kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition'] as const),
     ...(['replicaLags', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split'] as const),
   ],

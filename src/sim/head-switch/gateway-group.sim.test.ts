@@ -76,7 +76,7 @@ for (const who of ['coordinator', 'second'] as const)
       await pass(20)
       await run(leaseDurations)
       assert.ok(isAtTip(third))
-      assert.equal(harness.counts.refusals, 0)
+      assert.equal(harness.counts.rejections, 0)
     })
 
 test('a gateway partitioned from the coordinator rejects requests and is not ready, but does not depose it', async () => {
@@ -98,7 +98,7 @@ test('a gateway that delayed two head switches cannot delay another, and still s
     second.process.resume()
     await run(1)
   }
-  assert.deepEqual([moved, harness.counts.refusals], [[false, false, true], 0])
+  assert.deepEqual([moved, harness.counts.rejections], [[false, false, true], 0])
 })
 
 test('a coordinator resigns when its replicas are stalled', async () => {
@@ -158,7 +158,7 @@ test('with session consistency a gateway serves its own heads, and marks them, w
   assert.deepEqual([await isMarked(), isAtTip(second), second.group?.isReady()], [true, true, true])
   harness.store.partitioned.clear()
   await run(3)
-  assert.deepEqual([await isMarked(), isAtTip(second), harness.counts.refusals], [false, true, 0])
+  assert.deepEqual([await isMarked(), isAtTip(second), harness.counts.rejections], [false, true, 0])
 })
 
 test('a resumed gateway requests a read lease before falling back to its own head', async () => {
@@ -180,7 +180,7 @@ test('a feed switch waits for the target feed to reach the served head, and surv
   assert.equal((await stored()).order?.answer, 'herd/2 has not reached the served block')
   feeds[1].isStopped = false
   await run(2)
-  assert.deepEqual([(await stored()).order?.answer, harness.counts.refusals], [SWITCHED, 0])
+  assert.deepEqual([(await stored()).order?.answer, harness.counts.rejections], [SWITCHED, 0])
   for (const { process } of harness.gateways) process.killAndRestart('is killed')
   await run(6)
   assert.ok(harness.gateways.every(({ group }) => group?.served()?.feed === 'herd/2'))
@@ -225,7 +225,7 @@ test('the group fails over to the other feed when the masters of the served feed
   feeds[0].isStopped = true
   await run(3)
   assert.ok(harness.gateways.every(isAtTip))
-  assert.deepEqual([harness.counts.switches, harness.counts.refusals], [1, 0])
+  assert.deepEqual([harness.counts.feedSwitches, harness.counts.rejections], [1, 0])
 })
 
 test('the group fails over from a feed that keeps falling behind, but not from one with a small constant lag', async () => {
@@ -241,7 +241,7 @@ test('the group fails over from a feed that keeps falling behind, but not from o
     }
   }
   await follow(() => heads.splice(0, heads.length - 1).at(-1))
-  assert.equal(harness.counts.switches, 0)
+  assert.equal(harness.counts.feedSwitches, 0)
   let turns = 0
   for (let i = 0; i < 3; i++) await follow(() => (turns++ % 3 === 0 ? heads.shift() : undefined))
   assert.equal(third.group?.served()?.feed, 'herd/2')
@@ -270,7 +270,7 @@ test('the group does not fail over when only the coordinator has lost the served
   const { harness, coordinator, feeds, pass } = await setup()
   coordinator.lost.add(feeds[0])
   await pass(6 * LEASE_MS)
-  assert.deepEqual([harness.counts.switches, harness.coordinator() === coordinator], [0, false])
+  assert.deepEqual([harness.counts.feedSwitches, harness.coordinator() === coordinator], [0, false])
 })
 
 test('the group fails over from a feed without an index, and does not switch back to it', async () => {
@@ -279,7 +279,7 @@ test('the group fails over from a feed without an index, and does not switch bac
   await run(3)
   await done(harness.requestFeedSwitch({ generation: 1 }))
   await run(3)
-  assert.deepEqual([harness.lastServed?.feed, harness.counts.switches], ['herd/2', 1])
+  assert.deepEqual([harness.lastServed?.feed, harness.counts.feedSwitches], ['herd/2', 1])
 })
 
 for (const failoverMode of ['safe', 'unclean'])

@@ -43,7 +43,7 @@ export class GroupHarness {
   readonly chain: SimChain
   readonly feeds: SimFeed[] = []
   readonly gateways: readonly HarnessGateway[]
-  readonly counts = { answers: 0, refusals: 0, headSwitches: 0, switches: 0 }
+  readonly counts = { responses: 0, rejections: 0, headSwitches: 0, feedSwitches: 0 }
   /** The latest head that any gateway has served under a read lease. */
   lastServed: GroupHead | undefined
   readonly #world: World
@@ -94,7 +94,7 @@ export class GroupHarness {
     const { promise, resolve } = Promise.withResolvers<GroupHead | undefined>()
     const [incarnation, before] = [process.incarnation(), this.lastServed]
     const onResponse = (head: GroupHead | undefined): void => {
-      this.counts[head === undefined ? 'refusals' : 'answers']++
+      this.counts[head === undefined ? 'rejections' : 'responses']++
       if (head && before && !('isOwn' in head) && head.position < before.position)
         this.#world.violate(
           'P3',
@@ -201,7 +201,7 @@ export class GroupHarness {
     if ('isOwn' in head || head.position < before.position) return
     this.lastServed = head
     if (sameHead(head, before)) return
-    this.counts[head.feed === before.feed ? 'headSwitches' : 'switches']++
+    this.counts[head.feed === before.feed ? 'headSwitches' : 'feedSwitches']++
     if (head.position === before.position) violate('P3', `two different heads have position ${head.position}`)
     if (head.head.number < before.head.number)
       violate('P3', `block ${head.head.number} follows block ${before.head.number}`)

@@ -70,7 +70,7 @@ export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: Sc
   return {
     onExchange(exchange) {
       const { outcome } = exchange
-      if (scenario === 'strays') checkResponseLatency(exchange, world)
+      if (scenario === 'faulty-replicas') checkResponseLatency(exchange, world)
       if (exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
         checkLiveness(exchange, deps, availability)
       if (outcome.kind !== 'answered' || outcome.head === undefined) return

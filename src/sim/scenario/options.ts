@@ -29,7 +29,7 @@ export interface Sizes {
   readonly replicas: number
   readonly blockMs: number
   readonly heartbeatMs: number
-  /** Answer threads of each replica. */
+  /** RPC threads of each replica. */
   readonly streams: number
   /**
    * Maximum bytes of a frame in one record. Some runs use a small value, so that frames are split into parts.
@@ -47,7 +47,7 @@ export interface Tries {
 const TRIES_CHANCE: Partial<Record<ScenarioName, number>> = { tries: 1, mixed: 0.2, 'deep-reorgs': 0.25 }
 
 /**
- * In half of the runs with tries every replica has one, and users ask for proofs. In the other half only some
+ * In half of the runs with tries every replica has one, and users request proofs. In the other half only some
  * have one. Undefined: no store keeps a trie.
  */
 export function drawTries(
@@ -61,13 +61,17 @@ export function drawTries(
   return { masters: drawn(masters), replicas: drawn(replicas).map((kept, i) => all || i === 0 || kept) }
 }
 
-/** Share of the runs in which the cluster attaches to living clients. Reorganisations to depth 64 need states that these forget. */
-const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = { living: 1, liars: 0.3, 'deep-reorgs': 0 }
+/** Share of the runs that attach to running nodes. These prune the states that a reorg of depth 64 needs. */
+const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
+  attached: 1,
+  'dishonest-master': 0.3,
+  'deep-reorgs': 0,
+}
 const ATTACHED_CHANCE_ELSE = 0.5
-/** Blocks that clients have before a cluster attaches to them. */
+/** Maximum number of blocks that execution clients have before a cluster attaches to them. */
 const BLOCKS_BEFORE_MAX = 20
 
-/** Undefined: the cluster begins at the genesis. Only then its stores can keep a state trie. */
+/** Returns undefined if the cluster starts at genesis. Only then can its stores keep a state trie. */
 export function drawBlocksBefore(
   { scenario }: ScenarioOptions,
   tries: Tries | undefined,
@@ -78,12 +82,12 @@ export function drawBlocksBefore(
   return isAttached && tries === undefined ? blocks : undefined
 }
 
-/** First phases that are longer: several maintenances, sleeps or stalls after one another. */
+/** Scenarios whose first phase is longer, to fit several maintenances, pauses or stalls in a row. */
 const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   maintenance: 12_000,
-  sleepers: 5_000,
-  liars: 4_000,
-  strays: 6_000,
+  'paused-masters': 5_000,
+  'dishonest-master': 4_000,
+  'faulty-replicas': 6_000,
 }
 
 export function faultsMsOf({ scenario, faultsMs }: ScenarioOptions): number {
@@ -96,7 +100,11 @@ export function faultsMsOf({ scenario, faultsMs }: ScenarioOptions): number {
 const MAINTAINED_BLOCK_MS = [250, 2_000, 12_000]
 
 /** Two masters must be left to agree when a third is fenced. */
-const MASTERS_MIN: Partial<Record<ScenarioName, number>> = { maintenance: 2, sleepers: 2, liars: 3 }
+const MASTERS_MIN: Partial<Record<ScenarioName, number>> = {
+  maintenance: 2,
+  'paused-masters': 2,
+  'dishonest-master': 3,
+}
 
 /** Draws the missing sizes: 1 to 3 masters and 1 to 3 replicas. */
 export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
@@ -105,8 +113,8 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   const isMaintained = scenario === 'maintenance'
   const sizes = {
     masters: masters ?? Math.max(MASTERS_MIN[scenario] ?? 1, drawn.masters),
-    // One may be wrong while another one stands still.
-    replicas: replicas ?? (scenario === 'strays' ? 3 : drawn.replicas),
+    // One may be wrong while another one is stalled.
+    replicas: replicas ?? (scenario === 'faulty-replicas' ? 3 : drawn.replicas),
     blockMs: random.pick([170, 280, 450]),
     heartbeatMs: random.pick([230, 560]),
     streams: random.between(1, 2),

@@ -86,7 +86,7 @@ export async function runSeed(
   const blocksBefore = drawBlocksBefore(options, tries, world.random.child('attaching'))
   const isAttached = blocksBefore !== undefined
   const dishonesty =
-    options.scenario === 'liars'
+    options.scenario === 'dishonest-master'
       ? drawDishonesty(sizes.masters, blocksBefore, world.random.child('lying'))
       : undefined
   const builder = builderOf(tries === undefined && !isAttached ? 'fake' : 'true')

@@ -14,7 +14,7 @@ import { startDisruptions, type DisruptionOptions } from './disruptions.ts'
  * The system under test: a cluster attached to the IPC socket, one that also runs state sync, one that starts
  * at genesis, or the execution client itself.
  */
-export const SUBJECTS = ['attached', 'copying', 'genesis', 'client'] as const
+export const SUBJECTS = ['attached', 'state-sync', 'genesis', 'client'] as const
 export type Subject = (typeof SUBJECTS)[number]
 
 export interface AttachedCommand extends DisruptionOptions {
@@ -66,7 +66,7 @@ async function startSubject(
     client: isGenesis ? rig.client.node.http : `ipc:${rig.socket}`,
     more: isGenesis
       ? ['--genesis', rig.genesisFile]
-      : ['--state', subject === 'copying' ? 'sync' : 'on-demand'],
+      : ['--state', subject === 'state-sync' ? 'sync' : 'on-demand'],
     firstResponseMsMax: FIRST_RESPONSE_MS_MAX,
     isRight: (url) => isRight(rig, url),
   })

@@ -29,7 +29,7 @@ test('a cluster attached to a running geth responds like its archive node', {
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async (t) => {
-  const rig = await startAttachedRig({ ...SIZES, seed: 'living', history: HISTORY })
+  const rig = await startAttachedRig({ ...SIZES, seed: 'attached', history: HISTORY })
   let cluster: AttachedCluster | undefined
   try {
     cluster = await startAttached({

@@ -3,9 +3,9 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { controlMutants } from './control-mutants.ts'
-import { copyMutants } from './copy-mutants.ts'
+import { stateSyncMutants } from './state-sync-mutants.ts'
 import { mutants } from './mutants.ts'
-import { flipMutants } from './flip-mutants.ts'
+import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 
@@ -14,9 +14,9 @@ const root = join(import.meta.dirname, '..', '..', '..')
 test("each mutant's search text occurs exactly once in its file", () => {
   const stale = [
     ...mutants,
-    ...copyMutants,
+    ...stateSyncMutants,
     ...controlMutants,
-    ...flipMutants,
+    ...headSwitchMutants,
     ...storeMutants,
     ...snapshotMutants,
   ].filter(({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2)

@@ -35,7 +35,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'if (stopsAtDisputes(state)) state.dispute = dispute',
     replace: '',
     caughtBy: ['P3'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: a block needs no votes',
@@ -43,7 +43,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'lackingVotes.has(hash)',
     replace: 'false',
     caughtBy: ['P2', 'P3'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: one client votes twice',
@@ -51,7 +51,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'vote.client === client || ',
     replace: '',
     caughtBy: ['P3'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: a fence does not end the dispute',
@@ -59,7 +59,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'state.dispute = undefined',
     replace: ';',
     caughtBy: ['live'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: a fence begins a block too late',
@@ -67,7 +67,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'Math.max(fence.from,',
     replace: 'Math.max(fence.from + 1,',
     caughtBy: ['P2', 'P3', 'live'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: a fenced master goes on',
@@ -75,7 +75,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'master === id',
     replace: 'false',
     caughtBy: ['P2', 'P3', 'live'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: a fence keeps the frames beside the chain',
@@ -83,7 +83,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: '...tree.dropSide(), ',
     replace: '',
     caughtBy: ['P2', 'P3', 'live'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: the head steps back after a fence',
@@ -91,7 +91,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'event.head.number < state.head.number) return []',
     replace: 'path.blocks.length === 0) return []',
     caughtBy: ['P3'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: a replica keeps a void block that comes again',
@@ -99,7 +99,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: ' && !isVoid',
     replace: '',
     caughtBy: ['P2', 'P5'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: a master does not derive void blocks again',
@@ -107,7 +107,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'if (readBack.redo() !== undefined) {',
     replace: 'if (false) {',
     caughtBy: ['live', 'P2'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'trust: a master takes void frames for published',
@@ -115,7 +115,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'frames.keepOnly(canonical())',
     replace: '',
     caughtBy: ['live'],
-    scenario: 'liars',
+    scenario: 'dishonest-master',
   },
   {
     name: 'an undone slot keeps its value',
@@ -293,7 +293,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'if (isLate && this.#slowLooks < SLOW_LOOKS_MAX) this.#wokeMs = nowMs',
     replace: '',
     caughtBy: ['P5'],
-    scenario: 'sleepers',
+    scenario: 'paused-masters',
   },
   {
     name: 'a frame that was read back is published again',
@@ -324,7 +324,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/gateway/head/machine/claims.ts',
     find: 'const vote = countVotes(voters, byVoter)',
     replace: 'const vote = countVotes(new Set(byVoter.keys()), byVoter)',
-    // 100 seeds of `strays` do not find it: their masters contradict the wrong replica.
+    // 100 seeds of `faulty-replicas` do not find it: their masters contradict the wrong replica.
     test: ['src/gateway/head/machine/claims.test.ts', 'every order of reports'],
   },
   {
@@ -335,7 +335,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: `if (group === undefined) return false
   const claim = head.position < 0 ? group.claims.get(0) : undefined`,
     caughtBy: ['P1', 'P8'],
-    scenario: 'strays',
+    scenario: 'faulty-replicas',
   },
   {
     name: 'requests stay with a replica that stands still',
@@ -343,7 +343,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'if (silent.size > 0) leaveSilent()',
     replace: 'if (silent.size < 0) leaveSilent()',
     caughtBy: ['P7'],
-    scenario: 'strays',
+    scenario: 'faulty-replicas',
   },
   {
     name: 'a transaction of another branch is shown in its block',
@@ -415,7 +415,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'const plan = planIn(snapshot)',
     replace: 'const plan = snapshot.position < 0 ? planIn(snapshot) : undefined',
     caughtBy: ['bug', 'P3', 'live'],
-    scenario: 'switches',
+    scenario: 'interrupted-reorgs',
   },
   {
     name: "an answer thread receives the reply to another thread's question",
@@ -576,7 +576,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'if (waitingBefore(older, tagged) === undefined) tx.insert(',
     replace: 'tx.remove(',
     caughtBy: ['P1', 'bug'],
-    scenario: 'living',
+    scenario: 'attached',
   },
   {
     name: 'the value before a block is taken from the values after it',
@@ -584,7 +584,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'slotRow({ values: told.slotValues }, i)',
     replace: 'slotRow(slots, i)',
     caughtBy: ['P1', 'P5', 'bug'],
-    scenario: 'living',
+    scenario: 'attached',
   },
   {
     name: 'state from before the feed is kept from a block that is not applied here',
@@ -597,7 +597,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     const top = keccak256(fromHex((proof as { accountProof: Hex[] }).accountProof[0] as Hex))
     const { found, codeHash } = provenAccount(proof, { stateRoot: top, address, slots: asked })`,
     caughtBy: ['P1'],
-    scenario: 'living',
+    scenario: 'attached',
   },
   {
     name: "a call for a client is not pinned to the answer's block",
@@ -605,7 +605,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'return hash === undefined ? quantityText(number) : { blockHash: hash }',
     replace: "return hash === undefined ? quantityText(number) : 'latest'",
     caughtBy: ['P1', 'P2'],
-    scenario: 'living',
+    scenario: 'attached',
   },
   {
     name: 'state that was kept for another feed is used',
@@ -613,7 +613,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'return nameIn(tx) === nameOf(first) ? bind(tx) : bindNothing(tx)',
     replace: "return nameIn(tx) === '' ? bindNothing(tx) : bind(tx)",
     caughtBy: ['P1'],
-    scenario: 'living',
+    scenario: 'attached',
   },
   {
     name: 'a store keeps its old state where the feed goes on behind a gap',
@@ -621,7 +621,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: "  emptyTables(kv, 'meta')",
     replace: '',
     caughtBy: ['P1', 'P5', 'bug'],
-    scenario: 'living',
+    scenario: 'attached',
   },
   {
     name: 'subscribers hear again of the block where two branches join',

@@ -17,7 +17,15 @@ export interface ManyOptions {
 const PROGRESS_MS = 60_000
 /** The scenarios of `all`. Their seeds take about equally long. */
 const ALL = SCENARIOS.filter(
-  (name) => !['deep-reorgs', 'maintenance', 'sleepers', 'strays', 'liars', 'gateways'].includes(name),
+  (name) =>
+    ![
+      'deep-reorgs',
+      'maintenance',
+      'paused-masters',
+      'faulty-replicas',
+      'dishonest-master',
+      'gateways',
+    ].includes(name),
 )
 
 /** Runs the seeds, and returns true if all of them ran and none failed. */

@@ -10,9 +10,9 @@ import { join } from 'node:path'
 import { TEST_DATA } from '#test/support/needs.ts'
 import { scaled } from '#test/support/wait.ts'
 import { controlMutants } from './control-mutants.ts'
-import { copyMutants } from './copy-mutants.ts'
+import { stateSyncMutants } from './state-sync-mutants.ts'
 import { type Mutant, mutants, type TestedMutant } from './mutants.ts'
-import { flipMutants } from './flip-mutants.ts'
+import { headSwitchMutants } from './head-switch-mutants.ts'
 import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 
@@ -48,9 +48,9 @@ export async function runMutants(
 ): Promise<boolean> {
   const chosen = [
     ...mutants,
-    ...copyMutants,
+    ...stateSyncMutants,
     ...controlMutants,
-    ...flipMutants,
+    ...headSwitchMutants,
     ...storeMutants,
     ...snapshotMutants,
   ]

@@ -23,9 +23,9 @@ export async function runWorlds(
   scenario: string,
   { from, seeds, verbosity }: { from: number; seeds: number; verbosity: 'short' | 'full' },
 ): Promise<boolean> {
-  if (scenario === 'flip-search') return SEARCHES.slice(from - 1, from - 1 + seeds).every(runSearch)
-  const subject = scenario.startsWith('flip') ? 'flip' : 'control'
-  const worlds: Record<string, RunWorld> = subject === 'flip' ? HEAD_SWITCH_WORLDS : CONTROL_WORLDS
+  if (scenario === 'head-switch-search') return SEARCHES.slice(from - 1, from - 1 + seeds).every(runSearch)
+  const subject = scenario.startsWith('head-switch') ? 'head-switch' : 'control'
+  const worlds: Record<string, RunWorld> = subject === 'head-switch' ? HEAD_SWITCH_WORLDS : CONTROL_WORLDS
   const all = Object.keys(worlds)
   const names = all.filter((name) => scenario === subject || scenario === `${subject}-${name}`)
   if (names.length === 0)

@@ -1,18 +1,18 @@
-/** Deliberate bugs in the flip of several gateways, by the world or the test that must find them. */
+/** Mutants of a gateway group's head switch, grouped by the scenario or test that must catch them. */
 import type { Mutant, TestedMutant } from './mutants.ts'
 
 type Row = readonly [name: string, find: string, replace: string]
 
 function mutantsOf(scenario: string, file: string, rows: readonly Row[]): Mutant[] {
   return rows.map(([name, find, replace]) => ({
-    ...{ name: `flip: ${name}`, file: `src/${file}.ts`, find, replace },
-    ...{ caughtBy: ['P3'], scenario, seedsMin: scenario === 'flip-machines' ? 5_000 : 600 },
+    ...{ name: `head-switch: ${name}`, file: `src/${file}.ts`, find, replace },
+    ...{ caughtBy: ['P3'], scenario, seedsMin: scenario === 'head-switch-machines' ? 5_000 : 600 },
   }))
 }
 
 function tested(words: string, file: string, [name, find, replace]: Row): TestedMutant {
   return {
-    name: `flip: ${name}`,
+    name: `head-switch: ${name}`,
     file: `src/${file}.ts`,
     find,
     replace,
@@ -26,8 +26,8 @@ const GRANT = '      takeGrant(holder, message)'
 const ALL_BACK = 'silent.length === 0'
 const RECORDED = '!isRecorded(view, to)'
 
-export const flipMutants: readonly (Mutant | TestedMutant)[] = [
-  ...mutantsOf('flip-machines', 'gateway/head/leases/holder', [
+export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
+  ...mutantsOf('head-switch-machines', 'gateway/head/leases/holder', [
     [
       'a closed gateway that asks again goes back to the old head',
       'const nonce = ++holder.nonce',
@@ -58,7 +58,7 @@ export const flipMutants: readonly (Mutant | TestedMutant)[] = [
     ['a grant that is over is reported as valid', 'valid: bind(holder, nowMs)', 'valid: bind(holder, -1)'],
     ['a report leaves out the latest head', 'high: holder.head', 'high: undefined'],
   ]),
-  ...mutantsOf('flip-machines', 'gateway/head/leases/coordinator', [
+  ...mutantsOf('head-switch-machines', 'gateway/head/leases/coordinator', [
     ['a silent gateway is left out', ALL_BACK, `${ALL_BACK} || phase.ticks > 1`],
     ['a majority of releases is enough', ALL_BACK, '2 * silent.length < view.seats.size'],
     ['the wait for a grant leaves out the drift of clocks', 'ms * CLOCK_RATIO_MAX', 'ms'],
@@ -80,7 +80,7 @@ export const flipMutants: readonly (Mutant | TestedMutant)[] = [
     ['a member is removed without a floor', 'latest(ledger.floor, phase.served)', 'ledger.floor'],
     ["a takeover begins at a replica's head, not at the feed's end", 'if (input.isEnd) view.end', 'view.end'],
   ]),
-  ...mutantsOf('flip-gateways', 'gateway/group/election', [
+  ...mutantsOf('head-switch-gateways', 'gateway/group/election', [
     ['a doubted coordinator is replaced at once', 'outlast(timesOf(old.grantMsMax).authorityMs)', '0'],
     [
       'a coordinator overlooks a doubt',
@@ -89,7 +89,7 @@ export const flipMutants: readonly (Mutant | TestedMutant)[] = [
     ],
     ['a successor forgets the members', 'old?.members ?? [id]', '[id]'],
   ]),
-  ...mutantsOf('flip-gateways', 'gateway/group/front', [
+  ...mutantsOf('head-switch-gateways', 'gateway/group/front', [
     ['a request is bound without a grant', 'head?.isOwn ? head : this.#grant.bind(arrivedMs)', 'head'],
   ]),
   ...mutantsOf('gateways', 'gateway/gateway', [

@@ -1,6 +1,6 @@
 /**
  * Simulates masters that are suspended for several seconds (P5: every frame is published once). For the full
- * run, use `npm run sim -- --scenario sleepers --seeds 2000`.
+ * run, use `npm run sim -- --scenario paused-masters --seeds 2000`.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -10,6 +10,6 @@ import { simulate } from './simulate.ts'
 const SEEDS = sized(4, 20)
 
 test(`a suspended master catches up on the feed before it publishes (${SEEDS} seeds)`, async () => {
-  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'sleepers')
+  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'paused-masters')
   assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })

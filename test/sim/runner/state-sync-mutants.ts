@@ -3,7 +3,7 @@ import type { TestedMutant } from './mutants.ts'
 
 const TESTS = 'src/replica/state-sync/syncer.sim.test.ts'
 
-export const copyMutants: readonly TestedMutant[] = [
+export const stateSyncMutants: readonly TestedMutant[] = [
   {
     name: 'a store reads a copy whose block is not on its chain',
     file: 'src/store/base-state/sync-marker.ts',

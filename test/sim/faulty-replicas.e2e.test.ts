@@ -1,6 +1,6 @@
 /**
  * Simulates three replicas, of which one returns incorrect data and one stalls for several seconds. For the
- * full run, use `npm run sim -- --scenario strays --seeds 500`.
+ * full run, use `npm run sim -- --scenario faulty-replicas --seeds 500`.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -10,6 +10,6 @@ import { simulate } from './simulate.ts'
 const SEEDS = sized(3, 12)
 
 test(`the gateway never serves results from a faulty replica or waits for a stalled one (${SEEDS} seeds)`, async () => {
-  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'strays')
+  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'faulty-replicas')
   assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })
