@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
 import { constants, setPriority } from 'node:os'
 import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
-import { checkCoreHashes } from './crate-hashes.ts'
+import { checkCrateHashes } from './crate-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
 import { checkRuleSetBorders } from './rule-set-borders.ts'
@@ -55,7 +55,7 @@ const verdicts = await Promise.all([
   run('dead code', 'knip', []),
   run('proto drift', process.execPath, ['tools/proto.ts', '--check']),
   said('deploy drift', async () => (await import('./deploy.ts')).checkDeploy()),
-  said('core hashes', async () => checkCoreHashes()),
+  said('crate hashes', async () => checkCrateHashes()),
   said('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),
   said('links', async () => brokenLinks()),
   said('folder cycles', async () => checkFolderCycles()),

@@ -1,71 +1,100 @@
 /**
- * Checks that the committed binaries match their sources. The `manifest.json` of a crate records the compiler,
- * the hash of the sources and the sha256 of the binary. `npm run check` recomputes both hashes;
- * `npm run build:core` and `npm run build:native` rebuild a binary and write its manifest.
+ * Checks that the committed binaries match their sources, without a Rust toolchain. A crate's `manifest.json`
+ * records the compilers, a hash of the sources and the SHA-256 of the binary, and `npm run check` recomputes both
+ * hashes. `--write NAME` records them after a build. Only `rebuild-binaries.ts` proves that the sources produce the
+ * binary.
  */
+import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { refuse } from './flags.ts'
+import { BINARIES, type Binary } from './release/binaries.ts'
 
 const ROOT = join(import.meta.dirname, '..')
-const CRATES = [
-  { name: 'core', folder: 'crates', binary: 'drover_evm.wasm', isBuiltHere: true },
-  {
-    name: 'native',
-    folder: 'crates/native',
-    binary: 'linux-x64.node',
-    isBuiltHere: process.arch === 'x64',
-  },
-] as const
-const BUILDERS_PATH = /\/(home|root|Users|tmp)\/|\/registry\/src\//
-
-type Crate = (typeof CRATES)[number]
+const LOCAL_PATH = /\/(home|root|Users|tmp)\/|\/registry\/src\//
 
 interface Hashes {
   readonly sourcesSha256: string
   readonly moduleSha256: string
 }
 
-/** Describes each mismatch. Empty if the binaries were built from these sources. */
-export function checkCoreHashes(): readonly string[] {
-  return CRATES.flatMap((crate) => {
-    const { name, folder, binary } = crate
-    const recorded = JSON.parse(read(folder, 'manifest.json').toString()) as Hashes
-    const found = hashesOf(crate)
+interface Compilers {
+  readonly compiler: string
+  /** Only for the addon, which contains C libraries. */
+  readonly cCompiler?: string
+}
+
+/** Compares the binaries and their sources with the manifests. Returns a message for each mismatch. */
+export function checkCrateHashes(): readonly string[] {
+  return BINARIES.flatMap((binary) => {
+    const { name, folder, file } = binary
+    const recorded = readManifest(binary)
+    const actual = hashesOf(binary)
     const problems: string[] = []
-    if (recorded.sourcesSha256 !== found.sourcesSha256)
-      problems.push(`${folder}/ has changed since ${binary} was built: run npm run build:${name}`)
-    if (recorded.moduleSha256 !== found.moduleSha256)
-      problems.push(`${folder}/${binary} does not match its manifest`)
-    if (BUILDERS_PATH.test(read(folder, binary).toString('latin1')))
-      problems.push(`${folder}/${binary} holds a path of the machine that built it: map it in build.sh`)
+    if (recorded.sourcesSha256 !== actual.sourcesSha256)
+      problems.push(
+        `the sources of ${folder}/${file} have changed since it was built: run npm run build:${name}`,
+      )
+    if (recorded.moduleSha256 !== actual.moduleSha256)
+      problems.push(`${folder}/${file} does not match its manifest: run npm run build:${name}`)
+    if (LOCAL_PATH.test(read(`${folder}/${file}`).toString('latin1')))
+      problems.push(`${folder}/${file} contains a path of the build machine: remap it in crates/build.sh`)
     return problems
   })
 }
 
-function hashesOf({ folder, binary }: Crate): Hashes {
-  const files = globSync(['Cargo.*', 'src/**/*.rs'], { cwd: join(ROOT, folder) }).sort()
-  const sources = files.flatMap((file) => [`${file}\n`, read(folder, file)])
+/** Reads the manifest of a binary. */
+export function readManifest({ folder }: Binary): Compilers & Hashes {
+  return JSON.parse(read(`${folder}/manifest.json`).toString()) as Compilers & Hashes
+}
+
+/** Lists the files that a binary is built from, relative to the repository root. */
+export function sourcesOf({ folder }: Binary): string[] {
+  const own = globSync([`${folder}/Cargo.*`, `${folder}/src/**/*.rs`], { cwd: ROOT })
+  return ['crates/build.sh', 'crates/rust-toolchain.toml', ...own.sort()]
+}
+
+/** Returns whether a build on this machine produces the committed file, rather than an addon for another platform. */
+export function isBuildableHere({ name }: Binary): boolean {
+  return name === 'wasm' || (process.platform === 'linux' && process.arch === 'x64')
+}
+
+/** Returns the versions of the compilers that `crates/build.sh` uses for a binary on this machine. */
+export function localCompilers({ name }: Binary): Compilers {
+  // Without the override, rustup selects the toolchain from rust-toolchain.toml.
+  const { RUSTUP_TOOLCHAIN: _, ...env } = process.env
+  const version = (program: string): string =>
+    execFileSync(program, ['--version'], { cwd: join(ROOT, 'crates'), env, encoding: 'utf8' }).replace(
+      /\n.*/s,
+      '',
+    )
+  return { compiler: version('rustc'), ...(name === 'native' && { cCompiler: version(env['CC'] ?? 'cc') }) }
+}
+
+function hashesOf(binary: Binary): Hashes {
   return {
-    sourcesSha256: sha256(read('crates', 'build.sh'), ...sources),
-    moduleSha256: sha256(read(folder, binary)),
+    sourcesSha256: sha256(...sourcesOf(binary).flatMap((path) => [`${path}\n`, read(path)])),
+    moduleSha256: sha256(read(`${binary.folder}/${binary.file}`)),
   }
 }
 
-function read(folder: string, file: string): Buffer {
-  return readFileSync(join(ROOT, folder, file))
+function read(path: string): Buffer {
+  return readFileSync(join(ROOT, path))
 }
 
-function sha256(...parts: readonly (string | Uint8Array)[]): string {
+function sha256(...chunks: readonly (string | Uint8Array)[]): string {
   const hash = createHash('sha256')
-  for (const part of parts) hash.update(part)
+  for (const chunk of chunks) hash.update(chunk)
   return hash.digest('hex')
 }
 
-if (import.meta.main && process.argv[2] === '--write') {
-  const [name, compiler] = process.argv.slice(3)
-  for (const crate of CRATES.filter((one) => one.name === name && one.isBuiltHere)) {
-    const manifest = JSON.stringify({ compiler, ...hashesOf(crate) }, null, 2)
-    writeFileSync(join(ROOT, crate.folder, 'manifest.json'), `${manifest}\n`)
+if (import.meta.main) {
+  const [flag, name] = process.argv.slice(2)
+  const binary = BINARIES.find((candidate) => candidate.name === name)
+  if (flag !== '--write' || binary === undefined) refuse('crate-hashes', 'usage: --write wasm|native')
+  if (isBuildableHere(binary)) {
+    const manifest = JSON.stringify({ ...localCompilers(binary), ...hashesOf(binary) }, null, 2)
+    writeFileSync(join(ROOT, binary.folder, 'manifest.json'), `${manifest}\n`)
   }
 }

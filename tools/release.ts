@@ -7,10 +7,11 @@ import { createHash } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { ownRelease } from '#cli/shared/release.ts'
-import { checkCoreHashes } from './crate-hashes.ts'
+import { checkCrateHashes, readManifest } from './crate-hashes.ts'
 import { readFlags, refuse } from './flags.ts'
+import { BINARIES } from './release/binaries.ts'
 import { bundle, DIST, ROOT } from './release/bundle.ts'
-import { BINARIES, type Crate, licenceTexts, linkedCrates } from './release/crates.ts'
+import { type Crate, licenceTexts, linkedCrates } from './release/crates.ts'
 import { isPermissive, spdxOf } from './release/licences.ts'
 import { fetchPrebuilds } from './release/prebuilds.ts'
 
@@ -39,7 +40,7 @@ writeFileSync(join(out, 'SHA256SUMS'), sums.join(''))
 console.log(`${out}\n${sums.join('')}`)
 
 function objectionsTo(linked: readonly Crate[]): string[] {
-  const found = [...checkCoreHashes()]
+  const found = [...checkCrateHashes()]
   if (run('git', 'status', '--porcelain') !== '') found.push('commit your changes first')
   if (/^## (\S+)/m.exec(readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8'))?.[1] !== version)
     found.push(`begin CHANGELOG.md with a section "## ${version}"`)
@@ -77,10 +78,10 @@ function billOfMaterials(linked: readonly Crate[]): object {
 }
 
 function provenance(): object {
-  const binaries = BINARIES.map(({ folder, file, target }) => ({
-    file: `${folder}/${file}`,
-    target,
-    ...(JSON.parse(readFileSync(join(ROOT, folder, 'manifest.json'), 'utf8')) as object),
+  const binaries = BINARIES.map((binary) => ({
+    file: `${binary.folder}/${binary.file}`,
+    target: binary.target,
+    ...readManifest(binary),
   }))
   return { version, commit: run('git', 'rev-parse', 'HEAD'), node: process.version, binaries }
 }

@@ -46,6 +46,7 @@ const SUITES: Suites = {
   ...seeds('head-switch-machines', 800),
   'head-switch-search': tool('sim.ts --scenario head-switch-search'),
   'fuzz-http': tool('fuzz-http.ts'),
+  binaries: tool('rebuild-binaries.ts'),
   mutants: tool('sim.ts --mutants --jobs 2'),
   tests: tool('test.ts --full'),
   'tests-e2e': tool('test.ts --tier e2e --full'),

@@ -1,4 +1,4 @@
-/** Encodes EVM inputs and decodes EVM outputs in the binary layouts of `crates/src/codec.rs` and `run.rs`. */
+/** Encodes EVM inputs and decodes EVM outputs in the layouts of `crates/evm/src/codec.rs` and `execute.rs`. */
 import { Fault } from '#lib/fault.ts'
 import {
   type BlockChanges,

@@ -62,7 +62,7 @@ export interface EvmEnvironment {
   readonly chain?: EvmChainRules | undefined
 }
 
-/** `RuleSet` of crates/src/rules. Ethereum's number is 0. */
+/** `RuleSet` of crates/evm/src/rules. Ethereum's number is 0. */
 export const RULE_SET = { opStack: 1, bor: 2 } as const
 
 /** How a chain's EVM differs from Ethereum's within a transaction. */

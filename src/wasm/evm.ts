@@ -245,7 +245,7 @@ export function createEvm(): Evm {
     logPositions(kept) {
       const reader = new FlatReader(
         enter((entered) => {
-          entered.exports.log_places(kept)
+          entered.exports.log_positions(kept)
           return entered.outputView()
         }),
       )

@@ -1,5 +1,5 @@
 /**
- * Writes and reads the flat layouts of `crates/src/codec.rs`: little-endian integers and big-endian 256-bit
+ * Writes and reads the flat layouts of `crates/evm/src/codec.rs`: little-endian integers and big-endian 256-bit
  * words.
  */
 import { assert } from '#lib/assert.ts'

@@ -9,7 +9,7 @@ import { fromUtf8 } from '#lib/bytes.ts'
 import { KeccakInstance } from './keccak-instance.ts'
 
 /**
- * The raw exports of `crates/src/`. A returned number is a `Status` of codec.rs (0: done), unless it is a
+ * The raw exports of `crates/evm/src/`. A returned number is a `Status` of codec.rs (0: done), unless it is a
  * length or a pointer.
  */
 export interface WasmExports {
@@ -28,7 +28,7 @@ export interface WasmExports {
   block_access_index(index: number): number
   block_tx(length: number, kinds: number, stepsBytesMax: number): void
   block_system_call(length: number): void
-  log_places(kept: number): void
+  log_positions(kept: number): void
   block_credit(length: number): number
   block_account(): number
   block_slot(): number
@@ -38,7 +38,7 @@ export interface WasmExports {
 }
 
 /**
- * The imports of `crates/src/host.rs`: pointers into the instance's memory. A negative result ends the run.
+ * The imports of `crates/evm/src/host.rs`: pointers into the instance's memory. A negative result ends the run.
  */
 export interface WasmImports {
   account(address: number, out: number): number

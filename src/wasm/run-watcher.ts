@@ -1,5 +1,5 @@
 /**
- * Tracing hooks for the EVM, and the decoder for the events that `crates/src/watch.rs` emits during a run.
+ * Tracing hooks for the EVM, and the decoder for the events that `crates/evm/src/tracer.rs` emits during a run.
  * The module records only the events that the watcher selects, so a run without a watcher has no overhead.
  */
 import { assert } from '#lib/assert.ts'
@@ -111,7 +111,7 @@ const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5 } as const
 const TOUCH = { named: 1, reached: 2, created: 4, destructed: 8 } as const
 const ENDS = ['success', 'revert', 'halt'] as const
 
-/** Returns the bit mask of events that a watcher selects: the `kinds` argument of watch.rs. */
+/** Returns the bit mask of events that a watcher selects: the `kinds` argument of tracer.rs. */
 export function eventMaskOf({ frames, touched, operations, steps }: RunWatcher): number {
   if (steps !== undefined) {
     assert(

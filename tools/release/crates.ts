@@ -1,33 +1,30 @@
-/** The crates that are compiled into the committed binaries, as cargo tells them, with their licences. */
+/** Lists the third-party crates that are linked into the committed binaries, and collects their licence texts. */
 import { execFileSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { BINARIES } from './binaries.ts'
 import { ROOT } from './bundle.ts'
 
-export const BINARIES = [
-  { folder: 'crates', file: 'drover_evm.wasm', target: 'wasm32-unknown-unknown' },
-  { folder: 'crates/native', file: 'linux-x64.node', target: 'x86_64-unknown-linux-gnu' },
-] as const
 const OUTPUT_BYTES_MAX = 64 * 1024 * 1024
 
-/** A package of `cargo metadata`. */
+/** A package in the output of `cargo metadata`. */
 export interface Crate {
   readonly name: string
   readonly version: string
   /** An SPDX expression. */
   readonly license: string | null
   readonly authors: readonly string[]
-  /** null for our own. */
+  /** The registry, or null for Drover's own crates. */
   readonly source: string | null
   readonly manifest_path: string
 }
 
-/** Without macros and build scripts, whose code is not in a binary. Needs cargo. */
+/** Lists the linked crates by name, using cargo. Omits macros and build dependencies, which are not in a binary. */
 export function linkedCrates(): Crate[] {
   const crates = new Map<string, Crate>()
   for (const { folder, target } of BINARIES) {
-    const cargo = (...words: readonly string[]): string =>
-      execFileSync('cargo', [...words, '--locked', '--quiet'], {
+    const cargo = (...args: readonly string[]): string =>
+      execFileSync('cargo', [...args, '--locked', '--quiet'], {
         cwd: join(ROOT, folder),
         encoding: 'utf8',
         maxBuffer: OUTPUT_BYTES_MAX,
@@ -46,9 +43,9 @@ export function linkedCrates(): Crate[] {
   return [...crates.values()].sort((a, b) => a.name.localeCompare(b.name, 'en'))
 }
 
-/** The list of the crates, and then each distinct text that they carry, also for the C code inside them. */
+/** Formats the list of crates, followed by each distinct licence text, including those of bundled C code. */
 export function licenceTexts(crates: readonly Crate[]): string {
-  const carried = crates.flatMap(({ name, manifest_path }) =>
+  const licenceFiles = crates.flatMap(({ name, manifest_path }) =>
     globSync('**/{LICENSE,LICENCE,COPYING,NOTICE}*', { cwd: dirname(manifest_path), withFileTypes: true })
       .filter((file) => file.isFile())
       .map((file) => ({ name, text: readFileSync(join(file.parentPath, file.name), 'utf8').trim() })),
@@ -56,9 +53,10 @@ export function licenceTexts(crates: readonly Crate[]): string {
   const list = crates.map(
     ({ name, version, license, authors }) => `${name} ${version} (${license}) ${authors.join(', ')}`,
   )
-  const texts = [...Map.groupBy(carried, ({ text }) => text)].map(
+  const texts = [...Map.groupBy(licenceFiles, ({ text }) => text)].map(
     ([text, all]) => `===== ${[...new Set(all.map(({ name }) => name))].join(', ')}\n\n${text}\n`,
   )
-  const head = "The binaries in crates/ contain Rust's standard library (MIT OR Apache-2.0) and these crates."
-  return [head, '', ...list, '', ...texts].join('\n')
+  const heading =
+    "The binaries in crates/ contain Rust's standard library (MIT OR Apache-2.0) and these crates."
+  return [heading, '', ...list, '', ...texts].join('\n')
 }

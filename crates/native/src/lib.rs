@@ -1,5 +1,8 @@
-//! The core's cryptography as a Node addon: the same precompiles, on libsecp256k1 and blst. It keeps no state, so all
-//! threads share it. It answers successes only. The core repeats what the addon declines, and words the failure.
+//! A Node addon that runs revm's precompiles natively, on libsecp256k1 and blst, and provides keccak-256 and a few
+//! system calls. It is stateless, so all threads share it.
+//!
+//! It returns only successful precompile results. In every other case the WebAssembly module runs the precompile again,
+//! so errors have a single source (docs/decisions/0018).
 pub mod process;
 pub mod sockets;
 
@@ -13,36 +16,36 @@ use revm_precompile::{
 };
 use std::panic::catch_unwind;
 
-/// Gas bounds what a precompile allocates. A failed allocation ends the process here, but only traps in the core.
+/// Gas bounds a precompile's allocations. A failed allocation aborts the process here, but only traps in WebAssembly.
 const GAS_MAX: u32 = 100_000_000;
 const MODEXP: u32 = 5;
 
-/// Runs the precompile at `address` under the fork `spec`, and writes gas used u32 | output. Returns the bytes written:
-/// 0 if the precompile fails or `out` is too short.
+/// Runs the precompile at `address` in fork `spec`, and writes gas used u32 | output to `out`. Returns the bytes
+/// written, or 0 if the precompile fails or `out` is too short.
 #[napi]
 pub fn precompile(spec: u8, address: u32, gas: u32, input: &[u8], mut out: Uint8ArraySlice) -> u32 {
-    // Its result is as long as the modulus. Work that cannot be handed over is not begun.
+    // A modexp result is as long as the modulus. Skip the work if the result would not fit in `out`.
     if address == MODEXP && U256::from_be_bytes(*right_pad_with_offset::<32>(input, 64)) > U256::from(out.len().saturating_sub(4))
     {
         return 0;
     }
-    let ran = catch_unwind(|| {
+    let result = catch_unwind(|| {
         let fork = Precompiles::new(PrecompileSpecId::from_spec_id(SpecId::try_from_u8(spec)?));
-        let ran = fork.get(&u64_to_address(address.into()))?.execute(input, gas.min(GAS_MAX).into(), 0).ok()?;
-        ran.is_success().then(|| [&(ran.gas_used as u32).to_le_bytes(), &ran.bytes[..]].concat())
+        let result = fork.get(&u64_to_address(address.into()))?.execute(input, gas.min(GAS_MAX).into(), 0).ok()?;
+        result.is_success().then(|| [&(result.gas_used as u32).to_le_bytes(), &result.bytes[..]].concat())
     });
-    ran.ok().flatten().map_or(0, |answer| write(&answer, &mut out))
+    result.ok().flatten().map_or(0, |bytes| write(&bytes, &mut out))
 }
 
-/// Writes the 32 bytes of keccak-256.
+/// Writes the 32-byte keccak-256 hash of `data` to `out`.
 #[napi]
 pub fn keccak(data: &[u8], mut out: Uint8ArraySlice) {
     write(revm_precompile::primitives::keccak256(data).as_slice(), &mut out);
 }
 
 fn write(bytes: &[u8], out: &mut Uint8ArraySlice) -> u32 {
-    // SAFETY: JavaScript does not run during a call, and the input has been read to its end.
-    let Some(place) = unsafe { out.as_mut() }.get_mut(..bytes.len()) else { return 0 };
-    place.copy_from_slice(bytes);
+    // SAFETY: JavaScript does not run during the call, and the input, which may alias `out`, is no longer read.
+    let Some(target) = unsafe { out.as_mut() }.get_mut(..bytes.len()) else { return 0 };
+    target.copy_from_slice(bytes);
     bytes.len() as u32
 }

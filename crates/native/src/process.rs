@@ -1,4 +1,4 @@
-//! Calls of glibc and Linux that Node does not offer. They change latency and memory, never a result.
+//! glibc and Linux calls that Node does not expose. They affect latency and memory use, but never a result.
 use napi_derive::napi;
 use std::{ffi::c_int, fs::File, os::fd::AsRawFd};
 
@@ -14,8 +14,8 @@ extern "C" {
     fn close(descriptor: c_int) -> c_int;
 }
 
-/// Larger blocks get a mapping of their own, and an arena keeps at most twice as many free bytes at its end.
-/// By itself glibc raises both bounds with the largest block that was ever freed, to 32 and 64 MiB (mallopt(3)).
+/// Makes malloc use mmap for blocks above `bytes_max`, and keep at most twice that many free bytes at the top of an
+/// arena. By default glibc raises both thresholds as larger blocks are freed, up to 32 and 64 MiB (mallopt(3)).
 #[napi]
 pub fn limit_arena_blocks(bytes_max: i32) {
     // SAFETY: both calls take the allocator's lock, and only set a number.
@@ -25,19 +25,19 @@ pub fn limit_arena_blocks(bytes_max: i32) {
     }
 }
 
-/// Returns the free pages inside all arenas.
+/// Releases the free pages of all malloc arenas to the operating system.
 #[napi]
 pub fn trim_arenas() {
     // SAFETY: it locks one arena at a time, and touches only free pages.
     unsafe { malloc_trim(0) };
 }
 
-/// Grows the table of file descriptors to `count` entries. The table never shrinks.
-/// Does nothing if `count` is over the limit of open files.
+/// Grows the file descriptor table to `count` entries; it never shrinks again. Does nothing if `count` exceeds the open
+/// file limit.
 #[napi]
 pub fn reserve_descriptors(count: i32) {
     let Ok(file) = File::open("/") else { return };
-    // SAFETY: the copy takes a free descriptor, which nothing else knows.
+    // SAFETY: the duplicate gets an unused descriptor, which no other code refers to.
     unsafe {
         let copy = fcntl(file.as_raw_fd(), F_DUPFD_CLOEXEC, count.saturating_sub(1));
         if copy >= 0 {

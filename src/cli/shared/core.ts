@@ -12,16 +12,16 @@ import type { Allocator } from '#io/node/memory/allocator.ts'
 import type { BatchSender } from '#io/node/net/direct/short-writes.ts'
 import type { DescriptorTable } from '#io/node/process/descriptors.ts'
 
-const CRATE = '../../../crates'
+const CRATES = '../../../crates'
 
 export function installCommittedCore(): void {
-  installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATE}/drover_evm.wasm`, import.meta.url))))
+  installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATES}/evm/drover_evm.wasm`, import.meta.url))))
   installNativeCode(loadAddon() ?? loadSecp256k1())
 }
 
 /** All precompiles, keccak-256, and some calls of the system. */
 export function loadAddon(): (NativeCode & Allocator & DescriptorTable & BatchSender) | undefined {
-  return optional(`${CRATE}/native/${process.platform}-${process.arch}.node`)
+  return optional(`${CRATES}/native/${process.platform}-${process.arch}.node`)
 }
 
 interface Secp256k1 {

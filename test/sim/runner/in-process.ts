@@ -31,7 +31,7 @@ export function createRunOne(): RunOne {
  * process.
  */
 export function createDriver(): Driver {
-  const wasm = readFileSync(new URL('../../../crates/drover_evm.wasm', import.meta.url))
+  const wasm = readFileSync(new URL('../../../crates/evm/drover_evm.wasm', import.meta.url))
   installWasm(new WebAssembly.Module(wasm))
   /**
    * The first unhandled rejection since the last turn. Rejections in killed processes are expected and

@@ -25,7 +25,7 @@ const COPIED = [
   'test/support',
   'test/conformance',
   'package.json',
-  'crates/drover_evm.wasm',
+  'crates/evm/drover_evm.wasm',
 ]
 const RUN_MS_MAX = 1_800_000
 

@@ -1,15 +1,16 @@
-//! What a run does, recorded as it happens: its frames and logs, and the accounts and slots that it touched. The embedder gets the record
-//! in pieces of whole events and may end the run at each, so no record is held here. A run that nobody watches never comes here.
+//! The revm `Inspector` behind all tracing. It records call frames, logs and accessed state as binary events, and
+//! drives the struct logger and `vmTrace`. Events are streamed to the host in chunks, so a trace is never held in
+//! memory here, and the host can abort the execution at any chunk. Untraced executions bypass the inspector.
 use crate::{
     codec::{put_bytes, put_operands},
     host,
     instructions::{abort, Ctx},
-    operands::{depends_on_operands, operands, IS_UNPAID},
-    operations::Operations,
-    precompiles::REFUSAL,
-    rules::Terms,
-    steps::Steps,
+    operands::{depends_on_operands, operands, LACKS_STATIC_GAS},
+    precompiles::LAST_ERROR,
+    rules::FeeMode,
+    struct_logger::StructLogger,
     touched::Touched,
+    vm_trace::VmTrace,
 };
 use revm::{
     bytecode::opcode::{DUPN, EXCHANGE},
@@ -18,32 +19,34 @@ use revm::{
     interpreter::{
         instructions::GasTable,
         interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl},
-        CallInputs, CallOutcome, CallScheme, CreateInputs, CreateOutcome, CreateScheme, FrameInput, InstructionResult, Interpreter,
-        SuccessOrHalt,
+        CallInputs, CallOutcome, CallScheme, CreateInputs, CreateOutcome, CreateScheme, FrameInput, InstructionResult,
+        Interpreter, SuccessOrHalt,
     },
     primitives::{Address, Log, TxKind, U256},
     Database, Inspector,
 };
 
-/// What the embedder wants to know of a run.
-pub struct Wanted {
-    /// The flags below and those of steps.rs; 0: nothing.
+/// Selects what to trace.
+pub struct TraceOptions {
+    /// A bit set of the flags below and those in struct_logger.rs. 0 disables tracing.
     pub kinds: u32,
-    /// The limit of the steps' text.
+    /// The size limit of the struct logs, in bytes.
     pub steps_bytes_max: f64,
 }
 
+/// Call frames and logs.
 pub const FRAMES: u32 = 1;
+/// Accessed accounts and storage slots (touched.rs).
 pub const TOUCHED: u32 = 2;
-/// The code of touched accounts too.
+/// Includes the code of the accessed accounts.
 pub const CODES: u32 = 4;
-/// Its instructions, as text (steps.rs). This goes with none of the others.
+/// Struct logs as JSON (struct_logger.rs). Cannot be combined with the other flags here.
 pub const STEPS: u32 = 8;
-/// The effects of its instructions, as events with text (operations.rs).
+/// `vmTrace` as JSON in `TEXT` events (vm_trace.rs).
 pub const OPERATIONS: u32 = 256;
 
-/// A piece is sent once it is this long.
-const PIECE_BYTES: usize = 64 << 10;
+/// The buffer is flushed when it reaches this size.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// The first byte of each event.
 pub const ENTER: u8 = 1;
@@ -54,74 +57,74 @@ pub const TEXT: u8 = 5;
 
 const SELFDESTRUCT: u8 = 0xff;
 
-/// Events on their way to the embedder.
+/// Buffers encoded events until they are sent to the host.
 #[derive(Default)]
-pub struct Record {
+pub struct EventBuffer {
     pub bytes: Vec<u8>,
-    refused: bool,
+    aborted: bool,
 }
-impl Record {
-    /// After each event.
+impl EventBuffer {
+    /// Marks the end of an event, and flushes the buffer if it is full.
     pub fn end_event(&mut self) {
-        if self.bytes.len() >= PIECE_BYTES {
-            self.send();
+        if self.bytes.len() >= CHUNK_BYTES {
+            self.flush();
         }
     }
-    pub fn send(&mut self) {
-        if !self.refused && !self.bytes.is_empty() {
-            self.refused = host::record(&self.bytes);
+    pub fn flush(&mut self) {
+        if !self.aborted && !self.bytes.is_empty() {
+            self.aborted = host::record(&self.bytes);
         }
         self.bytes.clear();
     }
 }
 
 #[derive(Default)]
-pub struct Watch {
+pub struct Tracer {
     kinds: u32,
-    record: Record,
+    events: EventBuffer,
     touched: Touched,
-    steps: Steps,
-    operations: Operations,
-    has_begun: bool,
-    /// The instruction at hand and the items on its stack: where a frame that fails has stopped.
+    struct_logger: StructLogger,
+    vm_trace: VmTrace,
+    has_frame: bool,
+    /// The current opcode, its immediate and the stack height, which are reported if the frame halts.
     opcode: u8,
     immediate: u8,
     stack: u32,
-    /// Of an instruction that has just ended its frame.
+    /// The operands of the instruction that has just ended its frame.
     operands: Vec<U256>,
-    /// Whom a SELFDESTRUCT at hand pays, and how much.
-    heir: Option<(Address, U256)>,
+    /// The beneficiary and the amount of the current SELFDESTRUCT.
+    beneficiary: Option<(Address, U256)>,
 }
 
-impl Watch {
-    /// `costs` are those of the instructions.
-    pub fn new(Wanted { kinds, steps_bytes_max }: Wanted, costs: &GasTable) -> Self {
-        Self { kinds, steps: Steps::new(kinds, steps_bytes_max, costs), ..Default::default() }
+impl Tracer {
+    /// Creates a tracer for one execution. `costs` holds the static gas cost of each opcode.
+    pub fn new(TraceOptions { kinds, steps_bytes_max }: TraceOptions, costs: &GasTable) -> Self {
+        Self { kinds, struct_logger: StructLogger::new(kinds, steps_bytes_max, costs), ..Default::default() }
     }
 
-    /// What the transaction's authorizations have refunded before its code begins (EIP-7702).
-    pub fn begin_with_refund(&mut self, gas: u64) {
-        self.steps.refund = gas as i64;
+    /// Sets the refund that EIP-7702 authorizations earned before the first frame.
+    pub fn set_initial_refund(&mut self, gas: u64) {
+        self.struct_logger.refund = gas as i64;
     }
 
-    /// The rest of the record, after a run and before its changes leave the journal.
+    /// Emits the remaining events. Call it after the execution, before the journal is committed or discarded.
     pub fn finish<DB: Database>(&mut self, context: &mut Ctx<DB>) -> Result<(), DB::Error> {
-        if !self.has_begun {
-            self.tell_unbegun(context);
+        if !self.has_frame {
+            self.emit_unstarted_frame(context);
         }
-        self.tell_operations(1);
-        let told = if self.kinds & TOUCHED != 0 {
-            self.touched.write(context, &mut self.record, self.kinds & CODES != 0)
+        self.flush_vm_trace(1);
+        let written = if self.kinds & TOUCHED != 0 {
+            self.touched.write(context, &mut self.events, self.kinds & CODES != 0)
         } else {
             Ok(())
         };
-        self.record.send();
-        told
+        self.events.flush();
+        written
     }
 
-    /// From Amsterdam on a transaction may run out of gas before its code begins (EIP-2780). geth tells its frame all the same.
-    /// A deposit may fail there too.
-    fn tell_unbegun<DB: Database>(&mut self, context: &mut Ctx<DB>) {
+    /// Emits the outermost frame of a transaction that failed before that frame started, as geth does. This happens to
+    /// failed deposits, and from Amsterdam on to transactions that run out of gas that early (EIP-2780).
+    fn emit_unstarted_frame<DB: Database>(&mut self, context: &mut Ctx<DB>) {
         let TxEnv { caller, kind, value, gas_limit, nonce, data, .. } = context.tx.clone();
         let (opcode, to) = match kind {
             TxKind::Call(to) => (0xf1, to),
@@ -132,31 +135,31 @@ impl Watch {
         }
         if self.kinds & FRAMES != 0 {
             self.enter(opcode, caller, to, Some(value), gas_limit, &data);
-            match context.chain.terms {
-                Terms::Deposit(_) => self.put_exit(2, "FailedDeposit", gas_limit, &[]),
+            match context.chain.fee_mode {
+                FeeMode::Deposit(_) => self.put_exit(2, "FailedDeposit", gas_limit, &[]),
                 _ => self.exit(InstructionResult::OutOfGas, gas_limit, &[]),
             }
         }
         if self.kinds & OPERATIONS != 0 {
-            self.operations.enter_frame();
-            self.operations.leave_frame();
+            self.vm_trace.enter_frame();
+            self.vm_trace.leave_frame();
         }
     }
 
-    /// kind 5, n u32 text
-    fn tell_operations(&mut self, bytes_min: usize) {
-        if self.operations.text.len() < bytes_min {
+    /// Emits the buffered `vmTrace` JSON if it has at least `bytes_min` bytes. Layout: kind 5, n u32 text.
+    fn flush_vm_trace(&mut self, bytes_min: usize) {
+        if self.vm_trace.text.len() < bytes_min {
             return;
         }
-        self.record.bytes.push(TEXT);
-        put_bytes(&mut self.record.bytes, &self.operations.text);
-        self.operations.text.clear();
-        self.record.end_event();
+        self.events.bytes.push(TEXT);
+        put_bytes(&mut self.events.bytes, &self.vm_trace.text);
+        self.vm_trace.text.clear();
+        self.events.end_event();
     }
 
-    /// kind 1, opcode u8, from 20, to 20, has value u8, value 32, gas u64, n u32 input
+    /// Emits an `ENTER` event. Layout: kind 1, opcode u8, from 20, to 20, has value u8, value 32, gas u64, n u32 input.
     fn enter(&mut self, opcode: u8, from: Address, to: Address, value: Option<U256>, gas: u64, input: &[u8]) {
-        let out = &mut self.record.bytes;
+        let out = &mut self.events.bytes;
         out.extend_from_slice(&[ENTER, opcode]);
         out.extend_from_slice(from.as_slice());
         out.extend_from_slice(to.as_slice());
@@ -164,17 +167,17 @@ impl Watch {
         out.extend_from_slice(&value.unwrap_or_default().to_be_bytes::<32>());
         out.extend_from_slice(&gas.to_le_bytes());
         put_bytes(out, input);
-        self.record.end_event();
+        self.events.end_event();
     }
 
-    /// kind 2, status u8 (as of an outcome), gas used u64, n u32 reason, stopped at opcode u8 and immediate u8 with stack u32,
-    /// n u8 × operand 32, n u32 output
+    /// Emits an `EXIT` event. Layout: kind 2, status u8 (`Status` in codec.rs), gas used u64, n u32 reason, last
+    /// opcode u8, immediate u8, stack height u32, n u8 × operand 32, n u32 output.
     fn exit(&mut self, result: InstructionResult, gas_used: u64, output: &[u8]) {
         let (status, reason) = match SuccessOrHalt::<HaltReason>::from(result) {
             SuccessOrHalt::Success(_) => (0, String::new()),
             SuccessOrHalt::Revert => (1, String::new()),
             SuccessOrHalt::Halt(HaltReason::PrecompileError) => {
-                (2, format!("PrecompileErrorWithContext({:?})", core::mem::take(REFUSAL.get())))
+                (2, format!("PrecompileErrorWithContext({:?})", core::mem::take(LAST_ERROR.get())))
             }
             SuccessOrHalt::Halt(reason) => (2, format!("{reason:?}")),
             other => (2, format!("{other:?}")),
@@ -183,7 +186,7 @@ impl Watch {
     }
 
     fn put_exit(&mut self, status: u8, reason: &str, gas_used: u64, output: &[u8]) {
-        let out = &mut self.record.bytes;
+        let out = &mut self.events.bytes;
         out.extend_from_slice(&[EXIT, status]);
         out.extend_from_slice(&gas_used.to_le_bytes());
         put_bytes(out, reason.as_bytes());
@@ -191,38 +194,39 @@ impl Watch {
         out.extend_from_slice(&self.stack.to_le_bytes());
         put_operands(out, &core::mem::take(&mut self.operands));
         put_bytes(out, output);
-        self.record.end_event();
+        self.events.end_event();
     }
 
-    fn leaves_by_selfdestruct(&mut self, contract: Address) {
-        let Some((heir, balance)) = self.heir.take() else { return };
-        self.enter(SELFDESTRUCT, contract, heir, Some(balance), 0, &[]);
+    fn emit_selfdestruct(&mut self, contract: Address) {
+        let Some((beneficiary, balance)) = self.beneficiary.take() else { return };
+        self.enter(SELFDESTRUCT, contract, beneficiary, Some(balance), 0, &[]);
         self.exit(InstructionResult::SelfDestruct, 0, &[]);
     }
 }
 
-impl<DB: Database> Inspector<Ctx<DB>> for Watch {
+impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
     fn frame_start(&mut self, _context: &mut Ctx<DB>, _input: &mut FrameInput) -> Option<FrameResult> {
-        self.has_begun = true;
-        self.steps.enter_frame();
+        self.has_frame = true;
+        self.struct_logger.enter_frame();
         if self.kinds & OPERATIONS != 0 {
-            self.operations.enter_frame();
+            self.vm_trace.enter_frame();
         }
         None
     }
 
     fn step(&mut self, interpreter: &mut Interpreter, context: &mut Ctx<DB>) {
-        if self.record.refused {
+        if self.events.aborted {
             interpreter.halt(abort(context));
             return;
         }
-        *IS_UNPAID.get() = interpreter.gas.remaining() < self.steps.costs[interpreter.bytecode.opcode() as usize].into();
+        *LACKS_STATIC_GAS.get() =
+            interpreter.gas.remaining() < self.struct_logger.costs[interpreter.bytecode.opcode() as usize].into();
         if self.kinds & STEPS != 0 {
-            return self.steps.step(interpreter, context);
+            return self.struct_logger.step(interpreter, context);
         }
         if self.kinds & OPERATIONS != 0 {
-            self.steps.step(interpreter, context); // it knows the cost
-            self.operations.step(interpreter);
+            self.struct_logger.step(interpreter, context); // to calculate the cost
+            self.vm_trace.step(interpreter);
         }
         self.opcode = interpreter.bytecode.opcode();
         if matches!(self.opcode, DUPN..=EXCHANGE) {
@@ -233,44 +237,44 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
             self.touched.step(self.opcode, interpreter);
         }
         if self.opcode == SELFDESTRUCT {
-            let own = context.journaled_state.state.get(&interpreter.input.target_address());
-            let balance = own.map(|account| account.info.balance).unwrap_or_default();
-            self.heir = interpreter.stack.data().last().map(|word| (Address::from_word((*word).into()), balance));
+            let contract = context.journaled_state.state.get(&interpreter.input.target_address());
+            let balance = contract.map(|account| account.info.balance).unwrap_or_default();
+            self.beneficiary = interpreter.stack.data().last().map(|word| (Address::from_word((*word).into()), balance));
         }
     }
 
     fn step_end(&mut self, interpreter: &mut Interpreter, context: &mut Ctx<DB>) {
         if self.kinds & STEPS != 0 {
-            self.steps.step_end(interpreter, context, &mut self.record.bytes);
-            return self.record.end_event();
+            self.struct_logger.step_end(interpreter, context, &mut self.events.bytes);
+            return self.events.end_event();
         }
         let result = interpreter.bytecode.instruction_result();
         if self.kinds & OPERATIONS != 0 {
-            let cost = self.steps.cost(interpreter, result, context);
-            self.operations.step_end(interpreter, cost);
-            self.tell_operations(PIECE_BYTES);
+            let cost = self.struct_logger.cost(interpreter, result, context);
+            self.vm_trace.step_end(interpreter, cost);
+            self.flush_vm_trace(CHUNK_BYTES);
         }
         if self.kinds & TOUCHED != 0 && !result.is_some_and(InstructionResult::is_halt) {
             self.touched.step_end(self.opcode, interpreter.input.target_address(), context);
         }
         let Some(result) = result.filter(|_| self.kinds & FRAMES != 0) else { return };
-        // A creation may still fail for the size of what it returns.
+        // A create can still fail on the size of the returned code.
         let returns_code = result == InstructionResult::Return && interpreter.input.bytecode_address().is_none();
         let halt = SuccessOrHalt::<HaltReason>::from(result).to_halt();
         if returns_code || halt.as_ref().is_some_and(depends_on_operands) {
             self.operands = operands(interpreter, self.opcode);
         }
         if result == InstructionResult::SelfDestruct {
-            self.leaves_by_selfdestruct(interpreter.input.target_address());
+            self.emit_selfdestruct(interpreter.input.target_address());
         }
     }
 
-    /// kind 3, address 20, n u8 × topic 32, n u32 data
+    /// Emits a `LOG` event. Layout: kind 3, address 20, n u8 × topic 32, n u32 data.
     fn log(&mut self, _context: &mut Ctx<DB>, log: Log) {
         if self.kinds & FRAMES == 0 {
             return;
         }
-        let out = &mut self.record.bytes;
+        let out = &mut self.events.bytes;
         out.push(LOG);
         out.extend_from_slice(log.address.as_slice());
         out.push(log.data.topics().len() as u8);
@@ -278,7 +282,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
             out.extend_from_slice(topic.as_slice());
         }
         put_bytes(out, &log.data.data);
-        self.record.end_event();
+        self.events.end_event();
     }
 
     fn call(&mut self, context: &mut Ctx<DB>, inputs: &mut CallInputs) -> Option<CallOutcome> {
@@ -314,24 +318,24 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
     }
 
     fn frame_end(&mut self, _context: &mut Ctx<DB>, _input: &FrameInput, result: &mut FrameResult) {
-        // As in `write_outcome`.
-        let overflows = matches!(result, FrameResult::Create(made) if made.result.is_ok() && made.address.is_none());
+        // revm reports a nonce overflow as a success without an address (see `write_outcome`).
+        let overflows = matches!(result, FrameResult::Create(created) if created.result.is_ok() && created.address.is_none());
         let result = result.interpreter_result();
-        self.steps.leave_frame(result.result.is_ok());
+        self.struct_logger.leave_frame(result.result.is_ok());
         if self.kinds & OPERATIONS != 0 {
-            self.operations.leave_frame();
+            self.vm_trace.leave_frame();
         }
         if self.kinds & FRAMES == 0 {
             return;
         }
         let gas = &result.gas;
-        let left = match result.result {
+        let remaining = match result.result {
             result if result.is_ok() => gas.remaining(),
-            // The frame gets back what it has paid for state from its gas (EIP-8037).
+            // A reverted frame is refunded the state gas that it paid out of its regular gas (EIP-8037).
             result if result.is_revert() => gas.remaining() + gas.state_gas_spilled(),
             _ => 0,
         };
-        let ended = if overflows { InstructionResult::NonceOverflow } else { result.result };
-        self.exit(ended, gas.limit() - left, &result.output);
+        let status = if overflows { InstructionResult::NonceOverflow } else { result.result };
+        self.exit(status, gas.limit() - remaining, &result.output);
     }
 }

@@ -1,5 +1,6 @@
-//! The fork's precompiles, and what an embedder puts in their place: one that answers at another address, or ordinary code.
-use crate::{codec::PrecompileChange, global::Global, host};
+//! The precompile provider: the fork's precompiles, adjusted by chain-specific rules and by state overrides that move a
+//! precompile or replace it with bytecode. Prefers the host's native implementation where there is one.
+use crate::{codec::PrecompileOverride, global::Global, host};
 use revm::{
     context_interface::{
         either::Either,
@@ -12,14 +13,15 @@ use revm::{
     primitives::{hardfork::SpecId, Address, AddressSet, U256},
 };
 
-/// Why the last precompile that failed did so. revm keeps that of the outermost call alone; traces tell it of each.
-pub static REFUSAL: Global<String> = Global::new(String::new());
+/// The error of the last precompile that failed. revm keeps it only for the outermost call, but traces report it for
+/// every frame.
+pub static LAST_ERROR: Global<String> = Global::new(String::new());
 
 const ECRECOVER: u16 = 1;
-/// A copy: not worth a call of the embedder.
+/// The identity precompile only copies, which is cheaper than a call to the host.
 const IDENTITY: u16 = 4;
 
-/// A precompile in which a chain differs from Ethereum at the same fork.
+/// A precompile that differs from Ethereum's at the same fork.
 #[derive(Clone, PartialEq)]
 pub struct PrecompileRule {
     pub number: u16,
@@ -38,9 +40,9 @@ pub enum Version {
 
 static RIP_7212: Precompile = P256VERIFY;
 
-struct Found {
+struct Resolved {
     precompile: &'static Precompile,
-    /// The fork under which the embedder has the same one.
+    /// The fork in which the host's native code has the same precompile, if any.
     spec: Option<SpecId>,
     input_bytes_max: usize,
 }
@@ -49,11 +51,11 @@ pub struct Precompiles {
     fork: EthPrecompiles,
     rules: Vec<PrecompileRule>,
     warm: AddressSet,
-    changes: Vec<PrecompileChange>,
+    overrides: Vec<PrecompileOverride>,
 }
 
 impl Precompiles {
-    pub fn new(spec: SpecId, rules: Vec<PrecompileRule>, changes: Vec<PrecompileChange>) -> Self {
+    pub fn new(spec: SpecId, rules: Vec<PrecompileRule>, overrides: Vec<PrecompileOverride>) -> Self {
         let fork = EthPrecompiles::new(spec);
         let mut warm = fork.warm_addresses().clone();
         for rule in &rules {
@@ -63,9 +65,9 @@ impl Precompiles {
                 _ => warm.insert(address),
             };
         }
-        Self { fork, rules, warm, changes }
+        Self { fork, rules, warm, overrides }
     }
-    fn find(&self, address: Address) -> Option<Found> {
+    fn find(&self, address: Address) -> Option<Resolved> {
         let rule = self.rules.iter().find(|rule| u64_to_address(rule.number.into()) == address);
         let (precompile, spec) = match rule.map_or(Version::Fork, |rule| rule.version) {
             Version::Absent => return None,
@@ -73,15 +75,16 @@ impl Precompiles {
             Version::Osaka => (precompile::Precompiles::osaka().get(&address)?, Some(SpecId::OSAKA)),
             Version::Rip7212 => (&RIP_7212, None),
         };
-        Some(Found { precompile, spec, input_bytes_max: rule.map_or(usize::MAX, |rule| rule.input_bytes_max) })
+        Some(Resolved { precompile, spec, input_bytes_max: rule.map_or(usize::MAX, |rule| rule.input_bytes_max) })
     }
-    pub fn change(&mut self, changes: Vec<PrecompileChange>) {
-        self.changes = changes;
+    pub fn set_overrides(&mut self, overrides: Vec<PrecompileOverride>) {
+        self.overrides = overrides;
     }
-    /// The address under which the fork knows what answers at this one.
-    fn known_as(&self, address: Address) -> Option<Address> {
-        match self.changes.iter().find(|change| change.at == address) {
-            Some(change) => change.runs,
+    /// Applies the overrides. Returns the original address of the precompile that may run at `address`, or `None` if
+    /// bytecode replaces it.
+    fn resolve_address(&self, address: Address) -> Option<Address> {
+        match self.overrides.iter().find(|entry| entry.address == address) {
+            Some(entry) => entry.precompile,
             None => Some(address),
         }
     }
@@ -95,8 +98,8 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
     }
 
     fn run(&mut self, context: &mut CTX, inputs: &CallInputs) -> Result<Option<InterpreterResult>, String> {
-        let known = self.known_as(inputs.bytecode_address);
-        let Some(Found { precompile, spec, input_bytes_max }) = known.and_then(|address| self.find(address)) else {
+        let resolved = self.resolve_address(inputs.bytecode_address);
+        let Some(Resolved { precompile, spec, input_bytes_max }) = resolved.and_then(|address| self.find(address)) else {
             return Ok(None);
         };
         let [.., high, low] = precompile.address().into_array();
@@ -115,27 +118,28 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
             if context.journal().depth() == 1 {
                 context.local_mut().set_precompile_error_context(text.clone());
             }
-            *REFUSAL.get() = text;
+            *LAST_ERROR.get() = text;
         }
         Ok(Some(precompile_output_to_interpreter_result(output, inputs.gas_limit)))
     }
 
-    /// The fork's, also where they were moved: as in geth, a move changes what runs and not what is warm.
+    /// Ignores overrides: as in geth, moving a precompile does not change which addresses are warm.
     fn warm_addresses(&self) -> &AddressSet {
         &self.warm
     }
 }
 
-/// Signers that the embedder recovers for one transaction. This happens before the transaction's gas is checked.
+/// The most authorities that the host recovers for one transaction. Recovery happens before the transaction's gas is
+/// checked, so it needs its own bound.
 const AUTHORITIES_MAX: usize = 64;
 
 type Authorization = Either<SignedAuthorization, RecoveredAuthorization>;
 
-/// Authorizations (EIP-7702) with the signers that the embedder finds. revm recovers or rejects the others.
+/// Recovers the authorities of EIP-7702 authorizations with the host's native code. revm recovers or rejects the rest.
 pub fn with_authorities(list: Vec<SignedAuthorization>) -> Vec<Authorization> {
     list.into_iter()
         .enumerate()
-        .map(|(i, one)| if i < AUTHORITIES_MAX { with_authority(one) } else { Either::Left(one) })
+        .map(|(i, signed)| if i < AUTHORITIES_MAX { with_authority(signed) } else { Either::Left(signed) })
         .collect()
 }
 
@@ -145,8 +149,8 @@ fn with_authority(signed: SignedAuthorization) -> Authorization {
     }
     let words = [signed.signature_hash().into(), U256::from(27 + signed.y_parity()), signed.r(), signed.s()];
     let input = words.map(|word| word.to_be_bytes::<32>());
-    let ran = host::precompile(SpecId::PRAGUE, ECRECOVER, u64::MAX, input.as_flattened());
-    let Some(authority) = ran.and_then(|(_, word)| word.last_chunk::<20>().map(Address::from)) else {
+    let recovered = host::precompile(SpecId::PRAGUE, ECRECOVER, u64::MAX, input.as_flattened());
+    let Some(authority) = recovered.and_then(|(_, word)| word.last_chunk::<20>().map(Address::from)) else {
         return Either::Left(signed);
     };
     Either::Right(RecoveredAuthorization::new_unchecked(signed.strip_signature(), RecoveredAuthority::Valid(authority)))

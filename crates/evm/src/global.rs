@@ -1,11 +1,11 @@
-//! State of an instance and the two buffers that it shares with the embedder.
+//! Global state of an instance, and the input and output buffers that it shares with the host.
 use std::cell::UnsafeCell;
 
-/// More than any transaction or hash input of a block; a longer input is refused.
+/// Exceeds any transaction or hash input in a block. Longer input is rejected.
 pub const INPUT_BYTES_MAX: usize = 256 << 20;
 
-/// One value of the instance. A WebAssembly instance has one thread, and no export is entered while another runs (but `alloc`,
-/// which touches none of them).
+/// A mutable global without locking. An instance is single-threaded, and the host never re-enters an export, except for
+/// `alloc`, which uses no globals.
 pub struct Global<T>(UnsafeCell<T>);
 unsafe impl<T> Sync for Global<T> {}
 impl<T> Global<T> {
@@ -22,19 +22,19 @@ impl<T> Global<T> {
 static INPUT: Global<Vec<u8>> = Global::new(Vec::new());
 static OUTPUT: Global<Vec<u8>> = Global::new(Vec::new());
 
-/// The first `length` bytes that the embedder wrote; empty where it claims more than it asked room for.
+/// Returns the first `length` bytes of the input buffer, or an empty slice if the buffer is shorter than that.
 pub fn input(length: usize) -> &'static [u8] {
     INPUT.get().get(..length).unwrap_or(&[])
 }
 
-/// The output buffer, emptied.
+/// Clears the output buffer and returns it.
 pub fn output() -> &'static mut Vec<u8> {
     let out = OUTPUT.get();
     out.clear();
     out
 }
 
-/// Room for `length` bytes of input, or null where that is over the limit.
+/// Grows the input buffer to at least `length` bytes and returns its address, or null if `length` exceeds the limit.
 #[no_mangle]
 pub extern "C" fn in_buf(length: usize) -> *mut u8 {
     if length > INPUT_BYTES_MAX {
@@ -55,7 +55,8 @@ pub extern "C" fn out_len() -> usize {
     OUTPUT.get().len()
 }
 
-/// Memory for code that a host import hands over; the import gives it back with its length.
+/// Allocates memory for the host to write bytecode into. The `code` import returns the pointer, and with it the
+/// ownership.
 #[no_mangle]
 pub extern "C" fn alloc(length: usize) -> *mut u8 {
     let mut bytes = Vec::<u8>::with_capacity(length);

@@ -1,7 +1,9 @@
-//! Runs a stretch of plain instructions in one loop. revm makes an indirect call for each instruction and keeps its
-//! counters in memory, and both are dear in WebAssembly. A sprint stops *before* an instruction that it does not know,
-//! that would fail, or that grows the memory. revm runs that one, so every failure is revm's own. A run whose steps are
-//! watched does not sprint, and is the slow twin in tests.
+//! An interpreter fast path that runs consecutive simple instructions in one loop. revm makes an indirect call for each
+//! instruction and keeps its counters in memory, both of which are expensive in WebAssembly.
+//!
+//! The loop exits *before* any instruction that it does not implement, that would fail, or that would expand memory.
+//! revm executes that instruction, so all errors come from revm. Step tracing disables the fast path, which lets
+//! `src/evm/fast-path.test.ts` compare the two.
 use crate::short_keccak::{short_keccak, RATE_BYTES};
 use revm::{
     bytecode::opcode::*,
@@ -13,9 +15,10 @@ use revm::{
     primitives::{hardfork::SpecId, U256},
 };
 
-/// Each JUMPDEST takes one of `fuel`. The last one is left to the caller's instruction, which looks at the clock.
+/// Runs instructions from the current program counter for as long as it can. Each JUMPDEST consumes one unit of `fuel`.
+/// The last unit is left for the regular JUMPDEST handler, which polls the host.
 #[inline(never)]
-pub fn sprint(interpreter: &mut Interpreter, fuel: &mut u32) {
+pub fn run_fast_path(interpreter: &mut Interpreter, fuel: &mut u32) {
     let Some(targets) = interpreter.bytecode.legacy_jump_table() else { return };
     let spec = interpreter.runtime_flag.spec_id();
     let code = interpreter.bytecode.bytes_slice().as_ptr();
@@ -30,26 +33,27 @@ pub fn sprint(interpreter: &mut Interpreter, fuel: &mut u32) {
     let mut pc = interpreter.bytecode.pc();
     let mut gas = interpreter.gas.remaining();
 
-    // SAFETY: analysed code is padded with a STOP after its last instruction and that one's data, and jumps go to
-    // checked targets. `step!` checks the depth before a word is touched, and the stack has room for STACK_LIMIT words.
+    // SAFETY: analysed bytecode is padded with a STOP after the last instruction and its immediate, and jump targets
+    // are validated. `step!` checks the stack depth before any word is accessed, and the stack has capacity for
+    // STACK_LIMIT words.
     unsafe {
         loop {
-            // The nth word from the top. Word 0 is the free place above the top.
+            // The nth word from the top. Word 0 is the free slot above the top.
             macro_rules! word {
                 ($n:expr) => {
                     *words.add(depth - $n)
                 };
             }
-            // The effect may `break` as long as it has changed nothing.
+            // The effect may `break`, but only before it has changed anything.
             macro_rules! step {
-                ($cost:expr, $takes:expr => $leaves:expr, $effect:expr) => {{
-                    let (takes, leaves): (usize, usize) = ($takes, $leaves);
-                    if gas < $cost || depth < takes || (leaves > takes && depth == STACK_LIMIT) {
+                ($cost:expr, $inputs:expr => $outputs:expr, $effect:expr) => {{
+                    let (inputs, outputs): (usize, usize) = ($inputs, $outputs);
+                    if gas < $cost || depth < inputs || (outputs > inputs && depth == STACK_LIMIT) {
                         break;
                     }
                     $effect;
                     gas -= $cost;
-                    depth = depth - takes + leaves;
+                    depth = depth - inputs + outputs;
                     pc = pc.wrapping_add(1);
                 }};
             }
@@ -64,14 +68,14 @@ pub fn sprint(interpreter: &mut Interpreter, fuel: &mut u32) {
             macro_rules! push {
                 ($bytes:expr) => {
                     step!(3, 0 => 1, {
-                        word!(0) = pushed(core::slice::from_raw_parts(code.add(pc + 1), $bytes));
+                        word!(0) = read_immediate(core::slice::from_raw_parts(code.add(pc + 1), $bytes));
                         pc += $bytes;
                     })
                 };
             }
             macro_rules! jump {
                 () => {{
-                    let target = index(word!(1));
+                    let target = saturating_usize(word!(1));
                     if !targets.is_valid(target) {
                         break;
                     }
@@ -83,31 +87,31 @@ pub fn sprint(interpreter: &mut Interpreter, fuel: &mut u32) {
                 ADD => binary!(3, |a, b| a.wrapping_add(b)),
                 MUL => binary!(5, |a, b| a.wrapping_mul(b)),
                 SUB => binary!(3, |a, b| a.wrapping_sub(b)),
-                LT => binary!(3, |a, b| flag(a < b)),
-                GT => binary!(3, |a, b| flag(a > b)),
-                SLT => binary!(3, |a, b| flag(i256_cmp(&a, &b).is_lt())),
-                SGT => binary!(3, |a, b| flag(i256_cmp(&a, &b).is_gt())),
-                EQ => binary!(3, |a, b| flag(is_zero(a ^ b))),
+                LT => binary!(3, |a, b| from_bool(a < b)),
+                GT => binary!(3, |a, b| from_bool(a > b)),
+                SLT => binary!(3, |a, b| from_bool(i256_cmp(&a, &b).is_lt())),
+                SGT => binary!(3, |a, b| from_bool(i256_cmp(&a, &b).is_gt())),
+                EQ => binary!(3, |a, b| from_bool(is_zero(a ^ b))),
                 AND => binary!(3, |a, b| a & b),
                 OR => binary!(3, |a, b| a | b),
                 XOR => binary!(3, |a, b| a ^ b),
-                SHL if spec.is_enabled_in(SpecId::PETERSBURG) => binary!(3, |a, b| b << index(a).min(256)),
-                SHR if spec.is_enabled_in(SpecId::PETERSBURG) => binary!(3, |a, b| b >> index(a).min(256)),
-                ISZERO => step!(3, 1 => 1, word!(1) = flag(is_zero(word!(1)))),
+                SHL if spec.is_enabled_in(SpecId::PETERSBURG) => binary!(3, |a, b| b << saturating_usize(a).min(256)),
+                SHR if spec.is_enabled_in(SpecId::PETERSBURG) => binary!(3, |a, b| b >> saturating_usize(a).min(256)),
+                ISZERO => step!(3, 1 => 1, word!(1) = from_bool(is_zero(word!(1)))),
                 NOT => step!(3, 1 => 1, word!(1) = !word!(1)),
-                KECCAK256 if depth >= 2 && index(word!(2)) < RATE_BYTES => {
-                    let length = index(word!(2));
-                    let Some(data) = memory.get(index(word!(1))..).and_then(|rest| rest.get(..length)) else { break };
+                KECCAK256 if depth >= 2 && saturating_usize(word!(2)) < RATE_BYTES => {
+                    let length = saturating_usize(word!(2));
+                    let Some(data) = memory.get(saturating_usize(word!(1))..).and_then(|rest| rest.get(..length)) else { break };
                     step!(30 + 6 * length.div_ceil(32) as u64, 2 => 1, word!(2) = short_keccak(data))
                 }
                 POP => step!(2, 1 => 0, ()),
                 MLOAD => step!(3, 1 => 1, {
-                    let Some(place) = place(memory, word!(1)) else { break };
-                    word!(1) = U256::from_be_bytes(*place);
+                    let Some(bytes) = memory_word(memory, word!(1)) else { break };
+                    word!(1) = U256::from_be_bytes(*bytes);
                 }),
                 MSTORE => step!(3, 2 => 0, {
-                    let Some(place) = place(memory, word!(1)) else { break };
-                    *place = word!(2).to_be_bytes();
+                    let Some(bytes) = memory_word(memory, word!(1)) else { break };
+                    *bytes = word!(2).to_be_bytes();
                 }),
                 JUMP => step!(8, 1 => 0, jump!()),
                 JUMPI => step!(10, 2 => 0, if !is_zero(word!(2)) { jump!() }),
@@ -119,7 +123,7 @@ pub fn sprint(interpreter: &mut Interpreter, fuel: &mut u32) {
                 PUSH4 => push!(4),
                 PUSH20 => push!(20),
                 PUSH32 => push!(32),
-                // Not as ranges, which the compiler leaves out of its jump table.
+                // Listed one by one, because the compiler leaves range patterns out of its jump table.
                 DUP1 | DUP2 | DUP3 | DUP4 | DUP5 | DUP6 | DUP7 | DUP8 | DUP9 | DUP10 | DUP11 | DUP12 | DUP13 | DUP14 | DUP15
                 | DUP16 => {
                     let n = usize::from(opcode - DUP1) + 1;
@@ -139,7 +143,7 @@ pub fn sprint(interpreter: &mut Interpreter, fuel: &mut u32) {
     interpreter.bytecode.absolute_jump(pc);
 }
 
-/// Not `==`, which calls memcmp.
+/// Avoids `==`, which compiles to a call of memcmp.
 #[inline(always)]
 fn is_zero(word: U256) -> bool {
     let [a, b, c, d] = word.into_limbs();
@@ -147,13 +151,13 @@ fn is_zero(word: U256) -> bool {
 }
 
 #[inline(always)]
-fn flag(on: bool) -> U256 {
+fn from_bool(on: bool) -> U256 {
     U256::from_limbs([on.into(), 0, 0, 0])
 }
 
-/// usize::MAX for a larger word.
+/// Converts a word to `usize`, saturating at `usize::MAX`.
 #[inline(always)]
-fn index(word: U256) -> usize {
+fn saturating_usize(word: U256) -> usize {
     match word.into_limbs() {
         [low, 0, 0, 0] => low.try_into().unwrap_or(usize::MAX),
         _ => usize::MAX,
@@ -161,12 +165,12 @@ fn index(word: U256) -> usize {
 }
 
 #[inline(always)]
-fn place(memory: &mut [u8], offset: U256) -> Option<&mut [u8; 32]> {
-    memory.get_mut(index(offset)..)?.first_chunk_mut()
+fn memory_word(memory: &mut [u8], offset: U256) -> Option<&mut [u8; 32]> {
+    memory.get_mut(saturating_usize(offset)..)?.first_chunk_mut()
 }
 
 #[inline(always)]
-fn pushed(bytes: &[u8]) -> U256 {
+fn read_immediate(bytes: &[u8]) -> U256 {
     let mut limbs = [0; 4];
     for (limb, chunk) in limbs.iter_mut().zip(bytes.rchunks(8)) {
         *limb = chunk.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));

@@ -1,5 +1,6 @@
-//! keccak-256 of less than one block, which is what contracts hash to find their slots. All indexes are constants, so
-//! the lanes stay in locals. The loops of the `keccak` crate keep them in memory (decision 8).
+//! An unrolled keccak-256 for input shorter than one block, which is what contracts hash to derive storage slots. All
+//! indices are constants, so the lanes stay in WebAssembly locals, whereas the loops of the `keccak` crate keep them in
+//! memory (docs/decisions/0008).
 use revm::primitives::U256;
 
 pub const RATE_BYTES: usize = 136;
@@ -10,16 +11,16 @@ const ROUND_CONSTANTS: [u64; 24] = [
     0x88, 0x80008009, 0x8000000a, 0x8000808b, 0x800000000000008b, 0x8000000000008089, 0x8000000000008003, 0x8000000000008002,
     0x8000000000000080, 0x800a, 0x800000008000000a, 0x8000000080008081, 0x8000000000008080, 0x80000001, 0x8000000080008008,
 ];
-/// Of lane x + 5y.
+/// The rotation offset of lane x + 5y.
 const ROTATIONS: [u32; 25] = [0, 1, 62, 28, 27, 36, 44, 6, 55, 20, 3, 10, 43, 25, 39, 41, 45, 15, 21, 8, 18, 2, 61, 56, 14];
 
-/// An array of the expression for the indexes 0 to 4.
+/// Evaluates an expression for the indices 0 to 4 into an array.
 macro_rules! five {
     (|$i:ident| $value:expr) => { five!($i, $value, 0 1 2 3 4) };
     ($i:ident, $value:expr, $($n:literal)*) => { [$({ let $i: usize = $n; $value }),*] };
 }
 
-/// `data` is shorter than RATE_BYTES. Keccak reference 3.0, chapter 1.2.
+/// Hashes `data`, which must be shorter than `RATE_BYTES`. Follows the Keccak reference 3.0, section 1.2.
 #[inline(never)]
 pub fn short_keccak(data: &[u8]) -> U256 {
     let mut block = [[0u8; 8]; 25];

@@ -1,17 +1,17 @@
-//! Calls and block sessions. An environment is set first; a call drops what it changed, a session keeps it until it is finished,
-//! abandoned, or another is begun.
+//! The exports that execute calls and blocks. The host sets an environment first. A call discards its state changes,
+//! whereas a block session accumulates them until it is finished, abandoned or replaced by a new session.
 use crate::{
     codec::{
         put_bytes, read_credits, read_environment, read_system_calls, read_transaction, write_failure, write_outcome,
-        Environment, Ran, Reader, Status, Stopped,
+        Environment, HaltContext, Reader, Status, TxResult,
     },
     global::{input, output, Global},
     host::{report_panics, HostDb},
-    instructions::{aborted, instructions, refill, single_steps, Ctx},
+    instructions::{aborted, disable_fast_path, instructions, reset_execution, Ctx},
     operands::{depends_on_operands, operands},
     precompiles::Precompiles,
     rules::{handler, system_calls, Chain},
-    watch::{Wanted, Watch, OPERATIONS, STEPS},
+    tracer::{TraceOptions, Tracer, OPERATIONS, STEPS},
 };
 use alloy_rlp::encode_list;
 use core::mem::take;
@@ -35,12 +35,12 @@ use revm::{
 };
 
 pub type Evm<DB> =
-    revm::context::Evm<Ctx<DB>, Watch, EthInstructions<EthInterpreter, Ctx<DB>>, Precompiles, EthFrame<EthInterpreter>>;
+    revm::context::Evm<Ctx<DB>, Tracer, EthInstructions<EthInterpreter, Ctx<DB>>, Precompiles, EthFrame<EthInterpreter>>;
 
 static ENVIRONMENT: Global<Option<Environment>> = Global::new(None);
 static CALL: Global<Option<Evm<HostDb>>> = Global::new(None);
 static BLOCK: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
-/// The EVM of the last session that has ended. An old block has a session for each transaction.
+/// The EVM of the last session, kept for reuse, because historical blocks need a session for each transaction.
 static SPARE: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
 
 fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: Environment) -> Evm<DB> {
@@ -48,66 +48,67 @@ fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: E
     let mut context: Ctx<DB> = Context::new(db, spec);
     context.cfg = cfg;
     context.block = block;
-    context.chain = Chain::of(rules.clone());
+    context.chain = Chain::new(rules.clone());
     context.journaled_state.set_spec_id(spec);
     Evm {
         ctx: context,
-        inspector: Watch::default(),
+        inspector: Tracer::default(),
         instruction: instructions(spec, rules.set),
         precompiles: Precompiles::new(spec, rules.precompiles, precompiles),
         frame_stack: FrameStack::new_prealloc(1),
     }
 }
 
-/// Puts an EVM into the environment, if it was built for the same fork and chain.
-fn adapt<DB: Database>(evm: &mut Evm<DB>, Environment { cfg, block, precompiles, rules }: &Environment) -> bool {
+/// Applies an environment to an existing EVM. Returns false if the EVM was built for another fork or other chain rules.
+fn reconfigure<DB: Database>(evm: &mut Evm<DB>, Environment { cfg, block, precompiles, rules }: &Environment) -> bool {
     if evm.ctx.cfg.spec != cfg.spec || evm.ctx.chain.rules != *rules {
         return false;
     }
     evm.ctx.cfg = cfg.clone();
     evm.ctx.block = block.clone();
-    evm.precompiles.change(precompiles.clone());
+    evm.precompiles.set_overrides(precompiles.clone());
     true
 }
 
-/// Sets the block and the rules of the runs that follow.
+/// Sets the block environment and the chain rules for subsequent executions.
 #[no_mangle]
 pub extern "C" fn set_env(length: usize) -> i32 {
     report_panics();
     let Ok(environment) = read_environment(input(length)) else { return Status::Malformed as i32 };
     let slot = CALL.get();
-    if !slot.as_mut().is_some_and(|evm| adapt(evm, &environment)) {
+    if !slot.as_mut().is_some_and(|evm| reconfigure(evm, &environment)) {
         *slot = Some(build(HostDb, environment.clone()));
     }
     *ENVIRONMENT.get() = Some(environment);
     Status::Success as i32
 }
 
-/// One transaction whose changes are dropped; its outcome is the output. `kinds` says what is recorded of it
-/// (watch.rs), 0 nothing; `steps_bytes_max` limits the text of its steps.
+/// Executes a transaction, discards its state changes and writes the outcome to the output buffer. `kinds` selects what
+/// to trace (tracer.rs; 0 disables tracing), and `steps_bytes_max` limits the size of the struct logs.
 #[no_mangle]
 pub extern "C" fn call(length: usize, kinds: u32, steps_bytes_max: f64) {
-    run(CALL.get(), length, Wanted { kinds, steps_bytes_max }, |evm| drop(evm.finalize()));
+    run(CALL.get(), length, TraceOptions { kinds, steps_bytes_max }, |evm| drop(evm.finalize()));
 }
 
-/// Begins a block session in the environment, before its first transaction.
+/// Opens a block session in the current environment, discarding any open one.
 #[no_mangle]
 pub extern "C" fn block_begin() -> i32 {
     let Some(environment) = ENVIRONMENT.get() else { return Status::Unready as i32 };
     block_abandon();
     let slot = BLOCK.get();
     *slot = SPARE.get().take();
-    if !slot.as_mut().is_some_and(|evm| adapt(evm, environment)) {
+    if !slot.as_mut().is_some_and(|evm| reconfigure(evm, environment)) {
         *slot = None;
     }
     let evm = slot
         .get_or_insert_with(|| build(State::builder().with_database(HostDb).with_bundle_update().build(), environment.clone()));
-    let lists_access = environment.cfg.spec.is_enabled_in(SpecId::AMSTERDAM);
-    evm.ctx.journaled_state.db_mut().bal_state.bal_builder = lists_access.then(Bal::new);
+    let builds_access_list = environment.cfg.spec.is_enabled_in(SpecId::AMSTERDAM);
+    evm.ctx.journaled_state.db_mut().bal_state.bal_builder = builds_access_list.then(Bal::new);
     Status::Success as i32
 }
 
-/// What follows has this index in the block's access list (EIP-7928): 0 before the transactions, then one each, then one more.
+/// Sets the block access index (EIP-7928) for subsequent changes: 0 before the transactions, 1 to n for the
+/// transactions, and n + 1 after them.
 #[no_mangle]
 pub extern "C" fn block_access_index(index: u32) -> i32 {
     let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
@@ -115,16 +116,18 @@ pub extern "C" fn block_access_index(index: u32) -> i32 {
     Status::Success as i32
 }
 
-/// One transaction that is kept; its outcome is the output. What is recorded of it is said as to `call`.
+/// Executes a transaction, commits it to the session and writes the outcome to the output buffer. The tracing
+/// parameters are those of `call`.
 #[no_mangle]
 pub extern "C" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f64) {
-    run(BLOCK.get(), length, Wanted { kinds, steps_bytes_max }, |evm| {
+    run(BLOCK.get(), length, TraceOptions { kinds, steps_bytes_max }, |evm| {
         wrap_nonce(evm);
         evm.commit_inner();
     });
 }
 
-/// After the last nonce geth goes on from 0, which only simulations see: no real transaction may have the last one.
+/// Wraps the sender's nonce from its maximum to 0, as geth does. Only simulations reach this, because no valid
+/// transaction has the maximum nonce.
 fn wrap_nonce<DB: Database>(evm: &mut Evm<DB>) {
     let Context { tx, journaled_state, .. } = &mut evm.ctx;
     let Some(caller) = journaled_state.state.get_mut(&tx.caller) else { return };
@@ -133,72 +136,74 @@ fn wrap_nonce<DB: Database>(evm: &mut Evm<DB>) {
     }
 }
 
-/// `settle` takes what the run changed out of the journal; changes of a run that failed are dropped.
-fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, wanted: Wanted, settle: impl FnOnce(&mut Evm<DB>)) {
+/// Executes the transaction in the input buffer. `on_success` must commit or discard the journal's changes; after an
+/// error they are always discarded.
+fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, options: TraceOptions, on_success: impl FnOnce(&mut Evm<DB>)) {
     let out = output();
-    let Some(evm) = evm else { return write_failure(out, Status::Unready, "no environment is set, or no block is begun") };
-    let Ok((transaction, terms)) = read_transaction(input(length)) else {
-        return write_failure(out, Status::Malformed, "the transaction is not of its layout");
+    let Some(evm) = evm else { return write_failure(out, Status::Unready, "no environment is set, or no block session is open") };
+    let Ok((transaction, fee_mode)) = read_transaction(input(length)) else {
+        return write_failure(out, Status::Malformed, "malformed transaction");
     };
-    refill();
-    // revm leaves a failed read of the code here if the fee's payment fails too, and would end this run with it.
+    reset_execution();
+    // If a code read fails and the fee payment then fails too, revm leaves the first error here, and it would fail this
+    // execution (findings/revm-error-outlives-its-run.sh).
     evm.ctx.error = Ok(());
     evm.ctx.tx = transaction;
-    evm.ctx.chain.terms = terms;
+    evm.ctx.chain.fee_mode = fee_mode;
     evm.ctx.chain.has_frame = false;
-    let ran = if wanted.kinds == 0 { handler().run(evm) } else { watched(evm, wanted) };
-    match ran {
-        Ok(_) => settle(evm),
+    let result = if options.kinds == 0 { handler().run(evm) } else { run_traced(evm, options) };
+    match result {
+        Ok(_) => on_success(evm),
         Err(_) => drop(evm.finalize()),
     }
-    let stopped = match &ran {
-        Ok(ExecutionResult::Halt { reason, .. }) if evm.ctx.chain.has_frame => stopped(evm, depends_on_operands(reason)),
-        _ => Stopped::default(),
+    let halt_context = match &result {
+        Ok(ExecutionResult::Halt { reason, .. }) if evm.ctx.chain.has_frame => halt_context(evm, depends_on_operands(reason)),
+        _ => HaltContext::default(),
     };
-    write_outcome(out, &ran, aborted(), stopped);
+    write_outcome(out, &result, aborted(), halt_context);
 }
 
-fn watched<DB: Database>(evm: &mut Evm<DB>, wanted: Wanted) -> Ran<DB::Error> {
-    if wanted.kinds & (STEPS | OPERATIONS) != 0 {
-        single_steps();
+fn run_traced<DB: Database>(evm: &mut Evm<DB>, options: TraceOptions) -> TxResult<DB::Error> {
+    if options.kinds & (STEPS | OPERATIONS) != 0 {
+        disable_fast_path();
     }
-    evm.inspector = Watch::new(wanted, evm.instruction.gas_table());
-    let ran = handler().inspect_run(evm)?;
+    evm.inspector = Tracer::new(options, evm.instruction.gas_table());
+    let result = handler().inspect_run(evm)?;
     evm.inspector.finish(&mut evm.ctx)?;
-    Ok(ran)
+    Ok(result)
 }
 
-/// The outermost frame stays where it stopped until the next run.
-fn stopped<DB: Database>(evm: &mut Evm<DB>, with_operands: bool) -> Stopped {
+/// Reads where the outermost frame halted. The frame remains on the frame stack until the next execution.
+fn halt_context<DB: Database>(evm: &mut Evm<DB>, with_operands: bool) -> HaltContext {
     let mut frame = evm.frame_stack.start_init();
     let interpreter = &mut frame.get(Default::default).interpreter;
     let next = interpreter.bytecode.pc();
     let byte = |at: usize| interpreter.bytecode.bytecode_slice().get(at).copied().unwrap_or(0);
     let (opcode, immediate, stack) = (next.checked_sub(1).map_or(0, byte), byte(next), interpreter.stack.len() as u32);
-    Stopped { opcode, immediate, stack, operands: if with_operands { operands(interpreter, opcode) } else { Vec::new() } }
+    HaltContext { opcode, immediate, stack, operands: if with_operands { operands(interpreter, opcode) } else { Vec::new() } }
 }
 
-/// Calls by the system address, at least one; their outcome is the output.
+/// Executes one or more system calls, commits them to the session and writes the outcome to the output buffer.
 #[no_mangle]
 pub extern "C" fn block_system_call(length: usize) {
     let out = output();
-    let Some(evm) = BLOCK.get() else { return write_failure(out, Status::Unready, "no block is begun") };
+    let Some(evm) = BLOCK.get() else { return write_failure(out, Status::Unready, "no block session is open") };
     let mut calls = read_system_calls(input(length)).unwrap_or_default();
-    let Some(last) = calls.pop() else { return write_failure(out, Status::Malformed, "no call") };
-    refill();
+    let Some(last) = calls.pop() else { return write_failure(out, Status::Malformed, "malformed or empty list of system calls") };
+    reset_execution();
     evm.ctx.error = Ok(());
-    let ran = system_calls(evm, calls, last);
+    let result = system_calls(evm, calls, last);
     let mut changes = evm.ctx.journal_mut().finalize();
-    if ran.is_ok() {
-        // As every client does: the system address is not part of what changed.
+    if result.is_ok() {
+        // As in all execution clients, the system address is excluded from the state changes.
         changes.remove(&SYSTEM_ADDRESS);
         evm.commit(changes);
     }
-    write_outcome(out, &ran, aborted(), Stopped::default());
+    write_outcome(out, &result, aborted(), HaltContext::default());
 }
 
-/// Withdrawals or rewards. Each account is credited once: the access list (EIP-7928) holds one change for an account and an index,
-/// and revm loses that change if a zero credit follows.
+/// Credits withdrawals or block rewards. Each account is credited once, because the block access list (EIP-7928) holds
+/// one change per account and index, and revm loses that change if a zero credit follows.
 #[no_mangle]
 pub extern "C" fn block_credit(length: usize) -> i32 {
     let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
@@ -209,8 +214,8 @@ pub extern "C" fn block_credit(length: usize) -> i32 {
     }
 }
 
-/// address 20 -> nonce u64 | balance 32 | code hash 32, big-endian, as the output: an account as the session has it.
-/// 1 found, 0 absent, <0 the host does not have it.
+/// Reads an account from the session: address 20 -> nonce u64 | balance 32 | code hash 32, big-endian. Returns 1 if
+/// found, 0 if absent, <0 if the host cannot provide it.
 #[no_mangle]
 pub extern "C" fn block_account() -> i32 {
     let out = output();
@@ -227,7 +232,7 @@ pub extern "C" fn block_account() -> i32 {
     }
 }
 
-/// address 20 | slot 32 -> its 32 bytes as the session has them, as the output. <0 the host does not have it.
+/// Reads a storage slot from the session: address 20 | slot 32 -> value 32. Returns <0 if the host cannot provide it.
 #[no_mangle]
 pub extern "C" fn block_slot() -> i32 {
     let out = output();
@@ -240,7 +245,7 @@ pub extern "C" fn block_slot() -> i32 {
     1
 }
 
-/// address 20 | code. A fork replaces the code of an account.
+/// Replaces the code of an account, for a fork's irregular state change. Input: address 20 | code.
 #[no_mangle]
 pub extern "C" fn block_set_code(length: usize) -> i32 {
     let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
@@ -252,16 +257,16 @@ pub extern "C" fn block_set_code(length: usize) -> i32 {
     Status::Success as i32
 }
 
-/// Forgets the session.
+/// Closes the session and discards its changes.
 #[no_mangle]
 pub extern "C" fn block_abandon() {
     let Some(evm) = BLOCK.get() else { return };
-    // A used journal has warm precompiles, which the system calls at the start of a block must not find.
+    // A used journal has warm precompiles, which must be cold for the system calls at the start of a block.
     evm.ctx.journaled_state.inner = JournalInner::new();
     evm.ctx.journaled_state.set_spec_id(evm.ctx.cfg.spec);
-    evm.inspector = Watch::default();
-    evm.ctx.chain = Chain::of(take(&mut evm.ctx.chain.rules));
-    // All fields are named, so that a new one of revm's cannot reach the next session unnoticed.
+    evm.inspector = Tracer::default();
+    evm.ctx.chain = Chain::new(take(&mut evm.ctx.chain.rules));
+    // Destructured exhaustively, so that a field added to revm cannot leak into the next session unnoticed.
     let State {
         cache,
         transition_state,
@@ -281,9 +286,10 @@ pub extern "C" fn block_abandon() {
     *SPARE.get() = BLOCK.get().take();
 }
 
-/// Ends the session; what it changed, net, is the output:
-/// n u32 × (address 20, flags u8, nonce u64, balance 32, code hash 32, n u32 × (key 32, value 32)), n u32 × (hash 32, n u32 code),
-/// n u32 access list (RLP; no bytes before Amsterdam)
+/// Closes the session and writes its net state changes to the output buffer.
+///
+/// Layout: n u32 × (address 20, flags u8, nonce u64, balance 32, code hash 32, n u32 × (key 32, value 32)), n u32 ×
+/// (hash 32, n u32 code), n u32 block access list (RLP; empty before Amsterdam).
 #[no_mangle]
 pub extern "C" fn block_finish() -> i32 {
     let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
@@ -302,13 +308,14 @@ pub extern "C" fn block_finish() -> i32 {
 }
 
 const EXISTS: u8 = 1;
-/// Destroyed at the end of some transaction: the slots are all that are not zero after.
+/// The account was destroyed by one of the transactions, so the listed slots are its entire non-zero storage.
 const WIPED: u8 = 2;
 const EXISTED: u8 = 4;
-/// Its existence, nonce, balance or code hash is another.
+/// The account's existence, nonce, balance or code hash changed.
 const CHANGED: u8 = 8;
 
-/// The session's transitions are net already. revm's bundle would copy them, and build their reverts.
+/// Encodes the session's transitions, which are already net changes. revm's bundle state would copy them and build
+/// reverts.
 fn write_changes(out: &mut Vec<u8>, state: &State<HostDb>, clears_empty: bool) {
     let mut codes: Vec<(B256, Bytes)> = Vec::new();
     let mut count = 0u32;
@@ -327,7 +334,7 @@ fn write_changes(out: &mut Vec<u8>, state: &State<HostDb>, clears_empty: bool) {
     }
 }
 
-/// False where nothing of it changed.
+/// Encodes one account. Writes nothing and returns false if the account is unchanged.
 fn write_account(out: &mut Vec<u8>, address: &Address, account: &TransitionAccount, clears_empty: bool) -> bool {
     if account.info.is_none() && account.previous_info.is_none() {
         return false;
@@ -371,7 +378,7 @@ fn write_account(out: &mut Vec<u8>, address: &Address, account: &TransitionAccou
     true
 }
 
-/// The code that the account did not have before.
+/// Returns the account's code if it changed in this session.
 fn new_code(account: &TransitionAccount, state: &State<HostDb>) -> Option<(B256, Bytes)> {
     let after = account.info.as_ref()?;
     let hash = after.code_hash;

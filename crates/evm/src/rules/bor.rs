@@ -1,4 +1,5 @@
-//! Polygon PoS: each transfer of value and each fee is a log of the token contract 0x…1010, and so part of the receipts root.
+//! Polygon PoS (Bor) rules. Every value transfer and every fee emits a log from the native token contract 0x…1010, and
+//! these logs are part of the receipts root.
 use crate::instructions::Ctx;
 use revm::{
     context::TxEnv,
@@ -21,9 +22,9 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// The value that a frame is about to receive. CALLCODE moves none.
+    /// Returns the transfer that a new frame is about to make, if any. CALLCODE transfers nothing.
     #[inline(never)]
-    pub fn of<DB: Database>(input: &FrameInput, context: &Ctx<DB>) -> Option<Self> {
+    pub fn from_frame<DB: Database>(input: &FrameInput, context: &Ctx<DB>) -> Option<Self> {
         let (from, to, wei) = match input {
             FrameInput::Call(call) if call.scheme == CallScheme::Call => (call.caller, call.target_address, call.value.get()),
             FrameInput::Create(create) => {
@@ -35,19 +36,21 @@ impl Transfer {
         (!wei.is_zero()).then_some(Self { from, to, wei })
     }
 
-    /// Called when the frame has begun, so that the log is reverted with it. `ended` is the result of a frame without code.
+    /// Emits `LogTransfer`. Must be called after the frame is initialised, so that the log reverts with it. `result` is
+    /// set if the frame has already ended because it has no code to run.
     #[inline(never)]
-    pub fn log<DB: Database>(&self, context: &mut Ctx<DB>, ended: Option<&FrameResult>) {
-        if !ended.is_none_or(|result| matches!(result, FrameResult::Call(call) if call.result.is_ok())) {
+    pub fn log<DB: Database>(&self, context: &mut Ctx<DB>, result: Option<&FrameResult>) {
+        if !result.is_none_or(|result| matches!(result, FrameResult::Call(call) if call.result.is_ok())) {
             return;
         }
         let state = &context.journaled_state.state;
-        let [from, to] = [self.from, self.to].map(|address| state.get(&address).map_or(U256::ZERO, |one| one.info.balance));
+        let [from, to] =
+            [self.from, self.to].map(|address| state.get(&address).map_or(U256::ZERO, |account| account.info.balance));
         let moved = if self.from == self.to { U256::ZERO } else { self.wei };
         self.emit(context, LOG_TRANSFER, [self.wei, from + moved, to - moved, from, to]);
     }
 
-    /// `words`: the amount, both balances before, both after.
+    /// Emits a transfer event. `words` holds the amount, both balances before the transfer and both balances after it.
     fn emit<DB: Database>(&self, context: &mut Ctx<DB>, event: B256, words: [U256; 5]) {
         let topics = vec![event, TOKEN.into_word(), self.from.into_word(), self.to.into_word()];
         let data = words.map(|word| word.to_be_bytes::<32>()).concat();
@@ -55,7 +58,8 @@ impl Transfer {
     }
 }
 
-/// The last log of a transaction, also of a failed one. Its balances are those before the transaction, and the same with the tip moved.
+/// Emits `LogFeeTransfer`, the last log of a transaction, even of a failed one. It reports the balances before the
+/// transaction, and the same balances with only the tip applied.
 pub fn log_fee<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) {
     let base_fee = context.block.basefee.into();
     let wei = U256::from(context.tx.effective_gas_price(base_fee).saturating_sub(base_fee)) * U256::from(gas_used);
@@ -64,21 +68,23 @@ pub fn log_fee<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) {
     }
     let fee = Transfer { from: context.tx.caller, to: context.block.beneficiary, wei };
     let state = &context.journaled_state.state;
-    let [from, to] = [fee.from, fee.to].map(|address| state.get(&address).map_or(U256::ZERO, |one| one.original_info().balance));
+    let [from, to] =
+        [fee.from, fee.to].map(|address| state.get(&address).map_or(U256::ZERO, |account| account.original_info().balance));
     fee.emit(context, LOG_FEE_TRANSFER, [wei, from, to, from - wei, to + wei]);
 }
 
-/// Bor resets warm keys and transient storage only when a transaction begins. So system calls find those of the run before them.
+/// The access list and transient storage that carry over to system calls. Bor resets both only at the start of a
+/// transaction, so a system call inherits those of the preceding execution.
 #[derive(Default)]
-pub struct Leftovers {
+pub struct CarriedState {
     warm: AddressMap<HashSet<U256>>,
     transient: TransientStorage,
 }
 
-impl Leftovers {
-    /// At the end of a run's code, before fees load further accounts.
+impl CarriedState {
+    /// Captures the state after the outermost frame ends, before fee payment loads more accounts.
     #[inline(never)]
-    pub fn of<DB: Database>(context: &Ctx<DB>) -> Self {
+    pub fn capture<DB: Database>(context: &Ctx<DB>) -> Self {
         let journal = &context.journaled_state.inner;
         let id = journal.transaction_id;
         let mut warm = journal.warm_addresses.access_list().clone();
@@ -93,21 +99,21 @@ impl Leftovers {
     }
 }
 
-/// COINBASE reads the header's own field there, which is zero.
+/// Restores the carried state. In a system call, COINBASE returns the header's coinbase field, which is zero.
 pub fn begin_system_calls<DB: Database>(context: &mut Ctx<DB>) {
-    let Leftovers { warm, transient } = core::mem::take(&mut context.chain.leftovers);
+    let CarriedState { warm, transient } = core::mem::take(&mut context.chain.carried_state);
     context.journaled_state.warm_access_list(warm);
     context.journaled_state.inner.transient_storage = transient;
     context.block.beneficiary = Address::ZERO;
 }
 
-/// A system call is no transaction, so ORIGIN reads zero.
+/// Sets the gas limit and the origin. A system call is not a transaction, so ORIGIN returns zero.
 pub fn prepare_system_call(call: &mut TxEnv) {
     call.gas_limit = u64::MAX / 2;
     call.caller = Address::ZERO;
 }
 
-/// CALLER is the system address all the same.
+/// Makes CALLER return the system address, although ORIGIN is zero.
 pub fn call_as_system(first: &mut FrameInput) {
     if let FrameInput::Call(call) = first {
         call.caller = SYSTEM_ADDRESS;

@@ -1,10 +1,11 @@
-//! A run as Parity's `vmTrace` tells it: JSON text with the code of each frame, and what each instruction left on the stack, in memory and in
-//! storage. The effect of a call is known only when its frame goes on, so the inner frame (`sub`) stands before the effect (`ex`).
-use crate::steps::{list, put_hex, put_name, put_short, write_text};
+//! Writes Parity's `vmTrace` as JSON: the code of each frame, and the effect of each instruction on the stack, memory
+//! and storage. The effect of a call is known only when the calling frame resumes, so the subtrace (`sub`) precedes the
+//! effect (`ex`).
+use crate::struct_logger::{put_hex, put_list, put_opcode_name, put_quantity, write_text};
 use revm::{
     bytecode::opcode::{
-        CALL, CALLCODE, CALLDATACOPY, CODECOPY, DELEGATECALL, EXTCODECOPY, MCOPY, MLOAD, MSTORE, MSTORE8, OPCODE_INFO, RETURNDATACOPY,
-        SSTORE, STATICCALL,
+        CALL, CALLCODE, CALLDATACOPY, CODECOPY, DELEGATECALL, EXTCODECOPY, MCOPY, MLOAD, MSTORE, MSTORE8, OPCODE_INFO,
+        RETURNDATACOPY, SSTORE, STATICCALL,
     },
     interpreter::{
         interpreter_types::{Jumps, LegacyBytecode, LoopControl, MemoryTr},
@@ -14,8 +15,8 @@ use revm::{
 };
 
 #[derive(Default)]
-pub struct Operations {
-    /// The text that has not left yet.
+pub struct VmTrace {
+    /// JSON that has not been sent to the host yet.
     pub text: Vec<u8>,
     frames: Vec<Frame>,
 }
@@ -23,20 +24,20 @@ pub struct Operations {
 #[derive(Default)]
 struct Frame {
     has_operations: bool,
-    /// The instruction whose effect is not told yet.
-    open: Option<Operation>,
+    /// The instruction whose effect has not been written yet.
+    pending: Option<Operation>,
 }
 
 struct Operation {
     pc: usize,
     opcode: u8,
-    /// The top of the stack before it ran, topmost first.
+    /// The top of the stack before the instruction ran, topmost first.
     operands: [U256; 7],
 }
 
 const NO_EFFECT: &[u8] = b",\"ex\":null}";
 
-impl Operations {
+impl VmTrace {
     pub fn enter_frame(&mut self) {
         self.frames.push(Frame::default());
     }
@@ -46,7 +47,7 @@ impl Operations {
         if !frame.has_operations {
             open_frame(&mut self.text, &[]);
         }
-        if frame.open.is_some() {
+        if frame.pending.is_some() {
             self.text.extend_from_slice(NO_EFFECT);
         }
         self.text.extend_from_slice(b"]}");
@@ -54,11 +55,11 @@ impl Operations {
 
     pub fn step(&mut self, interpreter: &Interpreter) {
         let Some(frame) = self.frames.last_mut() else { return };
-        // revm ends a frame without code with a STOP of its own.
+        // revm runs an implicit STOP in a frame without code.
         if interpreter.bytecode.bytecode_len() == 0 {
             return;
         }
-        if let Some(call) = frame.open.take() {
+        if let Some(call) = frame.pending.take() {
             call.put_effect(&mut self.text, interpreter);
         }
         if frame.has_operations {
@@ -68,18 +69,18 @@ impl Operations {
         }
         frame.has_operations = true;
         let operands = core::array::from_fn(|at| interpreter.stack.data().iter().rev().nth(at).copied().unwrap_or_default());
-        frame.open = Some(Operation { pc: interpreter.bytecode.pc(), opcode: interpreter.bytecode.opcode(), operands });
+        frame.pending = Some(Operation { pc: interpreter.bytecode.pc(), opcode: interpreter.bytecode.opcode(), operands });
     }
 
     pub fn step_end(&mut self, interpreter: &mut Interpreter, cost: u64) {
         let Some(frame) = self.frames.last_mut() else { return };
-        let Some(operation) = frame.open.take() else { return };
+        let Some(operation) = frame.pending.take() else { return };
         let out = &mut self.text;
         write_text(out, format_args!("{{\"pc\":{},\"op\":\"", operation.pc));
-        put_name(out, operation.opcode);
+        put_opcode_name(out, operation.opcode);
         write_text(out, format_args!("\",\"cost\":{cost},\"sub\":"));
         if matches!(interpreter.bytecode.action(), Some(InterpreterAction::NewFrame(_))) {
-            frame.open = Some(operation);
+            frame.pending = Some(operation);
             return;
         }
         out.extend_from_slice(b"null");
@@ -98,12 +99,12 @@ fn open_frame(out: &mut Vec<u8>, code: &[u8]) {
 }
 
 impl Operation {
-    /// `used` is Parity's word for the gas that is left.
+    /// Writes the `ex` field. Despite its name, Parity's `used` is the remaining gas.
     fn put_effect(&self, out: &mut Vec<u8>, interpreter: &Interpreter) {
         write_text(out, format_args!(",\"ex\":{{\"used\":{},\"push\":[", interpreter.gas.remaining()));
         let stack = interpreter.stack.data();
         let pushed = OPCODE_INFO[self.opcode as usize].map(|info| info.outputs() as usize).unwrap_or_default();
-        list(out, &stack[stack.len().saturating_sub(pushed)..], |out, word| put_short(out, *word));
+        put_list(out, &stack[stack.len().saturating_sub(pushed)..], |out, word| put_quantity(out, *word));
         out.extend_from_slice(b"],\"mem\":");
         match self.memory_range().filter(|range| !range.is_empty() && range.end <= interpreter.memory.size()) {
             Some(range) => {
@@ -117,13 +118,13 @@ impl Operation {
             return out.extend_from_slice(b",\"store\":null}}");
         }
         out.extend_from_slice(b",\"store\":{\"key\":");
-        put_short(out, self.operands[0]);
+        put_quantity(out, self.operands[0]);
         out.extend_from_slice(b",\"val\":");
-        put_short(out, self.operands[1]);
+        put_quantity(out, self.operands[1]);
         out.extend_from_slice(b"}}}");
     }
 
-    /// The memory that it may write. Parity counts MLOAD too, which may expand the memory.
+    /// Returns the memory range that the instruction may write. Parity includes MLOAD, which can expand the memory.
     fn memory_range(&self) -> Option<core::ops::Range<usize>> {
         let operand = |at: usize| usize::try_from(self.operands[at]).ok();
         let (offset, length) = match self.opcode {

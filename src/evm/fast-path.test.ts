@@ -1,6 +1,6 @@
 /**
- * Differential test of the fast interpreter loop (`crates/src/sprint.rs`) against plain revm, which runs when
- * steps are traced.
+ * Differential test of the fast interpreter loop (`crates/evm/src/fast_path.rs`) against plain revm, which
+ * runs when steps are traced.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'

@@ -1,6 +1,7 @@
-//! Deposits and the fees of a rollup (OP stack specification: "Deposits", and "Fees" of the execution engine).
-use super::Failure;
-use crate::{codec::Ran, instructions::Ctx};
+//! OP Stack rules: deposit transactions, the L1 data fee and the operator fee (OP Stack specification, "Deposits" and
+//! "Execution Engine: Fees").
+use super::HandlerError;
+use crate::{codec::TxResult, instructions::Ctx};
 use revm::{
     context::result::{ExecutionResult, HaltReason, InvalidTransaction, ResultGas},
     context_interface::{journaled_state::account::JournaledAccountTr, Cfg, JournalTr},
@@ -11,7 +12,7 @@ use revm::{
 const L1_FEE_VAULT: Address = address!("420000000000000000000000000000000000001a");
 const OPERATOR_FEE_VAULT: Address = address!("420000000000000000000000000000000000001b");
 
-/// What a transaction pays beside its gas, in wei.
+/// The fees that a transaction pays in addition to gas, in wei.
 #[derive(Clone, Copy)]
 pub struct Surcharge {
     pub l1_fee: U256,
@@ -24,20 +25,21 @@ impl Surcharge {
         U256::from(u128::from(gas) * u128::from(self.operator_per_million_gas) / 1_000_000 + u128::from(self.operator_constant))
     }
 
-    /// The sender pays for all its gas limit in advance.
+    /// Charges the sender in advance, with the operator fee for the whole gas limit.
     #[inline(never)]
-    pub fn take<DB: Database>(&self, context: &mut Ctx<DB>) -> Result<(), Failure<DB>> {
+    pub fn charge<DB: Database>(&self, context: &mut Ctx<DB>) -> Result<(), HandlerError<DB>> {
         let fee = self.l1_fee.saturating_add(self.operator_fee(context.tx.gas_limit));
         let mut sender = context.journaled_state.load_account_mut(context.tx.caller)?.data;
-        let left = without(*sender.balance(), fee)?;
-        sender.set_balance(left);
+        let remaining = checked_debit(*sender.balance(), fee)?;
+        sender.set_balance(remaining);
         Ok(())
     }
 
+    /// Pays the fee vaults and refunds the operator fee for unused gas.
     pub fn settle<DB: Database>(&self, context: &mut Ctx<DB>, gas_used: u64) -> Result<(), DB::Error> {
         let journal = &mut context.journaled_state;
         journal.balance_incr(L1_FEE_VAULT, self.l1_fee)?;
-        // The operator fee came with Isthmus. Witnesses of earlier blocks do not have its vault.
+        // Isthmus introduced the operator fee. Witnesses of earlier blocks do not include its vault.
         if context.cfg.spec.is_enabled_in(SpecId::PRAGUE) {
             let fee = self.operator_fee(gas_used);
             journal.balance_incr(context.tx.caller, self.operator_fee(context.tx.gas_limit) - fee)?;
@@ -47,26 +49,27 @@ impl Surcharge {
     }
 }
 
-/// A deposit has no price and no nonce to check, and its sender may have code.
+/// Validates a deposit and credits its mint. A deposit has no gas price or nonce to check, and its sender may have code.
 #[inline(never)]
-pub fn begin_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> Result<(), Failure<DB>> {
+pub fn begin_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> Result<(), HandlerError<DB>> {
     let (tx, cfg) = (&context.tx, &context.cfg);
     if tx.kind.is_create() && cfg.spec.is_enabled_in(SpecId::SHANGHAI) && tx.data.len() > cfg.max_initcode_size() {
         return Err(InvalidTransaction::CreateInitCodeSizeLimit.into());
     }
     let mut sender = context.journaled_state.load_account_mut(tx.caller)?.data;
     sender.incr_balance(mint);
-    without(*sender.balance(), tx.value)?;
-    // The frame of a creation raises the nonce itself.
+    checked_debit(*sender.balance(), tx.value)?;
+    // A create frame increments the nonce itself.
     if tx.kind.is_call() {
         sender.bump_nonce();
     }
     Ok(())
 }
 
-/// A deposit that cannot begin stays in its block: it mints, raises the nonce and uses all its gas.
+/// Applies a deposit that failed validation. It is still included in the block: it mints, increments the nonce and uses
+/// all its gas.
 #[inline(never)]
-pub fn fail_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> Ran<DB::Error> {
+pub fn fail_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> TxResult<DB::Error> {
     let mut sender = context.journaled_state.load_account_mut(context.tx.caller)?.data;
     sender.incr_balance(mint);
     sender.bump_nonce();
@@ -75,6 +78,6 @@ pub fn fail_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> Ran<DB::
     Ok(ExecutionResult::Halt { reason: HaltReason::OutOfFunds, gas, logs: Vec::new() })
 }
 
-fn without(balance: U256, wei: U256) -> Result<U256, InvalidTransaction> {
+fn checked_debit(balance: U256, wei: U256) -> Result<U256, InvalidTransaction> {
     balance.checked_sub(wei).ok_or_else(|| InvalidTransaction::LackOfFundForMaxFee { fee: wei.into(), balance: balance.into() })
 }

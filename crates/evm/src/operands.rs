@@ -1,5 +1,6 @@
-//! geth's words for some failures depend on the operands of the instruction, which revm has already taken from the stack.
-use crate::{global::Global, run::Evm};
+//! Recovers the operands of a failed instruction. Some of geth's error messages depend on them, but revm has already
+//! popped them from the stack when it halts.
+use crate::{execute::Evm, global::Global};
 use revm::{
     context::{
         result::HaltReason::{self, CreateContractSizeLimit, CreateInitCodeSizeLimit, OutOfGas, OutOfOffset},
@@ -11,20 +12,22 @@ use revm::{
     Database,
 };
 
-/// The latest instruction could not pay its constant cost, so it has taken nothing from the stack.
-pub static IS_UNPAID: Global<bool> = Global::new(false);
+/// True if the last instruction ran out of gas on its static cost, and therefore popped nothing.
+pub static LACKS_STATIC_GAS: Global<bool> = Global::new(false);
 
-/// Runs the newest frame until it calls or ends. revm's own loop forgets whether the last instruction had begun.
+/// Runs the current frame until it makes a call or ends. Replaces revm's loop, which does not record whether the last
+/// instruction had started to execute.
 pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<EthFrame>, ContextError<DB::Error>> {
     let frame = evm.frame_stack.get();
-    let (interpreter, instructions, costs) = (&mut frame.interpreter, evm.instruction.instruction_table(), evm.instruction.gas_table());
+    let (interpreter, instructions, costs) =
+        (&mut frame.interpreter, evm.instruction.instruction_table(), evm.instruction.gas_table());
     let stop = loop {
         if let Err(stop) = interpreter.step(instructions, costs, &mut evm.ctx) {
             break stop;
         }
     };
-    // The gas has then wrapped, until the halt sets it to 0.
-    *IS_UNPAID.get() = interpreter.gas.remaining() > interpreter.gas.limit();
+    // If the static cost was not covered, the remaining gas has wrapped around. The halt below resets it to 0.
+    *LACKS_STATIC_GAS.get() = interpreter.gas.remaining() > interpreter.gas.limit();
     if interpreter.bytecode.action().is_none() {
         interpreter.halt(stop);
     }
@@ -34,14 +37,16 @@ pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<Et
     Ok(next)
 }
 
+/// Returns true if geth's error message for this halt depends on the instruction's operands.
 pub fn depends_on_operands(reason: &HaltReason) -> bool {
     matches!(reason, OutOfGas(_) | OutOfOffset | CreateInitCodeSizeLimit | CreateContractSizeLimit)
 }
 
-/// What an instruction on memory had taken from the stack. It must have returned, or failed for its costs or sizes.
+/// Returns the operands of a memory instruction, topmost first. The instruction must just have ended its frame, by
+/// returning or by failing on gas or a size limit.
 pub fn operands(interpreter: &mut Interpreter, opcode: u8) -> Vec<U256> {
-    // Of an instruction with a result, the last operand is not taken but overwritten.
-    let (count, left) = match opcode {
+    // An instruction with a result overwrites its last operand instead of popping it.
+    let (count, on_stack) = match opcode {
         0x51 => (1, 1),                                    // MLOAD
         0x20 => (2, 1),                                    // KECCAK256
         0x52 | 0x53 | 0xa0..=0xa4 | 0xf3 | 0xfd => (2, 0), // MSTORE, MSTORE8, LOG without topics, RETURN, REVERT
@@ -51,14 +56,14 @@ pub fn operands(interpreter: &mut Interpreter, opcode: u8) -> Vec<U256> {
         0xf1 | 0xf2 => (7, 0),                             // CALL, CALLCODE
         _ => return Vec::new(),
     };
-    if *IS_UNPAID.get() {
+    if *LACKS_STATIC_GAS.get() {
         return Vec::new();
     }
     let stack = interpreter.stack.data_mut();
-    let mut operands: Vec<U256> = stack.iter().rev().take(left).copied().collect();
-    let taken = stack.spare_capacity_mut().iter().take(count - left);
+    let mut operands: Vec<U256> = stack.iter().rev().take(on_stack).copied().collect();
+    let popped = stack.spare_capacity_mut().iter().take(count - on_stack);
     // SAFETY: these words were on the stack when the instruction began, and nothing has been written there since.
-    operands.extend(taken.map(|word| unsafe { word.assume_init() }));
+    operands.extend(popped.map(|word| unsafe { word.assume_init() }));
     operands.reverse();
     operands
 }

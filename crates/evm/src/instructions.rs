@@ -1,0 +1,171 @@
+//! The instruction table: revm's, with overrides for timeouts, the fast path (fast_path.rs) and geth's stack errors.
+//!
+//! Timeouts use fuel: the host is polled whenever the fuel runs out. Every loop passes a JUMPDEST, so charging one unit
+//! for each bounds the number of jumps between two polls. A call costs more, because it may enter a precompile that
+//! takes several milliseconds.
+//!
+//! revm pops the operands of some instructions in two steps, whereas geth's `stack underflow (3 <=> 7)` reports the
+//! stack height before the first. The overrides of those instructions check all operands first.
+use crate::{
+    fast_path::run_fast_path,
+    global::Global,
+    host, log_positions,
+    rules::{Chain, RuleSet},
+};
+use revm::{
+    context::{BlockEnv, CfgEnv, Context, Journal, TxEnv},
+    context_interface::context::ContextError,
+    handler::instructions::EthInstructions,
+    interpreter::{
+        instructions::{contract, host as host_instructions, stack},
+        interpreter::EthInterpreter,
+        Instruction, InstructionContext, InstructionResult,
+    },
+    primitives::hardfork::SpecId,
+    Database,
+};
+
+pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;
+
+/// The number of jumps between two polls of the host.
+const FUEL_PER_POLL: u32 = 8192;
+/// The fuel that a call consumes.
+const CALL_FUEL: u32 = 256;
+const JUMPDEST: u8 = 0x5b;
+const JUMPDEST_GAS: u16 = 1;
+const CREATE2: u8 = 0xf5;
+const BLOBHASH: u8 = 0x49;
+const BLOBBASEFEE: u8 = 0x4a;
+
+static FUEL: Global<u32> = Global::new(FUEL_PER_POLL);
+static ABORTED: Global<bool> = Global::new(false);
+static FAST_PATH_ENABLED: Global<bool> = Global::new(true);
+
+/// Disables the fast path until the next `reset_execution`, so that the tracer sees every instruction.
+pub fn disable_fast_path() {
+    *FAST_PATH_ENABLED.get() = false;
+}
+
+/// Resets the fuel, the flags and the log counter before an execution.
+pub fn reset_execution() {
+    *FAST_PATH_ENABLED.get() = true;
+    *FUEL.get() = FUEL_PER_POLL;
+    *ABORTED.get() = false;
+    log_positions::reset();
+}
+
+/// Returns true if the host aborted the last execution.
+pub fn aborted() -> bool {
+    *ABORTED.get()
+}
+
+#[inline(always)]
+fn consume_fuel<DB: Database>(amount: u32, context: &mut Ctx<DB>) -> Result<(), InstructionResult> {
+    let fuel = FUEL.get();
+    if *fuel > amount {
+        *fuel -= amount;
+        return Ok(());
+    }
+    poll_host(context)
+}
+
+#[cold]
+#[inline(never)]
+fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResult> {
+    *FUEL.get() = FUEL_PER_POLL;
+    if host::should_abort() {
+        Err(abort(context))
+    } else {
+        Ok(())
+    }
+}
+
+/// Marks the execution as aborted. Returns the result with which the current frame must halt to unwind all frames.
+pub fn abort<DB: Database>(context: &mut Ctx<DB>) -> InstructionResult {
+    *ABORTED.get() = true;
+    context.error = Err(ContextError::Custom("aborted".into()));
+    InstructionResult::FatalExternalError
+}
+
+fn jumpdest<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    consume_fuel(1, op.host)?;
+    enter_fast_path(op)
+}
+
+/// PUSH1 and PUSH2 are the most frequent instructions, so hooking them re-enters the fast path soon after it exits.
+fn push<const BYTES: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    stack::push::<BYTES, _, _>(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
+    enter_fast_path(op)
+}
+
+#[inline(always)]
+fn enter_fast_path<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    if *FAST_PATH_ENABLED.get() {
+        run_fast_path(op.interpreter, FUEL.get());
+    }
+    Ok(())
+}
+
+type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
+
+#[inline(always)]
+fn require_operands<DB: Database>(operands: usize, op: &OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    if op.interpreter.stack.len() < operands {
+        Err(InstructionResult::StackUnderflow)
+    } else {
+        Ok(())
+    }
+}
+
+fn call<const OPCODE: u8, const OPERANDS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    require_operands(OPERANDS, &op)?;
+    consume_fuel(CALL_FUEL, op.host)?;
+    contract::call::<OPCODE, _, _>(op)
+}
+
+fn create2<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    require_operands(4, &op)?;
+    contract::create::<true, _, _>(op)
+}
+
+fn log<const TOPICS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    require_operands(TOPICS + 2, &op)?;
+    host_instructions::log::<TOPICS, _>(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
+    log_positions::record(op.host.journaled_state.logs.len());
+    Ok(())
+}
+
+/// Builds the instruction table of a fork, with this module's overrides.
+pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions<EthInterpreter, Ctx<DB>> {
+    let mut table = EthInstructions::new_mainnet_with_spec(spec);
+    table.insert_instruction(JUMPDEST, Instruction::new(jumpdest::<DB>), JUMPDEST_GAS);
+    let gas = *table.gas_table();
+    let overrides = [
+        (0x60, Instruction::new(push::<1, DB>)),
+        (0x61, Instruction::new(push::<2, DB>)),
+        (0xa0, Instruction::new(log::<0, DB>)),
+        (0xa1, Instruction::new(log::<1, DB>)),
+        (0xa2, Instruction::new(log::<2, DB>)),
+        (0xa3, Instruction::new(log::<3, DB>)),
+        (0xa4, Instruction::new(log::<4, DB>)),
+        (0xf1, Instruction::new(call::<0xf1, 7, DB>)),
+        (0xf2, Instruction::new(call::<0xf2, 7, DB>)),
+        (0xf4, Instruction::new(call::<0xf4, 6, DB>)),
+        (0xfa, Instruction::new(call::<0xfa, 6, DB>)),
+    ];
+    for (opcode, instruction) in overrides {
+        // A zero cost means that the opcode is not active in this fork.
+        if gas[opcode as usize] != 0 {
+            table.insert_instruction(opcode, instruction, gas[opcode as usize]);
+        }
+    }
+    if spec.is_enabled_in(SpecId::PETERSBURG) {
+        table.insert_instruction(CREATE2, Instruction::new(create2::<DB>), gas[CREATE2 as usize]);
+    }
+    if set == RuleSet::Bor {
+        for opcode in [BLOBHASH, BLOBBASEFEE] {
+            table.insert_instruction(opcode, Instruction::unknown(), 0);
+        }
+    }
+    table
+}

@@ -1,0 +1,247 @@
+//! Chain-specific rules that apply within a transaction. One revm `Handler` executes all transactions, and departs from
+//! mainnet behaviour where the environment's rule set requires it. The host resolves the fork schedule and supplies the
+//! parameters (`src/chain/fork/rule-set.ts`).
+mod bor;
+mod op_stack;
+
+pub use op_stack::Surcharge;
+
+use crate::{codec::TxResult, execute::Evm, instructions::Ctx, operands::run_frame, precompiles::PrecompileRule};
+use core::marker::PhantomData;
+use revm::{
+    context::{
+        result::{EVMError, HaltReason},
+        TxEnv,
+    },
+    context_interface::{context::take_error, JournalTr, LocalContextTr},
+    handler::{post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
+    inspector::{InspectorEvmTr, InspectorHandler},
+    interpreter::{interpreter::EthInterpreter, interpreter_action::FrameInit, GasTracker, InitialAndFloorGas},
+    primitives::{Address, Bytes, U256},
+    Database,
+};
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum RuleSet {
+    #[default]
+    Ethereum,
+    OpStack,
+    Bor,
+}
+
+/// The chain-specific parameters in effect at one block.
+#[derive(Clone, Default, PartialEq)]
+pub struct ChainRules {
+    pub set: RuleSet,
+    /// `None` if the base fee is burnt.
+    pub base_fee_recipient: Option<Address>,
+    pub precompiles: Vec<PrecompileRule>,
+}
+
+/// How the current transaction pays its fees.
+#[derive(Clone, Copy, Default)]
+pub enum FeeMode {
+    #[default]
+    Gas,
+    GasAndSurcharge(Surcharge),
+    /// An OP Stack deposit, which has paid on L1 and mints this many wei.
+    Deposit(U256),
+    /// A system call, which pays nothing.
+    System,
+}
+
+#[derive(Default)]
+pub struct Chain {
+    pub rules: ChainRules,
+    pub fee_mode: FeeMode,
+    /// True if the current execution has created a frame. A direct call to a precompile creates none, so the frame
+    /// stack still holds a frame from an earlier execution.
+    pub has_frame: bool,
+    carried_state: bor::CarriedState,
+}
+
+impl Chain {
+    /// Creates the chain context for an EVM that has not executed anything yet.
+    pub fn new(rules: ChainRules) -> Self {
+        Self { rules, ..Self::default() }
+    }
+}
+
+type HandlerError<DB> = EVMError<<DB as Database>::Error>;
+
+pub struct ChainHandler<DB>(PhantomData<DB>);
+
+pub fn handler<DB>() -> ChainHandler<DB> {
+    ChainHandler(PhantomData)
+}
+
+/// Executes system calls in one journal, like the frames of a transaction. Returns the result of the last call with the
+/// logs of all.
+pub fn system_calls<DB: Database>(evm: &mut Evm<DB>, first: Vec<SystemCall>, last: SystemCall) -> TxResult<DB::Error> {
+    evm.ctx.chain.fee_mode = FeeMode::System;
+    let beneficiary = evm.ctx.block.beneficiary;
+    if evm.ctx.chain.rules.set == RuleSet::Bor {
+        bor::begin_system_calls(&mut evm.ctx);
+    }
+    let result = match first.into_iter().try_for_each(|call| run_without_commit(evm, call)) {
+        Ok(()) => {
+            set_call(&mut evm.ctx, last);
+            handler().run_system_call(evm)
+        }
+        Err(error) => handler().catch_error(evm, error),
+    };
+    evm.ctx.block.beneficiary = beneficiary;
+    result
+}
+
+pub type SystemCall = (Address, Bytes);
+
+fn set_call<DB: Database>(context: &mut Ctx<DB>, (address, data): SystemCall) {
+    context.tx = TxEnv::new_system_tx(address, data);
+    if context.chain.rules.set == RuleSet::Bor {
+        bor::prepare_system_call(&mut context.tx);
+    }
+}
+
+fn run_without_commit<DB: Database>(evm: &mut Evm<DB>, call: SystemCall) -> Result<(), HandlerError<DB>> {
+    set_call(&mut evm.ctx, call);
+    let mut gas = handler().tx_gas(evm, &InitialAndFloorGas::new(0, 0));
+    let checkpoint = evm.ctx.journaled_state.checkpoint();
+    handler().execution(evm, checkpoint, &mut gas)?;
+    evm.ctx.local.clear();
+    evm.frame_stack.clear();
+    take_error(&mut evm.ctx.error)
+}
+
+impl<DB: Database> Handler for ChainHandler<DB> {
+    type Evm = Evm<DB>;
+    type Error = HandlerError<DB>;
+    type HaltReason = HaltReason;
+
+    fn validate_env(&self, evm: &mut Evm<DB>) -> Result<(), HandlerError<DB>> {
+        match evm.ctx.chain.fee_mode {
+            FeeMode::Deposit(_) => Ok(()),
+            _ => validation::validate_env(&mut evm.ctx),
+        }
+    }
+
+    fn validate_against_state_and_deduct_caller(
+        &self,
+        evm: &mut Evm<DB>,
+        _: &mut InitialAndFloorGas,
+    ) -> Result<(), HandlerError<DB>> {
+        match evm.ctx.chain.fee_mode {
+            FeeMode::Deposit(mint) => return op_stack::begin_deposit(&mut evm.ctx, mint),
+            FeeMode::GasAndSurcharge(surcharge) => surcharge.charge(&mut evm.ctx)?,
+            FeeMode::Gas | FeeMode::System => (),
+        }
+        pre_execution::validate_against_state_and_deduct_caller(&mut evm.ctx)
+    }
+
+    fn apply_eip7702_auth_list(&self, evm: &mut Evm<DB>, gas: &mut GasTracker) -> Result<Option<u64>, HandlerError<DB>> {
+        let refund = pre_execution::apply_eip7702_auth_list::<_, HandlerError<DB>>(&mut evm.ctx, gas)?;
+        evm.inspector.set_initial_refund(refund.unwrap_or(0));
+        Ok(refund)
+    }
+
+    fn run_exec_loop(&mut self, evm: &mut Evm<DB>, first: FrameInit) -> Result<FrameResult, HandlerError<DB>> {
+        run_frames::<false, DB>(evm, first)
+    }
+
+    fn reward_beneficiary(&self, evm: &mut Evm<DB>, result: &mut FrameResult) -> Result<(), HandlerError<DB>> {
+        let context = &mut evm.ctx;
+        if matches!(context.chain.fee_mode, FeeMode::Deposit(_)) {
+            return Ok(());
+        }
+        post_execution::reward_beneficiary(context, result.gas())?;
+        if context.chain.rules.set != RuleSet::Ethereum {
+            pay_other_fees(context, result.gas().used())?;
+        }
+        Ok(())
+    }
+
+    fn catch_error(&self, evm: &mut Evm<DB>, error: HandlerError<DB>) -> TxResult<DB::Error> {
+        evm.ctx.local.clear();
+        evm.ctx.journaled_state.discard_tx();
+        evm.frame_stack.clear();
+        match (evm.ctx.chain.fee_mode, &error) {
+            (FeeMode::Deposit(mint), EVMError::Transaction(_)) => op_stack::fail_deposit(&mut evm.ctx, mint),
+            _ => Err(error),
+        }
+    }
+}
+
+impl<DB: Database> InspectorHandler for ChainHandler<DB> {
+    type IT = EthInterpreter;
+
+    fn inspect_run_exec_loop(&mut self, evm: &mut Evm<DB>, first: FrameInit) -> Result<FrameResult, HandlerError<DB>> {
+        run_frames::<true, DB>(evm, first)
+    }
+}
+
+#[inline(never)]
+fn pay_other_fees<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) -> Result<(), DB::Error> {
+    // A call with a zero gas price must not load the recipient's account.
+    if let Some(recipient) = context.chain.rules.base_fee_recipient.filter(|_| context.tx.gas_price != 0) {
+        context.journaled_state.balance_incr(recipient, U256::from(context.block.basefee) * U256::from(gas_used))?;
+    }
+    if let FeeMode::GasAndSurcharge(surcharge) = context.chain.fee_mode {
+        surcharge.settle(context, gas_used)?;
+    }
+    if context.chain.rules.set == RuleSet::Bor {
+        bor::log_fee(context, gas_used);
+    }
+    Ok(())
+}
+
+fn run_frames<const TRACED: bool, DB: Database>(
+    evm: &mut Evm<DB>,
+    mut first: FrameInit,
+) -> Result<FrameResult, HandlerError<DB>> {
+    let is_bor = evm.ctx.chain.rules.set == RuleSet::Bor;
+    if is_bor && matches!(evm.ctx.chain.fee_mode, FeeMode::System) {
+        bor::call_as_system(&mut first.frame_input);
+    }
+    let result = frame_loop::<TRACED, DB>(evm, first);
+    if is_bor {
+        evm.ctx.chain.carried_state = bor::CarriedState::capture(&evm.ctx);
+    }
+    result
+}
+
+/// Runs a frame and all its subcalls. Replaces revm's loop, which has no hook between a value transfer and the
+/// recipient's code.
+fn frame_loop<const TRACED: bool, DB: Database>(evm: &mut Evm<DB>, first: FrameInit) -> Result<FrameResult, HandlerError<DB>> {
+    if let Some(result) = init_frame::<TRACED, DB>(evm, first)? {
+        return Ok(result);
+    }
+    evm.ctx.chain.has_frame = true;
+    loop {
+        let finished = match if TRACED { evm.inspect_frame_run()? } else { run_frame(evm)? } {
+            ItemOrResult::Item(inner) => init_frame::<TRACED, DB>(evm, inner)?,
+            ItemOrResult::Result(result) => Some(result),
+        };
+        let Some(finished) = finished else { continue };
+        if let Some(outermost) = evm.frame_return_result(finished)? {
+            return Ok(outermost);
+        }
+    }
+}
+
+/// Initialises a frame. Returns its result if it ends at once, without running code.
+#[inline(always)]
+fn init_frame<const TRACED: bool, DB: Database>(
+    evm: &mut Evm<DB>,
+    init: FrameInit,
+) -> Result<Option<FrameResult>, HandlerError<DB>> {
+    let transfer =
+        if evm.ctx.chain.rules.set == RuleSet::Bor { bor::Transfer::from_frame(&init.frame_input, &evm.ctx) } else { None };
+    let finished = match if TRACED { evm.inspect_frame_init(init)? } else { evm.frame_init(init)? } {
+        ItemOrResult::Item(_) => None,
+        ItemOrResult::Result(result) => Some(result),
+    };
+    if let Some(transfer) = transfer {
+        transfer.log(&mut evm.ctx, finished.as_ref());
+    }
+    Ok(finished)
+}
