@@ -1,9 +1,12 @@
 /** Runs `drover` and reports a failure in one line. Exit codes: 0 success, 1 failure, 2 invalid options, 75 retry later. */
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { registry } from './commands.ts'
 import { runProgram } from './program.ts'
 import { dieOf, endSoon, endWithReader } from './shared/end.ts'
-import { Logged } from './shared/service.ts'
+import { reportFatal } from './shared/fatal.ts'
+
+/** Time for a service that is still checking its addresses to install its own handler. */
+const PARENT_GRACE_MS = 1_500
 
 function exitCodeOf({ code }: Fault): number {
   return code.startsWith('options/') ? 2 : code === 'maintain/rejected' ? 75 : 1
@@ -11,23 +14,21 @@ function exitCodeOf({ code }: Fault): number {
 
 /** Ends this process if its parent (bin/drover.mjs) is killed. Services have their own graceful shutdown. */
 function endWithParent(): void {
-  if (process.listenerCount('disconnect') === 0) dieOf('SIGTERM')
+  setTimeout(() => process.listenerCount('disconnect') > 0 || dieOf('SIGTERM'), PARENT_GRACE_MS).unref()
 }
 
+// Unhandled rejections arrive here too.
+process.on('uncaughtException', (error) => {
+  reportFatal(error)
+  process.exit(1)
+})
 endWithReader()
 if (process.connected) process.once('disconnect', endWithParent)
 try {
   await runProgram(process.argv.slice(2), registry)
 } catch (error) {
-  const failure = error instanceof Logged ? error.cause : error
-  const known = failure instanceof Fault
-  if (failure === error)
-    process.stderr.write(
-      known
-        ? `drover: ${failure.message} [${failure.code}]\n`
-        : `drover: ${(failure as Error).stack ?? messageOf(failure)}\n`,
-    )
-  process.exitCode = known ? exitCodeOf(failure) : 1
+  reportFatal(error)
+  process.exitCode = error instanceof Fault ? exitCodeOf(error) : 1
 } finally {
   endSoon()
 }

@@ -6,6 +6,7 @@ export const clusterOptions = {
   gatewayUrl: {
     flag: 'gateway',
     type: 'text',
+    address: 'gateway',
     default: 'http://127.0.0.1:8545',
     value: 'url',
     group: 'Cluster',
@@ -14,6 +15,7 @@ export const clusterOptions = {
   feed: {
     flag: 'feed',
     type: 'text',
+    address: 'feed',
     value: 'address',
     group: 'Cluster',
     help: 'Feed address, to show which master publishes each block and when',
@@ -21,6 +23,7 @@ export const clusterOptions = {
   clientUrl: {
     flag: 'client',
     type: 'text',
+    address: 'client',
     secret: 'url',
     value: 'url',
     group: 'Cluster',
@@ -29,6 +32,7 @@ export const clusterOptions = {
   metrics: {
     flag: 'metrics',
     type: 'list',
+    address: 'metrics',
     default: '',
     value: 'name=url,...',
     group: 'Cluster',

@@ -33,6 +33,7 @@ export const gatewayOptions = {
   replicas: {
     flag: 'replicas',
     type: 'list',
+    address: 'link',
     default: '',
     value: 'address,...',
     group: 'Cluster',
@@ -41,6 +42,7 @@ export const gatewayOptions = {
   masters: {
     flag: 'masters',
     type: 'list',
+    address: 'link',
     default: '',
     value: 'address,...',
     group: 'Cluster',

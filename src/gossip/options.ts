@@ -7,6 +7,7 @@ export const overlayOptions = {
   join: {
     flag: 'join',
     type: 'list',
+    address: 'gossip',
     default: '',
     value: 'address,...',
     group: 'Cluster',

@@ -57,7 +57,17 @@ export interface OptionSpec {
   readonly unit?: LimitUnit
   /** Hidden in all output: the whole value, or all parts of a URL except scheme, host and port. */
   readonly secret?: 'value' | 'url'
+  /** What the option connects to. It selects the accepted short forms, and the ports that count as a mistake. */
+  readonly address?: AddressKind
 }
+
+export type AddressKind =
+  // HOST:PORT or unix:PATH of a Drover port. `control-members` are ID=ADDRESS; `snapshots` may be peer:ADDRESS.
+  | ('feed' | 'link' | 'gossip' | 'control' | 'control-members' | 'snapshots')
+  // The URL of a Drover process. `metrics` are NAME=URL.
+  | ('master' | 'replica' | 'gateway' | 'dashboard' | 'metrics')
+  // The URL of an execution client, a JSON-RPC provider or another service.
+  | ('client' | 'client-heads' | 'json-rpc' | 'http-service')
 
 /** How much history is kept: a number of blocks, a time by the chain's own clock, a size, or everything. */
 export type Horizon =

@@ -13,6 +13,7 @@ export const masterOptions = {
   clientUrl: {
     flag: 'client',
     type: 'text',
+    address: 'client',
     required: true,
     secret: 'url',
     value: 'url',
@@ -22,6 +23,7 @@ export const masterOptions = {
   clientHeadsUrl: {
     flag: 'client-heads',
     type: 'text',
+    address: 'client-heads',
     secret: 'url',
     value: 'url',
     group: 'Execution client',
@@ -52,6 +54,7 @@ export const masterOptions = {
   stateFrom: {
     flag: 'state-from',
     type: 'list',
+    address: 'link',
     default: '',
     value: 'address,...',
     group: 'State sync',
@@ -74,6 +77,7 @@ export const masterOptions = {
   feed: {
     flag: 'feed',
     type: 'text',
+    address: 'feed',
     required: true,
     value: 'address',
     group: 'Cluster',
@@ -139,6 +143,7 @@ export const masterOptions = {
   engineUrl: {
     flag: 'engine',
     type: 'text',
+    address: 'http-service',
     secret: 'url',
     value: 'url',
     group: 'Execution client',

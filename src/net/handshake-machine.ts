@@ -17,6 +17,7 @@ import {
   proofOf,
   type Welcome,
 } from './handshake-codec.ts'
+import { expectedPort, type PortKind, PORTS } from '#io/net/ports.ts'
 import { isWithin, rangeText, type Versions } from './versions.ts'
 
 export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | 'member'
@@ -33,6 +34,22 @@ export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | '
  * - `flip`: obtain read leases from a gateway.
  */
 export type ServiceName = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay' | 'flip'
+
+/** The kind of port on which each service listens. */
+export const PORT_OF = {
+  feed: 'feed',
+  trim: 'feed',
+  link: 'link',
+  state: 'link',
+  control: 'control',
+  overlay: 'gossip',
+  flip: 'group',
+} as const satisfies Record<ServiceName, PortKind>
+
+/** Returns the kind of port that serves these services. */
+export function portOf({ services }: Pick<ServerIdentity, 'services'>): PortKind {
+  return PORT_OF[Object.keys(services)[0] as ServiceName]
+}
 
 /** The identity that one end presents to the other. */
 export interface PeerIdentity {
@@ -167,6 +184,12 @@ function known(cluster: string): string | undefined {
 function serviceConfigFor({ service }: Hello, server: ServerIdentity): ServiceConfig {
   const config = Object.hasOwn(server.services, service) ? server.services[service as ServiceName] : undefined
   if (config !== undefined) return config
+  const actual = portOf(server)
+  const expected = Object.hasOwn(PORT_OF, service) ? PORT_OF[service as ServiceName] : undefined
+  if (expected !== undefined && expected !== actual)
+    throw new Fault('handshake/service', `this is ${PORTS[actual].name}, ${expectedPort(expected)}`, {
+      service,
+    })
   const offered = Object.keys(server.services).join(', ')
   const trimHint =
     service === 'trim' ? '. To let operators trim a feed, start the feed host with --trim-secret' : ''

@@ -3,10 +3,11 @@
  * handshake is disconnected. Afterwards the connection is handed to `take`, which must set its own handlers
  * before it returns, so that no message is missed.
  */
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Connection } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
+import { expectedPort, type PortKind } from '#io/net/ports.ts'
 import { encodeHandshake, NONCE_BYTES } from './handshake-codec.ts'
 import {
   type ServiceRequest,
@@ -16,6 +17,8 @@ import {
   type ServerInfo,
   createServerHandshake,
   type ServerIdentity,
+  PORT_OF,
+  portOf,
 } from './handshake-machine.ts'
 
 /** Time for a whole handshake, after which the connection is closed. */
@@ -38,7 +41,8 @@ export function initiateHandshake<T>(
   call: ServiceRequest,
   deps: HandshakeDeps & { readonly take: (host: ServerInfo) => T },
 ): Promise<T> {
-  return runHandshake(connection, createCallerHandshake(call, deps.random.bytes(NONCE_BYTES)), deps)
+  const machine = createCallerHandshake(call, deps.random.bytes(NONCE_BYTES))
+  return runHandshake(connection, machine, { ...deps, port: PORT_OF[call.service] })
 }
 
 /**
@@ -51,13 +55,18 @@ export function acceptHandshake<T>(
   server: ServerIdentity,
   deps: HandshakeDeps & { readonly take: (caller: Caller) => T },
 ): Promise<T> {
-  return runHandshake(connection, createServerHandshake(server, deps.random.bytes(NONCE_BYTES)), deps)
+  const machine = createServerHandshake(server, deps.random.bytes(NONCE_BYTES))
+  return runHandshake(connection, machine, { ...deps, port: portOf(server) })
 }
 
 function runHandshake<Other, T>(
   connection: Connection,
   machine: HandshakeMachine<Other>,
-  { clock, take }: { readonly clock: Clock; readonly take: (other: Other) => T },
+  {
+    clock,
+    port,
+    take,
+  }: { readonly clock: Clock; readonly port: PortKind; readonly take: (other: Other) => T },
 ): Promise<T> {
   const { promise, resolve, reject } = Promise.withResolvers<T>()
   let isDone = false
@@ -77,7 +86,7 @@ function runHandshake<Other, T>(
   )
   connection.onLost((cause) => {
     end()
-    reject(lostDuringHandshake(connection.peer, cause))
+    reject(lostDuringHandshake(connection.peer, cause, port))
   })
   const onMessage = (bytes: Uint8Array): void => {
     if (isDone) return
@@ -101,8 +110,15 @@ function runHandshake<Other, T>(
   return promise
 }
 
-function lostDuringHandshake(peer: string, cause: unknown): Fault {
-  if (cause instanceof Fault && cause.code === 'handshake/tls') return cause
+function lostDuringHandshake(peer: string, cause: unknown, port: PortKind): Fault {
+  if (cause instanceof Fault && ['handshake/tls', 'net/http-caller'].includes(cause.code)) return cause
+  if (faultCode(cause) === 'net/http-server')
+    return new Fault(
+      'handshake/service',
+      `${peer} is an HTTP port, ${expectedPort(port)}`,
+      { peer },
+      { cause },
+    )
   const why = cause === undefined ? 'it was closed' : messageOf(cause)
   const message = `the connection to ${peer} was lost during the handshake: ${why}. If this persists, check the address and both releases`
   return new Fault('net/lost', message, { peer }, { cause })

@@ -3,11 +3,12 @@
  * listener that other machines can reach requires a secret. Unauthenticated connections cannot lock others
  * out, because the oldest one is evicted at the limit.
  */
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import { type Connection, isLocal, type Listener, type Transport } from '#io/net/transport.ts'
+import { type PortKind, PORTS } from '#io/net/ports.ts'
 import { acceptHandshake, type HandshakeDeps } from './handshake.ts'
-import type { Caller, ServerIdentity } from './handshake-machine.ts'
+import { type Caller, portOf, type ServerIdentity } from './handshake-machine.ts'
 
 /** Connections per listener that are still in their handshake; the oldest is closed on overflow. */
 export const PENDING_HANDSHAKES_MAX = 256
@@ -32,7 +33,8 @@ export async function listenForServices(
   server: ServerIdentity,
   deps: ServiceListenerDeps,
 ): Promise<Listener> {
-  for (const config of Object.values(server.services)) requireSecretUnlessLocal(address, config?.secret)
+  const kind = portOf(server)
+  for (const config of Object.values(server.services)) requireSecretUnlessLocal(address, config?.secret, kind)
   const unauthenticated = new Set<Connection>()
   const logRejection = createRejectionLog(deps)
   const authenticate = async (connection: Connection): Promise<void> => {
@@ -40,19 +42,24 @@ export async function listenForServices(
     try {
       await acceptHandshake(connection, server, { ...deps, take: (caller) => deps.take(connection, caller) })
     } catch (error) {
-      logRejection(connection.peer, error)
+      // Every command probes its peers' ports with an HTTP request when it starts.
+      if (faultCode(error) !== 'net/http-caller') logRejection(connection.peer, error)
     } finally {
       unauthenticated.delete(connection)
     }
   }
-  return deps.transport.listen(address, (connection) => {
-    const [oldest] = unauthenticated
-    if (oldest !== undefined && unauthenticated.size >= PENDING_HANDSHAKES_MAX) {
-      unauthenticated.delete(oldest)
-      oldest.close()
-    }
-    void authenticate(connection)
-  })
+  return deps.transport.listen(
+    address,
+    (connection) => {
+      const [oldest] = unauthenticated
+      if (oldest !== undefined && unauthenticated.size >= PENDING_HANDSHAKES_MAX) {
+        unauthenticated.delete(oldest)
+        oldest.close()
+      }
+      void authenticate(connection)
+    },
+    kind,
+  )
 }
 
 /** Creates a rate-limited log of rejected connections, because anyone can cause them without the secret. */
@@ -80,13 +87,23 @@ function createRejectionLog({ clock, logger }: ServiceListenerDeps): (peer: stri
  *
  * @throws Fault handshake/secret-required
  */
-export function requireSecretUnlessLocal(address: string, secret: string | undefined): void {
+export function requireSecretUnlessLocal(address: string, secret: string | undefined, kind: PortKind): void {
   // The transport rejects an address of any other form with its own error.
   const hasPort = /:\d+$/.test(address)
   if (secret !== undefined || !hasPort || isLocal(address)) return
   throw new Fault(
     'handshake/secret-required',
-    `${address} would be open to every process that reaches it: set one secret on all processes of the cluster (--secret-file or DROVER_SECRET), or listen on 127.0.0.1`,
+    `${address} would be open to every process that reaches it: set one secret on all processes of the cluster (--secret-file or DROVER_SECRET), or listen on 127.0.0.1 with --${PORTS[kind].flags[0]}`,
     { address },
   )
+}
+
+/**
+ * Verifies that a link address can be bound. A role opens its link only once it has joined the feed, which would hide a
+ * wrong address for as long as the feed is unreachable.
+ * @throws Fault net/port-in-use, net/listen-failed, net/bad-address
+ */
+export async function checkLinkIsFree(address: string, transport: Transport): Promise<void> {
+  const listener = await transport.listen(address, (connection) => connection.close(), 'link')
+  await listener.close()
 }

@@ -8,6 +8,7 @@ export const repositoryOptions = {
   snapshots: {
     flag: 'snapshots',
     type: 'list',
+    address: 'snapshots',
     default: '',
     value: 'location,...',
     group: 'Snapshots',
@@ -16,6 +17,7 @@ export const repositoryOptions = {
   s3Endpoint: {
     flag: 's3-endpoint',
     type: 'text',
+    address: 'http-service',
     secret: 'url',
     value: 'url',
     group: 'Snapshots',

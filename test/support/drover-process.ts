@@ -190,7 +190,7 @@ export function childrenOf(parent: number | undefined): { readonly pid: number; 
       const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
       const [, owner] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
       if (Number(owner) !== parent) return []
-      return [{ pid: Number(pid), argv: readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0') }]
+      return [{ pid: Number(pid), argv: readFileSync(`/proc/${pid}/cmdline`, 'utf8').split(/[\0 ]/) }]
     } catch {
       return [] // the process has exited in the meantime
     }

@@ -22,8 +22,12 @@ export function commandOf(
   const words = Object.entries(options).flatMap(([flag, value]) =>
     value === true ? [`--${flag}`] : [`--${flag}`, value],
   )
-  // The variables of systemd and Kubernetes get a value that every option accepts.
-  const concrete = words.map((word) => word.replaceAll(/\$[{(][A-Z_]+[})]|%i/g, '1'))
+  // The variables of systemd and Kubernetes get a value that the option accepts.
+  const concrete = words.map((word, i) => {
+    const spec = Object.values(command.options).find(({ flag }) => `--${flag}` === words[i - 1])
+    const isWholeAddress = spec?.address !== undefined && /^\$[{(][A-Z_]+[})]$/.test(word)
+    return isWholeAddress ? '127.0.0.1:1' : word.replaceAll(/\$[{(][A-Z_]+[})]|%i/g, '1')
+  })
   parseOptions(command.options, { args: concrete, environment })
   return [...name.split(' '), ...words]
 }

@@ -31,7 +31,7 @@ export async function sharingFor(
     throw wrong(
       'gateways on other machines could not reach this one: add --group-listen HOST:PORT with an address of this machine, or 127.0.0.1:0 if all gateways run here',
     )
-  requireSecretUnlessLocal(groupListen, secret)
+  requireSecretUnlessLocal(groupListen, secret, 'group')
   const settings = { ...values, group: frontIn(values.group), groupListen }
   const { openControl } = await import('./open.ts')
   const control = openControl(values as ControlSettings, log)

@@ -70,7 +70,13 @@ export function prepareMember(values: Values): {
       port === undefined
         ? undefined
         : await runtime.listen(
-            { host, port, gate, bodyBytesMax: controlLimits.controlRequestBytesMax.value },
+            {
+              kind: 'control-http',
+              host,
+              port,
+              gate,
+              bodyBytesMax: controlLimits.controlRequestBytesMax.value,
+            },
             handle,
           )
     const url = http && urlOf(http)

@@ -10,6 +10,7 @@ export const controlOptions = {
   control: {
     flag: 'control',
     type: 'text',
+    address: 'control',
     value: 'address,...',
     group: 'Control store',
     help: 'Control store: HOST:PORT of one or more members, or etcd://HOST:PORT,...[/NAME] (etcds:// for TLS)',

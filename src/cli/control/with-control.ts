@@ -6,6 +6,7 @@ import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Item } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { memberOptions } from '#control/server/options.ts'
+import { checkAddresses } from '#cli/shared/check-addresses.ts'
 import { controlOptions, wrong } from './options.ts'
 import type { runtimeOptions } from './serve.ts'
 import { readConfig, storedOptions } from './stored.ts'
@@ -27,7 +28,8 @@ type Values = OptionValues<typeof added & typeof memberOptions & typeof runtimeO
 }
 
 export function withControl(role: DefinedCommand, { embedsMember = false } = {}): Command {
-  const options: OptionTable = { ...role.options, ...added, ...(embedsMember && memberOptions) }
+  const ownOptions: OptionTable = { ...added, ...(embedsMember && memberOptions) }
+  const options: OptionTable = { ...role.options, ...ownOptions }
   const valuesIn = (written: Written) => resolveOptions(options, written).values as unknown as Values
   const storedFor = async (
     written: Written,
@@ -53,6 +55,7 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
     async run(args, registry) {
       const written = await readSources({ ...role, options }, { args }, registry)
       const values = valuesIn(written)
+      await checkAddresses(ownOptions, resolveOptions(options, written), loggerFor(role.name, values))
       // First, because the store may need this member for its quorum.
       const stopMember =
         (values.controlId ?? values.controlDataPath) === undefined ? undefined : await carryMember(values)

@@ -53,6 +53,7 @@ export const dashboardCommand = defineCommand({
       const handler = startDashboard(cluster.settings, deps, runtime.scope)
       const { host, port } = await runtime.listen(
         {
+          kind: 'dashboard',
           ...{ host: values.host, port: values.port, certificate },
           bodyBytesMax: REQUEST_BYTES_MAX,
         },

@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { ClusterStatus } from '#dashboard/contract.ts'
+import { httpRequest, jsonOf, openResponse } from '#cli/shared/http-request.ts'
 
 const ANSWER_MS = 5_000
 const PAUSE_MS = 1_000
@@ -12,12 +13,13 @@ const EVENT = /^data: (.*)\n\n/
 /** @throws Fault dashboard/unreachable */
 export async function readDocument(url: string, token?: string): Promise<ClusterStatus> {
   try {
-    const response = await fetch(new URL('/status.json', url), {
-      ...{ headers: headersFor(token), signal: AbortSignal.timeout(ANSWER_MS) },
+    const response = await httpRequest(new URL('/status.json', url), {
+      headers: headersFor(token),
+      timeoutMs: ANSWER_MS,
     })
     if (response.status === 401) throw new Error('it wants the token of its page: add --dashboard-token-file')
-    if (!response.ok) throw new Error(`HTTP ${response.status} ${await response.text()}`)
-    return (await response.json()) as ClusterStatus
+    if (response.status !== 200) throw new Error(`HTTP ${response.status} ${response.text.slice(0, 200)}`)
+    return jsonOf(response) as ClusterStatus
   } catch (cause) {
     throw new Fault(
       'dashboard/unreachable',
@@ -38,11 +40,12 @@ export async function followDocument(
     const silence = new AbortController()
     const timer = setTimeout(() => silence.abort(), SILENT_MS)
     try {
-      const { body } = await fetch(new URL('/stream', url), {
-        ...{ headers: headersFor(token), signal: AbortSignal.any([signal, silence.signal]) },
+      const body = await openResponse(new URL('/stream', url), {
+        headers: headersFor(token),
+        signal: AbortSignal.any([signal, silence.signal]),
       })
       let text = ''
-      for await (const part of (body ?? new ReadableStream()).pipeThrough(new TextDecoderStream())) {
+      for await (const part of body) {
         text += part
         for (let event = EVENT.exec(text); event !== null; event = EVENT.exec(text)) {
           text = text.slice(event[0].length)

@@ -6,7 +6,7 @@ import { onQuitKey, openScreen } from './screen.ts'
 test('a picture is cut to the terminal, which is left as it was found', () => {
   let written = ''
   const terminal = { columns: 5, rows: 3, write: (text: string) => (written += text) !== '' }
-  const screen = openScreen(terminal as unknown as Parameters<typeof openScreen>[0])
+  const screen = openScreen(terminal as unknown as Parameters<typeof openScreen>[0], { color: true })
   screen.draw(['● longer', 'two', 'three'])
   screen.close()
   const enter = '\u001b[?1049h\u001b[?25l'

@@ -21,14 +21,15 @@ export interface Screen {
 
 type Terminal = Pick<NodeJS.WriteStream, 'columns' | 'rows' | 'write'>
 
-export function openScreen(terminal: Terminal): Screen {
+export function openScreen(terminal: Terminal, { color }: { readonly color: boolean }): Screen {
   terminal.write(ENTER)
   return {
     draw(lines) {
       // A line that wraps or a last line that scrolls would move the picture.
       const fitting = lines
         .slice(0, terminal.rows - 1)
-        .map((line) => coloured(line.slice(0, terminal.columns)))
+        .map((line) => line.slice(0, terminal.columns))
+        .map((line) => (color ? coloured(line) : line))
       terminal.write(`${TOP}${fitting.map((line) => `${line}${END_OF_LINE}\r\n`).join('')}${END_OF_SCREEN}`)
     },
     close: () => void terminal.write(LEAVE),

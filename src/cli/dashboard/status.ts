@@ -5,6 +5,7 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { statusFromGateway } from '#dashboard/model/view-model.ts'
 import { independenceOf } from '#dashboard/model/independence.ts'
 import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
+import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
 import { independenceText } from './picture-text.ts'
 import { type MasterPlace, unheardMasters } from '#cli/feed/master-place.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
@@ -15,9 +16,7 @@ const FORKS_TIMEOUT_MS = 2_000
 /** @throws Fault status/no-gateway */
 export async function fetchStatus(url: string): Promise<GatewayStatus> {
   try {
-    const response = await fetch(new URL('/status', url), { signal: AbortSignal.timeout(TIMEOUT_MS) })
-    if (!response.ok) throw new Error(`HTTP ${response.status}`)
-    return (await response.json()) as GatewayStatus
+    return jsonOf(await httpRequest(new URL('/status', url), { timeoutMs: TIMEOUT_MS })) as GatewayStatus
   } catch (cause) {
     throw new Fault(
       'status/no-gateway',
@@ -31,9 +30,8 @@ export async function fetchStatus(url: string): Promise<GatewayStatus> {
 /** Empty where no replica answers, which the status itself explains. */
 export async function fetchNextForks(url: string): Promise<readonly ScheduledFork[]> {
   const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
-  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body }
-  const answer = await fetch(url, { ...request, signal: AbortSignal.timeout(FORKS_TIMEOUT_MS) })
-    .then((response) => response.json() as Promise<{ result?: { nextForks?: ScheduledFork[] } }>)
+  const answer = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
+    .then((response) => jsonOf(response) as { result?: { nextForks?: ScheduledFork[] } })
     .catch(() => undefined)
   return answer?.result?.nextForks ?? []
 }

@@ -1,5 +1,6 @@
 /** `drover status --watch`: the dashboard in a terminal. Without a terminal it prints one screen and exits. */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { allowsColor } from '#cli/shared/terminal.ts'
 import { fetchStatus } from './status.ts'
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
@@ -22,6 +23,7 @@ export const watchOptions = {
   dashboardUrl: {
     flag: 'dashboard',
     type: 'text',
+    address: 'dashboard',
     value: 'url',
     group: 'Cluster',
     help: 'With --watch, read from a running dashboard instead of querying the cluster',
@@ -39,20 +41,25 @@ type WatchOptions = OptionValues<typeof watchOptions>
 export async function watchCluster(values: WatchOptions): Promise<void> {
   const runtime = createRuntime('status', values)
   const { scope, clock } = runtime
-  if (!process.stdout.isTTY) return printOnce(values, runtime)
-  await runService(runtime, async () => {
-    const document = await follow(values, runtime)
-    const screen = openScreen(process.stdout)
-    scope.defer(() => screen.close())
-    if (process.stdin.isTTY) scope.defer(onQuitKey(process.stdin, () => process.kill(process.pid, 'SIGINT')))
-    scope.spawn('draw', async (signal) => {
-      for (;;) {
-        screen.draw(pictureText(document()))
-        await clock.sleep(DRAW_EVERY_MS, signal)
-      }
-    })
-    return {}
-  })
+  if (!process.stdout.isTTY || process.env['TERM'] === 'dumb') return printOnce(values, runtime)
+  await runService(
+    runtime,
+    async () => {
+      const document = await follow(values, runtime)
+      const screen = openScreen(process.stdout, { color: allowsColor() })
+      scope.defer(() => screen.close())
+      if (process.stdin.isTTY)
+        scope.defer(onQuitKey(process.stdin, () => process.kill(process.pid, 'SIGINT')))
+      scope.spawn('draw', async (signal) => {
+        for (;;) {
+          screen.draw(pictureText(document()))
+          await clock.sleep(DRAW_EVERY_MS, signal)
+        }
+      })
+      return {}
+    },
+    { report: 'afterStop' },
+  )
 }
 
 async function printOnce(values: WatchOptions, runtime: Runtime): Promise<void> {

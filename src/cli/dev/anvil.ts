@@ -2,19 +2,22 @@
  * Starts anvil, the dev cluster's execution client, under a keeper process. With a data folder its chain
  * survives a restart.
  */
-import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
 import { findAnvil } from './anvil-binary.ts'
+import { chainFiles } from './chain-files.ts'
 import { DEV_ACCOUNTS, DEV_CHAIN_ID } from './genesis.ts'
 import { call } from './json-rpc.ts'
-import { type Child, superviseChild } from './supervisor.ts'
+import { superviseChild } from './supervisor.ts'
 
 /** Time from the start of anvil to its first answer. */
 const START_MS = 10_000
+/** Time for the watchdog to save the chain and stop anvil. */
+const STOP_MS = 30_000
 const PROBE_EVERY_MS = 30
 /** anvil calls a block final after two epochs. Its user can go back by fewer blocks (`evm_revert`). */
 const EPOCH_BLOCKS = 128
@@ -29,11 +32,8 @@ export interface Anvil {
    * interval could not be restored.
    */
   readonly replaceBlocks: ((count: number) => Promise<void>) | undefined
-  /**
-   * Call this once the cluster depends on the chain. Returns a function that saves the chain to the data
-   * folder, so that the next start continues it.
-   */
-  keep(): () => Promise<void>
+  /** Makes the watchdog save the chain when anvil stops, so that the next start continues it. */
+  keep(): void
 }
 
 /** @throws Fault dev/no-anvil, dev/client-failed, dev/chain-lost */
@@ -49,13 +49,13 @@ export async function startAnvil(
   scope: Scope,
 ): Promise<Anvil> {
   const blockSeconds = options.blockTimeMs / 1_000
-  const stateFile = join(options.dir, 'anvil-state.hex')
-  const unsavedFile = join(options.dir, 'anvil-unsaved')
-  refuseLostChain(options.dir, unsavedFile)
-  const logFile = join(options.dir, 'anvil.log')
+  const files = chainFiles(options.dir)
+  const http = `http://127.0.0.1:${options.port}`
+  refuseLostChain(options.dir, files.unsaved)
   const argv = [
     fileURLToPath(new URL('./keeper.ts', import.meta.url)),
-    logFile,
+    options.dir,
+    http,
     findAnvil(),
     // Otherwise anvil would fund accounts that the genesis file does not contain.
     ...['--accounts', String(DEV_ACCOUNTS.length)],
@@ -73,29 +73,21 @@ export async function startAnvil(
   const child = superviseChild('anvil', argv, {
     log: options.log,
     restart: () => false,
-    onExit: options.onExit,
+    stopMs: STOP_MS,
+    onExit: (reason) => options.onExit(`${reason}: ${lastLines(files.log)}`),
   })
-  scope.defer(() => child.stop())
-  const http = `http://127.0.0.1:${options.port}`
-  await answers(http, child, logFile)
-  if (existsSync(stateFile)) await call(http, 'anvil_loadState', [readFileSync(stateFile, 'utf8')])
+  scope.defer(async () => {
+    await child.stop()
+    if (existsSync(files.unsaved)) options.log.warn('the chain of anvil was not saved', { log: files.log })
+  })
+  await child.ready
+  await answers(http, files.log, scope.signal)
+  if (existsSync(files.state)) await call(http, 'anvil_loadState', [readFileSync(files.state, 'utf8')])
   return {
     http,
     webSocket: `ws://127.0.0.1:${options.port}`,
     replaceBlocks: blockSeconds % 1 === 0 ? (count) => replaceBlocks(http, count, blockSeconds) : undefined,
-    keep() {
-      writeFileSync(unsavedFile, '')
-      return async () => {
-        try {
-          const state = String(await call(http, 'anvil_dumpState', [true]))
-          writeFileSync(`${stateFile}.new`, state)
-          renameSync(`${stateFile}.new`, stateFile)
-          rmSync(unsavedFile)
-        } catch (error) {
-          options.log.warn('the chain of anvil was not saved', { error: messageOf(error) })
-        }
-      }
-    },
+    keep: () => writeFileSync(files.unsaved, ''),
   }
 }
 
@@ -118,31 +110,25 @@ function refuseLostChain(dir: string, unsavedFile: string): void {
   if (!existsSync(unsavedFile)) return
   throw new Fault(
     'dev/chain-lost',
-    `the last drover dev on ${dir} was killed before it saved anvil's chain, so its cluster cannot continue: remove the folder to start anew, or choose another one with --datadir`,
+    `anvil was killed before its chain in ${dir} was saved, so this cluster cannot continue: remove the directory to start a new chain, or choose another with --datadir`,
   )
 }
 
-async function answers(http: string, child: Child, logFile: string): Promise<void> {
-  let ended: unknown
-  child.ready.catch((error: unknown) => (ended = error))
-  for (const end = performance.now() + START_MS; ; ) {
+async function answers(http: string, logFile: string, signal: AbortSignal): Promise<void> {
+  for (const end = performance.now() + START_MS; ; await sleep(PROBE_EVERY_MS, undefined, { signal })) {
     try {
       await call(http, 'eth_chainId', [])
       return
     } catch (cause) {
-      if (ended === undefined && performance.now() < end) {
-        await new Promise((resolve) => setTimeout(resolve, PROBE_EVERY_MS))
-        continue
-      }
-      const said = existsSync(logFile)
-        ? readFileSync(logFile, 'utf8').trim().split('\n').slice(-3).join(' ')
-        : ''
-      throw new Fault(
-        'dev/client-failed',
-        `anvil does not answer at ${http}: ${said || 'it wrote nothing'}`,
-        {},
-        { cause },
-      )
+      if (performance.now() < end) continue
+      const message = `anvil does not answer at ${http}: ${lastLines(logFile)}`
+      throw new Fault('dev/client-failed', message, {}, { cause })
     }
   }
+}
+
+/** Quotes the end of anvil's log, because a temporary data directory is gone by the time the user reads the error. */
+function lastLines(logFile: string): string {
+  const lines = existsSync(logFile) ? readFileSync(logFile, 'utf8').trim().split('\n') : []
+  return lines.slice(-3).join(' ') || 'it wrote nothing'
 }

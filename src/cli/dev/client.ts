@@ -1,50 +1,117 @@
-/** Looks for the user's execution client before a dev cluster starts. Its roles would wait for one for ever. */
-import { once } from 'node:events'
-import { statSync } from 'node:fs'
-import { connect, type NetConnectOpts } from 'node:net'
+/**
+ * Checks `--client` with one `eth_chainId` request before `drover dev` starts anything. A master would retry a wrong
+ * address forever.
+ */
+import { existsSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { socketsByAddress } from '#cli/shared/client-address.ts'
+import { httpRequest } from '#cli/shared/http-request.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
+import { redactUrl } from '#lib/url-format.ts'
 
-const CONNECT_MS_MAX = 5_000
-const IPC = 'ipc:'
-const DEFAULT_PORTS: Readonly<Record<string, number>> = { 'http:': 80, 'ws:': 80, 'https:': 443, 'wss:': 443 }
+const TIMEOUT_MS = 5_000
+const RESPONSE_BYTES_MAX = 65_536
+const REQUEST = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_chainId', params: [] })
 
-/** An address of an unknown form passes, because a master explains the forms. @throws Fault options/invalid */
-export async function requireClient(address: string): Promise<void> {
-  if (address.startsWith(IPC)) {
-    const path = address.slice(IPC.length)
-    const remedy = 'start the client, and give the path that it logs ("IPC endpoint opened")'
-    if (!isSocket(path)) throw new Fault('options/invalid', `there is no socket ${path}: ${remedy}`)
-    return reach({ path }, path)
-  }
-  const url = URL.parse(address)
-  const defaultPort = DEFAULT_PORTS[url?.protocol ?? '']
-  if (url === null || defaultPort === undefined) return
-  const host = url.hostname.replaceAll(/[[\]]/g, '')
-  // The rest of the address may hold a key.
-  await reach({ host, port: url.port === '' ? defaultPort : Number(url.port) }, url.host)
+type Outcome =
+  | { readonly kind: 'ok' }
+  | { readonly kind: 'rpcError'; readonly message: string }
+  | { readonly kind: 'notJsonRpc'; readonly status: number | undefined }
+  | { readonly kind: 'timeout' }
+  | { readonly kind: 'failed'; readonly reason: string }
+
+/**
+ * Verifies that an execution client responds at `url`, which is `ipc:PATH`, or a ws(s):// or http(s):// URL.
+ * @throws Fault options/invalid, with the most likely mistake
+ */
+export async function requireClient(url: string, timeoutMs = TIMEOUT_MS): Promise<void> {
+  const problem = url.startsWith('ipc:') ? await checkSocket(url, timeoutMs) : await checkPort(url, timeoutMs)
+  if (problem !== undefined) throw new Fault('options/invalid', `--client ${redactUrl(url)} ${problem}`)
 }
 
-/** True also for a path that this user may not see. The connection then tells that. */
-function isSocket(path: string): boolean {
+async function checkSocket(url: string, timeoutMs: number): Promise<string | undefined> {
+  const path = url.slice('ipc:'.length)
+  const remedy = 'start the client and use the path that it logs ("IPC endpoint opened"), or use a URL'
   try {
-    return statSync(path).isSocket()
+    if (statSync(path).isSocket()) return explain(await requestChainId(url, timeoutMs))
   } catch (error) {
-    return (error as NodeJS.ErrnoException).code === 'EACCES'
+    const isHidden = (error as NodeJS.ErrnoException).code === 'EACCES'
+    return isHidden ? "is not accessible: run this command as the client's user" : `does not exist: ${remedy}`
+  }
+  const inside = join(path, 'geth.ipc')
+  return `is not a socket: ${existsSync(inside) ? `use ${inside}` : remedy}`
+}
+
+async function checkPort(url: string, timeoutMs: number): Promise<string | undefined> {
+  const outcome = await requestChainId(url, timeoutMs)
+  if (outcome.kind !== 'failed' && outcome.kind !== 'notJsonRpc') return explain(outcome)
+  const isWebSocket = url.startsWith('ws')
+  const otherUrl = isWebSocket ? url.replace(/^ws/, 'http') : url.replace(/^http/, 'ws')
+  const other = await requestChainId(otherUrl, timeoutMs)
+  if (other.kind === 'ok' || other.kind === 'rpcError')
+    return `serves only ${isWebSocket ? 'HTTP' : 'WebSocket'}: use ${redactUrl(otherUrl)}`
+  // An HTTP status says more than a failed upgrade does.
+  return explain(isWebSocket && other.kind === 'notJsonRpc' ? other : outcome)
+}
+
+function explain(outcome: Outcome): string | undefined {
+  switch (outcome.kind) {
+    case 'ok':
+      return undefined
+    case 'rpcError':
+      return `rejects eth_chainId (${outcome.message}): enable the client's eth API`
+    case 'timeout':
+      return 'timed out on eth_chainId: check the address, and that the client is responsive'
+    case 'failed':
+      return `is unreachable: ${outcome.reason}; start the client, or correct the address`
+    case 'notJsonRpc':
+      if (outcome.status === 401)
+        return "requires authentication (HTTP 401), as the Engine API on port 8551 does: use the client's IPC socket or JSON-RPC port (8545 or 8546), or check the credentials in the URL"
+      if (outcome.status === 403)
+        return "denies access (HTTP 403): add this host name to geth's --http.vhosts, or check the credentials in the URL"
+      return `does not serve JSON-RPC${outcome.status === undefined ? '' : ` (HTTP ${outcome.status})`}: use the client's IPC socket or JSON-RPC port`
   }
 }
 
-async function reach(place: NetConnectOpts, shown: string): Promise<void> {
-  const socket = connect(place)
+async function requestChainId(url: string, timeoutMs: number): Promise<Outcome> {
+  const startedMs = performance.now()
   try {
-    await once(socket, 'connect', { signal: AbortSignal.timeout(CONNECT_MS_MAX) })
-  } catch (cause) {
-    const { code = messageOf(cause) } = cause as NodeJS.ErrnoException
-    const message =
-      code === 'EACCES'
-        ? `this user may not open ${shown}: run the command as the client's user`
-        : `no client answers at ${shown} (${code === 'ABORT_ERR' ? 'timeout' : code}): start it, or correct --client`
-    throw new Fault('options/invalid', message, {}, { cause })
-  } finally {
-    socket.destroy()
+    if (!url.startsWith('http')) return outcomeOf(await requestOverSocket(url, timeoutMs), undefined)
+    const { status, text } = await httpRequest(url, { body: REQUEST, timeoutMs })
+    return status === 401 || status === 403 ? { kind: 'notJsonRpc', status } : outcomeOf(text, status)
+  } catch (error) {
+    // Timers may fire a little early.
+    if (performance.now() - startedMs > 0.9 * timeoutMs) return { kind: 'timeout' }
+    // The socket clients put the address before the reason.
+    return { kind: 'failed', reason: messageOf(error).replace(/^.*? cannot be (reached|opened): /, '') }
   }
+}
+
+async function requestOverSocket(url: string, timeoutMs: number): Promise<string> {
+  const connection = await socketsByAddress().connect(url, { timeoutMs, messageBytesMax: RESPONSE_BYTES_MAX })
+  const { promise, resolve, reject } = Promise.withResolvers<string>()
+  const timer = setTimeout(() => reject(new Error('timed out')), timeoutMs)
+  connection.onLost(() => resolve(''))
+  connection.onMessage(resolve)
+  connection.send(REQUEST)
+  try {
+    return await promise
+  } finally {
+    clearTimeout(timer)
+    connection.close()
+  }
+}
+
+function outcomeOf(text: string, status: number | undefined): Outcome {
+  let response: { result?: unknown; error?: { message?: unknown } } | null
+  try {
+    response = JSON.parse(text)
+  } catch {
+    return { kind: 'notJsonRpc', status }
+  }
+  if (typeof response?.result === 'string' && /^0x[\da-f]+$/i.test(response.result)) return { kind: 'ok' }
+  const message = response?.error?.message
+  return typeof message === 'string'
+    ? { kind: 'rpcError', message: message.slice(0, 200) }
+    : { kind: 'notJsonRpc', status }
 }

@@ -2,11 +2,13 @@
  * `drover dev`: a real cluster on one machine. Each role is a process of its own; this one starts them in order, supervises them,
  * sends a little traffic, prints where everything is, and stops all of it in order.
  */
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { type Anvil, startAnvil } from './anvil.ts'
+import { chainFiles } from './chain-files.ts'
 import { requireClient } from './client.ts'
 import { anyFreePort, freePortFrom } from './free-port.ts'
 import { DEV_ACCOUNTS, devGenesis } from './genesis.ts'
@@ -22,7 +24,7 @@ import { readGenesis } from '#cli/shared/genesis-path.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { lockHolderPid, lockDirectory } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
@@ -90,6 +92,7 @@ const options = {
   clientUrl: {
     flag: 'client',
     type: 'text',
+    address: 'client',
     secret: 'url',
     value: 'url',
     group: 'Execution client',
@@ -126,6 +129,8 @@ const options = {
 const SERVING_MS_MAX = 8_000
 /** In the data folder of a cluster with its own anvil. */
 const OWN_GENESIS = 'genesis.json'
+/** After this time the start continues, and the role that finds its directory locked names the holder. */
+const PREVIOUS_CLUSTER_MS_MAX = 30_000
 const PROBE_EVERY_MS = 25
 const PARENT_EVERY_MS = 500
 
@@ -161,6 +166,7 @@ export const devCommand = defineCommand({
     endWithNpm(scope)
     const start = async () => {
       const cluster = await startCluster(values, log, scope)
+      scope.signal.throwIfAborted()
       if (values.json) process.stdout.write(await readyLine(cluster.endpoints, scope.signal))
       else {
         print(cluster)
@@ -169,7 +175,7 @@ export const devCommand = defineCommand({
       }
       return { gateway: cluster.gateway, page: cluster.page }
     }
-    await runService({ log, scope }, start, { stopMs: STOP_ALL_MS })
+    await runService({ log, scope }, start, { stopMs: STOP_ALL_MS, report: 'afterStop' })
   },
 })
 
@@ -209,7 +215,9 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     readGenesis(values.genesisPath)
   }
   if (values.clientUrl !== undefined) await requireClient(values.clientUrl)
+  scope.signal.throwIfAborted()
   const dir = dataFolder(values.dataPath, scope)
+  await waitForPreviousCluster(dir, values, scope.signal)
   if (values.clientUrl === undefined && existsSync(join(dir, 'feed')) && !existsSync(join(dir, OWN_GENESIS)))
     throw new Fault(
       'options/invalid',
@@ -217,6 +225,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     )
   if (!values.json) process.stdout.write('starting the cluster …\n')
   const ports = await gatewayPorts(values)
+  scope.signal.throwIfAborted()
   const [port] = ports
   const isOwn = values.clientUrl === undefined
   const genesisPath = isOwn ? writeGenesis(dir) : values.genesisPath
@@ -269,6 +278,26 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   }
 }
 
+/** Waits for the children of a killed `drover dev`, which stop by themselves and hold their locks until then. */
+async function waitForPreviousCluster(
+  dir: string,
+  { masters, replicas }: DevOptions,
+  signal: AbortSignal,
+): Promise<void> {
+  const numbered = (prefix: string, length: number) => Array.from({ length }, (_, i) => `${prefix}${i + 1}`)
+  const stores = ['feed', ...numbered('m', masters), ...numbered('r', replicas)]
+  const locks = [
+    chainFiles(dir).lock,
+    ...globSync(
+      stores.map((name) => `${name}/**/writer.lock`),
+      { cwd: dir },
+    ).map((lock) => join(dir, lock)),
+  ]
+  const deadlineMs = performance.now() + PREVIOUS_CLUSTER_MS_MAX
+  while (locks.some((lock) => lockHolderPid(lock) !== undefined) && performance.now() < deadlineMs)
+    await sleep(PROBE_EVERY_MS, undefined, { signal })
+}
+
 async function gatewayPorts({ port, gateways }: DevOptions): Promise<number[]> {
   const ports: number[] = []
   while (ports.length < gateways) {
@@ -294,6 +323,11 @@ async function isForDevelopment(client: string): Promise<boolean> {
 function childStarter(values: DevOptions, client: string, log: Logger, scope: Scope) {
   const main = fileURLToPath(new URL('../main.ts', import.meta.url))
   let isUp = false
+  const members: Child[] = []
+  // The scope stops one child after another. During the start no requests need draining, so the members stop together.
+  scope.signal.addEventListener('abort', () => {
+    if (!isUp) for (const member of members) void member.stop()
+  })
   return {
     start(name: string, ...args: string[]): Child {
       scope.signal.throwIfAborted()
@@ -310,12 +344,14 @@ function childStarter(values: DevOptions, client: string, log: Logger, scope: Sc
               scope,
               new Fault(
                 'dev/role-failed',
-                `the cluster did not start: the ${name} ended (${reason}); the lines above say why`,
+                `the cluster did not start: ${name} exited (${reason}); see its error above`,
               ),
             ),
         },
       )
       scope.defer(() => started.stop())
+      // The feed host and the control store stop last, because the others use them while they stop.
+      if (args[1] !== 'serve') members.push(started)
       return started
     },
     /** From now on a process that ends is started again. */
@@ -336,14 +372,14 @@ async function startOwnAnvil(
   scope: Scope,
 ): Promise<Anvil> {
   const onExit = (reason: string): Fault =>
-    failScope(scope, new Fault('dev/client-failed', `anvil ended (${reason}); see ${join(dir, 'anvil.log')}`))
+    failScope(scope, new Fault('dev/client-failed', `anvil exited (${reason}); start drover dev again`))
   const port = await anyFreePort()
   scope.signal.throwIfAborted()
   const anvil = await startAnvil(
     { dir, genesisFile: writeGenesis(dir), port, blockTimeMs: values.blockTimeMs, log, onExit },
     scope,
   )
-  if (values.dataPath !== undefined) scope.defer(anvil.keep())
+  if (values.dataPath !== undefined) anvil.keep()
   return anvil
 }
 

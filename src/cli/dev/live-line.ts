@@ -4,28 +4,32 @@
  */
 
 import type { GatewayStatus } from '#gateway/status/status.ts'
+import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
+import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
 
 const TERMINAL_EVERY_MS = 250
 const ELSEWHERE_EVERY_MS = 10_000
 
 export function startLiveLine(statusUrl: string, out: NodeJS.WriteStream): { stop(): void } {
-  const everyMs = out.isTTY ? TERMINAL_EVERY_MS : ELSEWHERE_EVERY_MS
+  const redraws = isStyled(out)
+  let isStopped = false
+  const everyMs = redraws ? TERMINAL_EVERY_MS : ELSEWHERE_EVERY_MS
   const draw = async (): Promise<void> => {
     let line: string
     try {
-      const response = await fetch(statusUrl, { signal: AbortSignal.timeout(2_000) })
-      line = renderLine((await response.json()) as GatewayStatus)
+      line = renderLine(jsonOf(await httpRequest(statusUrl, { timeoutMs: 2_000 })) as GatewayStatus)
     } catch {
       line = 'the gateway does not answer'
     }
-    out.write(out.isTTY ? redrawn(line, out.columns) : `${line}\n`)
+    if (!isStopped) out.write(redraws ? redrawn(line, out.columns) : `${line}\n`)
   }
   const timer = setInterval(() => void draw(), everyMs)
   void draw()
   return {
     stop() {
+      isStopped = true
       clearInterval(timer)
-      if (out.isTTY) out.write('\n')
+      if (redraws) out.write('\n')
     },
   }
 }
@@ -35,7 +39,7 @@ export function startLiveLine(statusUrl: string, out: NodeJS.WriteStream): { sto
  * the first column, where a log line of another process can begin.
  */
 export function redrawn(line: string, columns: number): string {
-  return `\r\u001b[2K${line.slice(0, columns - 1)}\r`
+  return `${ERASE_LINE}${line.slice(0, columns - 1)}\r`
 }
 
 function renderLine(status: GatewayStatus): string {

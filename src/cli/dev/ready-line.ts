@@ -1,5 +1,6 @@
 /** The output of `drover dev --json`: one line that tells a script that the cluster is ready, and where it listens. */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { httpRequest } from '#cli/shared/http-request.ts'
 import { call } from './json-rpc.ts'
 
 const RETRY_MS = 50
@@ -28,7 +29,6 @@ export async function readyLine(endpoints: Endpoints, signal: AbortSignal): Prom
 }
 
 async function fetchPage(url: string): Promise<void> {
-  const response = await fetch(url, { signal: AbortSignal.timeout(DASHBOARD_TIMEOUT_MS) })
-  await response.arrayBuffer()
-  if (!response.ok) throw new Error(`HTTP ${response.status}`)
+  const { status } = await httpRequest(url, { timeoutMs: DASHBOARD_TIMEOUT_MS })
+  if (status !== 200) throw new Error(`HTTP ${status}`)
 }

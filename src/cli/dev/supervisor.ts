@@ -13,6 +13,8 @@ const PAUSE_MS_MAX = 5_000
 const HEALTHY_MS = 10_000
 /** Time for a child to stop by itself before SIGKILL. */
 const STOP_MS = 8_000
+/** The same for a child that is not ready yet. It has little to finish, and may be busy loading its threads. */
+const STOP_STARTING_MS = 1_500
 
 export interface Child {
   readonly name: string
@@ -23,6 +25,7 @@ export interface Child {
   send(message: object): void
   /** Messages of the child and of those that are started in its place. */
   onMessage(handler: (message: object) => void): void
+  /** Stops the child, and resolves when it has exited. May be called repeatedly. */
   stop(): Promise<void>
 }
 
@@ -33,6 +36,8 @@ export function superviseChild(
     readonly log: Logger
     /** Added to the child's environment. */
     readonly variables?: Readonly<Record<string, string>>
+    /** Overrides the time that a ready child has to stop. */
+    readonly stopMs?: number
     /** Decides whether to restart a child that ended unexpectedly. */
     readonly restart: () => boolean
     /**
@@ -45,24 +50,29 @@ export function superviseChild(
   const ready = Promise.withResolvers<unknown>()
   let child: ChildProcess | undefined
   let take: (message: object) => void = () => {}
-  let stopping = false
+  let isReady = false
+  let stopping: Promise<void> | undefined
   let pauseMs = PAUSE_MS_FIRST
   let timer: NodeJS.Timeout | undefined
   ready.promise.catch(() => {})
 
   const start = (): void => {
     const startedMs = performance.now()
+    isReady = false
     child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ...argv], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
       detached: true,
       env: { ...process.env, ...options.variables },
     })
     child.on('message', (message) => {
-      if ((message as { kind?: unknown }).kind === 'ready') ready.resolve(message)
+      if ((message as { kind?: unknown }).kind === 'ready') {
+        isReady = true
+        ready.resolve(message)
+      }
       take(message as object)
     })
     child.on('exit', (code, signal) => {
-      if (stopping) return
+      if (stopping !== undefined) return
       const reason = signal ?? `exit code ${code}`
       if (!options.restart()) {
         ready.reject(options.onExit(reason))
@@ -74,6 +84,25 @@ export function superviseChild(
       pauseMs = Math.min(PAUSE_MS_MAX, pauseMs * 2)
     })
   }
+  const stop = async (): Promise<void> => {
+    clearTimeout(timer)
+    const running = child
+    if (running === undefined || running.exitCode !== null || running.signalCode !== null) return
+    const exited = new Promise((resolve) => running.once('exit', resolve))
+    const wasReady = isReady
+    // A child that is still loading its code would not notice the closed channel, but dies of the signal at once.
+    if (wasReady && running.connected) running.disconnect()
+    else running.kill('SIGTERM')
+    const force = setTimeout(
+      () => {
+        if (wasReady) options.log.warn('a process did not stop in time and was killed', { process: name })
+        running.kill('SIGKILL')
+      },
+      wasReady ? (options.stopMs ?? STOP_MS) : STOP_STARTING_MS,
+    )
+    await exited
+    clearTimeout(force)
+  }
   start()
 
   return {
@@ -83,21 +112,6 @@ export function superviseChild(
     // Errors are ignored: `exit` reports a child that has ended.
     send: (message) => void (child?.connected === true && child.send(message, () => {})),
     onMessage: (handler) => void (take = handler),
-    async stop() {
-      stopping = true
-      clearTimeout(timer)
-      const running = child
-      if (running === undefined || running.exitCode !== null || running.signalCode !== null) return
-      const { promise: gone, resolve } = Promise.withResolvers<void>()
-      running.once('exit', () => resolve())
-      if (running.connected) running.disconnect()
-      else running.kill('SIGTERM')
-      const force = setTimeout(() => {
-        options.log.warn('a process did not stop in time and was killed', { process: name })
-        running.kill('SIGKILL')
-      }, STOP_MS)
-      await gone
-      clearTimeout(force)
-    },
+    stop: () => (stopping ??= stop()),
   }
 }

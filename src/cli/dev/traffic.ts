@@ -2,6 +2,7 @@
  * Generates traffic on the dev chain. It deploys an ERC-20, transfers tokens and ether, and sends a wallet's
  * typical requests to the gateway.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from '#io/logger.ts'
 import { DEV_ACCOUNTS } from './genesis.ts'
 import { call, type JsonRpcUrl } from './json-rpc.ts'
@@ -74,7 +75,7 @@ async function deploy(client: JsonRpcUrl, from: string): Promise<string> {
       contractAddress: string
     } | null
     if (receipt !== null) return receipt.contractAddress
-    await pause(50)
+    await sleep(50)
   }
 }
 
@@ -87,8 +88,6 @@ function word(hex: string): string {
   return hex.slice(2).padStart(64, '0')
 }
 
-const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
-
 async function repeat(
   act: () => Promise<void>,
   everyMs: number,
@@ -98,6 +97,7 @@ async function repeat(
   while (!signal.aborted) {
     const started = performance.now()
     await act().catch((error: unknown) => failed(String(error)))
-    await pause(Math.max(5, everyMs - (performance.now() - started)))
+    const pauseMs = Math.max(5, everyMs - (performance.now() - started))
+    await sleep(pauseMs, undefined, { signal }).catch(() => {}) // aborted: the loop ends
   }
 }

@@ -3,7 +3,7 @@ import type { OptionTable } from '#lib/options.ts'
 
 export const FEED_FORMS = 'Feed address: host:port, unix:PATH or kafka://BROKERS/CLUSTER'
 
-export const feedAddress = { type: 'text', required: true, value: 'address' } as const
+export const feedAddress = { type: 'text', address: 'feed', required: true, value: 'address' } as const
 
 export const feedChainId = {
   flag: 'chain-id',

@@ -21,6 +21,7 @@ const options = {
   gateways: {
     flag: 'gateway',
     type: 'list',
+    address: 'gateway',
     value: 'url,...',
     help: 'Gateways to query for the versions of replicas and masters',
   },

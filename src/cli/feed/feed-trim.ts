@@ -26,6 +26,7 @@ const options = {
   gateways: {
     flag: 'gateway',
     type: 'list',
+    address: 'gateway',
     value: 'url,...',
     help: 'Gateways to query for the feed positions of replicas',
   },

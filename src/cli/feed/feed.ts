@@ -93,7 +93,7 @@ export const feedServeCommand = defineCommand({
       log.info('hosting the feed', { address: host.address, first, next })
       if (values.metricsPort === undefined) return { address: host.address }
       const pages = await runtime.listen(
-        { host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },
+        { kind: 'metrics', host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },
         createFeedHostEndpoints(segments, meter),
       )
       const metrics = urlOf(pages)

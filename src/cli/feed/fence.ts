@@ -20,6 +20,7 @@ const options = {
   masterUrl: {
     flag: 'master',
     type: 'text',
+    address: 'master',
     default: 'http://127.0.0.1:8640',
     value: 'url',
     help: 'HTTP address of a healthy master',
@@ -55,8 +56,7 @@ async function send(
   secret: string | undefined,
 ): Promise<{ status: number; text: string }> {
   try {
-    const response = await askMasterPort(new URL('/fence', url), { body, secret, timeoutMs: TIMEOUT_MS })
-    return { status: response.status, text: await response.text() }
+    return await askMasterPort(new URL('/fence', url), { body, secret, timeoutMs: TIMEOUT_MS })
   } catch (cause) {
     const message = `no master at ${url} has confirmed the fence: ${messageOf(cause)}. Check --master, and run the command again`
     throw new Fault('fence/no-master', message, {}, { cause })

@@ -6,12 +6,14 @@ import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
+import { jsonOf, type TextResponse } from '#cli/shared/http-request.ts'
 
 /** `--master`. */
 export const mastersOptions = {
   masters: {
     flag: 'master',
     type: 'list',
+    address: 'master',
     value: 'url,...',
     help: 'HTTP addresses of all masters, to query their feed positions',
   },
@@ -50,18 +52,18 @@ export function fetchMasterPlaces(
 }
 
 async function fetchMasterPlace(url: string, secret: string | undefined): Promise<MasterPlace> {
-  const get = async (path: string): Promise<Response> => {
+  const get = async (path: string): Promise<TextResponse> => {
     const response = await askMasterPort(new URL(path, url), { secret, timeoutMs: TIMEOUT_MS })
     if (response.status === 401) throw new Error(`it ${secretRefused(secret)}`)
-    if (!response.ok) throw new Error(`HTTP ${response.status}`)
+    if (response.status !== 200) throw new Error(`HTTP ${response.status}`)
     return response
   }
   try {
-    const { master, ready, source, masters, conditions } = (await (
-      await get('/maintenance')
-    ).json()) as MaintenanceStatus
+    const { master, ready, source, masters, conditions } = jsonOf(
+      await get('/maintenance'),
+    ) as MaintenanceStatus
     if (!ready) throw new Error('it has not read the feed to its end yet')
-    const [, position] = POSITION.exec(await (await get('/metrics')).text()) ?? []
+    const [, position] = POSITION.exec((await get('/metrics')).text) ?? []
     if (position === undefined) throw new Error('its metrics have no checkpoint')
     const seen = masters.filter(({ client }) => client !== NO_CLIENT).map((one) => one.master)
     const needsFrom = Number(position) === KEPT_NOTHING ? 0 : Number(position) + 1

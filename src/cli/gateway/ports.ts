@@ -41,12 +41,14 @@ export async function openPorts(
 
   let open: HttpListener | undefined
   const certificate = followCertificate(values, (renewed) => open?.renew?.(renewed), runtime)
-  const place = { host: values.host, port: values.port, certificate }
+  const place = { kind: 'gateway', host: values.host, port: values.port, certificate } as const
   open = await runtime.listen({ ...common, ...place, gate: guard.gate(gateway.gate) }, guard.handler(handle))
   const http = urlOf(open, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { http }
-  const admin = await runtime.listen({ ...common, host: adminHost, port: adminPort }, (request) =>
-    request.target === '/keys' ? json(200, JSON.stringify(accounts?.usage() ?? {})) : handle(request),
+  const admin = await runtime.listen(
+    { ...common, kind: 'gateway-admin', host: adminHost, port: adminPort },
+    (request) =>
+      request.target === '/keys' ? json(200, JSON.stringify(accounts?.usage() ?? {})) : handle(request),
   )
   return { http, admin: urlOf(admin) }
 }

@@ -35,7 +35,7 @@ export function joinerFor(
       'options/gossip',
       `the member at ${far} could not reach this process: add --gossip-listen HOST:PORT with an address of this machine`,
     )
-  requireSecretUnlessLocal(listen, runtime.secret)
+  requireSecretUnlessLocal(listen, runtime.secret, 'gossip')
   const notes = openNotes(dataPath, runtime)
   const join = async (own: MemberRecord, healthReport?: MemberSettings['healthReport']): Promise<Member> => {
     const link = own.link && advertised(own.link, listen)

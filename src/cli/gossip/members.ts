@@ -14,6 +14,7 @@ export const memberQueryOptions = {
   join: {
     flag: 'join',
     type: 'list',
+    address: 'gossip',
     default: '',
     value: 'address,...',
     group: 'With --members',

@@ -51,6 +51,7 @@ const importOptions = {
   feed: {
     flag: 'feed',
     type: 'text',
+    address: 'feed',
     value: 'address',
     help: 'Also publish the blocks to this feed: host:port, unix:PATH or kafka://BROKERS/CLUSTER',
   },

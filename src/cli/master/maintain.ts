@@ -9,11 +9,13 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
 import { defineCommand } from '#cli/shared/command.ts'
+import type { TextResponse } from '#cli/shared/http-request.ts'
 
 const options = {
   masterUrl: {
     flag: 'master',
     type: 'text',
+    address: 'master',
     default: 'http://127.0.0.1:8640',
     value: 'url',
     help: "HTTP address of the execution client's master",
@@ -193,9 +195,9 @@ async function untilThere<T>(ask: () => Promise<T>): Promise<T> {
 }
 
 function openMaster(url: string, secret: string | undefined): Master {
-  const ask = async (query: string, body?: object): Promise<Response> => {
+  const ask = async (query: string, body?: object): Promise<TextResponse> => {
     const place = new URL(`/maintenance${query}`, url)
-    let response: Response
+    let response: TextResponse
     try {
       response = await askMasterPort(place, { ...(body && { body }), secret, timeoutMs: ANSWER_MS })
     } catch (cause) {
@@ -205,19 +207,27 @@ function openMaster(url: string, secret: string | undefined): Master {
       throw new Fault('maintain/no-master', `the master at ${url} ${secretRefused(secret)}`)
     return response
   }
+  const bodyOf = ({ text }: TextResponse): unknown => {
+    try {
+      return JSON.parse(text)
+    } catch (cause) {
+      const message = `the response from ${url} is not JSON: check that --master is a master's HTTP port`
+      throw new Fault('maintain/no-master', message, {}, { cause })
+    }
+  }
   return {
     async post(body) {
       const response = await ask('', body)
-      const text = await response.text()
+      const { text } = response
       if (response.status !== 200 && response.status !== 409)
         throw new Fault('maintain/no-master', `${url} answers ${response.status}: ${text.slice(0, 200)}`)
-      const value = JSON.parse(text) as Record<string, string>
-      return response.ok ? { ok: true, value } : { ok: false, why: value['error'] ?? 'refused' }
+      const value = bodyOf(response) as Record<string, string>
+      return response.status === 200 ? { ok: true, value } : { ok: false, why: value['error'] ?? 'refused' }
     },
     async status(lease) {
       const response = await ask(lease === undefined ? '' : `?lease=${lease}`)
-      if (!response.ok) throw new Fault('maintain/no-master', `${url} answers ${response.status}`)
-      const status = (await response.json()) as MaintenanceStatus
+      if (response.status !== 200) throw new Fault('maintain/no-master', `${url} answers ${response.status}`)
+      const status = bodyOf(response) as MaintenanceStatus
       if (!status.ready)
         throw new Fault('maintain/no-master', `the master at ${url} has not read the feed to its end yet`)
       return status

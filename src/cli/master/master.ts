@@ -11,7 +11,7 @@ import { checkLinkAddress } from '#cli/shared/members.ts'
 import { joinerFor } from '#cli/gossip/join.ts'
 import { masterMember } from '#cli/gossip/master.ts'
 import { startThread } from '#cli/shared/worker.ts'
-import { requireSecretUnlessLocal } from '#net/listen.ts'
+import { checkLinkIsFree, requireSecretUnlessLocal } from '#net/listen.ts'
 import { tryFromHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { urlOf, redactUrl } from '#lib/url-format.ts'
@@ -122,7 +122,7 @@ export const masterCommand = defineCommand({
         scope.signal,
       )
       let started: Follower | undefined
-      requireSecretUnlessLocal(`${values.host}:${values.port}`, secret)
+      requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')
       const operators = createAdminHandler(secret, {
         random,
         renderMetrics: () => runtime.meter.render(),
@@ -131,6 +131,8 @@ export const masterCommand = defineCommand({
       })
       const listener = await runtime.listen(
         {
+          kind: 'master',
+          link: values.link,
           host: values.host,
           port: values.port,
           bodyBytesMax: ADMIN_BODY_BYTES_MAX,
@@ -152,6 +154,8 @@ export const masterCommand = defineCommand({
       // With snapshots it waits for the feed, which says whether the store must be restored first.
       let isRestored = values.snapshots.length === 0
       if (isRestored) await startExecutor()
+      requireSecretUnlessLocal(values.link, secret, 'link')
+      await checkLinkIsFree(values.link, transport)
       await restoreMastersClient(values, runtime)
       scope.defer(() => channel.port1.close())
       const follower = createFollower(

@@ -13,7 +13,7 @@ import { startColdState } from './cold-state.ts'
 import { startReplicaThreads } from './replica-threads.ts'
 import { wantsCopier } from './state-copy.ts'
 import { traceOptions } from '#cli/shared/traces.ts'
-import { requireSecretUnlessLocal } from '#net/listen.ts'
+import { checkLinkIsFree, requireSecretUnlessLocal } from '#net/listen.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { Fault } from '#lib/fault.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
@@ -102,10 +102,11 @@ export const replicaCommand = defineCommand({
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const address of values.masters) checkLinkAddress(address, '--masters')
     for (const place of values.snapshots) if (place !== OVERLAY || join === undefined) kindOfPlace(place)
-    requireSecretUnlessLocal(values.link, runtime.secret)
+    requireSecretUnlessLocal(values.link, runtime.secret, 'link')
     const start = async () => {
       const claim = await claimPort(values.host, values.port)
       scope.defer(() => claim.release())
+      await checkLinkIsFree(values.link, runtime.transport)
       if (!claim.canShare)
         log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
       const joined = join && (await joinAsReplica(values, { join, sharedStatus }, runtime))

@@ -13,6 +13,8 @@ import { Fault } from '#lib/fault.ts'
 import type { LimitTable } from '#lib/limit.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { readConfigFile } from './config-file.ts'
+import { checkAddresses } from './check-addresses.ts'
+import { loggerFor } from './logging.ts'
 
 export interface Command extends CommandHelp {
   /** Fixed limits, which are not options. */
@@ -46,11 +48,16 @@ export function defineCommand<const T extends OptionTable>(
     run(parsed: Parsed<T>): Promise<void>
   },
 ): DefinedCommand {
+  const start = async (parsed: Parsed<OptionTable>): Promise<void> => {
+    const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
+    await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
+    return definition.run(parsed as Parsed<T>)
+  }
   return {
     ...definition,
-    start: (parsed) => definition.run(parsed as Parsed<T>),
+    start,
     run: async (args, registry) =>
-      definition.run(parseOptions<T>(definition.options, await readSources(definition, { args }, registry))),
+      start(parseOptions<OptionTable>(definition.options, await readSources(definition, { args }, registry))),
   }
 }
 

@@ -3,6 +3,8 @@ import { isatty } from 'node:tty'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { createLogger, type LogFormat, type LogLevel } from '#telemetry/node/logger.ts'
+import { reportFatalAsJson, writeLogLine } from './fatal.ts'
+import { isStyled } from './terminal.ts'
 
 export const logOptions = {
   logLevel: {
@@ -32,12 +34,15 @@ export interface LogSettings {
   readonly logFormat: string
 }
 
-export function loggerFor(process_: string, settings: LogSettings): Logger {
-  const format: LogFormat =
-    settings.logFormat === 'auto'
-      ? isatty(STANDARD_ERROR) // process.stderr.isTTY is undefined in worker threads
-        ? 'text'
-        : 'json'
-      : (settings.logFormat as LogFormat)
-  return createLogger({ level: settings.logLevel as LogLevel, format, fields: { process: process_ } })
+/** Creates the logger of a process or thread. It writes to standard error until a fatal error is reported. */
+export function loggerFor(name: string, { logLevel, logFormat }: LogSettings): Logger {
+  const isTTY = isatty(STANDARD_ERROR) // process.stderr.isTTY is undefined in worker threads
+  if (logFormat === 'json') reportFatalAsJson(name)
+  return createLogger({
+    level: logLevel as LogLevel,
+    format: logFormat === 'auto' ? (isTTY ? 'text' : 'json') : (logFormat as LogFormat),
+    styled: isStyled({ isTTY }),
+    fields: { process: name },
+    write: writeLogLine,
+  })
 }

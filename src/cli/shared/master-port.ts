@@ -1,6 +1,7 @@
 /** Requests of operators' commands to a master's HTTP port. A master with a secret asks for a proof of it, and the command gives the proof. */
 import { signRequest } from '#net/admin-auth.ts'
 import { utf8 } from '#lib/bytes.ts'
+import { httpRequest, type TextResponse } from './http-request.ts'
 
 export interface MasterRequest {
   /** Sent as JSON with POST; without it the request is a GET. */
@@ -16,19 +17,19 @@ export function secretRefused(secret: string | undefined): string {
     : 'has another secret: check --secret-file or DROVER_SECRET'
 }
 
-/** Needs the core in this thread. @throws what `fetch` throws */
-export async function askMasterPort(url: URL, { body, secret, timeoutMs }: MasterRequest): Promise<Response> {
+/** Needs the core in this thread. @throws as `httpRequest` */
+export async function askMasterPort(
+  url: URL,
+  { body, secret, timeoutMs }: MasterRequest,
+): Promise<TextResponse> {
   const method = body === undefined ? 'GET' : 'POST'
   const text = body === undefined ? undefined : JSON.stringify(body)
-  const signal = AbortSignal.timeout(timeoutMs)
-  const ask = (more: Readonly<Record<string, string>>): Promise<Response> => {
-    const headers = { 'content-type': 'application/json', ...more }
-    return fetch(url, { method, headers, signal, ...(text !== undefined && { body: text }) })
-  }
+  const ask = (headers: Readonly<Record<string, string>>): Promise<TextResponse> =>
+    httpRequest(url, { body: text, headers, timeoutMs })
   const first = await ask({})
   if (first.status !== 401 || secret === undefined) return first
   const target = `${url.pathname}${url.search}`
   const signed = { method, target, body: utf8(text ?? '') }
-  const authorization = signRequest(first.headers.get('www-authenticate'), secret, signed)
+  const authorization = signRequest(first.headers['www-authenticate'] ?? null, secret, signed)
   return authorization === undefined ? first : ask({ authorization })
 }

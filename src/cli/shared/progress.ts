@@ -2,6 +2,7 @@
  * Shows the progress of a long command: one line that redraws itself on a terminal, a line every ten seconds
  * elsewhere.
  */
+import { ERASE_LINE, isStyled } from './terminal.ts'
 
 const TERMINAL_EVERY_MS = 250
 const ELSEWHERE_EVERY_MS = 10_000
@@ -15,9 +16,10 @@ export interface Progress {
 }
 
 export function startProgress(out: NodeJS.WriteStream): Progress {
-  const everyMs = out.isTTY ? TERMINAL_EVERY_MS : ELSEWHERE_EVERY_MS
+  const redraws = isStyled(out)
+  const everyMs = redraws ? TERMINAL_EVERY_MS : ELSEWHERE_EVERY_MS
   let shownMs = performance.now()
-  const write = (line: string): void => void out.write(out.isTTY ? `\r\u001b[2K${line}` : `${line}\n`)
+  const write = (line: string): void => void out.write(redraws ? `${ERASE_LINE}${line}` : `${line}\n`)
   return {
     show(line) {
       const nowMs = performance.now()
@@ -26,7 +28,7 @@ export function startProgress(out: NodeJS.WriteStream): Progress {
       write(line())
     },
     end(line) {
-      write(out.isTTY ? `${line}\n` : line)
+      write(redraws ? `${line}\n` : line)
     },
   }
 }

@@ -2,23 +2,17 @@
  * Runs a long-running command. It starts in its scope and reports when it is ready. ctrl-C, SIGTERM, SIGHUP or
  * a closed channel to its supervisor stops it in order. A second signal ends it at once.
  */
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import { collectAfterLoading } from '#io/node/memory/memory.ts'
 import type { Scope } from '#lib/scope.ts'
 import { dieOf } from './end.ts'
+import { reportFatal } from './fatal.ts'
 
 /** Time for a service to stop in order. After that the process exits anyway. */
 const STOP_MS = 8_000
 /** The stop timeout for a service that first stops other services, one after another. */
 export const STOP_ALL_MS = 60_000
-
-/** A failure that has already been logged. Its cause is not printed again. */
-export class Logged extends Error {
-  constructor(cause: unknown) {
-    super(messageOf(cause), { cause })
-  }
-}
 
 /** A terminal, systemd and bin/drover.mjs all tell a process to stop, some of them twice at once. Such signals count as one. */
 const SAME_WORD_MS = 1_000
@@ -27,7 +21,9 @@ const SAME_WORD_MS = 1_000
  * Runs until told to stop, and closes the scope.
  * @param onHangup runs at SIGHUP, which then ends nothing
  * @param stopMs after this time the process exits, whatever has not stopped
- * @throws Logged with what made the service fail
+ * @param report when a failure is printed. `atOnce` suits a stop that may hang. `afterStop` suits a service that owns
+ *   the screen, or whose child processes write to the same output
+ * @throws the error that made the service fail
  */
 export async function runService(
   { log, scope }: { readonly log: Logger; readonly scope: Scope },
@@ -35,7 +31,12 @@ export async function runService(
   {
     onHangup,
     stopMs = STOP_MS,
-  }: { readonly onHangup?: (() => void) | undefined; readonly stopMs?: number } = {},
+    report = 'atOnce',
+  }: {
+    readonly onHangup?: (() => void) | undefined
+    readonly stopMs?: number
+    readonly report?: 'atOnce' | 'afterStop'
+  } = {},
 ): Promise<void> {
   const stop = Promise.withResolvers<string>()
   let toldMs: number | undefined
@@ -63,28 +64,16 @@ export async function runService(
     const reason = await Promise.race([stop.promise, scope.failed.then(() => 'closed')])
     log.info('stopping', { reason })
   } catch (error) {
-    failure = told(error, log, scope.failedTask())
+    failure = error
+    if (report === 'atOnce') reportFatal(error)
   } finally {
     setTimeout(() => {
-      log.error(
-        'did not stop in time; exiting anyway',
-        failure === undefined ? {} : { reason: messageOf(failure) },
-      )
+      const message = `did not stop in time (${stopMs} ms) and was killed; check for a stalled disk or an overloaded machine`
+      reportFatal(failure ?? new Fault('process/stop-timeout', message))
       dieOf('SIGKILL')
     }, stopMs).unref()
     // Closing a failed scope rethrows its failure.
-    await scope.close().catch((error: unknown) => (failure ??= told(error, log)))
+    await scope.close().catch((error: unknown) => (failure ??= error))
   }
   if (failure !== undefined) throw failure
-}
-
-/** On a terminal the process exits with one plain error line. Otherwise that line goes to the log. */
-function told(failure: unknown, log: Logger, task?: string): unknown {
-  if (process.stderr.isTTY) return failure
-  log.error('failed', {
-    error: messageOf(failure),
-    ...(task === undefined ? {} : { task }),
-    ...(failure instanceof Fault ? { code: failure.code } : { stack: (failure as Error).stack }),
-  })
-  return new Logged(failure)
 }

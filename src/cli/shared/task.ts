@@ -18,6 +18,7 @@ export async function runTask(
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, onSignal)
   if (process.send !== undefined) process.on('disconnect', () => onSignal('SIGTERM'))
+  if (process.send !== undefined && !process.connected) stop.abort() // the supervisor exited during the start
   const scope = openScope(name)
   const failed = new Promise<never>((_resolve, reject) => void scope.failed.catch(reject))
   try {

@@ -9,6 +9,7 @@ export const traceOptions = {
   otlpEndpoint: {
     flag: 'otlp-endpoint',
     type: 'text',
+    address: 'http-service',
     secret: 'url',
     value: 'url',
     group: 'Telemetry',

@@ -34,6 +34,7 @@ export const clientCommand = defineCommand({
     clientUrl: {
       flag: 'client',
       type: 'text',
+      address: 'client',
       secret: 'url',
       value: 'url',
       group: 'Execution client',

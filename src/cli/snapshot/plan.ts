@@ -72,6 +72,7 @@ const options = {
   gatewayUrl: {
     flag: 'gateway',
     type: 'text',
+    address: 'gateway',
     value: 'url',
     help: 'Gateway to query for the number of masters and replicas',
   },

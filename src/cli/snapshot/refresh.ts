@@ -21,6 +21,7 @@ const options = {
   newFeed: {
     flag: 'new-feed',
     type: 'text',
+    address: 'feed',
     required: true,
     value: 'address',
     help: 'Feed of the new generation',
@@ -41,6 +42,7 @@ const options = {
   readyUrls: {
     flag: 'ready',
     type: 'list',
+    address: 'replica',
     default: '',
     value: 'url,...',
     help: 'HTTP addresses of new replicas that must be ready and fully synced before the switch (default: any one replica at the head)',

@@ -30,7 +30,7 @@ const RETRY_MS = 600_000
 export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
 
 export const someOptions = {
-  feed: { flag: 'feed', type: 'text', value: 'address', help: FEED_FORMS },
+  feed: { flag: 'feed', type: 'text', address: 'feed', value: 'address', help: FEED_FORMS },
   everyMs: {
     flag: 'interval',
     type: 'duration',

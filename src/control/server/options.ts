@@ -20,6 +20,7 @@ export const memberOptions = {
   controlInitialCluster: {
     flag: 'control-initial-cluster',
     type: 'list',
+    address: 'control-members',
     value: 'id=address,...',
     group: 'Control store member',
     help: 'Initial members, identical on each of them. Any other member waits for `drover control add`',

@@ -5,6 +5,7 @@ export const routeOptions = {
   upstreams: {
     flag: 'upstreams',
     type: 'list',
+    address: 'json-rpc',
     default: '',
     secret: 'url',
     value: 'url,...',
@@ -14,6 +15,7 @@ export const routeOptions = {
   privateRelays: {
     flag: 'private-relays',
     type: 'list',
+    address: 'json-rpc',
     default: '',
     secret: 'url',
     value: 'url,...',

@@ -12,7 +12,10 @@ import type { HttpGate, HttpHandler, HttpListener, HttpResponse, HttpServer } fr
 const HOST = 'host: x\r\n'
 
 export function httpLifetimeContract(name: string, create: () => HttpServer): void {
-  const listen = (handler: HttpHandler, options: { port?: number } = {}): Promise<HttpListener> =>
+  const listen = (
+    handler: HttpHandler,
+    options: { port?: number; kind?: 'gateway' } = {},
+  ): Promise<HttpListener> =>
     create().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1_000, ...options }, handler)
 
   test(`${name}: a request that the gate rejects reaches no handler; an admitted one leaves the gate once`, async () => {
@@ -143,7 +146,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
   test(`${name}: listen fails with an error that names a port in use`, async () => {
     const taken = await listen(() => plain(''))
     await assert.rejects(
-      listen(() => plain(''), { port: taken.port }),
+      listen(() => plain(''), { port: taken.port, kind: 'gateway' }),
       (error: unknown) =>
         error instanceof Fault && error.code === 'net/port-in-use' && /--port/.test(error.message),
     )

@@ -7,6 +7,7 @@ import type { ByteStream } from '#lib/byte-stream.ts'
 import { concatBytes, joinParts, type Deps, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
+import type { PortIdentity } from './ports.ts'
 
 export interface HttpServer {
   /**
@@ -15,7 +16,7 @@ export interface HttpServer {
    * @throws Fault net/port-in-use, net/listen-failed
    */
   listen(
-    options: {
+    options: PortIdentity & {
       readonly host: string
       readonly port: number
       readonly bodyBytesMax: number

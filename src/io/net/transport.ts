@@ -3,6 +3,7 @@
  * network.
  */
 import { Fault } from '#lib/fault.ts'
+import type { PortKind } from './ports.ts'
 
 /** The maximum size of a message on any connection. */
 export const MESSAGE_BYTES_MAX = 64 * 1024 * 1024
@@ -13,7 +14,7 @@ export interface Transport {
    *
    * @throws Fault net/port-in-use, net/listen-failed
    */
-  listen(address: string, onConnection: (connection: Connection) => void): Promise<Listener>
+  listen(address: string, onConnection: (connection: Connection) => void, kind?: PortKind): Promise<Listener>
   /**
    * Connects to `host:port` or `unix:PATH`.
    *

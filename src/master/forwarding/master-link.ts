@@ -47,7 +47,7 @@ export interface MasterLinkDeps {
  * @throws Fault handshake/secret-required if it would listen on a non-local address without a secret
  */
 export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps, scope: Scope): void {
-  requireSecretUnlessLocal(options.link, options.secret)
+  requireSecretUnlessLocal(options.link, options.secret, 'link')
   const { statusSource, client } = deps
   const clientState = (): ClientState => {
     if (statusSource.now()?.isMaintained === true) return 'maintained'

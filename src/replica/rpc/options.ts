@@ -39,6 +39,7 @@ export const replicaOptions = {
   feed: {
     flag: 'feed',
     type: 'text',
+    address: 'feed',
     value: 'address',
     group: 'Cluster',
     help: 'Feed to follow: host:port, unix:PATH or kafka://BROKERS/CLUSTER. Required without --join',
@@ -90,6 +91,7 @@ export const replicaOptions = {
   masters: {
     flag: 'masters',
     type: 'list',
+    address: 'link',
     default: '',
     value: 'address,...',
     group: 'Cluster',

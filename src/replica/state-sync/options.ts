@@ -11,6 +11,7 @@ export const copyOptions = {
   stateFrom: {
     flag: 'state-from',
     type: 'list',
+    address: 'link',
     default: '',
     value: 'address,...',
     group: 'State sync',

@@ -6,8 +6,9 @@ import {
   PutObjectCommand,
   S3Client,
 } from '@aws-sdk/client-s3'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { ObjectInfo, ObjectStore } from '#io/storage/object-store.ts'
+import { networkReason } from '#lib/network-error.ts'
 import { storageLimits } from './limits.ts'
 
 /**
@@ -24,7 +25,7 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
   const failed = (cause: unknown): never => {
     throw new Fault(
       'snapshot/storage',
-      `cannot access ${address}: ${messageOf(cause)}`,
+      `cannot access ${address}: ${networkReason(cause)}`,
       { address },
       { cause },
     )

@@ -27,6 +27,8 @@ const CLEAR_REST = '\u001b[K'
 export function createLogger(options: {
   readonly level: LogLevel
   readonly format: LogFormat
+  /** Whether the text format may use terminal escape codes. */
+  readonly styled?: boolean
   readonly fields?: Fields
   readonly write?: (line: string) => void
 }): Logger {
@@ -38,7 +40,8 @@ export function createLogger(options: {
     (message: string, fields: Fields = {}) => {
       if (LEVELS.indexOf(level) < lowest) return
       const all = { ...own, ...fields }
-      write(options.format === 'json' ? jsonLine(level, message, all) : textLine(level, message, all))
+      if (options.format === 'json') write(jsonLine(level, message, all))
+      else write(textLine(level, message, { fields: all, styled: options.styled === true }))
     }
   return {
     debug: log('debug'),
@@ -56,20 +59,34 @@ function jsonLine(level: LogLevel, message: string, fields: Fields): string {
   return `${JSON.stringify({ time: new Date().toISOString(), level, message, ...plain })}\n`
 }
 
-function textLine(level: LogLevel, message: string, fields: Fields): string {
+function textLine(
+  level: LogLevel,
+  message: string,
+  { fields, styled }: { readonly fields: Fields; readonly styled: boolean },
+): string {
   const time = new Date().toISOString().slice(11, 23)
   const pairs = Object.entries(fields)
     .filter(([, value]) => value !== undefined)
     .map(([key, value]) => `${key}=${quoted(Array.isArray(value) ? value.join(',') : String(value))}`)
-  return `${time} ${COLOURS[level]}${level.padEnd(5)}${PLAIN} ${message}${pairs.length === 0 ? '' : `  ${pairs.join(' ')}`}${CLEAR_REST}\n`
+  const text = escapeControls(pairs.length === 0 ? message : `${message}  ${pairs.join(' ')}`)
+  const label = level.padEnd(5)
+  return styled
+    ? `${time} ${COLOURS[level]}${label}${PLAIN} ${text}${CLEAR_REST}\n`
+    : `${time} ${label} ${text}\n`
 }
 
-/** Quotes a value that contains spaces, so that fields stay distinguishable. */
+/** Quotes a value as logfmt does, if it could otherwise be confused with the next field. */
 function quoted(value: string): string {
-  return value.includes(' ') ? `"${value}"` : value
+  return /^$|[\s"=\p{Cc}]/u.test(value) ? JSON.stringify(value) : value
 }
 
-function writeToStandardError(line: string): void {
+/** Replaces control characters with `\uXXXX`, so that text from outside cannot break a line or control a terminal. */
+export function escapeControls(text: string): string {
+  return text.replaceAll(/\p{Cc}/gu, (control) => `\\u${control.charCodeAt(0).toString(16).padStart(4, '0')}`)
+}
+
+/** Writes synchronously, and drops the line if nothing can read it. */
+export function writeToStandardError(line: string): void {
   try {
     writeSync(2, line)
   } catch (error) {

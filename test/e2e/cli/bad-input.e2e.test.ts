@@ -49,12 +49,12 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ['an invalid number', ['gateway', '--replicas', 'a:1', '--port', 'x'], 2, /--port.*whole number/],
   ['a duration without a unit', ['dev', '--block-time', '5'], 2, /--block-time.*250ms/],
   ['a genesis without its client', ['dev', '--genesis', 'genesis.json'], 2, /add --client/],
-  ['a directory as the execution client socket', ['dev', '--client', `ipc:${dir}`], 2, /there is no socket/],
+  ['a directory as the execution client socket', ['dev', '--client', `ipc:${dir}`], 2, /is not a socket/],
   [
     'an execution client that is not running',
     ['dev', '--client', 'ws://127.0.0.1:1/key'],
     2,
-    /answers at 127.0.0.1:1 \(/,
+    /127.0.0.1:1.*connection refused/,
   ],
   [
     'a port out of range',
@@ -150,7 +150,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     'an invalid address',
     ['feed', 'serve', '--datadir', join(dir, 'f1'), '--listen', 'nonsense'],
     1,
-    /invalid address \\"nonsense/,
+    /invalid --listen address "nonsense/,
   ],
   [
     'a feed that any machine could write to',
@@ -184,9 +184,9 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ],
   [
     'the status of an unreachable gateway',
-    ['status', '--gateway', 'http://127.0.0.1:1'],
+    ['status', '--gateway', '127.0.0.1:1'],
     1,
-    /no gateway answers at http:\/\/127\.0\.0\.1:1/,
+    /no gateway answers at http:\/\/127\.0\.0\.1:1: connection refused/,
   ],
   [
     'inspecting an unreachable feed',
@@ -306,9 +306,9 @@ test('a cluster rejects bad requests and mismatched chains', needs('anvil'), asy
     await t.test('a replica address given as the feed is rejected', async () => {
       const link = `unix:${join(cluster?.dir ?? '', 'r1.sock')}`
       const { output, code } = await DroverProcess.run('feed', 'inspect', '--feed', link)
-      assert.match(output, /has no service "feed".*check the address.*feed\/rejected/)
+      assert.match(output, /--feed \S+ is a link port, not a feed port.*options\/wrong-port/)
       assert.doesNotMatch(output, /^\s+at /m)
-      assert.equal(code, 1)
+      assert.equal(code, 2)
     })
     const feed = `unix:${join(cluster.dir, 'feed.sock')}`
     const other = file(

@@ -92,7 +92,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
     const ended = once(geth, 'exit')
     try {
       await waitFor('geth', WAIT_MS, () => existsSync(socket) || undefined)
-      await using dev = await startDev(dir, '--client=ipc:geth/geth.ipc', '--state=ask')
+      await using dev = await startDev(dir, '--client=ipc:geth/geth.ipc', '--state=on-demand')
       const request = { jsonrpc: '2.0', id: 1, method: 'eth_getBlockByNumber', params: ['0x2', false] }
       const own = JSON.parse(await socketRequest(socket, JSON.stringify(request))) as { result: object }
       assert.deepEqual(await result(dev.gateway, request.method, request.params), own.result)

@@ -28,8 +28,14 @@ test('one picture of a cluster is printed, whichever member is asked', {
         assert.match(output, new RegExp(`^[●▲] +${id} .* \\d+ `, 'm'))
     }
     const { code, output } = await DroverProcess.run('status', '--watch', '--dashboard', gateway)
-    assert.equal(code, 1)
-    assert.match(output, /^drover: no dashboard answers at .* \[dashboard\/unreachable\]$/m)
+    assert.equal(code, 2)
+    assert.match(output, /^drover: --dashboard \S+ is a gateway's HTTP port, not a dashboard's/m)
+    const closed = await DroverProcess.run('status', '--watch', '--dashboard', '127.0.0.1:1')
+    assert.equal(closed.code, 1)
+    assert.match(
+      closed.output,
+      /^drover: no dashboard answers at .*connection refused.* \[dashboard\/unreachable\]$/m,
+    )
   } finally {
     await dev.stop()
   }

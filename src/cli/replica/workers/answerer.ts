@@ -169,7 +169,16 @@ async function listen(serving: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
   const listener = await httpServerFor().listen(
-    { host, port, bodyBytesMax, gate: serving.gate, onBroken: serving.onBroken, ...shared },
+    {
+      kind: 'replica',
+      link: options.link,
+      host,
+      port,
+      bodyBytesMax,
+      gate: serving.gate,
+      onBroken: serving.onBroken,
+      ...shared,
+    },
     withSockets(
       serving.handle,
       serving.sockets,

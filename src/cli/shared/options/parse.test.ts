@@ -101,8 +101,8 @@ test('the error for a missing required option says how to set it', () => {
 
 test('a malformed URL is refused, also in a list, and its key is not shown', () => {
   const urls = {
-    client: { flag: 'client', type: 'text', secret: 'url', help: '' },
-    upstreams: { flag: 'upstreams', type: 'list', secret: 'url', help: '' },
+    client: { flag: 'client', type: 'text', address: 'client', secret: 'url', help: '' },
+    upstreams: { flag: 'upstreams', type: 'list', address: 'json-rpc', secret: 'url', help: '' },
   } as const satisfies OptionTable
   const read = (...args: string[]) => parseOptions(urls, { args, environment: {} }).values
   for (const args of [

@@ -6,6 +6,7 @@ import { Fault } from '#lib/fault.ts'
 import type { OptionSpec, OptionTable, OptionValues } from '#lib/options.ts'
 import { flagUsage, parseCommandLine } from './flags.ts'
 import { parseBytes, parseDuration, parseHorizon } from './units.ts'
+import { normalizeAddress } from './address.ts'
 
 export type Origin = 'flag' | 'environment' | 'config file' | 'control store' | 'default' | 'absent'
 
@@ -85,12 +86,14 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
     if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${spec.max}`)
     return value
   }
-  const checked = (item: string): string => {
-    if (spec.secret !== 'url' || !item.includes('://') || URL.canParse(item)) return item
-    // The text is not shown: it may hold a key.
-    const advice = 'check its host and port, and percent-encode a password'
-    throw new Fault('options/invalid', `--${spec.flag} (from ${origin}) is not a valid URL: ${advice}`)
+  const invalidUrl = (forms: string): Fault => {
+    if (spec.secret !== 'url') return invalid(forms)
+    // The text is not shown, because it may hold an API key.
+    const advice = `use ${forms}, and percent-encode a password`
+    return new Fault('options/invalid', `--${spec.flag} (from ${origin}) is not a valid URL: ${advice}`)
   }
+  const checked = (item: string): string =>
+    spec.address === undefined ? item : normalizeAddress(spec.address, item, invalidUrl)
   switch (spec.type) {
     case 'text':
       if (text === '') throw invalid('a non-empty string')

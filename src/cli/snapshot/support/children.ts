@@ -2,11 +2,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { superviseChild } from '#cli/dev/supervisor.ts'
-import { Fault } from '#lib/fault.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
+import { httpRequest } from '#cli/shared/http-request.ts'
 
 const [LOOK_EVERY_MS, ANSWER_MS] = [1_000, 5_000]
 const MAIN = fileURLToPath(new URL('../../main.ts', import.meta.url))
@@ -58,7 +59,8 @@ export function startRole(
 export async function untilWhole(url: string, step: ProgressCallback, feed?: string): Promise<void> {
   // Twice in a row, because the copier begins a moment after the replica is ready.
   for (let times = 0; ; await sleep(LOOK_EVERY_MS)) {
-    const isReady = (await textAt(url, '/ready')) !== undefined && (await follows(url, feed))
+    const ready = await httpRequest(new URL('/ready', url), { timeoutMs: ANSWER_MS }).catch(messageOf)
+    const isReady = typeof ready !== 'string' && ready.status === 200 && (await follows(url, feed))
     const metrics = isReady ? await textAt(url, '/metrics') : undefined
     const share =
       metrics === undefined
@@ -66,18 +68,14 @@ export async function untilWhole(url: string, step: ProgressCallback, feed?: str
         : Number(/^drover_replica_state_sync_progress_ratio (\S+)/m.exec(metrics)?.[1] ?? 1)
     times = share === 1 ? times + 1 : 0
     if (times === 2) return
-    await step(`waiting for the replica at ${url}`, share)
+    await step(`waiting for the replica at ${url}${typeof ready === 'string' ? `: ${ready}` : ''}`, share)
   }
 }
 
 /** False while the replica does not say which feed it follows. */
 async function follows(url: string, feed: string | undefined): Promise<boolean> {
   if (feed === undefined) return true
-  const status = await textAt(url, '/', {
-    method: 'POST',
-    headers: { 'content-type': 'application/json' },
-    body: JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' }),
-  })
+  const status = await textAt(url, '/', JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' }))
   const { cluster, generation } = resultIn(status) ?? {}
   if (cluster === undefined) return false
   if (`${cluster}/${generation}` === feed) return true
@@ -95,8 +93,10 @@ function resultIn(text = ''): { readonly cluster?: string; readonly generation?:
   }
 }
 
-function textAt(url: string, path: string, request: RequestInit = {}): Promise<string | undefined> {
-  return fetch(new URL(path, url), { ...request, signal: AbortSignal.timeout(ANSWER_MS) })
-    .then(async (page) => page.text().then((text) => (page.ok ? text : undefined)))
-    .catch(() => undefined) // it is not there yet
+/** Returns undefined unless the request succeeds. */
+async function textAt(url: string, path: string, body?: string): Promise<string | undefined> {
+  const response = await httpRequest(new URL(path, url), { body, timeoutMs: ANSWER_MS }).catch(
+    () => undefined,
+  )
+  return response?.status === 200 ? response.text : undefined
 }

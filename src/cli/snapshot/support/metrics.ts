@@ -15,7 +15,7 @@ export async function serveMetrics(
 ): Promise<void> {
   if (port === undefined) return
   const pages = await httpServerFor().listen(
-    { host, port, bodyBytesMax: 0 },
+    { kind: 'metrics', host, port, bodyBytesMax: 0 },
     createMetricsPages(() => meter.render()),
   )
   scope.defer(() => pages.close({ graceMs: 0 }))

@@ -5,6 +5,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
+import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
 
 const LOG_EVERY_MS = 10_000
 const WORK_MS_MIN = 10
@@ -23,7 +24,7 @@ export function createSteps(
     const left = (): string => timeLeft(share - phase.share, 1 - phase.share, nowMs - phase.atMs)
     // The cursor goes back, so that the next output replaces the bar.
     if (log === undefined)
-      progress.show(() => `${bar(share, 1)}  ${what}, ${left()} left${process.stderr.isTTY ? '\r' : ''}`)
+      progress.show(() => `${bar(share, 1)}  ${what}, ${left()} left${isStyled(process.stderr) ? '\r' : ''}`)
     else if (nowMs - loggedMs >= LOG_EVERY_MS) {
       loggedMs = nowMs
       log.info('working on a snapshot', { what, percent: Math.floor(100 * share), left: left() })
@@ -40,7 +41,7 @@ export function createSteps(
 
 /** Prints a result in place of the bar. */
 export function say(line: string): void {
-  if (process.stderr.isTTY) process.stderr.write('\u001b[2K')
+  if (isStyled(process.stderr)) process.stderr.write(ERASE_LINE)
   process.stdout.write(`${line}\n`)
 }
 

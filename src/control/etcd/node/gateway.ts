@@ -1,8 +1,9 @@
 /** `EtcdGateway` over HTTP or HTTPS. Responses are newline-delimited JSON. */
 import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { EtcdGateway } from '#control/etcd-gateway.ts'
+import { networkReason } from '#lib/network-error.ts'
 
 const SOCKETS_MAX = 256
 const DOCUMENT_BYTES_MAX = 16 * 1024 * 1024
@@ -28,7 +29,7 @@ export function createEtcdGateway(tls?: Record<'ca' | 'cert' | 'key', string | u
         yield* documentsOf(response.setEncoding('utf8'))
       } catch (cause) {
         if (cause instanceof Fault) throw cause
-        const reason = signal.aborted ? 'request timed out' : messageOf(cause)
+        const reason = signal.aborted ? 'request timed out' : networkReason(cause)
         throw new Fault(
           'net/unreachable',
           `etcd at ${address} cannot be reached: ${reason}`,

@@ -5,9 +5,10 @@
  */
 import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import type { HttpClient } from '#io/net/http.ts'
+import { networkReason } from '#lib/network-error.ts'
 
 /** Maximum open sockets per origin. Further requests queue, and the wait counts towards their timeout. */
 const SOCKETS_MAX = 256
@@ -90,5 +91,5 @@ async function collect(response: IncomingMessage, url: string, bytesMax: number)
 }
 
 function unreachable(url: string, cause: unknown): Fault {
-  return new Fault('net/unreachable', `${url} cannot be reached: ${messageOf(cause)}`, { url }, { cause })
+  return new Fault('net/unreachable', `${url} cannot be reached: ${networkReason(cause)}`, { url }, { cause })
 }

@@ -1,6 +1,7 @@
 /** Binds an HTTP server to its port and turns bind errors into Faults. Both server implementations use it. */
 import type { Server } from 'node:net'
-import { Fault } from '#lib/fault.ts'
+import type { PortKind } from '#io/net/ports.ts'
+import { listenFault } from '#io/node/net/listen-fault.ts'
 
 /** Length of the kernel's accept queue. */
 const BACKLOG = 4_096
@@ -8,6 +9,7 @@ const BACKLOG = 4_096
 export interface ListenAddress {
   readonly host: string
   readonly port: number
+  readonly kind: PortKind | undefined
   readonly shared?: 'reusePort'
 }
 
@@ -16,9 +18,9 @@ export interface ListenAddress {
  *
  * @throws Fault net/port-in-use, net/listen-failed
  */
-export async function listenAt(server: Server, { host, port, shared }: ListenAddress): Promise<number> {
+export async function listenAt(server: Server, { host, port, shared, kind }: ListenAddress): Promise<number> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
-  const failed = (error: NodeJS.ErrnoException): void => reject(toListenFault(error, host, port))
+  const failed = (error: Error): void => reject(listenFault(error, `${host}:${port}`, kind))
   server.once('error', failed)
   const backlog = BACKLOG
   server.listen({ host, port, backlog, reusePort: shared === 'reusePort' }, resolve)
@@ -26,15 +28,4 @@ export async function listenAt(server: Server, { host, port, shared }: ListenAdd
   server.off('error', failed)
   const address = server.address()
   return typeof address === 'object' && address !== null ? address.port : port
-}
-
-function toListenFault(error: NodeJS.ErrnoException, host: string, port: number): Fault {
-  const where = { host, port }
-  if (error.code === 'EADDRINUSE') {
-    const message = `${host}:${port} is already in use: stop the process there or choose another port with --port`
-    return new Fault('net/port-in-use', message, where, { cause: error })
-  }
-  return new Fault('net/listen-failed', `cannot listen on ${host}:${port}: ${error.message}`, where, {
-    cause: error,
-  })
 }

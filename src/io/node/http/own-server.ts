@@ -6,6 +6,7 @@
 import { constants } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
 import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
+import { identityHeaders } from '#io/net/ports.ts'
 import { RequestBatcher } from './message/request-batcher.ts'
 import type { HttpListener, HttpServer, ServerCertificate } from '#io/net/http.ts'
 import type { ConnectionHost } from './connection/host.ts'
@@ -31,7 +32,7 @@ const UNSENT_BYTES_MAX = 16_384
 export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
-    async listen({ host, port, bodyBytesMax, shared, gate, certificate, onBroken }, handler) {
+    async listen({ host, port, kind, link, bodyBytesMax, shared, gate, certificate, onBroken }, handler) {
       const connections = new Connections(all.connectionsMax)
       const newConnections = new Connections(all.newConnectionsMax)
       let unreadBytes = 0
@@ -41,6 +42,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         gate,
         batcher: new RequestBatcher(all),
         limits: { ...all, bodyBytesMax },
+        identityHeaders: identityHeaders({ kind, link }),
         readHead: createHeadReader(all),
         writeHead: createResponseHeadWriter(),
         nowMs: performance.now(),
@@ -73,7 +75,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       })
       // One more than the limit: the listener accepts a new connection and then chooses one to evict.
       server.maxConnections = all.connectionsMax + 1
-      const address = { host, port, ...(shared !== undefined && { shared }) }
+      const address = { host, port, kind, ...(shared !== undefined && { shared }) }
       const bound = await listenAt(server, address)
       const sweepAll = createSweeper(connections, (connection) => connection.sweep())
       const sweep = setInterval(() => {

@@ -2,6 +2,7 @@
 import type { Socket } from 'node:net'
 import { Fault } from '#lib/fault.ts'
 import { type Connection, guardHandler, MESSAGE_BYTES_MAX, messageTooLong } from '#io/net/transport.ts'
+import { identityHeaders, type PortKind, PORTS } from '#io/net/ports.ts'
 import { MessageOutbox } from './message-outbox.ts'
 import { MessageStream } from './message-stream.ts'
 
@@ -10,13 +11,41 @@ const NOTHING = new Uint8Array()
 export const CLOSE_TIMEOUT_MS = 5_000
 /** First bytes of a TLS record: an alert or a handshake, and the version. */
 const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
+const HTTP_METHOD = /^(GET |POST|HEAD|PUT |OPTI|DELE|PATC)$/
 
 /** Wraps a socket that a server has accepted. */
-export function wrapAccepted(socket: Socket): Connection {
+export function wrapAccepted(socket: Socket, kind?: PortKind): Connection {
   const peer = peerOf(socket)
   const stream = new MessageStream()
-  socket.on('data', (bytes: Buffer) => void rejectOversized(stream.push(bytes), { stream, socket, peer }))
+  const onData = (bytes: Buffer): void => {
+    const length = stream.push(bytes)
+    if (length === undefined || !HTTP_METHOD.test(textOf(length)))
+      return void rejectOversized(length, { stream, socket, peer })
+    socket.off('data', onData)
+    socket.end(notHttpResponse(kind), () => socket.destroy(httpCallerFault(peer)))
+  }
+  socket.on('data', onData)
   return createConnection(socket, peer, stream)
+}
+
+/** Returns the response to an HTTP request that arrives at a port for messages. */
+export function notHttpResponse(kind: PortKind | undefined): string {
+  const body = `This is ${kind === undefined ? 'an internal port' : PORTS[kind].name} of Drover, not an HTTP port.\n`
+  const headers = { ...identityHeaders({ kind }), connection: 'close', 'content-length': body.length }
+  const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
+  return `HTTP/1.1 400 Bad Request\r\n${lines.join('')}\r\n${body}`
+}
+
+/** Creates the Fault net/http-caller, with which such a connection is lost. */
+export function httpCallerFault(peer: string): Fault {
+  return new Fault('net/http-caller', `${peer} sent an HTTP request to a port that does not serve HTTP`, {
+    peer,
+  })
+}
+
+/** Returns the four bytes that were read as a message length. */
+function textOf(length: number): string {
+  return String.fromCharCode(length & 0xff, (length >>> 8) & 0xff, (length >>> 16) & 0xff, length >>> 24)
 }
 
 export function peerOf(socket: Socket): string {
@@ -38,6 +67,7 @@ export function rejectOversized(
 }
 
 function lengthFault(length: number, peer: string, bytesMax: number): Fault {
+  if (textOf(length) === 'HTTP') return new Fault('net/http-server', `${peer} is an HTTP port`, { peer })
   if (!TLS_RECORDS.includes(length & 0xffff)) return messageTooLong(peer, length, bytesMax)
   const message = `${peer} uses TLS, but this process does not: set --tls-cert, --tls-key and --tls-ca on all processes of the cluster, or on none`
   return new Fault('handshake/tls', message, { peer })

@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { LockHeldError, lockFile } from '#io/node/disk/directory-lock.ts'
 import { Fault } from '#lib/fault.ts'
+import { addressInUse, listenFault } from './listen-fault.ts'
 
 export interface PortClaim {
   /** The actual port, if 0 was requested. */
@@ -44,7 +45,7 @@ function lockPort(host: string, port: number): () => void {
     return lockFile(join(tmpdir(), name))
   } catch (cause) {
     if (!(cause instanceof LockHeldError)) throw cause
-    throw inUse(host, port, cause)
+    throw addressInUse(cause, `${host}:${port}`, 'replica')
   }
 }
 
@@ -67,18 +68,11 @@ async function tryListen(host: string, port: number, reusePort: boolean): Promis
   try {
     await promise
   } catch (cause) {
-    if ((cause as NodeJS.ErrnoException).code === 'EADDRINUSE') throw inUse(host, port, cause)
-    const message = `cannot listen on ${host}:${port}: ${(cause as Error).message}`
-    throw new Fault('net/listen-failed', message, { host, port }, { cause })
+    throw listenFault(cause, `${host}:${port}`, 'replica')
   }
   const address = server.address()
   const closed = Promise.withResolvers<void>()
   server.close(() => closed.resolve())
   await closed.promise
   return typeof address === 'object' && address !== null ? address.port : port
-}
-
-function inUse(host: string, port: number, cause: unknown): Fault {
-  const message = `${host}:${port} is already in use: stop the process there or choose another port with --port`
-  return new Fault('net/port-in-use', message, { host, port }, { cause })
 }

@@ -11,7 +11,8 @@ import type { Socket } from 'node:net'
 import tls from 'node:tls'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Connection } from '#io/net/transport.ts'
-import { wrapAccepted, peerOf } from './connection.ts'
+import type { PortKind } from '#io/net/ports.ts'
+import { httpCallerFault, notHttpResponse, peerOf, wrapAccepted } from './connection.ts'
 import { createPendingConnection } from './pending-connection.ts'
 
 /** A process's TLS credentials, all in PEM. */
@@ -30,7 +31,6 @@ const ACCEPTED = new Uint8Array()
 const TLS_OPTIONS = { minVersion: 'TLSv1.3', rejectUnauthorized: false } as const
 /** A `protocol_version` alert (RFC 8446 §6.2). It lets a client without TLS detect the mismatch. */
 const ALERT = Uint8Array.of(0x15, 3, 3, 0, 2, 2, 70)
-const PLAINTEXT_ERRORS: readonly unknown[] = ['ERR_SSL_WRONG_VERSION_NUMBER', 'ERR_SSL_HTTP_REQUEST']
 
 const REASONS: ReadonlyMap<string, string> = new Map([
   ['CERT_HAS_EXPIRED', 'it has expired'],
@@ -66,7 +66,7 @@ export function verifyServer(connection: Connection, socket: tls.TLSSocket): Pro
  * Starts the server side of TLS on an accepted socket. The connection is returned before the handshake
  * completes, so that it counts towards the listener's limit of unauthenticated connections.
  */
-export function acceptTls(rawSocket: Socket, identity: TlsIdentity): Connection {
+export function acceptTls(rawSocket: Socket, identity: TlsIdentity, kind?: PortKind): Connection {
   const peer = peerOf(rawSocket)
   const { connection: early, fail, establish } = createPendingConnection(rawSocket, peer)
   const timer = setTimeout(() => {
@@ -86,7 +86,11 @@ export function acceptTls(rawSocket: Socket, identity: TlsIdentity): Connection 
     if (socket.authorized) connection.send(ACCEPTED)
   })
   server.once('tlsClientError', (cause: NodeJS.ErrnoException) => {
-    if (!PLAINTEXT_ERRORS.includes(cause.code)) return fail(handshakeFault(peer, cause))
+    if (cause.code === 'ERR_SSL_HTTP_REQUEST') {
+      rawSocket.write(notHttpResponse(kind))
+      return fail(httpCallerFault(peer))
+    }
+    if (cause.code !== 'ERR_SSL_WRONG_VERSION_NUMBER') return fail(handshakeFault(peer, cause))
     rawSocket.write(ALERT)
     fail(
       tlsFault(peer, `${peer} connected without TLS: set --tls-cert, --tls-key and --tls-ca on that process`),

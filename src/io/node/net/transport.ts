@@ -4,11 +4,14 @@
  */
 import { lstatSync, unlinkSync } from 'node:fs'
 import net from 'node:net'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Listener, Transport } from '#io/net/transport.ts'
+import { networkReason } from '#lib/network-error.ts'
+import { flagsOf, type PortKind } from '#io/net/ports.ts'
 import { wrapAccepted, createConnection, rejectOversized } from './connection.ts'
 import { MessageStream } from './message-stream.ts'
 import { acceptTls, connectTls, tlsConnectFault, verifyServer, type TlsIdentity } from './tls.ts'
+import { listenFault } from './listen-fault.ts'
 
 /** A Unix socket counts as alive if probing it takes longer than this. */
 const STALE_PROBE_MS = 500
@@ -24,19 +27,20 @@ export function createTransport(identity?: TlsIdentity): Transport {
   const identityAt = (address: string): TlsIdentity | undefined =>
     address.startsWith('unix:') ? undefined : identity
   return {
-    async listen(address, onConnection) {
+    async listen(address, onConnection, kind) {
       const own = identityAt(address)
+      const bindTo = parseSocketAddress(address, kind)
       await removeStaleSocket(address)
       const sockets = new Set<net.Socket>()
       const server = net.createServer({ noDelay: true }, (socket) => {
         socket.setKeepAlive(true, KEEP_ALIVE_MS)
         sockets.add(socket)
         socket.on('close', () => sockets.delete(socket))
-        onConnection(own === undefined ? wrapAccepted(socket) : acceptTls(socket, own))
+        onConnection(own === undefined ? wrapAccepted(socket, kind) : acceptTls(socket, own, kind))
       })
       const { promise, resolve, reject } = Promise.withResolvers<void>()
-      server.once('error', (error: NodeJS.ErrnoException) => reject(toListenFault(error, address)))
-      server.listen(parseSocketAddress(address), resolve)
+      server.once('error', (error) => reject(listenFault(error, address, kind)))
+      server.listen(bindTo, resolve)
       await promise
       return {
         address: listeningAt(server, address),
@@ -88,7 +92,7 @@ export function createTransport(identity?: TlsIdentity): Transport {
 }
 
 function unreachable(address: string, cause: unknown): Fault {
-  const message = `cannot connect to ${address}: ${messageOf(cause)}`
+  const message = `cannot connect to ${address}: ${networkReason(cause)}`
   return new Fault('net/unreachable', message, { address }, { cause })
 }
 
@@ -98,15 +102,20 @@ const HOST_PORT = /^(?:\[([\da-f:.]+)\]|([^\s\p{Cc}[\]]+)):(\d{1,5})$/iu
  * Parses `HOST:PORT` or `unix:PATH` into Node's socket options. An IPv6 address is written in brackets, as in
  * a URL: `[::1]:80`.
  *
+ * @param listener the kind of port that the address is for, so that the error can name its flag
  * @throws Fault net/bad-address
  */
-export function parseSocketAddress(address: string): net.ListenOptions & net.NetConnectOpts {
+export function parseSocketAddress(
+  address: string,
+  listener?: PortKind,
+): net.ListenOptions & net.NetConnectOpts {
   const path = /^unix:([^\p{Cc}]+)$/u.exec(address)?.[1]
   if (path !== undefined) return { path }
   const [, ipv6, name, port] = HOST_PORT.exec(address) ?? []
   const host = ipv6 ?? name
   if (host !== undefined && Number(port) <= 65_535) return { host, port: Number(port) }
-  throw new Fault('net/bad-address', `invalid address "${address}": expected HOST:PORT or unix:PATH`, {
+  const flag = listener === undefined ? '' : `${flagsOf(listener)} `
+  throw new Fault('net/bad-address', `invalid ${flag}address "${address}": expected HOST:PORT or unix:PATH`, {
     address,
   })
 }
@@ -134,20 +143,4 @@ async function removeStaleSocket(address: string): Promise<void> {
   probe.destroy()
   // Only a socket is ever removed. Any other file stays, and listening reports that it is in the way.
   if (found === 'stale' && lstatSync(path).isSocket()) unlinkSync(path)
-}
-
-function toListenFault(error: NodeJS.ErrnoException, address: string): Fault {
-  if (error.code === 'EADDRINUSE')
-    return new Fault(
-      'net/port-in-use',
-      `${address} is already in use: stop the process there or choose another address`,
-      { address },
-      { cause: error },
-    )
-  return new Fault(
-    'net/listen-failed',
-    `cannot listen on ${address}: ${error.message}`,
-    { address },
-    { cause: error },
-  )
 }

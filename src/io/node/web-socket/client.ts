@@ -6,9 +6,10 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { urlToHttpOptions } from 'node:url'
 import type { WebSocket } from 'ws'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
+import { networkReason } from '#lib/network-error.ts'
 
 /**
  * Silence is counted in checks rather than time, so that a pause of this process is not blamed on the peer.
@@ -44,7 +45,7 @@ export function createWebSocketClient(): WebSocketClient {
         return connection
       } catch (cause) {
         webSocket?.terminate()
-        const reason = timeout.aborted ? `no response within ${timeoutMs} ms` : messageOf(cause)
+        const reason = timeout.aborted ? `no response within ${timeoutMs} ms` : networkReason(cause)
         throw new Fault('net/unreachable', `${redactUrl(url)} cannot be reached: ${reason}`, {}, { cause })
       }
     },

@@ -41,6 +41,7 @@ export function createMasterClient(
 ): ExecutionClientRpc {
   let currentLink: Promise<Link | undefined> | undefined
   let turn = 0
+  const reported = new Set<string>()
 
   const forget = (close: () => void): void => {
     deps.signal.removeEventListener('abort', close)
@@ -65,7 +66,10 @@ export function createMasterClient(
       return link
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      deps.log.debug('cannot connect to master to fetch missing state', {
+      // A rejected handshake is a configuration error, which no retry will fix.
+      const level = error.code.startsWith('handshake/') && !reported.has(address) ? 'warn' : 'debug'
+      if (level === 'warn') reported.add(address)
+      deps.log[level]('cannot connect to master to fetch missing state', {
         address,
         why: messageOf(error),
       })

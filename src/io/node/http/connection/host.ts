@@ -10,6 +10,8 @@ export interface ConnectionHost {
   readonly gate: HttpGate | undefined
   readonly limits: ReaderLimits
   readonly batcher: RequestBatcher
+  /** Added to the response to a malformed request. */
+  readonly identityHeaders: Readonly<Record<string, string>>
   readonly readHead: HeadReader
   readonly writeHead: ResponseHeadWriter
   /**

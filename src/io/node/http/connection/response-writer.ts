@@ -5,8 +5,9 @@ import type { HttpResponse, BufferedBody } from '#io/net/http.ts'
 import { StreamPump, type StreamSink } from '#io/net/stream-pump.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import type { Rejection } from '#io/node/http/message/request-reader.ts'
-import type { ResponseHeadFields, ResponseHeadWriter } from '#io/node/http/message/response-head.ts'
+import type { ResponseHeadFields } from '#io/node/http/message/response-head.ts'
 import { lengthOf, type ResponseSender } from './response-sender.ts'
+import type { ConnectionHost } from './host.ts'
 
 const PLAIN = { 'content-type': 'text/plain' }
 export const INTERNAL_ERROR: HttpResponse<BufferedBody> = {
@@ -22,14 +23,13 @@ interface StreamedResponse extends Pick<StreamSink, 'over' | 'end' | 'broke'> {
   sent(): void
 }
 
+type WriterHost = Readonly<Pick<ConnectionHost, 'writeHead' | 'dateSeconds' | 'identityHeaders'>>
+
 export class ResponseWriter {
   readonly #outbox: ResponseSender
-  readonly #host: { readonly writeHead: ResponseHeadWriter; readonly dateSeconds: number }
+  readonly #host: WriterHost
 
-  constructor(
-    outbox: ResponseSender,
-    host: { readonly writeHead: ResponseHeadWriter; readonly dateSeconds: number },
-  ) {
+  constructor(outbox: ResponseSender, host: WriterHost) {
     this.#outbox = outbox
     this.#host = host
   }
@@ -65,7 +65,8 @@ export class ResponseWriter {
   }
 
   reject({ status, text }: Rejection): void {
-    this.#outbox.putText(`${this.renderHead({ status, headers: PLAIN }, text.length, 'close')}${text}`)
+    const headers = status === 400 ? { ...PLAIN, ...this.#host.identityHeaders } : PLAIN
+    this.#outbox.putText(`${this.renderHead({ status, headers }, text.length, 'close')}${text}`)
   }
 
   /** Renders the response head. Returns undefined if a header is invalid. */

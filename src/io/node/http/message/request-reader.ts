@@ -29,6 +29,7 @@ const EMPTY = Buffer.alloc(0)
 const HEAD_END = Buffer.from('\r\n\r\n')
 const CR = 13
 const LF = 10
+const SPACE = 32
 
 export class RequestReader {
   readonly #limits: ReaderLimits
@@ -144,6 +145,8 @@ function leadingEmptyLine(bytes: Buffer): number | undefined {
     if (bytes[1] !== LF) return undefined
     from = 2
   }
+  // A Drover handshake starts with a length whose low byte may be a letter, and would wait for the end of a head.
+  if ((bytes[from + 1] ?? SPACE) < SPACE) return undefined
   const first = bytes[from]
   return first === undefined || (first >= 65 && first <= 90) ? from : undefined
 }

@@ -35,7 +35,10 @@ const CHECK_MS = 500
 export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
-    async listen({ host, port, bodyBytesMax, shared, gate, certificate, onBroken = () => {} }, handler) {
+    async listen(
+      { host, port, kind, bodyBytesMax, shared, gate, certificate, onBroken = () => {} },
+      handler,
+    ) {
       let draining = false
       const settings = {
         maxHeaderSize: all.headBytesMax,
@@ -58,7 +61,7 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
       // Disconnect a client that neither sends nor reads for this long, so that unread responses are not held
       // forever.
       server.timeout = all.idleTimeMaxMs
-      const address = { host, port, ...(shared !== undefined && { shared }) }
+      const address = { host, port, kind, ...(shared !== undefined && { shared }) }
       const bound = await listenAt(server, address)
       return {
         host,

@@ -1,0 +1,15 @@
+/** The files in the data directory of `drover dev` that belong to anvil. */
+import { join } from 'node:path'
+
+/** Returns their paths. */
+export function chainFiles(dir: string) {
+  return {
+    log: join(dir, 'anvil.log'),
+    /** Held by the watchdog process for as long as it may still save the chain. */
+    lock: join(dir, 'anvil.lock'),
+    /** The chain, as `anvil_dumpState` returns it. */
+    state: join(dir, 'anvil-state.hex'),
+    /** Exists while the cluster depends on blocks that are only in anvil's memory. */
+    unsaved: join(dir, 'anvil-unsaved'),
+  }
+}

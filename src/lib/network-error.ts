@@ -1,0 +1,28 @@
+/** Describes errors of sockets, DNS and TLS in words that an operator can act on. */
+import { Fault, messageOf } from './fault.ts'
+
+const REASONS: readonly (readonly [code: RegExp, reason: string])[] = [
+  [/^ECONNREFUSED$/, 'connection refused'],
+  [/^(ECONNRESET|EPIPE)$/, 'connection closed by the peer'],
+  [/^ETIMEDOUT$/, 'connection timed out'],
+  [/^E(HOST|NET)UNREACH$/, 'no route to host'],
+  [/^(ENOTFOUND|EAI_\w+)$/, 'DNS lookup failed'],
+  [/^EADDRNOTAVAIL$/, 'this machine has no such address'],
+  [/^HPE_/, 'the response is not HTTP'],
+  [/^(EPROTO$|ERR_SSL_)/, 'TLS handshake failed; the server may not use TLS'],
+]
+const CERTIFICATE_CODE = /CERT|^UNABLE_TO_VERIFY_LEAF_SIGNATURE$/
+
+/**
+ * Returns the reason why a network operation failed, such as `connection refused (ECONNREFUSED)`.
+ * An error that it does not recognize keeps its own message.
+ */
+export function networkReason(error: unknown): string {
+  if (error instanceof Fault || !(error instanceof Error)) return messageOf(error)
+  // Node tries every address of a host name, and then throws an AggregateError with an empty message.
+  if (error instanceof AggregateError && error.errors.length > 0) return networkReason(error.errors[0])
+  const code = 'code' in error ? String(error.code) : ''
+  if (CERTIFICATE_CODE.test(code)) return `TLS certificate rejected: ${error.message} (${code})`
+  const reason = REASONS.find(([pattern]) => pattern.test(code))?.[1]
+  return reason === undefined ? error.message : `${reason} (${code})`
+}
