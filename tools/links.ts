@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 const LINK = /\]\((?![a-z]+:)([^)#\s]*)(?:#([^)\s]*))?\)/g
 
 export function brokenLinks(
-  pages: readonly string[] = globSync(['README.md', 'docs/**/*.md', 'src/**/README.md']),
+  pages: readonly string[] = globSync(['*.md', 'clients/README.md', 'docs/**/*.md', 'src/**/README.md']),
 ): readonly string[] {
   return pages.flatMap((page) =>
     [...readFileSync(page, 'utf8').matchAll(LINK)].flatMap(([, path = '', anchor]) => {
