@@ -216,7 +216,7 @@ function labelsText(labels: Metric['labels']): string {
     .join('; ')
 }
 
-const FAULT = /(?:new Fault\(\s*|refusal\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
+const FAULT = /(?:new Fault\(\s*|errorReply\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
 
 /** Error codes thrown and not documented, or documented and thrown nowhere. */
 export function errorCodeDrift(page: string): string[] {

@@ -70,7 +70,7 @@ export function acceptTls(rawSocket: Socket, identity: TlsIdentity, kind?: PortK
   const peer = peerOf(rawSocket)
   const { connection: early, fail, establish } = createPendingConnection(rawSocket, peer)
   const timer = setTimeout(() => {
-    fail(handshakeFault(peer, `no handshake within ${TLS_HANDSHAKE_TIMEOUT_MS} ms`))
+    fail(handshakeFault(peer, `timed out after ${TLS_HANDSHAKE_TIMEOUT_MS} ms`))
     rawSocket.destroy()
   }, TLS_HANDSHAKE_TIMEOUT_MS)
   rawSocket.once('close', () => clearTimeout(timer))
