@@ -59,7 +59,7 @@ const mark = v.strictObject({
   membership: v.strictObject({ voters: ids, outgoing: ids, learners: ids, leavesByItself: flag }),
 })
 const change = v.strictObject({
-  way: v.picklist(['direct', 'through', 'enter', 'leave']),
+  transition: v.picklist(['direct', 'through', 'enter', 'leave']),
   assignments: v.array(v.strictObject(assignmentFields)),
 })
 const entry = v.strictObject({
