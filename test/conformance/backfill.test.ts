@@ -158,25 +158,22 @@ test(
 )
 
 const TAMPERINGS: Readonly<Record<string, Tamper>> = {
-  header: (json) => json.replace('"extraData":"0x', '$&00'),
-  transaction: (json) => json.replace('"input":"0x', '$&00'),
-  withdrawal: (json) => json.replace('"amount":"0x', '$&1'),
-  'list of ommers': (json) => json.replace(/"uncles":\[.*?\]/, '"uncles":[]'),
-  log: (json) => json.replace('"data":"0x', '$&00'),
-  'price of blob gas': (json) => json.replaceAll('"blobGasPrice":"0x', '$&1'),
-  'list of receipts': (json, method) => (method === 'eth_getBlockReceipts' ? '{"result":[]}' : json),
+  'a tampered header': (json) => json.replace('"extraData":"0x', '$&00'),
+  'a tampered transaction': (json) => json.replace('"input":"0x', '$&00'),
+  'a tampered withdrawal': (json) => json.replace('"amount":"0x', '$&1'),
+  'a tampered list of ommers': (json) => json.replace(/"uncles":\[.*?\]/, '"uncles":[]'),
+  'a tampered log': (json) => json.replace('"data":"0x', '$&00'),
+  'a tampered blob gas price': (json) => json.replaceAll('"blobGasPrice":"0x', '$&1'),
+  'a tampered list of receipts': (json, method) =>
+    method === 'eth_getBlockReceipts' ? '{"result":[]}' : json,
 }
 for (const [what, tamper] of Object.entries(TAMPERINGS))
-  test(
-    `backfill stops at a tampered ${what} until another master returns the correct one`,
-    skip,
-    async () => {
-      const { kv, whole, run } = attached()
-      assert.ok((await run(7_000, { lies: [tamper] })).oldest > 0)
-      await run(8_000, { lies: [tamper, untampered] })
-      assert.deepEqual(chainOf(kv), chainOf(whole))
-    },
-  )
+  test(`backfill stops at ${what} until another master returns the correct one`, skip, async () => {
+    const { kv, whole, run } = attached()
+    assert.ok((await run(7_000, { lies: [tamper] })).oldest > 0)
+    await run(8_000, { lies: [tamper, untampered] })
+    assert.deepEqual(chainOf(kv), chainOf(whole))
+  })
 
 /** Creates a replica that backfills from another replica. */
 function backfillingFrom(serve: (hash: Uint8Array) => OlderBlock) {

@@ -26,7 +26,7 @@ import { stored } from '#store/testing/stored.ts'
 import { MERGE_POLICY, type MergePolicy } from './limits.ts'
 
 const SCRIPTS = Number(process.env['SCRIPTS'] ?? 40)
-const KINDS = ['a whole state', 'a base', 'a trie'] as const
+const KINDS = ['full state', 'a base', 'a trie'] as const
 const ADDRESSES = [makeAddress(1), makeAddress(2)]
 /** In the store's key order. A key without a slot represents the account's balance. */
 const KEYS: readonly { readonly address: Uint8Array; readonly slot?: Uint8Array }[] = [
@@ -64,7 +64,7 @@ for (const kind of KINDS)
   })
 
 test('apply writes no state rows, and an idle merge step merges few changes', () => {
-  const pair = new Pair('a whole state', { ...MERGE_POLICY, stepChanges: 20 })
+  const pair = new Pair('full state', { ...MERGE_POLICY, stepChanges: 20 })
   const stateRows = () =>
     (({ accounts, storage, history }) => [accounts, storage, history])(dumpRows(pair.kv))
   const before = stateRows()
@@ -80,7 +80,7 @@ test('apply writes no state rows, and an idle merge step merges few changes', ()
 
 test('diff layers stay within their limits if the writer is never idle', () => {
   for (const changesMax of [40, 9_999]) {
-    const pair = new Pair('a whole state', { ...MERGE_POLICY, changesMax })
+    const pair = new Pair('full state', { ...MERGE_POLICY, changesMax })
     for (let i = 0; i < 150; i++) {
       pair.apply()
       assert.ok(pair.waiting().blocks <= 48 + 16 && pair.waiting().changes <= 2 * changesMax)
@@ -89,7 +89,7 @@ test('diff layers stay within their limits if the writer is never idle', () => {
 })
 
 test('pruning and merging leave no stale rows', () => {
-  const pair = new Pair('a whole state', MERGE_POLICY)
+  const pair = new Pair('full state', MERGE_POLICY)
   const metaRows = dumpRows(pair.kv).meta.length
   for (let i = 0; i < 63; i++) pair.apply()
   pair.store.flushDiffLayers()

@@ -35,13 +35,13 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     [
       'a trial vote counts as a vote',
       'leader-election',
-      "if (isTrial !== (body.kind === 'preVoteReply')) return",
+      "if (isPreVote !== (body.kind === 'preVoteReply')) return",
       '',
     ],
     [
       'a follower votes during a lease',
       'leader-election',
-      '!request.isTransfer && isLoyal(raft, term)',
+      '!request.isTransfer && isInLeaderLease(raft, term)',
       'false',
     ],
     [
@@ -97,7 +97,12 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['a follower keeps a conflicting entry', 'follower', '!log.has(entry)', 'entry.index > log.lastIndex'],
     ['a snapshot does not bring its membership', 'follower', 'raft.membership = mark.membership', ''],
     ['a replaced entry is not stored', 'log', 'this.storing = Math.min(this.storing, this.lastIndex)', ''],
-    ['messages of old terms count', 'raft', 'if (term < raft.term) return tellNewerTerm(raft, message)', ''],
+    [
+      'messages of old terms count',
+      'raft',
+      'if (term < raft.term) return replyWithNewerTerm(raft, message)',
+      '',
+    ],
     ['a joint commit needs only the new voters', 'membership', ', reachedByMajority(outgoing, reached)', ''],
     [
       'a joint election needs only the new voters',
@@ -110,8 +115,8 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     [
       'a candidate learns nothing from a removed leader',
       'raft',
-      '!body.isGranted) learnFromRefusal',
-      'false) learnFromRefusal',
+      '!body.isGranted) learnFromRejection',
+      'false) learnFromRejection',
     ],
   ]),
   ...mutantsOf('members', 'src/control/server/', [
@@ -133,24 +138,24 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     [
       'a read does not wait for its index',
       'member/reads',
-      'raft.log.applied < question.index',
-      'question.index === Infinity',
+      'raft.log.applied < batch.index',
+      'batch.index === Infinity',
     ],
     ['a stale read has any age', 'member/reads', ' < read.staleMs', ' < Infinity'],
     ['a client misses its own write', 'member/reads', ' || store.revision < atLeast', ''],
     [
       'a member answers before its journal is synced',
       'member/persistence',
-      'await folder.journal.write({ hardState: this.#hardState, isRestart, entries })',
-      'folder.journal.write({ hardState: this.#hardState, isRestart, entries }).catch(() => {})',
+      'await dataDir.journal.write({ hardState: this.#hardState, isRestart, entries })',
+      'dataDir.journal.write({ hardState: this.#hardState, isRestart, entries }).catch(() => {})',
     ],
-    ['a replay keeps replaced entries', 'disk/journal', 'entries.length = Math.max(place, 0)', ''],
+    ['a replay keeps replaced entries', 'disk/journal', 'entries.length = Math.max(offset, 0)', ''],
     ['the journal is trimmed beyond the snapshot', 'disk/journal', 'this.#records[0]?.position ?? ', ''],
     ['a snapshot is not synced', 'disk/snapshots', 'await sync()\n      return end', 'return end'],
-    ['the name of a snapshot is not synced', 'disk/snapshots', 'await this.#parts.disk.syncNames()', ''],
+    ['the name of a snapshot is not synced', 'disk/snapshots', 'await this.#deps.disk.syncDirectory()', ''],
   ]),
   ...mutantsOf('etcd', 'src/control/', [
-    ['a client of etcd forgets what it has read', 'etcd/client', 'see(revision)', ''],
+    ['a client of etcd forgets what it has read', 'etcd/client', 'trackRevision(revision)', ''],
     [
       'a retry takes a new number',
       'client/session',

@@ -21,8 +21,8 @@ function tested(words: string, file: string, [name, find, replace]: Row): Tested
 }
 
 const CLOSE = 'holder.untilMs = -Infinity // only'
-const DATE = 'asked.sentMs + forMs'
-const GRANT = '      takeGrant(holder, message)'
+const DATE = 'request.sentMs + forMs'
+const GRANT = '      acceptLease(holder, message)'
 const ALL_BACK = 'silent.length === 0'
 const RECORDED = '!isRecorded(view, to)'
 
@@ -31,7 +31,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     [
       'a closed gateway that asks again goes back to the old head',
       'const nonce = ++holder.nonce',
-      'const nonce = ++holder.nonce; if (holder.round.step % 2 && nowMs > holder.asks.at(-1)?.sentMs + 1) holder.untilMs = nowMs + 1',
+      'const nonce = ++holder.nonce; if (holder.round.step % 2 && nowMs > holder.requests.at(-1)?.sentMs + 1) holder.untilMs = nowMs + 1',
     ],
     ['a gateway confirms a close and binds on', CLOSE, '//'],
     [
@@ -44,7 +44,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       GRANT,
       `${GRANT}; if (message.forMs) holder.untilMs = nowMs + message.forMs`,
     ],
-    ['a grant is dated from the newest ask', DATE, 'holder.asks.at(-1).sentMs + forMs'],
+    ['a grant is dated from the newest ask', DATE, 'holder.requests.at(-1).sentMs + forMs'],
     [
       'any grant serves the held requests',
       GRANT,
@@ -60,28 +60,28 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
   ]),
   ...mutantsOf('head-switch-machines', 'gateway/head/leases/coordinator', [
     ['a silent gateway is left out', ALL_BACK, `${ALL_BACK} || phase.ticks > 1`],
-    ['a majority of releases is enough', ALL_BACK, '2 * silent.length < view.seats.size'],
+    ['a majority of releases is enough', ALL_BACK, '2 * silent.length < view.gateways.size'],
     ['the wait for a grant leaves out the drift of clocks', 'ms * CLOCK_RATIO_MAX', 'ms'],
-    ['a grant is not noted', 'if (forMs > 0) seat', 'if (false) seat'],
+    ['a grant is not noted', 'if (forMs > 0) gateway', 'if (false) gateway'],
     [
       'a release of an earlier round counts',
       "isOfRound && view.phase.kind === 'closing'",
       "message.round.step % 2 && view.phase.kind === 'closing'",
     ],
     ['a coordinator does not check its authority', 'nowMs >= view.authorityUntilMs', 'false'],
-    ['a new coordinator does not wait for older grants', 'nowMs + outlast(grantMsMax)', 'nowMs'],
+    ['a new coordinator does not wait for older grants', 'nowMs + withClockDrift(leaseMsMax)', 'nowMs'],
     ['a gateway gets a grant before it is recorded', RECORDED, 'false'],
     [
       'a gateway with grants of no length is not recorded',
       RECORDED,
-      `(nowMs >= seat.shortUntilMs && ${RECORDED})`,
+      `(nowMs >= gateway.shortUntilMs && ${RECORDED})`,
     ],
     ['a gateway gets a grant while it is being removed', ' && writing.members.includes(id)', ''],
     ['a member is removed without a floor', 'latest(ledger.floor, phase.served)', 'ledger.floor'],
     ["a takeover begins at a replica's head, not at the feed's end", 'if (input.isEnd) view.end', 'view.end'],
   ]),
-  ...mutantsOf('head-switch-gateways', 'gateway/group/election', [
-    ['a doubted coordinator is replaced at once', 'outlast(timesOf(old.grantMsMax).authorityMs)', '0'],
+  ...mutantsOf('head-switch-gateways', 'gateway/group/leader-election', [
+    ['a doubted coordinator is replaced at once', 'withClockDrift(timesOf(old.leaseMsMax).authorityMs)', '0'],
     [
       'a coordinator overlooks a doubt',
       'const { record, order } = stored',
@@ -89,20 +89,20 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     ],
     ['a successor forgets the members', 'old?.members ?? [id]', '[id]'],
   ]),
-  ...mutantsOf('head-switch-gateways', 'gateway/group/front', [
-    ['a request is bound without a grant', 'head?.isOwn ? head : this.#grant.bind(arrivedMs)', 'head'],
+  ...mutantsOf('head-switch-gateways', 'gateway/group/gateway-group', [
+    ['a request is bound without a grant', 'head?.isOwn ? head : this.#lease.bind(arrivedMs)', 'head'],
   ]),
   ...mutantsOf('gateways', 'gateway/gateway', [
-    ['each gateway serves its own head', 'front ?? createHead(', 'createHead('],
+    ['each gateway serves its own head', 'gatewayGroup ?? createHead(', 'createHead('],
   ]),
-  tested('lagging replicas', 'gateway/group/lead', [
+  tested('lagging replicas', 'gateway/group/coordinator-term', [
     "a new coordinator does not read the feed's end",
-    'parts.feeds.readEndsAgain()',
+    'deps.feeds.readEndsAgain()',
     '',
   ]),
-  tested('longer leases', 'gateway/group/election', [
+  tested('longer leases', 'gateway/group/leader-election', [
     'a successor waits only for grants of its own length',
-    'Math.max(old?.grantMsMax ?? 0, leaseDurationMs)',
+    'Math.max(old?.leaseMsMax ?? 0, leaseDurationMs)',
     'leaseDurationMs',
   ]),
   tested('another chain', 'gateway/head/leases/succession', [

@@ -10,16 +10,26 @@ import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
+const all = [
+  ...mutants,
+  ...stateSyncMutants,
+  ...controlMutants,
+  ...headSwitchMutants,
+  ...storeMutants,
+  ...snapshotMutants,
+]
+const read = (file: string): string => readFileSync(join(root, file), 'utf8')
 
 test("each mutant's search text occurs exactly once in its file", () => {
-  const stale = [
-    ...mutants,
-    ...stateSyncMutants,
-    ...controlMutants,
-    ...headSwitchMutants,
-    ...storeMutants,
-    ...snapshotMutants,
-  ].filter(({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2)
+  const stale = all.filter(({ file, find }) => read(file).split(find).length !== 2)
+  assert.deepEqual(
+    stale.map(({ name }) => name),
+    [],
+  )
+})
+
+test("each tested mutant's test name fragment occurs in its test file", () => {
+  const stale = all.filter((mutant) => 'test' in mutant && !read(mutant.test[0]).includes(mutant.test[1]))
   assert.deepEqual(
     stale.map(({ name }) => name),
     [],

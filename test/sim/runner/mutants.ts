@@ -120,16 +120,16 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'an undone slot keeps its value',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: 'putLatest(tx, tagged, before, how)',
-    replace: 'if (tagged[0] !== Tag.slot || before.length === 0) putLatest(tx, tagged, before, how)',
+    find: 'putLatest(tx, tagged, before, context)',
+    replace: 'if (tagged[0] !== Tag.slot || before.length === 0) putLatest(tx, tagged, before, context)',
     caughtBy: ['P1', 'live', 'bug'],
     scenario: 'reorgs',
   },
   {
     name: 'undoing a new slot does not remove it',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: 'putLatest(tx, tagged, before, how)',
-    replace: 'if (tagged[0] !== Tag.slot || before.length > 0) putLatest(tx, tagged, before, how)',
+    find: 'putLatest(tx, tagged, before, context)',
+    replace: 'if (tagged[0] !== Tag.slot || before.length > 0) putLatest(tx, tagged, before, context)',
     caughtBy: ['P1', 'live', 'bug'], // a bug where the delta of an undone block then has another hash
     scenario: 'reorgs',
   },
@@ -169,8 +169,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'the position is not committed with the block',
     file: 'src/replica/sync/follow/commit-writer.ts',
-    find: 'this.#shelf.write(writer, pending.gone())',
-    replace: 'this.#shelf.write(writer, pending.gone())\n      if (this.#sequence % 3 === 0) return',
+    find: 'this.#sideChain.write(writer, pending.obsoleteAfter())',
+    replace:
+      'this.#sideChain.write(writer, pending.obsoleteAfter())\n      if (this.#sequence % 3 === 0) return',
     caughtBy: ['bug', 'P3', 'P1', 'live'],
     scenario: 'crashes',
   },
@@ -212,7 +213,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     name: 'the host answers an append before it is synced',
     file: 'src/io/record-log/segmented-log.ts',
     find: `    await segment.file.write(segment.end, parts)
-    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))`,
+    await segment.file.sync().catch((error: unknown) => this.#break(segment, error))`,
     replace: '    await segment.file.write(segment.end, parts)',
     caughtBy: ['P5', 'bug'],
     scenario: 'disk',
@@ -220,7 +221,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'records can be read before they are synced',
     file: 'src/io/record-log/segmented-log.ts',
-    find: `    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))
+    find: `    await segment.file.sync().catch((error: unknown) => this.#break(segment, error))
     // Only now: no record is read before it is synced.
     for (const offset of offsets) segment.offsets.push(offset)
     segment.next += offsets.length
@@ -230,7 +231,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     segment.next += offsets.length
     const bytes = at - segment.end
     segment.end = at
-    for (const grown of this.#listeners) grown(bytes)
+    for (const listener of this.#listeners) listener(bytes)
     await segment.file.sync()`,
     caughtBy: ['P5', 'bug', 'live'],
     scenario: 'disk',
@@ -238,7 +239,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a higher head wins while the leader lives',
     file: 'src/feed/fork-choice/head-selection.ts',
-    find: '(head.number > state.head.number && isGone(state)) || // 4c',
+    find: '(head.number > state.head.number && isLeaderDown(state)) || // 4c',
     replace: 'head.number > state.head.number || // 4c',
     caughtBy: ['P3'],
     scenario: 'reorgs',
@@ -271,7 +272,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a restarted master does not compare its store with the feed',
     file: 'src/master/source/rewind-unpublished.ts',
-    find: "return number === head.number ? head : executor.ask('undoTo', { number })",
+    find: "return number === head.number ? head : executor.request('undoTo', { number })",
     replace: 'return number > 0 ? head : head',
     caughtBy: ['live', 'bug'],
     scenario: 'crashes',
@@ -290,7 +291,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a leader that was suspended for seconds publishes without reading the feed',
     file: 'src/feed/fork-choice/publish-queue.ts',
-    find: 'if (isLate && this.#slowLooks < SLOW_LOOKS_MAX) this.#wokeMs = nowMs',
+    find: 'if (isLate && this.#slowReads < SLOW_READS_MAX) this.#resumedMs = nowMs',
     replace: '',
     caughtBy: ['P5'],
     scenario: 'paused-masters',
@@ -306,7 +307,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: "a block of another branch is taken for the master's own",
     file: 'src/master/client/chain-walker.ts',
-    find: "ref.number <= own.number && (await executor.ask('hashAt', { number: ref.number })) === ref.hash",
+    find: "ref.number <= own.number && (await executor.request('hashAt', { number: ref.number })) === ref.hash",
     replace: 'ref.number <= own.number',
     caughtBy: ['live', 'bug', 'P3'],
     scenario: 'reorgs',
@@ -315,7 +316,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     name: 'the block of a transaction is shown whatever the served head is',
     file: 'src/gateway/forward/transaction-lookup.ts',
     find: "return { kind: 'result', json: JSON.stringify(pendingObject(found)) }",
-    replace: 'return answer',
+    replace: 'return response',
     caughtBy: ['P4'],
     scenario: 'reorgs',
   },
@@ -330,7 +331,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a replica that names wrong heads is asked on',
     file: 'src/gateway/head/machine/claims.ts',
-    find: `if (group === undefined || group.owes > 0) return false
+    find: `if (group === undefined || group.agreementsNeeded > 0) return false
   const claim = group.claims.get(head.position)`,
     replace: `if (group === undefined) return false
   const claim = head.position < 0 ? group.claims.get(0) : undefined`,
@@ -340,16 +341,16 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'requests stay with a replica that stands still',
     file: 'src/gateway/head/feed-view.ts',
-    find: 'if (silent.size > 0) leaveSilent()',
-    replace: 'if (silent.size < 0) leaveSilent()',
+    find: 'if (silent.size > 0) abandonSilent()',
+    replace: 'if (silent.size < 0) abandonSilent()',
     caughtBy: ['P7'],
     scenario: 'faulty-replicas',
   },
   {
     name: 'a transaction of another branch is shown in its block',
     file: 'src/gateway/forward/transaction-lookup.ts',
-    find: 'if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return answer',
-    replace: 'if (Number(blockNumber) <= head.head.number) return answer',
+    find: 'if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return response',
+    replace: 'if (Number(blockNumber) <= head.head.number) return response',
     caughtBy: ['P4'],
     scenario: 'reorgs',
   },
@@ -364,16 +365,16 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a feed is not reopened after a refused append',
     file: 'src/master/feed/feed-link.ts',
-    find: 'await unused?.close().catch((thrown: unknown) => {',
-    replace: 'await Promise.resolve().catch((thrown: unknown) => {',
+    find: 'await unused?.close().catch((error: unknown) => {',
+    replace: 'await Promise.resolve().catch((error: unknown) => {',
     caughtBy: ['P7'],
     scenario: 'disk',
   },
   {
     name: 'an undone account keeps its balance',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: 'putLatest(tx, tagged, before, how)',
-    replace: 'if (tagged[0] !== Tag.account) putLatest(tx, tagged, before, how)',
+    find: 'putLatest(tx, tagged, before, context)',
+    replace: 'if (tagged[0] !== Tag.account) putLatest(tx, tagged, before, context)',
     caughtBy: ['P1', 'bug', 'live'],
     scenario: 'deep-reorgs',
   },
@@ -412,25 +413,25 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a restarted replica does not finish its switch',
     file: 'src/replica/sync/follow/starting-point.ts',
-    find: 'const plan = planIn(snapshot)',
-    replace: 'const plan = snapshot.position < 0 ? planIn(snapshot) : undefined',
+    find: 'const plan = readPlan(snapshot)',
+    replace: 'const plan = snapshot.position < 0 ? readPlan(snapshot) : undefined',
     caughtBy: ['bug', 'P3', 'live'],
     scenario: 'interrupted-reorgs',
   },
   {
     name: "an answer thread receives the reply to another thread's question",
     file: 'src/replica/rpc/server/rpc-thread-mux.ts',
-    find: 'asker.box.post({ ...news, nonce: asker.nonce })',
-    replace: 'asker.box.post(news)',
+    find: 'caller.box.post({ ...update, nonce: caller.nonce })',
+    replace: 'caller.box.post(update)',
     caughtBy: ['live', 'P3'],
     scenario: 'lagging',
   },
   {
     name: 'a transaction that nobody took is said to be taken',
     file: 'src/gateway/transactions/submit.ts',
-    find: 'const said = ofLeading() ?? best(answers)',
+    find: 'const response = ofLeading() ?? best(responses)',
     replace:
-      "const said = ofLeading() ?? best(answers) ?? { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
+      "const response = ofLeading() ?? best(responses) ?? { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
     caughtBy: ['P5'],
     scenario: 'crashes',
   },
@@ -461,7 +462,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a restarted master forgets its open lease',
     file: 'src/master/maintenance/maintenance.ts',
-    find: 'if (holder === options.id && !judged.has(id)) resume(id)',
+    find: 'if (holder === options.id && !pendingDecisions.has(id)) resume(id)',
     replace: '',
     caughtBy: ['P6'],
     scenario: 'maintenance',
@@ -541,16 +542,16 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'one block in eight writes no trie history',
     file: 'src/store/trie/block-trie.ts',
-    find: 'layer.write(tx, number)',
-    replace: 'if (number % 8 !== 3) layer.write(tx, number)',
+    find: 'changeSet.write(tx, number)',
+    replace: 'if (number % 8 !== 3) changeSet.write(tx, number)',
     caughtBy: ['bug', 'P2'],
     scenario: 'tries',
   },
   {
     name: 'the trie of an old block is the newest trie',
     file: 'src/store/trie/proofs.ts',
-    find: 'if (place.number === place.head) return trieReader(tx)',
-    replace: 'if (place.number <= place.head) return trieReader(tx)',
+    find: 'if (position.number === position.head) return trieReader(tx)',
+    replace: 'if (position.number <= position.head) return trieReader(tx)',
     caughtBy: ['bug', 'P2'],
     scenario: 'tries',
   },
@@ -573,7 +574,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'undoing a block takes its keys from a store without a first state',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: 'if (waitingBefore(older, tagged) === undefined) tx.insert(',
+    find: 'if (valueBeforeLayers(older, tagged) === undefined)\n        tx.insert(',
     replace: 'tx.remove(',
     caughtBy: ['P1', 'bug'],
     scenario: 'attached',
@@ -581,7 +582,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'the value before a block is taken from the values after it',
     file: 'src/store/diff-layers/apply-delta.ts',
-    find: 'slotRow({ values: told.slotValues }, i)',
+    find: 'slotRow({ values: previous.slotValues }, i)',
     replace: 'slotRow(slots, i)',
     caughtBy: ['P1', 'P5', 'bug'],
     scenario: 'attached',
@@ -589,13 +590,13 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'state from before the feed is kept from a block that is not applied here',
     file: 'src/replica/rpc/state-fetch/state-fetcher.ts',
-    find: `    const proof = await ask('eth_getProof', [address, asked, at])
+    find: `    const proof = await request('eth_getProof', [address, slotList, at])
       if (proof === undefined) return false
-      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })`,
-    replace: `    const proof = await ask('eth_getProof', [address, asked, 'latest'])
+      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: slotList })`,
+    replace: `    const proof = await request('eth_getProof', [address, slotList, 'latest'])
     if (proof === undefined || stateRoot.length === 0) return false
     const top = keccak256(fromHex((proof as { accountProof: Hex[] }).accountProof[0] as Hex))
-    const { found, codeHash } = provenAccount(proof, { stateRoot: top, address, slots: asked })`,
+    const { found, codeHash } = provenAccount(proof, { stateRoot: top, address, slots: slotList })`,
     caughtBy: ['P1'],
     scenario: 'attached',
   },
@@ -610,8 +611,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'state that was kept for another feed is used',
     file: 'src/store/base-state/base.ts',
-    find: 'return nameIn(tx) === nameOf(first) ? bind(tx) : bindNothing(tx)',
-    replace: "return nameIn(tx) === '' ? bindNothing(tx) : bind(tx)",
+    find: 'return nameIn(tx) === nameOf(first) ? bind(tx) : bindEmpty(tx)',
+    replace: "return nameIn(tx) === '' ? bindEmpty(tx) : bind(tx)",
     caughtBy: ['P1'],
     scenario: 'attached',
   },
@@ -636,17 +637,17 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     // 30 ms late, which is no bug, and widens the window.
     name: 'subscribers follow the fastest replica instead of the served head',
     file: 'src/gateway/gateway.ts',
-    find: 'const events = createChainEvents({ ask: asking(true), clock, log, metrics: eventMetrics }, scope)',
-    replace: `let told = -1, isOpen = false
+    find: 'const events = createChainEvents({ request: createReader(true), clock, log, metrics: eventMetrics }, scope)',
+    replace: `let newest = -1, isOpen = false
       const { take } = head
       head.take = (input) => clock.after(30, () => take(input))
-      const askFastest = async (body, signal) => {
+      const readFastest = async (body, signal) => {
         await clock.sleep(1) // the status follows its move
-        const link = links.all('replica').find((link) => link.lastStatus()?.status.head?.position >= told)
+        const link = links.all('replica').find((link) => link.lastStatus()?.status.head?.position >= newest)
         return (await link?.request({ head: link.lastStatus().status.head, body, deadlineMs: 1000 }, { signal }))?.response
       }
-      const early = createChainEvents({ request: askFastest, clock, log, metrics: eventMetrics }, scope)
-      const served = (place) => place.position > told && ((told = place.position), early.served(place))
+      const early = createChainEvents({ request: readFastest, clock, log, metrics: eventMetrics }, scope)
+      const served = (at) => at.position > newest && ((newest = at.position), early.served(at))
       const learn = ({ position, change }) => {
         early.addMove({ position, change })
         if (isOpen) served({ position, head: change.added.at(-1) ?? change.join })

@@ -16,20 +16,20 @@ export const snapshotMutants: readonly TestedMutant[] = [
   {
     ...SWEEP,
     name: 'snapshot: a row that undo needs is swept',
-    find: "valueBefore(tx, 'history', historyKey(key, 0), final) === undefined",
+    find: "valueBefore(tx, 'history', historyKey(key, 0), finalized) === undefined",
     replace: 'true',
   },
   {
     ...SWEEP,
     name: 'snapshot: the next base may be older than the sweep',
-    find: 'Math.max(sweptAt, final.number)',
-    replace: 'mark.sweptAt',
+    find: 'Math.max(sweptAt, finalized.number)',
+    replace: 'marker.sweptAt',
   },
   {
     name: 'snapshot: keys that later blocks delete are left out',
     file: 'src/snapshot/create/read-state.ts',
-    find: 'while (!hasHoles && ',
-    replace: 'while (hasHoles && ',
+    find: 'while (!hasPartialState && ',
+    replace: 'while (hasPartialState && ',
     test: ['test/e2e/snapshot/take.test.ts', 'between its reads'],
   },
 ]

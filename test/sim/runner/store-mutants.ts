@@ -2,9 +2,9 @@
 import type { TestedMutant } from './mutants.ts'
 
 const TESTS = 'src/store/diff-layers/diff-layers.test.ts'
-const WHOLE = [TESTS, 'with a whole state'] as const
-const BASE = [TESTS, 'with a base'] as const
-const TRIE = [TESTS, 'with a trie'] as const
+const WHOLE = [TESTS, 'full state'] as const
+const BASE = [TESTS, 'a base'] as const
+const TRIE = [TESTS, 'a trie'] as const
 
 export const storeMutants: readonly TestedMutant[] = [
   {
@@ -24,7 +24,7 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 3: the tables are taken for whole during a merge',
     file: 'src/store/flat-state.ts',
-    find: 'status.waiting.merge?.to ?? mergedTo(status)',
+    find: 'status.diffLayers.merge?.to ?? mergedTo(status)',
     replace: 'mergedTo(status)',
     test: WHOLE,
   },
@@ -38,7 +38,7 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 5: a block is dropped from under its merge',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: 'if (status.waiting.merge?.to === number) mergeAll(tx, status, how)',
+    find: 'if (status.diffLayers.merge?.to === number) mergeAll(tx, status, context)',
     replace: '',
     test: WHOLE,
   },
@@ -52,35 +52,35 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 7: a cleared storage keeps its waiting slots',
     file: 'src/store/diff-layers/apply-delta.ts',
-    find: 'how.cache.at(tx, status)',
+    find: 'context.cache.at(tx, status)',
     replace: '[]',
     test: WHOLE,
   },
   {
     name: 'store: rule 8: any number of blocks may wait',
     file: 'src/store/diff-layers/merge.ts',
-    find: 'waiting.blocks >= blocksMax || ',
+    find: 'diffLayers.blocks >= blocksMax || ',
     replace: '',
-    test: [TESTS, 'bounded'],
+    test: [TESTS, 'within their limits'],
   },
   {
     name: 'store: rule 8: any number of changes may wait',
     file: 'src/store/diff-layers/merge.ts',
-    find: ' || waiting.changes + changes > changesMax',
+    find: ' || diffLayers.changes + changes > changesMax',
     replace: '',
-    test: [TESTS, 'bounded'],
+    test: [TESTS, 'within their limits'],
   },
   {
     name: 'store: rule 9: a step merges the whole run',
     file: 'src/store/diff-layers/merge.ts',
     find: ' && history.all.length < changesMax',
     replace: '',
-    test: [TESTS, 'idle step'],
+    test: [TESTS, 'idle merge step'],
   },
   {
     name: 'store: rule 10: a failed block stays in memory',
     file: 'src/store/open-store.ts',
-    find: 'cache.forget()',
+    find: 'cache.clear()',
     replace: '',
     test: TRIE,
   },
@@ -101,7 +101,7 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 12: catching up writes under waiting blocks',
     file: 'src/store/bulk/bulk-apply.ts',
-    find: 'if (last === head) settle(kv, how)',
+    find: 'if (last === head) flushDiffLayers(kv, context)',
     replace: '',
     test: WHOLE,
   },
@@ -115,43 +115,43 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 12: another replica does not get waiting keys',
     file: 'src/store/base-state/local-layer.ts',
-    find: ', ...waitingKeys(waiting, from, rowsMax + 1)',
+    find: ', ...keysInLayers(diffLayers, from, rowsMax + 1)',
     replace: '',
     test: BASE,
   },
   {
     name: 'store: rule 12: a list of slots lacks waiting ones',
     file: 'src/store/history/next-slot.ts',
-    find: 'slotIn(waitingKeys(place.waiting, tagged, 1)[0]),',
+    find: 'slotIn(keysInLayers(position.diffLayers, tagged, 1)[0]),',
     replace: '',
     test: WHOLE,
   },
   {
     name: 'store: the base is asked for a key that a later block changed',
     file: 'src/store/flat-state.ts',
-    find: 'waitingBefore(waiting, probe.tagged)',
+    find: 'valueBeforeLayers(diffLayers, probe.tagged)',
     replace: 'undefined',
     test: BASE,
   },
   {
     name: 'store: a merge writes no tombstone',
     file: 'src/store/diff-layers/merge.ts',
-    find: 'value.length === 0 && !hasHoles',
+    find: 'value.length === 0 && !hasPartialState',
     replace: 'value.length === 0',
     test: BASE,
   },
   {
     name: 'store: undo keeps a value of an older waiting block',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: 'if (waitingBefore(older, tagged) === undefined) ',
+    find: 'if (valueBeforeLayers(older, tagged) === undefined)',
     replace: '',
     test: BASE,
   },
   {
     name: 'store: a stretch is pruned one block early',
     file: 'src/store/history/segments.ts',
-    find: 'stretchOf(block + 1, level)',
-    replace: 'stretchOf(block + 2, level)',
+    find: 'segmentOf(block + 1, level)',
+    replace: 'segmentOf(block + 2, level)',
     test: WHOLE,
   },
   {
