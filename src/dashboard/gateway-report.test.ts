@@ -38,7 +38,7 @@ test('statusFromGateway computes a verdict from the gateway report alone', () =>
   assert.equal(title(report({ masters: [master('m1', { client: 'away' })] })), 'Execution client is down')
   const refusing = master('m1', { conditions: ['master/block-rejected'] })
   assert.equal(title(report({ masters: [refusing] })), 'Master stalled')
-  assert.match(title(report({ masters: [refusing, master('m2')] })), /^m1: a block .* is refused$/)
+  assert.match(title(report({ masters: [refusing, master('m2')] })), /^m1: a block .* was rejected$/)
   const stalled = replica('r1', { conditions: ['chain/stalled'] })
   assert.equal(title(report({ replicas: [stalled] })), 'Chain stalled')
 })

@@ -97,7 +97,7 @@ test('/fence rejects the content types that a web page can send', async () => {
 test('a master publishes a fence for another master, but not for itself', async () => {
   const published: unknown[] = []
   const fencing = createFencePublisher('m1', {
-    readBack: { trust: () => ({ whyNotFence: () => undefined }) } as unknown as ReadBack,
+    readBack: { trust: () => ({ validateFence: () => undefined }) } as unknown as ReadBack,
     publisher: { append: async (body) => published.push(body) > 0 },
   })
   const fence = { kind: 'fence', master: 'm2', from: 1 } as const

@@ -161,7 +161,7 @@ class RemoteRecordLog implements TrimmableLog {
       // A trim of thousands of segments takes minutes.
       if ([...this.#pending.values()].every(({ kind }) => kind === 'trim')) return
       if (++this.#silentChecks < SILENT_CHECKS_MAX) return this.#checkLater()
-      this.#onLost(`no answer within ${FEED_HOST_TIMEOUT_MS} ms`)
+      this.#onLost(`no response within ${FEED_HOST_TIMEOUT_MS} ms`)
       this.#connection.close('dropQueued')
     })
   }

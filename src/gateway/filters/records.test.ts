@@ -8,11 +8,11 @@ import { createFilterRecords } from './records.ts'
 test('a filter lookup ignores replicas that have been down for longer than the filter timeout', async () => {
   const clock = createVirtualClock()
   const times = createStatusTimestamps(clock)
-  const ask = async () => ({
+  const request = async () => ({
     kind: 'answer',
-    answer: { items: [{ kind: 'answered', json: '{"result":null}' }] },
+    response: { items: [{ kind: 'answered', json: '{"result":null}' }] },
   })
-  const link = { group: 'r3', member: { streams: 1 }, heard: () => undefined, ask } as never
+  const link = { group: 'r3', member: { streams: 1 }, lastStatus: () => undefined, request } as never
   const records = createFilterRecords({
     clock,
     times,
@@ -27,13 +27,13 @@ test('a filter lookup ignores replicas that have been down for longer than the f
 
 test('a filter lookup retries a replica whose response was late', async () => {
   const clock = createVirtualClock()
-  const ask = async () => {
+  const request = async () => {
     if (clock.nowMs() > 0)
-      return { kind: 'answer', answer: { items: [{ kind: 'answered', json: '{"result":"ended"}' }] } }
+      return { kind: 'answer', response: { items: [{ kind: 'answered', json: '{"result":"ended"}' }] } }
     await clock.sleep(2_000)
     return { kind: 'late' }
   }
-  const link = { group: 'r1', member: { streams: 1 }, heard: () => undefined, ask } as never
+  const link = { group: 'r1', member: { streams: 1 }, lastStatus: () => undefined, request } as never
   const records = createFilterRecords({
     clock,
     times: createStatusTimestamps(clock),
@@ -50,8 +50,13 @@ test('a filter record is stored in each of two generations', async () => {
   const items = [{ kind: 'answered', json: JSON.stringify({ result: record }) }]
   const asked: number[] = []
   const replicas = [1, 1, 1, 2, 2].map((generation, i) => ({
-    ...{ address: `r${i}`, group: `r${i}`, member: { cluster: 'c', generation }, heard: () => undefined },
-    ask: async () => (asked.push(generation), { kind: 'answer', answer: { items } }),
+    ...{
+      address: `r${i}`,
+      group: `r${i}`,
+      member: { cluster: 'c', generation },
+      lastStatus: () => undefined,
+    },
+    request: async () => (asked.push(generation), { kind: 'answer', response: { items } }),
   }))
   const links = { all: () => replicas as never, members: () => [] }
   const records = createFilterRecords({ clock, times: createStatusTimestamps(clock), links })

@@ -28,7 +28,7 @@ function stuckClient(debug: 'open' | 'closed') {
     info: () => {},
     warn: (_: string, facts?: object) => warnings.push(JSON.stringify(facts)),
   }
-  const session = { parts: { client }, clientCare: createClientCareTracker(log) } as unknown as Session
+  const session = { deps: { client }, clientCare: createClientCareTracker(log) } as unknown as Session
   const engine = { request: async () => ({ result: { payloadStatus: { status: 'VALID' } } }) }
   const readBack = { heads: () => undefined } as unknown as ReadBack
   return { asked: requests, warnings, move: () => moveHead(session, engine, readBack, refAt(96), refAt(105)) }

@@ -157,7 +157,8 @@ class Pair {
     const some = Array.from({ length: 12 }, () => Math.floor(this.#random() * (this.head() + 1)))
     for (const number of new Set([...edges, ...some]))
       if (number >= this.#historyFrom && number <= this.head()) this.#compareAt(snapshot, number)
-    if (this.#historyFrom > 0) assert.throws(() => snapshot.stateAt(this.#historyFrom - 1), /horizon/)
+    if (this.#historyFrom > 0)
+      assert.throws(() => snapshot.stateAt(this.#historyFrom - 1), /state history window/)
     snapshot.release()
   }
 

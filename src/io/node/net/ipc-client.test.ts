@@ -72,7 +72,7 @@ test('the IPC client fails only the call whose response is oversized', async () 
 test('the IPC client closes the connection on any other oversized message', async () => {
   const { texts, lost } = await talk('x4000002')
   assert.deepEqual(texts, ['welcome'])
-  assert.match(String(lost), /over 4000000 bytes/)
+  assert.match(String(lost), /exceeds 4000000 bytes/)
 })
 
 test('the IPC client reports the loss when the node closes the socket', async () => {

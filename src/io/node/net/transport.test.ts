@@ -116,7 +116,7 @@ test('a length prefix over the limit closes the connection', async () => {
       socket.on('error', () => {})
       socket.write(Buffer.from([255, 255, 255, 255, 1]))
     }),
-    /over 67108864/,
+    /over the limit of 67108864/,
   )
 })
 

@@ -96,7 +96,7 @@ function watchSilence(socket: Socket, peer: { ping(): void; fail(reason: Fault):
     silentChecks = socket.bytesRead === readBytes ? silentChecks + 1 : 0
     readBytes = socket.bytesRead
     if (silentChecks === SILENT_CHECKS_MAX)
-      peer.fail(new Fault('net/lost', `received nothing for ${IDLE_TIMEOUT_MS} ms, not even a pong`))
+      peer.fail(new Fault('net/lost', `no data or pong received for ${IDLE_TIMEOUT_MS} ms`))
     else if (silentChecks > 0) peer.ping()
   }, CHECK_EVERY_MS).unref()
 }
