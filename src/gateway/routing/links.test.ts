@@ -15,13 +15,13 @@ import { startStubMaster } from '#gateway/testing/stub-master.ts'
 import { block, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
 import { openLinks } from './links.ts'
 
-function rig(replica: readonly string[]) {
+function rig(replica: readonly string[], secret = SECRET) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const scope = openScope('test')
   const open = (deps: Partial<Parameters<typeof openLinks>[1]> = {}) =>
     openLinks(
-      { gateway: 'test', secret: SECRET },
+      { gateway: 'test', secret },
       {
         ...{ transport, clock, log: silent, directory: createDirectory({ replica, master: [] }) },
         random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
@@ -57,6 +57,16 @@ test('openLinks rejects a master that is configured as a replica, and logs its n
   await clock.advance(50)
   assert.equal(links.get('m:1'), undefined)
   assert.match(String(errors[0]), /m:1 is a master: list it among the masters/)
+  await scope.close()
+})
+
+test('openLinks logs a failed handshake as an error, once', async () => {
+  const errors: string[] = []
+  const { clock, transport, scope, open } = rig(['r:1'], `not ${SECRET}`)
+  await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
+  open({ log: { ...silent, error: (message) => errors.push(message) } })
+  await clock.advance(5_000)
+  assert.deepEqual(errors, ['replica rejected'])
   await scope.close()
 })
 

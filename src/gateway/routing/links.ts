@@ -234,7 +234,7 @@ export function openLinks(
       } catch (error) {
         if (!(error instanceof Fault)) throw error
         failures++
-        const isWrong = /^(gateway|door)\//.test(error.code)
+        const isWrong = /^(gateway|handshake)\//.test(error.code)
         if (isWrong && error.message !== lastError)
           deps.log.error(`${role} rejected`, { address, error: error.message })
         // The processes of a cluster start in any order, so log only a persistent failure, and only once.
