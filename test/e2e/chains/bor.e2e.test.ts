@@ -99,7 +99,7 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
   await waitFor(
     'the end of --block-history',
     60_000,
-    () => /ends here.*block="2 /.exec(cluster.replicas[0]?.process.log ?? '') ?? undefined,
+    () => /backfill cannot go past.*block="2 /.exec(cluster.replicas[0]?.process.log ?? '') ?? undefined,
   )
   assert.deepEqual(await ask('eth_getBlockReceipts', '0x3'), [])
 })

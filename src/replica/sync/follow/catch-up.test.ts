@@ -143,7 +143,10 @@ test('catch-up with read-ahead threads gives the same store, even if one dies af
       await runReplica(feed, kv, limits, { reader, log })
       assert.deepEqual(allRows(kv), expected)
       if (reader.messagesMax === Number.POSITIVE_INFINITY)
-        assert.ok(!warnings.some((text) => text.includes('reads ahead')), 'readers read to the end')
+        assert.ok(
+          !warnings.some((text) => text.includes('read-ahead thread stopped')),
+          'readers read to the end',
+        )
     }),
     { numRuns: 25 },
   )
