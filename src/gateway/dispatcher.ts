@@ -201,7 +201,7 @@ async function dispatchEach(
   }
 }
 
-/** In order, at most FORWARD_CONCURRENCY at a time. */
+/** Maps the items in order, at most `FORWARD_CONCURRENCY` at a time. */
 async function mapInChunks<T, U>(items: readonly T[], work: (item: T) => Promise<U> | U): Promise<U[]> {
   if (items.length === 1) return [await work(items[0] as T)]
   const out: U[] = []

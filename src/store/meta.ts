@@ -100,11 +100,11 @@ export function decodeIdentity(row: Uint8Array): StoreIdentity {
 }
 
 function unsupportedSchema(version: unknown): Fault<'store/schema'> {
-  const remove = 'remove its directory and start again; it is filled from a snapshot or the feed'
+  const remove = 'remove its directory and restart to resync from a snapshot or the feed'
   return new Fault(
     'store/schema',
     typeof version === 'number'
-      ? `the store has schema ${version}, but this release reads schema ${SCHEMA}: start the release that wrote it, or ${remove}`
+      ? `the store has schema ${version}, but this release reads schema ${SCHEMA}: run the release that wrote it, or ${remove}`
       : `the store was written by a development build with an unsupported layout: ${remove}`,
     { stored: version, read: SCHEMA },
   )

@@ -203,7 +203,7 @@ test('initialise rejects a store with another identity and reports both identiti
 
 test('openStore rejects a newer schema, and a development build whose schema number was also 1', () => {
   const cases = [
-    ['{"version":2}', /schema 2, but this release reads schema 1: start the release that wrote it/],
+    ['{"version":2}', /schema 2, but this release reads schema 1: run the release that wrote it/],
     ['{"schema":1}', /development build .* remove its directory/],
   ] as const
   for (const [identity, message] of cases) {

@@ -1,7 +1,8 @@
 /**
- * Crowds of WebSockets subscribe to `newHeads` and `logs` at one gateway, while the chain grows and is reorganised.
- * Each client must get exactly the events that geth sends, none before its block is served, and the gateway's memory
- * is bounded. The delay from the served head to the client is reported, not judged.
+ * Chaos scenario: thousands of WebSockets subscribe to `newHeads` and `logs` at one gateway while the chain
+ * grows and reorgs. Each subscriber must receive exactly the events that geth sends, none before its block is
+ * served, and the gateway's memory must stay bounded. The delay from the served head to the subscriber is
+ * reported, but does not affect the result.
  */
 import { readFileSync } from 'node:fs'
 import { pad } from 'viem'

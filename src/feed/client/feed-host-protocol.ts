@@ -1,6 +1,9 @@
 /**
- * Messages between a feed host and its clients, after the handshake: one byte of kind, an id that pairs answers with requests, big-endian
- * integers. The host pushes a tail within a window: the client acknowledges the bytes that it has taken.
+ * Wire protocol between a feed host and its clients, after the handshake.
+ *
+ * A message starts with one byte for its kind and an id that pairs responses with requests. Integers are
+ * big-endian. A tail is pushed under window-based flow control: the client acknowledges the bytes that it has
+ * consumed.
  */
 import { assert } from '#lib/assert.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'

@@ -161,7 +161,7 @@ export interface Heartbeat {
   }
   /** The forks that the client has scheduled after the feed's first block. Never empty. */
   readonly forks?: readonly AnnouncedFork[]
-  /** The number of the feed's living base, as far as this master has read. Absent on a feed from genesis. */
+  /** The number of the feed's start block, as far as this master has read. Absent on a feed from genesis. */
   readonly startBlockNumber?: number
   /** Accompanies `startBlockNumber`, which reflects all records below this position. */
   readonly readTo?: number

@@ -28,7 +28,10 @@ export interface Forwarder {
     call: ForwardRequest,
     limits: { readonly untilMs: number; readonly caller: Caller },
   ): Promise<ForwardResponse | undefined>
-  /** The answers of all clients at the head. After the first one that can tell, the others have FORWARD_HEDGE_MS. */
+  /**
+   * Queries all execution clients that are at the head. After the first conclusive response, the others have
+   * `FORWARD_HEDGE_MS` to respond.
+   */
   requestAll(call: ForwardRequest, limits: CallLimits): Promise<readonly ForwardResponse[]>
 }
 
@@ -139,7 +142,10 @@ function readsPending(method: string, params: unknown): boolean {
   return methodOf(method)?.where === 'master' || (JSON.stringify(params) ?? '').includes('"pending"')
 }
 
-/** The first answer of these links, each asked FORWARD_HEDGE_MS after the one before, or as soon as that one fails. The others are cancelled. */
+/**
+ * Sends a hedged request: each link is tried `FORWARD_HEDGE_MS` after the previous one, or as soon as that
+ * one fails. Returns the first response and cancels the rest.
+ */
 async function hedged(
   links: readonly Link[],
   { caller, clock }: { readonly caller: Caller; readonly clock: Clock },

@@ -130,7 +130,7 @@ export async function switchFeed(
       if (found === undefined)
         throw new Fault(
           'switch/no-group',
-          `no gateway has served the front "${group}": start the gateways with this --control and --group`,
+          `gateway group "${group}" not found: start the gateways with the same --control and --group`,
         )
       if (order === undefined) await writeOrder({ cluster, generation, isForced, lease })
       const answer = order && order.lease !== lease ? 'another switch is in progress' : order?.answer

@@ -27,7 +27,7 @@ export interface SegmentHead {
   /** 16 bytes. */
   readonly identity: Uint8Array
   readonly first: number
-  /** Milliseconds since 1970, by the host's clock. */
+  /** The creation time in Unix milliseconds, by the host's clock. */
   readonly begunMs: number
   /**
    * The previous segment, which was fully synced when this one began. Undefined in the log's first segment.

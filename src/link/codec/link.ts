@@ -1,7 +1,10 @@
 /**
- * The messages between a gateway (the caller) and a replica or a master (the port), over one stream of whole messages. The handshake at the
- * door `link` comes first (`net/`). Then requests go to the port, and answers in pieces and statuses come back. A message is one byte
- * of kind and a flat little-endian body. Every decoder refuses a message that its encoder would not write.
+ * Link protocol: the messages between a gateway (the caller) and a replica or master (the server), over one
+ * message-framed connection.
+ *
+ * After the handshake for the `link` service (`net/`), the caller sends requests, and the server sends
+ * response pieces and statuses. A message is a one-byte kind followed by a flat little-endian body. Decoders
+ * reject any message that the encoder would not produce.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Piece, OutgoingPiece } from './response.ts'
@@ -66,7 +69,7 @@ export interface LinkRequest {
   readonly body: Uint8Array
   /** The caller's span (W3C Trace Context), if the request is traced. */
   readonly traceparent?: string | undefined
-  /** The key of the user's client (lib/fairness/fair-share-quota.ts). */
+  /** Identifies the end user, for fair-share quotas (lib/fairness/fair-share-quota.ts). */
   readonly client?: number | undefined
 }
 

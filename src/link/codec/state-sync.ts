@@ -77,7 +77,7 @@ const MESSAGES = {
     request: { rlp: bytes, senders: list, chainConfig: text, revision: number },
     response: { rows },
   },
-  /** Of a replica: see io/storage/object-store.ts. An absent object is empty. */
+  /** Served by a replica: see io/storage/object-store.ts. A missing object is returned as empty. */
   listObjects: { request: { folder: text }, response: { listed } },
   /**
    * A caller that sets `callerName` needs a slot to download a long chunk. If none is free, it receives only

@@ -77,7 +77,7 @@ function checkSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
   if (isWithin(schema, RECORD_VERSIONS_WRITTEN)) return
   throw new Fault(
     'master/old-schema',
-    `the feed has schema ${schema}, but a master of this release writes ${rangeText(RECORD_VERSIONS_WRITTEN)}: run "drover feed upgrade" of the release before this one, then start this master again`,
+    `the feed has schema ${schema}, but a master of this release writes ${rangeText(RECORD_VERSIONS_WRITTEN)}: run "drover feed upgrade" with the previous release, then restart this master`,
     { schema },
   )
 }

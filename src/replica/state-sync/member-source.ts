@@ -46,7 +46,7 @@ export function memberSource(name: string, sendRequest: StateRequester, deps: De
       try {
         return (await sendRequest('slotCount', { account })).slots
       } catch (error) {
-        // The other replica still copies.
+        // The other replica is still syncing.
         if (faultCode(error) === 'net/request-rejected' || faultCode(error) === 'state-sync/not-ready')
           return undefined
         throw error

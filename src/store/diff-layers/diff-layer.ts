@@ -1,7 +1,10 @@
 /**
- * The changes of one block that is served but not yet in the tables of the state. Its sorted keys are in `changes`,
- * as those of every block. Its values are one list in the same order: `bytes 1 ‖ value after ‖ bytes 1 ‖ value
- * before`. Only a store without a first state fills in the values before. The list is in `meta`.
+ * A diff layer: the state changes of one block that is already served but not yet merged into the state
+ * tables.
+ *
+ * Its sorted keys are in the `changes` table, like those of every block. Its values form one list in the same
+ * order, stored in `meta`: `length 1 ‖ value after ‖ length 1 ‖ value before`. Only a partial-state store
+ * fills in the values before.
  */
 import { assert } from '#lib/assert.ts'
 import { concatBytes, utf8 } from '#lib/bytes.ts'

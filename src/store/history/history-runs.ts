@@ -1,6 +1,10 @@
 /**
- * The history of the state as runs, one for each stretch of blocks. An entry is `tagged key ‖ block 4 ‖ bytes 1 ‖ value
- * before`. A row is `stretch 4 ‖ last tagged key ‖ its block 4` → entries.
+ * Row layouts of state and trie history, which is stored as one sorted run (runs.ts) per segment of blocks.
+ *
+ *     entry   = tagged key ‖ block 4 ‖ length 1 ‖ previous value
+ *     row key = segment 4 ‖ last tagged key ‖ its block 4
+ *
+ * The value of a state history row is a list of entries.
  */
 import { compareBytes, concatBytes } from '#lib/bytes.ts'
 import type { ReadTx, Row } from '#io/storage/key-value.ts'

@@ -1,7 +1,10 @@
 /**
- * The layout of the index of logs. A posting says that a log has a term. It is one number of 53 bits: `term 30 ‖ block
- * of the epoch 7 ‖ log index 16`. A run has the sorted postings of 1, 16 or 128 blocks, as big-endian doubles, which
- * sort like their values. A row's key is `0xf0 + level ‖ first block 4 ‖ last posting 8`.
+ * Row layout of the log index, an inverted index from terms to logs. A posting records that a log contains a
+ * term. A run holds the sorted postings of 1, 16 or 128 blocks as big-endian doubles, whose bytes sort like
+ * their values.
+ *
+ *     posting (53 bits) = term 30 ‖ block within the epoch 7 ‖ log index 16
+ *     row key (bytes)   = 0xf0 + level ‖ first block 4 ‖ last posting 8
  */
 import { concatBytes } from '#lib/bytes.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'

@@ -10,7 +10,7 @@ import { stored } from '#store/testing/stored.ts'
 import { bodyValue, readBody, readGroup } from './body-rows.ts'
 
 for (const count of [0, 1, 32, 33, 64, 200])
-  test(`a body of ${count} transactions is read whole and by group`, () => {
+  test(`readBody and readGroup decode a body of ${count} transactions`, () => {
     const withdrawals = [{ index: 1n, validatorIndex: 2n, address: makeAddress(3), amount: 4n }]
     const frame = createChainBuilder().next({ logs: Array.from({ length: count }, () => []), withdrawals })
     const [{ senders }, transactions] = [frame.block, frame.block.transactions.map(({ raw }) => raw)]

@@ -1,8 +1,10 @@
 /**
- * The stored body of a block. Its transactions are compressed in groups, so that reading one expands few others. Each
- * group is encoded as a body of its own, and the last one has the ommers and withdrawals. The value is `provenance 35 ‖
- * 0xff ‖ groups 4 ‖ where each group begins and the last ends, 4 each ‖ groups`. A small body is
- * `provenance 35 ‖ its only group`.
+ * Stores block bodies. Transactions are compressed in groups, so that reading one decompresses only a few
+ * others. Each group is encoded as a body of its own, and the last group includes the ommers and withdrawals.
+ *
+ *     value = provenance 35 ‖ 0xff ‖ group count 4 ‖ offset of each group and of the end, 4 each ‖ groups
+ *
+ * A small body is `provenance 35 ‖ its only group`.
  */
 import { type Block, type Frame, LEVELS, SOURCES } from '#chain/block/frame.ts'
 import { assert } from '#lib/assert.ts'

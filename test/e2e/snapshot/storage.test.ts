@@ -1,4 +1,4 @@
-/** A folder and a real S3 server keep objects alike. */
+/** Runs the same object storage checks against a directory and a real S3 server. */
 import assert from 'node:assert/strict'
 import { getRandomValues } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -42,7 +42,8 @@ export function detectDispute(state: FeedState, producer: string, reported: Chec
 }
 
 /**
- * A dev node changes its state without a block, so its masters may differ although none is wrong.
+ * Checks whether a dispute halts this feed. It does not with a dev node, unless masters must agree: a dev
+ * node changes state without a block, so its masters may differ although none is wrong.
  */
 function stopsAtDisputes({ goesBack, agree }: FeedState): boolean {
   return !goesBack || agree > 1

@@ -18,7 +18,7 @@ interface Holder {
   readonly pid: number
   /** The process start time in kernel ticks. Empty if the system does not report it. */
   readonly started: string
-  /** The kernel's name for the container's pids. Undefined on other systems than Linux. */
+  /** The holder's PID namespace. Undefined on systems other than Linux. */
   readonly pids?: string | undefined
   /** The name of the holder's liveness socket. Undefined if the volume does not support sockets. */
   readonly socket?: string | undefined

@@ -36,7 +36,7 @@ after(() => {
   server.close()
 })
 
-/** Sends after the welcome, and closes after one further text. */
+/** Sends a message after the welcome, and closes after one further message. */
 async function talk(send: string, options = limits, at = url): Promise<{ texts: string[]; lost: unknown }> {
   const connection = await client.connect(at, options)
   const { promise, resolve } = Promise.withResolvers<unknown>()

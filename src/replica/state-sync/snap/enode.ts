@@ -16,7 +16,7 @@ export function parseEnode(enode: string): PeerAddress {
     return { id: fromHex(`0x${key}`), host, port: Number(port) }
   throw new Fault(
     'peer/address',
-    `"${enode}" is not the address of an open peer port: expected enode://KEY@HOST:PORT, as in the client's log. A client without one, such as geth --dev, cannot be copied: leave out --state-sync, or give drover dev --state on-demand`,
+    `"${enode}" is not the address of an open P2P port: expected enode://KEY@HOST:PORT, as in the client's log. State cannot be synced from a client without one, such as geth --dev: omit --state-sync, or run drover dev --state on-demand`,
   )
 }
 

@@ -83,7 +83,7 @@ export function createFeedHealth(
       backSinceMs = undefined
       return
     }
-    // Heartbeats may be further apart than RECOVERY_MS, so the time between two records counts.
+    // Heartbeats may be further apart than RECOVERY_MS, so measure the time between two records.
     const isBack = silentMs <= options.staleAfterMs && sharedStatus.applied() >= sharedStatus.feedEnd()
     if (!isBack) backSinceMs = undefined
     else backSinceMs ??= nowMs
