@@ -135,7 +135,7 @@ for (const unit of units)
       assert.ok(name.startsWith('DROVER_') || text.includes(`\${${name}}`), `no command reads ${name}`)
   })
 
-test('the build of the image gets each file that its bundler reads', async () => {
+test('.dockerignore admits every file that the image build copies or bundles', async () => {
   const { metafile } = await build({
     ...{ absWorkingDir: join(deploy, '..'), entryPoints: ['tools/release/bundle.ts', 'src/cli/main.ts'] },
     ...{ bundle: true, format: 'esm', platform: 'node', outdir: 'unwritten', write: false, metafile: true },
@@ -144,8 +144,11 @@ test('the build of the image gets each file that its bundler reads', async () =>
   const given = read('../.dockerignore').match(/(?<=^!).*/gm) ?? []
   const isGiven = (file: string): boolean =>
     file.startsWith('node_modules/') || given.some((glob) => matchesGlob(file, `${glob}{,/**}`))
+  const copied = [...read('../Containerfile').matchAll(/^COPY (?!--from|\. )(.*) \S+$/gm)].flatMap(
+    ([, sources = '']) => sources.split(' '),
+  )
   assert.deepEqual(
-    Object.keys(metafile.inputs).filter((file) => !isGiven(file)),
+    [...copied, ...Object.keys(metafile.inputs)].filter((file) => !isGiven(file)),
     [],
   )
 })
