@@ -1,5 +1,5 @@
-# docker build -f Containerfile -t drover .    (or podman, or buildah)
-# The base needs Node 24, npm, a shell and glibc.
+# Build with docker, podman or buildah: docker build -f Containerfile -t drover .
+# The base image must provide Node 24, npm, a shell and glibc.
 ARG BASE=node:24-slim
 
 FROM ${BASE} AS build
