@@ -14,7 +14,7 @@ test('a control store of three real members', async (t) => {
     DroverProcess.run('control', ...words, ...rig.flags, '--control-timeout=60s')
   const [first] = rig.members as [RigMember]
   const listen = `127.0.0.1:${await freePort()}`
-  const carrier = new DroverProcess(
+  const feedHost = new DroverProcess(
     ...[
       'feed',
       'serve',
@@ -24,9 +24,19 @@ test('a control store of three real members', async (t) => {
       ...rig.flags,
       '--control-timeout=500ms',
     ],
-    ...['--control-id=4', '--control-datadir', join(rig.dir, '4'), '--control-listen', listen],
   )
-  t.after(() => carrier.kill('SIGKILL'))
+  const replacement = new DroverProcess(
+    ...[
+      'control',
+      'serve',
+      '--control-id=4',
+      '--control-datadir',
+      join(rig.dir, '4'),
+      '--control-listen',
+      listen,
+    ],
+  )
+  t.after(() => Promise.all([feedHost, replacement].map((process) => process.kill('SIGKILL'))))
   await controlContract(t, rig.client)
 
   await t.test(
@@ -56,16 +66,18 @@ test('a control store of three real members', async (t) => {
     assert.match(output, /control\/data-lost/)
     assert.equal(code, 1)
   })
-  await t.test('a feed host takes a setting, and carries the member that replaces the lost one', async () => {
+  await t.test('a feed host applies a setting, and a new member replaces the lost one', async () => {
     assert.equal((await run('setting', 'set', 'feed', 'metrics-port', '0')).code, 0)
-    assert.ok('metrics' in (await carrier.start()))
+    assert.ok('metrics' in (await feedHost.start()))
+    await replacement.start()
     const { output } = await run('add', `4=${listen}`, '--replace=1')
     assert.deepEqual(output.match(/^\d(?= .*(voter|leader))/gm), ['2', '3', '4'])
   })
   await t.test('without a quorum the feed host starts with the last known setting', async () => {
     await Promise.all(rig.members.map(({ process }) => process.kill('SIGKILL')))
-    assert.equal(await carrier.kill('SIGTERM'), 0)
-    assert.ok('metrics' in (await carrier.start()))
+    for (const process of [feedHost, replacement]) assert.equal(await process.kill('SIGTERM'), 0)
+    await replacement.start()
+    assert.ok('metrics' in (await feedHost.start()))
     assert.deepEqual(await run('get', 'row', '--read=any'), { code: 0, output: '79\n' })
   })
 })
