@@ -14,7 +14,7 @@ import { renderTimeline } from './timeline.js'
 /** The server sends an update at least once a second. */
 const STREAM_TIMEOUT_MS = 3_000
 const SECOND_MS = 1_000
-const TITLE_PREFIXES = { good: '', watch: '▲ ', bad: '■ ' }
+const TITLE_PREFIXES = { ok: '', warning: '▲ ', critical: '■ ' }
 
 /** @type {ClusterStatus | undefined} */
 let status
@@ -30,7 +30,7 @@ const isGatewayDown = () =>
 
 /** Replaces the last verdict, because a stale "healthy" is worse than none. @returns {Verdict} */
 const disconnectedVerdict = () => ({
-  level: 'bad',
+  level: 'critical',
   title: 'Disconnected from the dashboard server',
   effect: `The data below was last updated at ${formatTime(receivedAt)}.`,
   since: receivedAt + clockOffsetMs,

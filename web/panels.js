@@ -84,7 +84,7 @@ export function renderEvents(events) {
 export function renderSyncProgress(progress) {
   byId('sync-panel').hidden = progress === null
   if (progress === null) return
-  const rows = progress.fills.map(({ id, what, share, leftMs }) => {
+  const rows = progress.syncProgress.map(({ id, what, share, leftMs }) => {
     const eta = leftMs === null ? '' : `, about ${formatApproxDuration(leftMs)} left`
     const text = share === 1 ? 'complete' : `${(100 * share).toFixed(1)} %${eta}`
     return `<label><span>${escapeHtml(id)} ${escapeHtml(what)}</span><progress value="${share}"></progress><span>${text}</span></label>`

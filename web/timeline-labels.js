@@ -23,8 +23,8 @@ export function renderMemberLabels(members) {
 
 /** @param {Member} member @returns {Level} */
 function levelOf({ state, role }) {
-  if (state === 'at head' || state === 'starting') return 'good'
-  return role === 'replica' || role === 'master' ? 'watch' : 'bad'
+  if (state === 'at head' || state === 'starting') return 'ok'
+  return role === 'replica' || role === 'master' ? 'warning' : 'critical'
 }
 
 /** @param {Member} member @param {boolean} isLeaderKnown */

@@ -34,7 +34,7 @@ export interface ClusterStatus {
 /** How far an attached cluster is from serving reads without its execution client. */
 export interface Independence {
   /** Each replica's progress in state sync and block backfill. */
-  readonly fills: readonly {
+  readonly syncProgress: readonly {
     readonly id: string
     readonly what: string
     /** Completed fraction, from 0 to 1. */
@@ -45,7 +45,7 @@ export interface Independence {
   readonly needsClient: readonly string[]
 }
 
-export type Level = 'good' | 'watch' | 'bad'
+export type Level = 'ok' | 'warning' | 'critical'
 
 export interface Verdict {
   readonly level: Level

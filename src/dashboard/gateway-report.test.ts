@@ -10,7 +10,7 @@ const replica = (id: string, more: Partial<GatewayReport['replicas'][number]> = 
   ...{ routable: true, conditions: [], ...more },
 })
 const master = (id: string, more: Partial<GatewayReport['masters'][number]> = {}) => ({
-  ...{ address: `unix:/${id}`, id, client: 'there' as const, clientSeconds: 60, behind: 0, ...more },
+  ...{ address: `unix:/${id}`, id, client: 'connected' as const, clientSeconds: 60, behind: 0, ...more },
 })
 const report = (more: Partial<GatewayReport> = {}): GatewayReport => ({
   ...{
@@ -32,10 +32,13 @@ const title = (status: GatewayReport): string => statusFromGateway(status, AT_MS
 test('statusFromGateway computes a verdict from the gateway report alone', () => {
   assert.equal(title(report()), 'Healthy')
   assert.equal(title(report({ head: null })), 'Waiting for the first block')
-  const unreachable = replica('r2', { phase: 'away', routable: false, phaseSeconds: 30 })
+  const unreachable = replica('r2', { phase: 'unreachable', routable: false, phaseSeconds: 30 })
   assert.equal(title(report({ replicas: [replica('r1'), unreachable] })), 'Replica r2 is down')
   assert.equal(title(report({ masters: [master('m1', { client: 'unlinked' })] })), 'Master is down')
-  assert.equal(title(report({ masters: [master('m1', { client: 'away' })] })), 'Execution client is down')
+  assert.equal(
+    title(report({ masters: [master('m1', { client: 'unreachable' })] })),
+    'Execution client is down',
+  )
   const refusing = master('m1', { conditions: ['master/block-rejected'] })
   assert.equal(title(report({ masters: [refusing] })), 'Master stalled')
   assert.match(title(report({ masters: [refusing, master('m2')] })), /^m1: a block .* was rejected$/)

@@ -34,7 +34,7 @@ interface ReplicaReport {
   readonly conditions: readonly string[]
   readonly hasPartialState?: boolean
   readonly chainFrom?: number
-  readonly fills?: readonly SyncProgress[] | undefined
+  readonly syncProgress?: readonly SyncProgress[] | undefined
 }
 
 interface MasterReport {
@@ -53,8 +53,10 @@ export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): 
 }
 
 /** Returns true if the replica started with partial state and has not finished state sync. */
-export function lacksState({ hasPartialState: isPartial, fills = [] }: ReplicaReport): boolean {
-  return isPartial === true && !fills.some(({ what, permille }) => what === 'state' && permille === 1_000)
+export function lacksState({ hasPartialState: isPartial, syncProgress = [] }: ReplicaReport): boolean {
+  return (
+    isPartial === true && !syncProgress.some(({ what, permille }) => what === 'state' && permille === 1_000)
+  )
 }
 
 /** Returns true if some replica reports that the chain is stalled. */

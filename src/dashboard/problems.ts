@@ -44,43 +44,43 @@ export type ProblemText = Omit<Verdict, 'since'>
 
 export const PROBLEMS = {
   gatewayDown: ({ isDev }) => ({
-    level: 'bad',
+    level: 'critical',
     title: 'Gateway is down',
     effect: 'Requests to it fail. The replicas still serve at their own addresses.',
     advice: `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It needs no stored data.`,
   }),
   noBlockYet: () => ({
-    level: 'watch',
+    level: 'warning',
     title: 'Waiting for the first block',
     effect: 'Requests are served as soon as one replica has it.',
     advice: null,
   }),
   noReplica: () => ({
-    level: 'bad',
+    level: 'critical',
     title: 'No replica is available',
     effect: 'Requests wait, then fail.',
     advice: 'Check the first replica’s log: one cause often stops all replicas.',
   }),
   mastersDiffer: ({ head, dispute }) => ({
-    level: 'bad',
+    level: 'critical',
     title: 'Masters disagree about a block',
     effect: `The head stays at ${head}, whose state may be wrong. ${dispute?.text ?? 'The masters’ logs name both masters and a key'}.`,
     advice: `Check that key on a node that you trust, then fence the wrong master: drover fence MASTER --from ${dispute?.block ?? 'BLOCK'}.`,
   }),
   clientDown: ({ head, rejected }) => ({
-    level: 'bad',
+    level: 'critical',
     title: 'Execution client is down',
     effect: `Reads are served at ${head}. No new blocks arrive. ${rejected}`,
     advice: 'Restart the execution client. The masters resume automatically.',
   }),
   chainStalled: ({ head }) => ({
-    level: 'bad',
+    level: 'critical',
     title: 'Chain stalled',
     effect: `Reads are served at ${head}. Drover is working, but the execution client has no newer block.`,
     advice: 'Check the execution client and its consensus client.',
   }),
   feedStalled: ({ head, missingState }) => ({
-    level: 'bad',
+    level: 'critical',
     title: 'Feed stalled',
     effect: sentences(
       `Reads are served at ${head}, which is falling behind. A running master still accepts transactions.`,
@@ -89,19 +89,19 @@ export const PROBLEMS = {
     advice: 'Check the feed host or the brokers: they may be down or out of disk space.',
   }),
   noMaster: ({ isOne, head, rejected }) => ({
-    level: 'bad',
+    level: 'critical',
     title: isOne ? 'Master is down' : 'All masters are down',
     effect: `Reads are served at ${head}, which is falling behind. ${rejected}`,
     advice: 'Start a master. It resumes from the end of the feed.',
   }),
   allImpaired: ({ who, head, condition: { message, detail, remedy } }) => ({
-    level: 'bad',
+    level: 'critical',
     title: `${who}: ${message}`,
     effect: sentences(sentence(detail), `Reads are served at ${head}, which may fall behind.`),
     advice: sentence(remedy),
   }),
   mastersStalled: ({ isOne, head, missingState }) => ({
-    level: 'bad',
+    level: 'critical',
     title: isOne ? 'Master stalled' : 'Masters stalled',
     effect: sentences(
       `Reads are served at ${head}, which is falling behind. Transactions still reach the execution client.`,
@@ -110,7 +110,7 @@ export const PROBLEMS = {
     advice: 'A block may not match its header, or the feed is slow. Check the masters’ logs.',
   }),
   mastersCatchUp: ({ head, ahead, left, missingState }) => ({
-    level: 'watch',
+    level: 'warning',
     title: `Masters are catching up${timeLeft(left)}`,
     effect: sentences(
       `Reads are served at ${head}, and the execution client is ${ahead} ahead.`,
@@ -119,7 +119,7 @@ export const PROBLEMS = {
     advice: 'Wait. If the lag grows, the masters’ machine is too slow.',
   }),
   impaired: ({ who, failures, condition: { message, detail, remedy } }) => ({
-    level: 'watch',
+    level: 'warning',
     title: `${who}: ${message}`,
     effect: sentences(sentence(detail), failures),
     advice: sentence(remedy),
@@ -127,7 +127,7 @@ export const PROBLEMS = {
   replicaDown: ({ who, isOne, failures, serving, isDev }) => {
     const restart = isOne ? 'Restart it: it' : 'Restart them: each'
     return {
-      level: 'watch',
+      level: 'warning',
       title: isOne ? `Replica ${who} is down` : `Replicas ${who} are down`,
       effect: sentences(failures, serving),
       advice: isDev
@@ -136,13 +136,13 @@ export const PROBLEMS = {
     }
   },
   replicaCatchesUp: ({ who, isOne, failures, serving, left }) => ({
-    level: 'watch',
+    level: 'warning',
     title: `${isOne ? `Replica ${who} is` : `Replicas ${who} are`} catching up${timeLeft(left)}`,
     effect: sentences(failures, serving),
     advice: left === null ? 'Wait. If the lag grows, the disk or the CPU is too slow.' : null,
   }),
   oneMasterDown: ({ who, isOne, failures, isDev }) => ({
-    level: 'watch',
+    level: 'warning',
     title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
     effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',

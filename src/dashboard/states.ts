@@ -11,8 +11,8 @@ const BLOCKS_TOLERATED = 3
 const TIME_TOLERATED_MS = 2_000
 const BLOCK_TIME_MS_DEFAULT = 1_000
 
-export type ReplicaPhase = 'ready' | 'catchingUp' | 'draining' | 'away'
-export type ClientPhase = 'there' | 'maintained' | 'silent' | 'away' | 'unlinked'
+export type ReplicaPhase = 'ready' | 'catchingUp' | 'draining' | 'unreachable'
+export type ClientPhase = 'connected' | 'maintenance' | 'silent' | 'unreachable' | 'unlinked'
 
 export function isFarBehind(blocks: number | null, blockTimeMs: number | null): boolean {
   const tolerated = Math.max(BLOCKS_TOLERATED, TIME_TOLERATED_MS / (blockTimeMs ?? BLOCK_TIME_MS_DEFAULT))
@@ -24,7 +24,7 @@ export function replicaState(
   behind: number | null,
   blockTimeMs: number | null,
 ): MemberState {
-  if (phase === 'away') return 'down'
+  if (phase === 'unreachable') return 'down'
   if (phase === 'draining') return 'draining'
   return phase === 'catchingUp' || isFarBehind(behind, blockTimeMs) ? 'catching up' : 'at head'
 }
@@ -32,7 +32,7 @@ export function replicaState(
 /** Returns a master's state. A master is up as long as it is linked, even if its execution client is not. */
 export function masterState(client: ClientPhase): MemberState {
   if (client === 'unlinked') return 'down'
-  return client === 'maintained' ? 'maintaining' : 'at head'
+  return client === 'maintenance' ? 'maintaining' : 'at head'
 }
 
 /**
@@ -42,7 +42,7 @@ export function masterState(client: ClientPhase): MemberState {
  */
 export function clientState(clients: readonly ClientPhase[], isStalled: boolean): MemberState {
   const known = clients.filter((phase) => phase !== 'unlinked')
-  const isDown = known.length > 0 && known.every((phase) => phase === 'away' || phase === 'silent')
+  const isDown = known.length > 0 && known.every((phase) => phase === 'unreachable' || phase === 'silent')
   if (isDown) return 'down'
   return isStalled ? 'stalled' : 'at head'
 }

@@ -45,136 +45,136 @@ const format = ({ level, title, effect, advice }: Verdict): string =>
 
 /** Each situation with the full text of its verdict. */
 const CASES: readonly (readonly [string, VerdictInput, string])[] = [
-  ['a healthy cluster', cluster(), 'good: Healthy. All 3 replicas are serving the latest block.'],
+  ['a healthy cluster', cluster(), 'ok: Healthy. All 3 replicas are serving the latest block.'],
   [
     'a healthy cluster of one replica',
     { ...cluster(), members: [member('r1', 'replica')] },
-    'good: Healthy. r1 is serving the latest block.',
+    'ok: Healthy. r1 is serving the latest block.',
   ],
   [
     'a healthy cluster of two replicas',
     { ...cluster(), members: [member('r1', 'replica'), member('r2', 'replica')] },
-    'good: Healthy. Both replicas are serving the latest block.',
+    'ok: Healthy. Both replicas are serving the latest block.',
   ],
   [
     'a replica that the gateway does not route to',
     cluster({ r2: { active: false } }),
-    'good: Healthy. 2 of 3 replicas are serving. The gateway is not routing to r2.',
+    'ok: Healthy. 2 of 3 replicas are serving. The gateway is not routing to r2.',
   ],
   [
     'a gateway that is down',
     cluster({ gateway: down() }),
-    'bad: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → Restart it. It needs no stored data.',
+    'critical: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → Restart it. It needs no stored data.',
   ],
   [
     'a gateway that is down in a dev cluster',
     cluster({ gateway: down() }, { dev: {} }),
-    'bad: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → No action needed: it restarts automatically. It needs no stored data.',
+    'critical: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → No action needed: it restarts automatically. It needs no stored data.',
   ],
   [
     'a cluster before its first block',
     cluster({}, { served: null }),
-    'watch: Waiting for the first block. Requests are served as soon as one replica has it.',
+    'warning: Waiting for the first block. Requests are served as soon as one replica has it.',
   ],
   [
     'a cluster without replicas',
     cluster({ r1: down(), r2: down(), r3: lagging() }),
-    'bad: No replica is available. Requests wait, then fail. → Check the first replica’s log: one cause often stops all replicas.',
+    'critical: No replica is available. Requests wait, then fail. → Check the first replica’s log: one cause often stops all replicas.',
   ],
   [
     'an execution client that is down',
     cluster({ client: down() }),
-    'bad: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Restart the execution client. The masters resume automatically.',
+    'critical: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Restart the execution client. The masters resume automatically.',
   ],
   [
     'a chain without new blocks',
     cluster({ client: { state: 'stalled' } }),
-    'bad: Chain stalled. Reads are served at block 5,166. Drover is working, but the execution client has no newer block. → Check the execution client and its consensus client.',
+    'critical: Chain stalled. Reads are served at block 5,166. Drover is working, but the execution client has no newer block. → Check the execution client and its consensus client.',
   ],
   [
     'an execution client that is down while replicas have partial state',
     cluster({ client: down() }, ATTACHED),
-    'bad: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the execution client. → Restart the execution client. The masters resume automatically.',
+    'critical: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the execution client. → Restart the execution client. The masters resume automatically.',
   ],
   [
     'an attached cluster without masters',
     cluster({ m1: down(), m2: down() }, ATTACHED),
-    'bad: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected, and so are reads that need the execution client. → Start a master. It resumes from the end of the feed.',
+    'critical: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected, and so are reads that need the execution client. → Start a master. It resumes from the end of the feed.',
   ],
   [
     'an attached cluster whose masters are far behind',
     cluster({ m1: lagging({ active: true }) }, ATTACHED),
-    'watch: Masters are catching up. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. Reads fail if no replica has the state. → Wait. If the lag grows, the masters’ machine is too slow.',
+    'warning: Masters are catching up. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. Reads fail if no replica has the state. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a feed that no master can reach',
     cluster({ m1: has('feed/unreachable'), m2: down() }),
-    'bad: Feed stalled. Reads are served at block 5,166, which is falling behind. A running master still accepts transactions. → Check the feed host or the brokers: they may be down or out of disk space.',
+    'critical: Feed stalled. Reads are served at block 5,166, which is falling behind. A running master still accepts transactions. → Check the feed host or the brokers: they may be down or out of disk space.',
   ],
   [
     'a full disk',
     cluster({ r2: has('store/disk-low', 'feed/low-retention') }),
-    'watch: r2: the disk is full. Block writes are paused. No request failed in the last minute. → Free disk space; writing resumes automatically.',
+    'warning: r2: the disk is full. Block writes are paused. No request failed in the last minute. → Free disk space; writing resumes automatically.',
   ],
   [
     'full disks on all replicas',
     cluster({ r1: has('store/disk-low'), r2: has('store/disk-low'), r3: down() }),
-    'bad: r1 and r2: the disk is full. Block writes are paused. Reads are served at block 5,166, which may fall behind. → Free disk space; writing resumes automatically.',
+    'critical: r1 and r2: the disk is full. Block writes are paused. Reads are served at block 5,166, which may fall behind. → Free disk space; writing resumes automatically.',
   ],
   [
     'one of two execution clients being down',
     cluster({ m2: has('master/client-unreachable') }),
-    'watch: m2: the execution client is unreachable. No request failed in the last minute. → Check the execution client and the --client address.',
+    'warning: m2: the execution client is unreachable. No request failed in the last minute. → Check the execution client and the --client address.',
   ],
   [
     'a stalled served head',
     cluster({ gateway: has('gateway/head-stalled') }),
-    'bad: gateway: the served head is stalled although a newer head exists. Reads are served at block 5,166, which may fall behind. → Compare the releases and options of the replicas; see the gateway log for the reason.',
+    'critical: gateway: the served head is stalled although a newer head exists. Reads are served at block 5,166, which may fall behind. → Compare the releases and options of the replicas; see the gateway log for the reason.',
   ],
   [
     'a condition that another problem covers, and an unknown condition',
     cluster({ r2: has('replica/behind', 'later/release') }),
-    'good: Healthy. All 3 replicas are serving the latest block.',
+    'ok: Healthy. All 3 replicas are serving the latest block.',
   ],
   [
     'a cluster without masters',
     cluster({ m1: down(), m2: down() }),
-    'bad: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected. → Start a master. It resumes from the end of the feed.',
+    'critical: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected. → Start a master. It resumes from the end of the feed.',
   ],
   [
     'masters that reject a block',
     cluster({ m1: { state: 'stalled' }, m2: down() }),
-    'bad: Masters stalled. Reads are served at block 5,166, which is falling behind. Transactions still reach the execution client. → A block may not match its header, or the feed is slow. Check the masters’ logs.',
+    'critical: Masters stalled. Reads are served at block 5,166, which is falling behind. Transactions still reach the execution client. → A block may not match its header, or the feed is slow. Check the masters’ logs.',
   ],
   [
     'masters that are catching up',
     cluster({ m1: lagging({ active: true, catchUpMs: 240_000 }) }),
-    'watch: Masters are catching up: about 4 min left. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. → Wait. If the lag grows, the masters’ machine is too slow.',
+    'warning: Masters are catching up: about 4 min left. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a replica that is down',
     cluster({ r2: down() }),
-    'watch: Replica r2 is down. No request failed in the last minute. 2 of 3 replicas are serving. → Restart it: it resumes from its last block.',
+    'warning: Replica r2 is down. No request failed in the last minute. 2 of 3 replicas are serving. → Restart it: it resumes from its last block.',
   ],
   [
     'replicas that are down in a dev cluster',
     cluster({ r2: down(), r3: down() }, { dev: {}, traffic: { failed: 1 } }),
-    'watch: Replicas r2 and r3 are down. 1 request failed in the last minute. 1 of 3 replicas is serving. → No action needed: each replica restarts automatically and resumes from its last block.',
+    'warning: Replicas r2 and r3 are down. 1 request failed in the last minute. 1 of 3 replicas is serving. → No action needed: each replica restarts automatically and resumes from its last block.',
   ],
   [
     'a replica that is catching up at a known rate',
     cluster({ r2: lagging({ catchUpMs: 4_100 }) }, { traffic: { failed: 1_200 } }),
-    'watch: Replica r2 is catching up: about 4 s left. 1,200 requests failed in the last minute. 2 of 3 replicas are serving.',
+    'warning: Replica r2 is catching up: about 4 s left. 1,200 requests failed in the last minute. 2 of 3 replicas are serving.',
   ],
   [
     'replicas that are catching up, one at an unknown rate',
     cluster({ r1: lagging({ catchUpMs: 4_100 }), r2: lagging() }, { traffic: { failed: null } }),
-    'watch: Replicas r1 and r2 are catching up. 1 of 3 replicas is serving. → Wait. If the lag grows, the disk or the CPU is too slow.',
+    'warning: Replicas r1 and r2 are catching up. 1 of 3 replicas is serving. → Wait. If the lag grows, the disk or the CPU is too slow.',
   ],
   [
     'one of two masters being down',
     cluster({ m2: down() }),
-    'watch: Master m2 is down. No request failed in the last minute. Another master is publishing new blocks. → Restart it before the other one fails.',
+    'warning: Master m2 is down. No request failed in the last minute. Another master is publishing new blocks. → Restart it before the other one fails.',
   ],
 ]
 

@@ -141,7 +141,7 @@ function healthyVerdict({ members, replicas, serving }: Facts): Verdict {
   const idle = replicas.filter(({ active }) => !active)
   const [only] = replicas
   return {
-    level: 'good',
+    level: 'ok',
     title: 'Healthy',
     effect:
       idle.length > 0

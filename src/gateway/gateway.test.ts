@@ -458,10 +458,10 @@ test('reads of pending skip masters that lag, are under maintenance, unresponsiv
   })
   const [a, b] = [masters['a:1'], masters['b:1']] as [StubMaster, StubMaster]
   for (const client of [
-    { state: 'there', number: 104, behind: 1 },
-    { state: 'maintained', number: 105, behind: 0 },
+    { state: 'connected', number: 104, behind: 1 },
+    { state: 'maintenance', number: 105, behind: 0 },
     { state: 'silent', number: 105, behind: 0 },
-    { state: 'away', number: 105, behind: 0 },
+    { state: 'unreachable', number: 105, behind: 0 },
   ] as const) {
     a.client = client
     a.changed()
@@ -469,7 +469,7 @@ test('reads of pending skip masters that lag, are under maintenance, unresponsiv
     assert.equal((await call('txpool_status', [], 600)).result, 'b', client.state)
   }
   assert(!asked.includes('a:1 txpool_status'))
-  b.client = { state: 'there', number: 104, behind: 1 }
+  b.client = { state: 'connected', number: 104, behind: 1 }
   b.changed()
   await clock.advance(1)
   assert.equal((await call('txpool_status', [], 1_000)).error.code, -32005, 'pending is never below latest')
@@ -482,7 +482,7 @@ test('a rejection by an execution client at the head outweighs an acceptance by 
     masters: { 'a:1': () => ({ result: HASH }), 'b:1': low },
   })
   const a = masters['a:1'] as StubMaster
-  a.client = { state: 'there', number: 85, behind: 20 }
+  a.client = { state: 'connected', number: 85, behind: 20 }
   a.changed()
   await clock.advance(1)
   const { error } = await call('eth_sendRawTransaction', [RAW], 1_000)
@@ -585,7 +585,7 @@ test('/status keeps the name of an unreachable member', async () => {
   assert.notEqual(name, addresses[0])
   for (const address of addresses) transport.cut(address)
   await clock.advance(100)
-  assert.deepEqual(lines(), [[name, 'away']])
+  assert.deepEqual(lines(), [[name, 'unreachable']])
   await scope.close()
 })
 

@@ -79,7 +79,7 @@ function reportOf(
   return {
     members: known.map(({ owner, record, facts, health, lastSeenMs, reporters }) => ({
       ...{ ...record, ...(responses.get(owner) ?? facts.report?.value) },
-      ...{ overlay: owner, health, votesAgainst: reporters.size, hasAnswered: responses.has(owner) },
+      ...{ gossip: owner, health, votesAgainst: reporters.size, hasResponded: responses.has(owner) },
       silentSeconds: responses.has(owner) ? 0 : Math.round(-lastSeenMs / 1_000),
     })),
     replicas: { head: aggregate(replicas, responses, 'head'), load: aggregate(replicas, responses, 'load') },

@@ -244,7 +244,7 @@ test('many servers of one snapshot hide neither another generation nor a replica
   for (const [n, { member }] of all.entries()) {
     const snapshots =
       n === 11 ? undefined : [n === 10 ? { generation: 2, block: 5 } : { generation: 1, block: 9 }]
-    member.announce({ link: `unix:l${n}`, state: 'whole', snapshots })
+    member.announce({ link: `unix:l${n}`, state: 'full', snapshots })
   }
   await clock.advance(1_000)
   const { membership } = (all[3] as TestMember).member
@@ -260,7 +260,7 @@ test('a query whose broadcast is lost finds every live holder, and its error bou
   const all = await startMany(9)
   const { member } = all[0]
   for (const n of [2, 4, 5, 8])
-    all[n]?.member.announce({ state: 'whole', snapshots: [{ generation: 3, block: n }] })
+    all[n]?.member.announce({ state: 'full', snapshots: [{ generation: 3, block: n }] })
   await clock.advance(1_000)
   partition(all.slice(6))
   member.taskDeps.gossip.broadcast = () => {}
@@ -318,7 +318,7 @@ test('four of six replicas sync state from one server concurrently, and the othe
   const { clock, startMany } = createTestCluster()
   const [server, ...clients] = await startMany(7)
   const [syncing, done] = [new Set<string>(), new Set<string>()]
-  server.member.announce({ state: 'whole' })
+  server.member.announce({ state: 'full' })
   for (const { member, address, signal } of clients) {
     const takeFrom = ([link]: readonly string[]) =>
       link === 'unix:link0' ? syncing.add(address) : syncing.delete(address)

@@ -75,7 +75,7 @@ export async function startMember(
     get cluster() {
       return member?.membership.cluster
     },
-    services: { overlay: { versions: GOSSIP_VERSIONS, secret: settings.secret } },
+    services: { gossip: { versions: GOSSIP_VERSIONS, secret: settings.secret } },
     about: () => new Uint8Array(),
   }
   const listener = await listenForServices(settings.listen, identity, {

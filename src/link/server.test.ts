@@ -19,7 +19,7 @@ const STATUS: Status = {
   head: undefined,
   passed: [],
   inFlight: 0,
-  client: { state: 'there', number: 0, behind: 0 },
+  client: { state: 'connected', number: 0, behind: 0 },
 }
 
 async function rig(secret = 'sesame') {

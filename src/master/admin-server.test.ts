@@ -62,7 +62,11 @@ test("an operator's proof of the secret is valid once, and only for its own requ
   )
   assert.equal((await ask('POST', target, proof)).status, 401, 'a recorded request')
   assert.equal((await ask('POST', target, await prove('sesam'))).status, 401, 'another secret')
-  assert.equal((await ask('POST', target, await prove('sesame', '{"do":"end"}'))).status, 401, 'another body')
+  assert.equal(
+    (await ask('POST', target, await prove('sesame', '{"action":"end"}'))).status,
+    401,
+    'another body',
+  )
   assert.equal(
     (await ask('POST', '/maintenance?lease=1', await prove('sesame'))).status,
     401,

@@ -156,7 +156,7 @@ async function follow(
     onAlarm: ({ code, ...facts }) =>
       deps.log.error('fork choice found conflicting records on the feed', {
         alarm: code,
-        facts: JSON.stringify(facts),
+        details: JSON.stringify(facts),
       }),
     onLease: (effect) => maintenance.apply(effect),
   })

@@ -30,10 +30,10 @@ export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | '
  * - `link`: send requests to a replica or a master.
  * - `state`: fetch state from a replica, or learn from a master how to reach it.
  * - `control`: use the control store, or be a member of it.
- * - `overlay`: gossip with a member.
- * - `flip`: obtain read leases from a gateway.
+ * - `gossip`: exchange gossip with a member.
+ * - `head-switch`: obtain read leases from a gateway.
  */
-export type ServiceName = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay' | 'flip'
+export type ServiceName = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'gossip' | 'head-switch'
 
 /** The kind of port on which each service listens. */
 export const PORT_OF = {
@@ -42,8 +42,8 @@ export const PORT_OF = {
   link: 'link',
   state: 'link',
   control: 'control',
-  overlay: 'gossip',
-  flip: 'group',
+  gossip: 'gossip',
+  'head-switch': 'group',
 } as const satisfies Record<ServiceName, PortKind>
 
 /** Returns the kind of port that serves these services. */

@@ -73,7 +73,7 @@ test('unauthenticated connections are closed on timeout, or earlier when there a
 
 test('log lines for rejected callers are rate-limited, and the suppressed ones are counted', async () => {
   const logged: unknown[] = []
-  const { clock, connect } = await rig({ ...silent, warn: (_, facts) => logged.push(facts?.['unlogged']) })
+  const { clock, connect } = await rig({ ...silent, warn: (_, facts) => logged.push(facts?.['suppressed']) })
   const max = REJECTIONS_LOGGED_MAX
   const come = async (): Promise<void> => {
     const connection = await connect()

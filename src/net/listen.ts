@@ -67,9 +67,9 @@ function createRejectionLog({ clock, logger }: ServiceListenerDeps): (peer: stri
   let minuteEndsMs = 0
   let rejected = 0
   return (peer, cause) => {
-    let unlogged: number | undefined
+    let suppressed: number | undefined
     if (clock.nowMs() >= minuteEndsMs) {
-      if (rejected > REJECTIONS_LOGGED_MAX) unlogged = rejected - REJECTIONS_LOGGED_MAX
+      if (rejected > REJECTIONS_LOGGED_MAX) suppressed = rejected - REJECTIONS_LOGGED_MAX
       rejected = 0
       minuteEndsMs = clock.nowMs() + 60_000
     }
@@ -77,7 +77,7 @@ function createRejectionLog({ clock, logger }: ServiceListenerDeps): (peer: stri
     logger.warn('rejected incoming connection', {
       peer,
       error: messageOf(cause),
-      ...(unlogged && { unlogged }),
+      ...(suppressed && { suppressed }),
     })
   }
 }

@@ -24,7 +24,7 @@ const STATUS_KEY = utf8('status')
 const MACHINE_PREFIX = utf8('machine')
 const TRIE_KEY = utf8('trie')
 export const FORKS_KEY = utf8('forks')
-const PARTIAL_STATE_KEY = utf8('holes')
+const PARTIAL_STATE_KEY = utf8('partial-state')
 const RESTART_KEY = utf8('restart')
 
 /** Small values that change with every commit. */

@@ -48,7 +48,7 @@ async function copyOnce(load: number, rig: AttachedRig, pool: Pool) {
   const us = (copierCpuNs(replica) - startNs) / 1_000 / leaves
   await sleep(toMs - fromMs)
   await replica.process.stop()
-  const path = join(replica.dataPath, 'copy')
+  const path = join(replica.dataPath, 'synced-state')
   const bytes = bytesOnDisk(path) / leaves
   rmSync(path, { recursive: true })
   // The estimate has whole seconds, so the last two say nothing.

@@ -53,7 +53,7 @@ export const scenario: ChaosScenario = {
     const replica = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '100')
     await untilStateSynced(replica)
     await replica.process.stop()
-    const path = join(replica.dataPath, 'copy')
+    const path = join(replica.dataPath, 'synced-state')
     const slots = await inflate(path, Math.ceil((5 * MEMORY_BYTES) / SLOT_BYTES / SLOTS))
     log(`${slots} slots in ${Math.round(bytesOnDisk(path) / 2 ** 20)} MiB`)
     await replica.process.inCgroup(group.procs).start()

@@ -22,7 +22,7 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import { dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { serveBackfillBlock, createBackfillClient } from '#replica/state-sync/serve/backfill.ts'
-import { createStateResponder, createStateRequester, type OlderBlock } from '#link/codec/state-sync.ts'
+import { createStateResponder, createStateRequester, type BackfillBlock } from '#link/codec/state-sync.ts'
 import { needs } from '#test/support/needs.ts'
 import { SUITE, suiteChain } from './suite-handler.ts'
 
@@ -139,7 +139,7 @@ test(
     const { store, sharedStatus, clock, start, run } = attached()
     assert.equal((await run(3_000, { hasRoom: false })).oldest, BASE + 1)
     assert.deepEqual(await run(1_505), { oldest: 40, seconds: 4 })
-    const { chainFrom, olderFrom, fills } = linkStatus({
+    const { chainFrom, backfilledFrom, syncProgress } = linkStatus({
       store,
       sharedStatus,
       clock,
@@ -147,7 +147,7 @@ test(
       decided: [],
     })
     assert.deepEqual(
-      [chainFrom, olderFrom, fills],
+      [chainFrom, backfilledFrom, syncProgress],
       [55, 40, [{ what: 'history', permille: 272, secondsLeft: 4 }]],
     )
     assert.deepEqual(await run(3_000, { blocks: 20 }), { oldest: 35, seconds: 0 })
@@ -176,9 +176,9 @@ for (const [what, tamper] of Object.entries(TAMPERINGS))
   })
 
 /** Creates a replica that backfills from another replica. */
-function backfillingFrom(serve: (hash: Uint8Array) => OlderBlock) {
+function backfillingFrom(serve: (hash: Uint8Array) => BackfillBlock) {
   const target = attached()
-  const call = async () => createStateRequester(createStateResponder({ older: ({ hash }) => serve(hash) }))
+  const call = async () => createStateRequester(createStateResponder({ block: ({ hash }) => serve(hash) }))
   const members = createBackfillClient(
     () => ['r1'],
     { call, clock: target.clock },
@@ -205,10 +205,10 @@ test(
 test('backfill also verifies blocks from another replica', skip, async () => {
   const source = attached()
   await source.run(8_000)
-  let first: OlderBlock | undefined
+  let first: BackfillBlock | undefined
   for (const alter of [
-    (given: OlderBlock) => (first ??= given),
-    (given: OlderBlock) => ({ ...given, receipts: given.receipts.toReversed() }),
+    (given: BackfillBlock) => (first ??= given),
+    (given: BackfillBlock) => ({ ...given, receipts: given.receipts.toReversed() }),
   ]) {
     const { kv, whole, run } = backfillingFrom((hash) => alter(serveBackfillBlock(source.store, hash, false)))
     await run(70_000, untampered)

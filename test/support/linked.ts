@@ -14,7 +14,7 @@ const WAIT_MS = 60_000
 export async function untilLinked(url: string, withinMs = WAIT_MS): Promise<void> {
   await waitFor(`every member at ${url}`, withinMs, async () => {
     const { replicas, masters } = (await (await fetch(new URL('/status', url))).json()) as GatewayStatus
-    const hasClients = masters.every(({ client }) => client === 'there')
+    const hasClients = masters.every(({ client }) => client === 'connected')
     return (hasClients && replicas.every(({ routable }) => routable)) || undefined
   })
 }

@@ -22,7 +22,7 @@ export const JOBS = {
   feedHost: 'drover-feed-host',
 } as const
 
-export const SEVERITIES = { bad: 'critical', watch: 'warning', good: 'info' } as const
+export const SEVERITIES = { critical: 'critical', warning: 'warning', ok: 'info' } as const
 
 export interface Alert {
   readonly name: string
@@ -166,7 +166,7 @@ function conditionAlerts(who: string): readonly Alert[] {
       // Every process reports memory shortage in a separate gauge, not in its role's condition gauge.
       expression: code === 'memory/low' ? 'drover_memory_pressure == 1' : expressions.join(' or '),
       for: CONDITION_FOR[level],
-      level: level === 'error' ? 'bad' : 'watch',
+      level: level === 'error' ? 'critical' : 'warning',
       title: `${who}: ${message}`,
       text: sentence(remedy),
     }
@@ -179,7 +179,7 @@ function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
       name: 'DroverServedHeadBehind',
       expression: `${clientHead} - on (cluster) ${byCluster('max', 'drover_gateway_head_block')} > 10`,
       for: '2m',
-      level: 'bad',
+      level: 'critical',
       title: `The served head is ${ahead} behind the execution client`,
       text: 'Check the other firing alerts for the cause, then the gateway and replica logs.',
     },
@@ -187,7 +187,7 @@ function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
       name: 'DroverSingleReplicaLeft',
       expression: `drover_gateway_routable_replicas == 1 and on (cluster) ${byCluster('count', up('replica'))} > 1`,
       for: '1m',
-      level: 'watch',
+      level: 'warning',
       title: 'Only one replica is routable',
       text: 'Requests will fail if it goes down. Run drover status to see the state of the other replicas.',
     },
@@ -195,7 +195,7 @@ function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
       name: 'DroverRequestsFailing',
       expression: `${byCluster('sum', 'increase(drover_gateway_requests_total{outcome!="served"}[5m])')} > 0`,
       for: '0s',
-      level: 'watch',
+      level: 'warning',
       title: 'Requests are failing',
       text: 'A gateway was overloaded or found no available replica. Check the other firing alerts, or add replicas.',
     },
@@ -203,7 +203,7 @@ function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
       name: 'DroverHeadMismatch',
       expression: 'increase(drover_gateway_head_mismatches_total[10m]) > 0',
       for: '0s',
-      level: 'watch',
+      level: 'warning',
       title: 'A replica or master reported a different head than the majority',
       text: 'The gateway has stopped routing requests to it, and has logged its address.',
     },
@@ -211,7 +211,7 @@ function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
       name: 'DroverBlockRejected',
       expression: 'increase(drover_master_blocks_rejected_total[10m]) > 0',
       for: '0s',
-      level: 'bad',
+      level: 'critical',
       title: `${who} rejected a block`,
       text: 'The block failed verification against its header. The master has logged the block and the mismatching field.',
     },
@@ -219,7 +219,7 @@ function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
       name: 'DroverMaintenanceTooFewClients',
       expression: 'increase(drover_master_maintenance_alarms_total{reason="too_few_clients"}[1h]) > 0',
       for: '0s',
-      level: 'watch',
+      level: 'warning',
       title: 'Too few execution clients are serving during maintenance',
       text: 'Start the other clients or end the maintenance. Run drover maintain --status to see who holds the lease.',
     },

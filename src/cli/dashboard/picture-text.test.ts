@@ -12,7 +12,7 @@ const STATUS: ClusterStatus = {
   at: 150_000,
   chain: { id: 1, blockTimeMs: 1_000, hasPartialState: false },
   verdict: {
-    level: 'watch',
+    level: 'warning',
     title: 'Replica r2 is down',
     effect: '1 of 2 answers.',
     since: 146_500,

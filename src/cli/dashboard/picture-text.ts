@@ -4,7 +4,7 @@ import { bar } from '#cli/shared/progress.ts'
 import type { ClusterStatus, ResourceUsage, Independence, Level, Member } from '#dashboard/contract.ts'
 
 /** The shape shows the level as well as the colour does, as on the page. */
-export const MARKS = { good: '●', watch: '▲', bad: '■' } as const satisfies Record<Level, string>
+export const MARKS = { ok: '●', warning: '▲', critical: '■' } as const satisfies Record<Level, string>
 const UNKNOWN = '–'
 
 export function pictureText(status: ClusterStatus): readonly string[] {
@@ -28,7 +28,7 @@ export function pictureText(status: ClusterStatus): readonly string[] {
 /** A paragraph, or nothing for a cluster that began at the genesis. */
 export function independenceText(independence: Independence | null): readonly string[] {
   if (independence === null) return []
-  const rows = independence.fills.map(({ id, what, share, leftMs }) => [
+  const rows = independence.syncProgress.map(({ id, what, share, leftMs }) => [
     id,
     what,
     bar(share, 1),
@@ -73,8 +73,8 @@ function rowOf(member: Member, { at, isLeaderKnown }: Seen): readonly string[] {
 }
 
 function levelOf({ state, role }: Member): Level {
-  if (state === 'at head' || state === 'starting') return 'good'
-  return role === 'replica' || role === 'master' ? 'watch' : 'bad'
+  if (state === 'at head' || state === 'starting') return 'ok'
+  return role === 'replica' || role === 'master' ? 'warning' : 'critical'
 }
 
 function stateText({ state, role, behind, active }: Member, isLeaderKnown: boolean): string {

@@ -73,7 +73,7 @@ export function agedDocument(last: ClusterStatus, silentMs: number): ClusterStat
   return {
     ...last,
     verdict: {
-      ...{ level: 'bad', title: 'Disconnected from the dashboard server', since: null },
+      ...{ level: 'critical', title: 'Disconnected from the dashboard server', since: null },
       effect: `The data below was last updated ${seconds} s ago.`,
       advice: 'Reconnecting. To query the cluster directly, run drover status --watch --gateway URL.',
     },

@@ -8,9 +8,9 @@ const TOP = '\u001b[H'
 const END_OF_LINE = '\u001b[K'
 const END_OF_SCREEN = '\u001b[J'
 const COLOURS: readonly (readonly [mark: string, colour: string])[] = [
-  [MARKS.good, '\u001b[32m'],
-  [MARKS.watch, '\u001b[33m'],
-  [MARKS.bad, '\u001b[31m'],
+  [MARKS.ok, '\u001b[32m'],
+  [MARKS.warning, '\u001b[33m'],
+  [MARKS.critical, '\u001b[31m'],
 ]
 const PLAIN = '\u001b[0m'
 

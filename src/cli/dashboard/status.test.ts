@@ -11,7 +11,7 @@ import { renderMasters, renderStatus } from './status.ts'
 const kept = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPlace => ({
   ...{ kind: 'kept', url: `http://${id}:1`, id, needsFrom, conditions, seen: ['m1', 'm2', 'm3'] },
   source: 'witness',
-  states: { m1: 'serves', m2: 'is silent', m3: 'is 20 blocks behind' },
+  states: { m1: 'serving', m2: 'is silent', m3: 'is 20 blocks behind' },
 })
 
 test('the status says how each master stands and from where on it needs the feed, each in one row', () => {
@@ -21,7 +21,7 @@ test('the status says how each master stands and from where on it needs the feed
     kept('m3', 8, ['master/client-behind']),
   ]).split('\n')
   assert.match(rows[0] ?? '', /^master +state +source +restart position +address$/)
-  assert.match(rows[1] ?? '', /^m1 +serves +witness +42 +http:\/\/m1:1$/)
+  assert.match(rows[1] ?? '', /^m1 +serving +witness +42 +http:\/\/m1:1$/)
   assert.match(rows[2] ?? '', /^m2 +is silent +– +– +http:\/\/b:1 is unavailable: HTTP 401$/)
   assert.match(rows[3] ?? '', /^m3 +is 20 blocks behind +witness +8 +http:\/\/m3:1$/)
   assert.match(rows[4] ?? '', /^ {2}m3: the execution client is behind .*\(master\/client-behind\)/)
@@ -44,7 +44,7 @@ test('the status of replicas tells what is wrong with them in the words of /read
     ...gatewayStatus({ replicas: [], masters: [] }),
     masters: [
       {
-        ...{ address: '127.0.0.1:8641', id: 'm1', client: 'there', head: 3, behind: 4, inFlight: 0 },
+        ...{ address: '127.0.0.1:8641', id: 'm1', client: 'connected', head: 3, behind: 4, inFlight: 0 },
         ...{ recordVersion: 1, clientSeconds: 60, conditions: [] },
       },
     ],
@@ -54,7 +54,7 @@ test('the status of replicas tells what is wrong with them in the words of /read
     replicas: [
       line({ feedSilentSeconds: 20, conditions: ['feed/unreachable'] }),
       line({ id: 'r2', conditions: ['store/disk-low'], lag: 17 }),
-      line({ id: '127.0.0.1:24151', phase: 'away', head: null, lag: null, routable: false }),
+      line({ id: '127.0.0.1:24151', phase: 'unreachable', head: null, lag: null, routable: false }),
       line({ id: 'r4', conditions: ['of/another-release'] }),
     ],
   }
@@ -63,7 +63,7 @@ test('the status of replicas tells what is wrong with them in the words of /read
   assert.match(text, /^head +7 0xab, age 21 s$/m)
   assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
   assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)
-  assert.match(text, /^127\.0\.0\.1:24151 +away +– /m)
+  assert.match(text, /^127\.0\.0\.1:24151 +unreachable +– /m)
   assert.match(text, /^ {2}r1: the feed is unreachable .*\(feed\/unreachable\): see the log for the reason/m)
   assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): free disk space/m)
   assert.match(text, /^m1 +connected +3 +4 +0 +127\.0\.0\.1:8641$/m)
@@ -106,7 +106,12 @@ async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
 
 test('beside a running node the status says how far each copy is, and what still needs the client', () => {
   const copying = (id: string, permille: number, secondsLeft: number): ReplicaSummary =>
-    line({ id, hasPartialState: true, chainFrom: 7, fills: [{ what: 'state', permille, secondsLeft }] })
+    line({
+      id,
+      hasPartialState: true,
+      chainFrom: 7,
+      syncProgress: [{ what: 'state', permille, secondsLeft }],
+    })
   const shown = (...replicas: ReplicaSummary[]): string =>
     renderStatus(gatewayStatus({ replicas, masters: [] }))
   const text = shown(copying('r1', 1_000, 0), copying('r2', 999, 300))

@@ -105,10 +105,10 @@ function verdictOf(status: GatewayStatus): string {
 }
 
 const CLIENT_TEXTS = {
-  there: 'connected',
-  maintained: 'under maintenance',
+  connected: 'connected',
+  maintenance: 'under maintenance',
   silent: 'not responding',
-  away: 'unreachable',
+  unreachable: 'unreachable',
   unlinked: 'unknown (master unreachable)',
 } as const satisfies Record<MasterSummary['client'], string>
 

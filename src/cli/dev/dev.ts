@@ -271,7 +271,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...roles.replicas.map(({ id, url }) => [id, url] as const),
       ...roles.masters.map(({ id, url }) => [id, `${url} (for operators)`] as const),
       ['feed', `${roles.feed} (for --feed)`],
-      ['overlay', `${roles.overlay} (for --join)`],
+      ['gossip', `${roles.overlay} (for --join)`],
       ['client', anvil === undefined ? client : `${anvil.http} (anvil, with a little traffic)`],
       ['data', values.dataPath === undefined ? `${dir} (removed at the end)` : dir],
     ],

@@ -43,11 +43,11 @@ export function redrawn(line: string, columns: number): string {
 }
 
 function renderLine(status: GatewayStatus): string {
-  const lags = status.replicas.map(({ id, lag, fills = [] }) => {
-    const copying = fills
+  const lags = status.replicas.map(({ id, lag, syncProgress = [] }) => {
+    const copying = syncProgress
       .filter(({ permille }) => permille < 1_000)
       .map(({ what, permille }) => `, ${what} ${permille / 10} %`)
-    return `${id} ${lag === null ? 'away' : lag === 0 ? 'at head' : `−${lag}`}${copying.join('')}`
+    return `${id} ${lag === null ? 'unreachable' : lag === 0 ? 'at head' : `−${lag}`}${copying.join('')}`
   })
   const head = status.head === null ? 'no head yet' : `head ${status.head.number}`
   const verified = status.verified === null ? '' : `  verified ${status.verified}`

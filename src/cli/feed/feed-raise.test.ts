@@ -10,7 +10,7 @@ const replica = (id: string, recordVersion: number | null): ReplicaSummary => ({
   ...{ recordVersion, phaseSeconds: 60, hasPartialState: false },
 })
 const master = (id: string, recordVersion: number | null): MasterSummary => ({
-  ...{ address: id, id, client: 'there', head: 9, behind: 0, inFlight: 0, recordVersion },
+  ...{ address: id, id, client: 'connected', head: 9, behind: 0, inFlight: 0, recordVersion },
   ...{ clientSeconds: 60, conditions: [] },
 })
 const status = (replicas: readonly ReplicaSummary[], masters: readonly MasterSummary[]): GatewayStatus =>

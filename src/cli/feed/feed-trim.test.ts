@@ -6,7 +6,7 @@ import { whyNotTrim, whyOtherFeed } from './feed-trim.ts'
 import { fetchMasterPlaces, type MasterPlace } from './master-place.ts'
 
 const replica = (id: string, position: number | null): ReplicaSummary => ({
-  ...{ address: id, id, phase: position === null ? 'away' : 'ready', position },
+  ...{ address: id, id, phase: position === null ? 'unreachable' : 'ready', position },
   ...{ head: position, lag: 0, inFlight: 0, streams: 1, routable: true },
   ...{ feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0, conditions: [], recordVersion: 1 },
   ...{ phaseSeconds: 60, hasPartialState: false },

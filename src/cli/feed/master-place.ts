@@ -28,7 +28,7 @@ export type MasterPlace =
       readonly needsFrom: number
       /** Masters that it has seen on the feed. */
       readonly seen: readonly string[]
-      /** Of each master that it has seen: `serves`, or why not. */
+      /** Of each master that it has seen: `serving`, or why not. */
       readonly states: Readonly<Record<string, string>>
       /** The source of the state on which it executes blocks. */
       readonly source: MaintenanceStatus['source']
@@ -67,7 +67,7 @@ async function fetchMasterPlace(url: string, secret: string | undefined): Promis
     if (position === undefined) throw new Error('its metrics have no checkpoint')
     const seen = masters.filter(({ client }) => client !== NO_CLIENT).map((one) => one.master)
     const needsFrom = Number(position) === KEPT_NOTHING ? 0 : Number(position) + 1
-    const states = Object.fromEntries(masters.map((one) => [one.master, one.why ?? 'serves']))
+    const states = Object.fromEntries(masters.map((one) => [one.master, one.reason ?? 'serving']))
     return { kind: 'kept', url, id: master, needsFrom, seen, states, source, conditions }
   } catch (error) {
     return { kind: 'silent', url, why: messageOf(error) } // away, behind a secret, or no master

@@ -85,7 +85,7 @@ function describeFeed(
   quick: boolean,
 ): string {
   const bytes = segments.reduce((sum, each) => sum + each.bytes, 0)
-  const begun = segments.find(({ begunMs }) => begunMs !== undefined)?.begunMs
+  const begun = segments.find(({ startedMs }) => startedMs !== undefined)?.startedMs
   const blocks = survey.blocks()
   const line = (name: string, text: string): string => `${name.padEnd(12)}${text}\n`
   return [

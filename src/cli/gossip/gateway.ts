@@ -34,7 +34,7 @@ function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: n
   const isRecent = (seconds: number | null): boolean => seconds !== null && seconds < secondsMax
   const { replicas = [], masters = [] } = status ?? {}
   return [
-    ...replicas.filter(({ phase, phaseSeconds }) => phase !== 'away' || isRecent(phaseSeconds)),
+    ...replicas.filter(({ phase, phaseSeconds }) => phase !== 'unreachable' || isRecent(phaseSeconds)),
     ...masters.filter(({ client, clientSeconds }) => client !== 'unlinked' || isRecent(clientSeconds)),
   ].some(({ address }) => address === link)
 }

@@ -18,7 +18,7 @@ export function masterMember(options: MasterOptions, join: Join, { clock, scope 
   let joinedMs = clock.nowMs()
   const follow = ({ membership }: Member): void => {
     const found = linksOf(
-      stateServers(membership).filter(({ record }) => record.state === 'whole'),
+      stateServers(membership).filter(({ record }) => record.state === 'full'),
       membership,
     )
     if (found.length === 0) return

@@ -33,7 +33,7 @@ async function cluster(folder: { dataPath?: string } = {}) {
   })
   const { member } = await start(2, {
     ...at('b:1'),
-    record: { name: 'r1', role: 'replica', link: 'b:8556', state: 'whole' },
+    record: { name: 'r1', role: 'replica', link: 'b:8556', state: 'full' },
   })
   await clock.advance(2_000)
   const scope = openScope('test')
@@ -164,7 +164,7 @@ test('a gateway keeps a member that the overlay has forgotten, while its own lin
 
 test('a gateway drops a killed member that is back at another address, once its own link is down', async () => {
   await using stage = await cluster()
-  let client = 'there'
+  let client = 'connected'
   let listed: readonly string[] = []
   const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 1 }] }) as never
   followDirectory(stage.member, status).watch('master', (links) => (listed = links))

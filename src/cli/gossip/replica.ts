@@ -90,7 +90,7 @@ export async function joinAsReplica(
   if (hasCopier)
     member.watch(() => {
       share = copied()
-      member.announce({ state: share === 1 ? 'whole' : given.stateSync ? 'copying' : undefined })
+      member.announce({ state: share === 1 ? 'full' : given.stateSync ? 'syncing' : undefined })
     })
   const taker = {
     progress: () => (sharedStatus.isReady() && share < 1 && !sharedStatus.baseProgress() ? share : undefined),

@@ -4,7 +4,7 @@ import type { GossipReport } from '#gossip/inspect.ts'
 import { reportText } from './report-text.ts'
 
 test('an avoided name that no replica or master has is pointed out', () => {
-  const common = { health: 'alive', hasAnswered: true, silentSeconds: 0, overlay: 'unix:a' }
+  const common = { health: 'alive', hasResponded: true, silentSeconds: 0, gossip: 'unix:a' }
   const textWith = (avoid: string): string =>
     reportText({
       members: [

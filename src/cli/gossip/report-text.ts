@@ -16,7 +16,7 @@ export function reportText({
   settings,
 }: GossipReport): string {
   const rows = members.map((one) => {
-    const health = one.health === 'alive' && !one.hasAnswered ? 'no response' : one.health
+    const health = one.health === 'alive' && !one.hasResponded ? 'no response' : one.health
     return [
       one.name,
       one.role,
@@ -24,7 +24,7 @@ export function reportText({
       `${one.silentSeconds} s ago`,
       `${one.head ?? '-'}`,
       `${one.load ?? '-'}`,
-      one.overlay,
+      one.gossip,
       one.link ?? '-',
     ]
   })

@@ -99,7 +99,7 @@ export const maintainCommand = defineCommand({
       return
     }
     if (values.release !== undefined) {
-      const ended = await master.post({ do: 'release', lease: values.release })
+      const ended = await master.post({ action: 'release', lease: values.release })
       if (!ended.ok) throw new Fault('maintain/rejected', ended.why)
       return
     }
@@ -107,7 +107,11 @@ export const maintainCommand = defineCommand({
       throw new Fault('options/missing', 'what shall be done? drover maintain --master URL -- COMMAND')
     const { others, alarmAfterMs, override } = values
     const reason = values.reason ?? operands.join(' ').slice(0, 200)
-    const lease = await begin(master, { do: 'begin', reason, others, alarmAfterMs, override }, values.waitMs)
+    const lease = await begin(
+      master,
+      { action: 'begin', reason, others, alarmAfterMs, override },
+      values.waitMs,
+    )
     process.exitCode = await carryOut(operands, lease, master)
     await end(lease, master)
   },
@@ -156,7 +160,7 @@ async function carryOut(
   const watch = (async () => {
     while (!isOver) {
       const status = await master.status(lease).catch(() => undefined) // it may be restarted meanwhile
-      const isAlone = status?.open.some((one) => one.alone && one.lease === lease) === true
+      const isAlone = status?.open.some((one) => one.tooFewClients && one.lease === lease) === true
       if (isAlone && !wasAlone) process.stderr.write('alarm: no other client serves now\n')
       wasAlone = isAlone
       await Promise.race([promise, sleep(AGAIN_MS, undefined, { ref: false })])
@@ -171,7 +175,7 @@ async function carryOut(
 
 async function end(lease: string, master: Master): Promise<void> {
   await untilThere(() => master.status(lease))
-  const ended = await untilThere(() => master.post({ do: 'end', lease }))
+  const ended = await untilThere(() => master.post({ action: 'end', lease }))
   if (!ended.ok)
     process.stderr.write(`${ended.why}: another operator has ended it, or the master was restarted\n`)
   for (let told = false; ; told = true) {
@@ -237,8 +241,8 @@ function openMaster(url: string, secret: string | undefined): Master {
 
 function renderStatus({ open, masters, clientCare }: MaintenanceStatus): string {
   const leases = open.map(
-    ({ lease, holder, client, reason, alone }) =>
-      `${lease}  ${holder} (client ${client}): ${reason}${alone ? '  ALONE: no other client serves' : ''}`,
+    ({ lease, holder, client, reason, tooFewClients }) =>
+      `${lease}  ${holder} (client ${client}): ${reason}${tooFewClients ? '  WARNING: too few other clients are serving' : ''}`,
   )
   return [
     open.length === 0 ? 'no client is under maintenance' : 'under maintenance',
@@ -246,7 +250,7 @@ function renderStatus({ open, masters, clientCare }: MaintenanceStatus): string 
     '',
     ...columns([
       ['master', 'client', 'state'],
-      ...masters.map(({ master, client, why }) => [master, client, why ?? 'serves']),
+      ...masters.map(({ master, client, reason }) => [master, client, reason ?? 'serving']),
     ]),
     '',
     ...clientCare.map(({ task, state }) => `${task} of this master's client: ${state}`),

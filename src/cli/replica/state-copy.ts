@@ -14,7 +14,7 @@ import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 type Place = Pick<ReplicaOptions, 'dataPath'>
 
 export function copyPath({ dataPath }: Place): string {
-  return join(dataPath, 'copy')
+  return join(dataPath, 'synced-state')
 }
 
 /** Whether the replica needs a copier. @throws Fault options/invalid, peer/address */

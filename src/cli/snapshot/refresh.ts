@@ -130,7 +130,7 @@ async function planned({ group, newFeed, agree }: Values, control: Control) {
       `generation ${earlier} has this feed with --master-quorum ${next.agree ?? 1}, which cannot be changed: name a new feed`,
     )
   const generation = earlier ?? (await addGeneration(control, next))
-  const key = `fronts/${group}/before/${generation}`
+  const key = `groups/${group}/before/${generation}`
   if (generation > served) await control.write([{ key, value: `${served}` }])
   const old = generation >= served ? await control.get(key) : undefined
   if (old === undefined)

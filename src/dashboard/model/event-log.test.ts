@@ -42,13 +42,13 @@ test('a state that lasts less than a second is recorded as an outage but logs no
   )
 })
 
-test('events name the execution client and the gateway by role, with the level "bad"', () => {
+test('events name the execution client and the gateway by role, with the level "critical"', () => {
   const eventLog = createEventLog()
   play(eventLog, 'client', 'client', 'at head 0, stalled 2000, at head 14000')
   play(eventLog, 'gateway', 'gateway', 'at head 0, down 2000')
   assert.deepEqual(
     eventLog.events().map(({ level, text }) => `${level}: ${text}`),
-    ['bad: Gateway is down.', 'good: Chain resumed after 12 s.', 'bad: Chain stalled.'],
+    ['critical: Gateway is down.', 'ok: Chain resumed after 12 s.', 'critical: Chain stalled.'],
   )
 })
 

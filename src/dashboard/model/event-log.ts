@@ -119,24 +119,24 @@ function describeTransition(
       : role === 'gateway'
         ? 'Gateway'
         : `${role === 'master' ? 'Master' : 'Replica'} ${id}`
-  const severity: Level = role === 'client' || role === 'gateway' ? 'bad' : 'watch'
+  const severity: Level = role === 'client' || role === 'gateway' ? 'critical' : 'warning'
   const after = seconds(at - before.since)
   switch (state) {
     case 'at head':
       if (before.state === 'starting') return undefined
-      if (before.state !== 'stalled') return { level: 'good', text: `${who} recovered after ${after}.` }
-      return { level: 'good', text: `${role === 'client' ? 'Chain' : who} resumed after ${after}.` }
+      if (before.state !== 'stalled') return { level: 'ok', text: `${who} recovered after ${after}.` }
+      return { level: 'ok', text: `${role === 'client' ? 'Chain' : who} resumed after ${after}.` }
     case 'down':
       return { level: severity, text: `${who} is down.` }
     case 'catching up':
-      return { level: 'watch', text: `${who} is catching up.` }
+      return { level: 'warning', text: `${who} is catching up.` }
     case 'draining':
-      return { level: 'watch', text: `${who} is draining.` }
+      return { level: 'warning', text: `${who} is draining.` }
     case 'maintaining':
-      return { level: 'watch', text: `${who}: execution client is under maintenance.` }
+      return { level: 'warning', text: `${who}: execution client is under maintenance.` }
     case 'stalled':
       return {
-        level: 'bad',
+        level: 'critical',
         text: role === 'client' ? 'Chain stalled.' : `${who} stalled.`,
       }
     case 'starting':

@@ -10,7 +10,7 @@ import { type GatewayReport, lacksState } from '#dashboard/gateway-report.ts'
 export function independenceOf({ replicas }: Pick<GatewayReport, 'replicas'>): Independence | null {
   const attached = replicas.filter(({ hasPartialState }) => hasPartialState)
   if (attached.length === 0) return null
-  const fills = attached.flatMap(({ id, fills: own = [] }) =>
+  const syncProgress = attached.flatMap(({ id, syncProgress: own = [] }) =>
     own.map(({ what, permille, secondsLeft }) => ({
       ...{ id, what, share: permille / 1_000 },
       leftMs: secondsLeft === 0 ? null : 1_000 * secondsLeft,
@@ -19,7 +19,7 @@ export function independenceOf({ replicas }: Pick<GatewayReport, 'replicas'>): I
   const lacking = attached.filter(lacksState).map(({ id }) => id)
   const chainFrom = Math.max(...attached.map((replica) => replica.chainFrom ?? 0))
   return {
-    fills,
+    syncProgress,
     needsClient: [
       ...(lacking.length > 0 ? [`state not yet synced on ${lacking.join(', ')}`] : []),
       ...(chainFrom > 0 ? [`blocks and logs below ${chainFrom}`] : []),

@@ -91,7 +91,7 @@ function client(facts: MemberInputs, { timelines, statuses }: MemberDeps): Membe
   const phases = (report?.masters ?? []).map((line) => clientPhase(line, statuses, at))
   // The dashboard follows one execution client, but a master may be connected to another.
   const state =
-    facts.isClientConnected === false && !phases.includes('there')
+    facts.isClientConnected === false && !phases.includes('connected')
       ? unreachableState(facts, undefined)
       : clientState(phases, report !== undefined && isStalled(report))
   const newest = newestOf(timelines, report)
@@ -199,9 +199,9 @@ function replica(line: GatewayReport['replicas'][number], facts: MemberInputs, d
   const head = status?.head.head.number ?? line.head ?? null
   const top = Math.max(feedHead ?? status?.announcedNumber ?? 0, facts.report?.head?.number ?? 0)
   const behind = status === undefined ? line.lag : Math.max(0, top - status.head.head.number)
-  const phase = status?.phase ?? (facts.isGatewayUp ? line.phase : 'away')
+  const phase = status?.phase ?? (facts.isGatewayUp ? line.phase : 'unreachable')
   const state =
-    phase === 'away'
+    phase === 'unreachable'
       ? unreachableState(facts, deps.statuses.lastMs(line.address))
       : replicaState(phase, behind, blockTimeMs)
   return {

@@ -36,7 +36,7 @@ class Cluster {
   serve(hash: string, replicas: readonly string[] = REPLICAS): void {
     for (const id of replicas) this.model.onMemberStatus(id, this.replica(hash), this.at + 30)
     this.#served.unshift({ hash, at: this.at + 40 })
-    this.master({ state: 'there', number: refOf(hash).number, behind: 0 })
+    this.master({ state: 'connected', number: refOf(hash).number, behind: 0 })
     this.gateway(replicas)
   }
   feed(producer: string, body: RecordBody): void {
@@ -63,7 +63,7 @@ class Cluster {
       ...{ announcedNumber: refOf(hash).number, verifiedNumber: undefined, historyFrom: 0, chainFrom: 0 },
     }
   }
-  gateway(replicas: readonly string[], client: 'there' | 'unlinked' = 'there'): void {
+  gateway(replicas: readonly string[], client: 'connected' | 'unlinked' = 'connected'): void {
     const now = this.at + 50
     const heads = this.#served.map(({ hash, at }) => ({ ...refOf(hash), ageMs: now - at }))
     const page: GatewayReport = {
@@ -83,7 +83,7 @@ class Cluster {
       replicas: this.listed.map((id) => {
         const isUp = replicas.includes(id)
         return {
-          ...{ address: id, id, phase: isUp ? 'ready' : 'away', phaseSeconds: 9, lag: 0 },
+          ...{ address: id, id, phase: isUp ? 'ready' : 'unreachable', phaseSeconds: 9, lag: 0 },
           ...{ routable: isUp, conditions: [] },
         } as const
       }),
@@ -178,12 +178,12 @@ test('traffic figures are unknown while the gateway is down', () => {
 test('the verdict distinguishes a stalled chain from an execution client that is down', () => {
   const cluster = running()
   cluster.at += 11_000
-  cluster.master({ state: 'there', number: 5, behind: 0 })
+  cluster.master({ state: 'connected', number: 5, behind: 0 })
   cluster.gateway(REPLICAS)
   const { verdict } = cluster.document()
   assert.deepEqual([verdict.title, verdict.since], ['Chain stalled', 5_000])
   cluster.model.setClientConnected(false)
-  cluster.master({ state: 'away', number: 5, behind: 0 })
+  cluster.master({ state: 'unreachable', number: 5, behind: 0 })
   assert.equal(cluster.document().verdict.title, 'Execution client is down')
 })
 
@@ -209,7 +209,7 @@ test('a slow chain is not reported as stalled when only one block has been seen'
   cluster.block('a1', 'a0')
   cluster.at += 11_000
   for (const id of REPLICAS) cluster.model.onMemberStatus(id, cluster.replica('a1'), cluster.at)
-  cluster.master({ state: 'there', number: 1, behind: 0 })
+  cluster.master({ state: 'connected', number: 1, behind: 0 })
   cluster.gateway(REPLICAS)
   assert.equal(cluster.document().verdict.title, 'Healthy')
 })
@@ -223,7 +223,7 @@ test('masters are reported as stalled when they do not publish a block that the 
   )
   for (let i = 0; i < 8; i++) {
     cluster.at += 500
-    cluster.master({ state: 'there', number: 6, behind: 0 })
+    cluster.master({ state: 'connected', number: 6, behind: 0 })
   }
   cluster.gateway(REPLICAS)
   assert.equal(cluster.document().verdict.title, 'Master stalled')
@@ -243,7 +243,7 @@ test('a master is up while either the dashboard or the gateway is connected to i
 
 test('the head of the execution client comes from the masters if neither client nor feed is followed', () => {
   const cluster = new Cluster()
-  cluster.master({ state: 'there', number: 7, behind: 0 })
+  cluster.master({ state: 'connected', number: 7, behind: 0 })
   cluster.gateway([])
   const heads = cluster.document().members.map(({ id, head }) => [id, head])
   assert.deepEqual(heads.slice(0, 2), [

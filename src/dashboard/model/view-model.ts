@@ -106,7 +106,7 @@ export function createViewModel(dev: () => DevCapabilities | null, startedAt: nu
     timelines.observe({ number, hash, parent: body.parent, transactions: null, timestampMs: null }, at)
     timelines.published(hash, { at, by: producer, bytes })
     const before = leader.published(producer, at, blockTimeMs())
-    if (before !== undefined) eventLog.addEvent('good', `${producer} took over from ${before} as leader.`, at)
+    if (before !== undefined) eventLog.addEvent('ok', `${producer} took over from ${before} as leader.`, at)
   }
 
   return {
@@ -251,7 +251,7 @@ function createReorgTracker(timelines: BlockTimelines, eventLog: EventLog) {
             ? `advanced to block ${to}`
             : `rolled back from block ${from.toLocaleString('en')} to ${to}`
       const what = `Reorg replaced ${replaced} ${replaced === 1 ? 'block' : 'blocks'}.`
-      eventLog.addEvent(number < from ? 'watch' : 'good', `${what} The served head ${how}.`, at)
+      eventLog.addEvent(number < from ? 'warning' : 'ok', `${what} The served head ${how}.`, at)
     },
   }
 }

@@ -11,7 +11,7 @@ import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import { isSameProof } from '#net/handshake-codec.ts'
 
-const COOKIE = 'drover-page'
+const COOKIE = 'drover-dashboard'
 const DAY_SECONDS = 86_400
 
 /** Authenticates a request. @returns undefined if the request may proceed, otherwise the response to send */

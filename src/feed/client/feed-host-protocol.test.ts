@@ -18,7 +18,7 @@ const toHost = fc.oneof(
 )
 const segment = record({
   ...{ first: position, next: position, bytes: position },
-  begunMs: fc.option(fc.integer({ min: 1 }), { nil: undefined }),
+  startedMs: fc.option(fc.integer({ min: 1 }), { nil: undefined }),
 })
 const fromHost = fc.oneof(
   record({ kind: fc.constant('appended' as const), id, positions: fc.array(position, { maxLength: 5 }) }),

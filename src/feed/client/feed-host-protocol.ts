@@ -109,11 +109,11 @@ export function encodeFromHost(message: FromHost): Uint8Array {
     case 'segments': {
       const { segments } = message
       const w = begin(4 + SEGMENT_BYTES * segments.length).u32(segments.length)
-      for (const { first, next, bytes, begunMs } of segments)
+      for (const { first, next, bytes, startedMs } of segments)
         w.u64(first)
           .u64(next)
           .u64(bytes)
-          .u64(begunMs ?? 0)
+          .u64(startedMs ?? 0)
       return w.done()
     }
     case 'failed': {
@@ -156,8 +156,8 @@ export function decodeFromHost(bytes: Uint8Array): FromHost {
 }
 
 function segmentFrom(r: MessageReader): LogSegment {
-  const [first, next, bytes, begunMs] = [r.u64(), r.u64(), r.u64(), r.u64()]
-  return { first, next, bytes, begunMs: begunMs === 0 ? undefined : begunMs }
+  const [first, next, bytes, startedMs] = [r.u64(), r.u64(), r.u64(), r.u64()]
+  return { first, next, bytes, startedMs: startedMs === 0 ? undefined : startedMs }
 }
 
 function malformed(): Fault<'feed/protocol'> {

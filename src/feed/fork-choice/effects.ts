@@ -76,9 +76,9 @@ export type Alarm =
     }
   | ({ readonly code: 'dispute' } & Dispute)
   /** There are too many producers, so the one that has been silent longest was evicted. */
-  | { readonly code: 'producerForgotten'; readonly producer: string }
+  | { readonly code: 'producerEvicted'; readonly producer: string }
   /** The ancestors of a head are older than the retained blocks. */
-  | { readonly code: 'ancestorNotKept'; readonly producer: string; readonly head: BlockRef }
+  | { readonly code: 'ancestorPruned'; readonly producer: string; readonly head: BlockRef }
 
 /** Two masters derived different deltas for one block. One of the masters or its client is wrong. */
 export interface Dispute {

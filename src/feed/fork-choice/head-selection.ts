@@ -39,7 +39,7 @@ export function evaluateHeadEvent(
     return alarm(
       isBelowFinal(state, path.missing)
         ? conflict(state, id, event)
-        : { code: 'ancestorNotKept', producer: id, head: event.head },
+        : { code: 'ancestorPruned', producer: id, head: event.head },
     )
   }
   if (path.at.number < state.floor.number && path.blocks.length > 0) return alarm(conflict(state, id, event)) // 1

@@ -277,7 +277,7 @@ function addProducer(
       .toSorted(([, a], [, b]) => a.lastPosition - b.lastPosition)
     assert(silent !== undefined, 'a producer other than the leader must exist')
     state.producers.delete(silent[0])
-    effects.push(...dropUnfinished(...silent), alarm({ code: 'producerForgotten', producer: silent[0] }))
+    effects.push(...dropUnfinished(...silent), alarm({ code: 'producerEvicted', producer: silent[0] }))
   }
   const producer: ProducerState = {
     epoch,

@@ -145,7 +145,7 @@ class KafkaLog implements TrimmableLog {
       this.bounds(),
       this.#client.bytes(this.#name, this.#topic.leader),
     ])
-    return [{ ...bounds, bytes, begunMs: undefined }]
+    return [{ ...bounds, bytes, startedMs: undefined }]
   }
 
   close(): Promise<void> {

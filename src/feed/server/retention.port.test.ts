@@ -39,8 +39,8 @@ test('checkRetention requires --accept-history-loss and a size of at least two s
 })
 
 test('whyDropped drops the oldest segment by log size or by age, but never the active one', () => {
-  const log = (...begunMs: readonly (number | undefined)[]): LogSegment[] =>
-    begunMs.map((at, i) => ({ first: i * 10, next: i * 10 + 10, bytes: 100, begunMs: at }))
+  const log = (...startedMs: readonly (number | undefined)[]): LogSegment[] =>
+    startedMs.map((at, i) => ({ first: i * 10, next: i * 10 + 10, bytes: 100, startedMs: at }))
   const age = { ...NEITHER, retainAgeMs: 50 }
   const bytes = { ...NEITHER, retainBytes: 250, segmentBytesMax: 100 }
   assert.equal(whyDropped(log(1, 2, 3, 4), NEITHER, 1e15), undefined)

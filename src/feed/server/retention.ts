@@ -62,7 +62,7 @@ export function whyDropped(
   const totalBytes = segments.slice(0, -1).reduce((sum, { bytes }) => sum + bytes, segmentBytesMax)
   if (retainBytes !== undefined && totalBytes > retainBytes) return 'bytes'
   // Its newest record is no younger than the segment after it.
-  const endedMs = second.begunMs
+  const endedMs = second.startedMs
   const isOld = retainAgeMs !== undefined && endedMs !== undefined && nowMs - endedMs > retainAgeMs
   return isOld ? 'age' : undefined
 }
@@ -112,8 +112,8 @@ export async function runRetention(
       if (why === undefined || oldest === undefined || second === undefined) return
       const { first, next } = await log.trim(second.first)
       dropped.add(oldest.bytes)
-      const { bytes, begunMs } = oldest
-      logger.info('dropped oldest feed segment', { why, bytes, begunMs, first, next })
+      const { bytes, startedMs } = oldest
+      logger.info('dropped oldest feed segment', { reason: why, bytes, startedMs, first, next })
       if (why === 'age') return
     }
   }

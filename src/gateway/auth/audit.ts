@@ -15,7 +15,7 @@ export interface AuditedRequest {
   readonly address: string
   /** The name of the API key, not its secret value. */
   readonly key: string | undefined
-  readonly over: 'http' | 'websocket'
+  readonly transport: 'http' | 'websocket'
   readonly status?: number | undefined
   readonly ms?: number
 }
@@ -48,7 +48,7 @@ export function createAudit(
         methods,
         calls: calls.length,
         units,
-        refused: rejection?.reason,
+        rejected: rejection?.reason,
         transactions,
       })
     },

@@ -162,7 +162,7 @@ export class Guard {
     }
     const passes = (message: Uint8Array): boolean => {
       const cost = this.#charge(message, request.caller)
-      this.#record(cost, request, { over: 'websocket' })
+      this.#record(cost, request, { transport: 'websocket' })
       if (cost.rejection === undefined) return true
       const text = encodeRejection(cost.rejection, cost.body)
       if (text !== '') socket.send([text])
@@ -211,7 +211,7 @@ export class Guard {
     const startMs = clock.nowMs()
     return after(inner(admitted), (response) => {
       this.#record(cost, admitted, {
-        over: 'http',
+        transport: 'http',
         status: response.status,
         ms: Math.round(clock.nowMs() - startMs),
       })
@@ -247,7 +247,11 @@ export class Guard {
   }
 
   #charge(body: Uint8Array, { account }: CallerIdentity, refused?: Rejection): RequestCost {
-    return charge(body, account, { costs: this.#options.costs, nowMs: this.#deps.clock.nowMs(), refused })
+    return charge(body, account, {
+      costs: this.#options.costs,
+      nowMs: this.#deps.clock.nowMs(),
+      rejected: refused,
+    })
   }
 
   #chargeSocket({ account }: CallerIdentity): RequestCost {
@@ -262,7 +266,7 @@ export class Guard {
 
   #reject(cost: Rejected, request: Pick<AdmittedRequest, 'caller' | 'id'>): HttpResponse<string> {
     const { status, waitMs } = cost.rejection
-    this.#record(cost, request, { over: 'http', status })
+    this.#record(cost, request, { transport: 'http', status })
     return json(status, encodeRejection(cost.rejection, cost.body), {
       // Without the leading zero, ethers 6.17 reads the seconds as milliseconds and uses up its retries at
       // once.
@@ -275,7 +279,7 @@ export class Guard {
   #record(
     cost: RequestCost,
     { id, caller: { account, address } }: Pick<AdmittedRequest, 'caller' | 'id'>,
-    outcome: Pick<AuditedRequest, 'over' | 'status' | 'ms'>,
+    outcome: Pick<AuditedRequest, 'transport' | 'status' | 'ms'>,
   ): void {
     this.#deps.audit?.request({ id, address, key: account?.name, ...outcome }, cost)
     if (cost.rejection === undefined) return

@@ -45,7 +45,7 @@ function withDevNode(
   const link = { address: 'm1:1', member: { headOptions } } as unknown as Link
   const reportClientState = (state: string): void =>
     devNodeOverride.onStatus(link, { kind: 'masterStatus', phase: 'ready', client: { state } } as Status)
-  reportClientState('there')
+  reportClientState('connected')
   const read = async (own: string, method: string, ...params: unknown[]): Promise<string | undefined> => {
     const { where, repeatable } = methodOf(method) as Method
     const call = { idText: '7', method, params, requestText: '', notification: false, where, repeatable }
@@ -152,9 +152,9 @@ test('the override applies only to state reads, and only while a dev node is con
   const { devNodeOverride, link, reportClientState } = withDevNode(() => undefined)
   const isWanted = (method: string): boolean => devNodeOverride.isActive({ method })
   assert.deepEqual(['eth_call', 'eth_getLogs', 'eth_getProof'].map(isWanted), [true, false, false])
-  reportClientState('away')
+  reportClientState('unreachable')
   assert.equal(devNodeOverride.isActive(), false)
-  reportClientState('there')
+  reportClientState('connected')
   devNodeOverride.lost(link)
   assert.equal(devNodeOverride.isActive(), false)
   assert.equal(withDevNode(() => undefined, {} as never).devNodeOverride.isActive(), false)

@@ -87,7 +87,7 @@ export function createDevNodeOverride(deps: {
     onStatus(link, status) {
       if (status.kind !== 'masterStatus' || link.member.headOptions['client'] !== DEV_NODE_OPTIONS.client)
         return
-      if (status.phase === 'ready' && status.client.state === 'there') connected.add(link.address)
+      if (status.phase === 'ready' && status.client.state === 'connected') connected.add(link.address)
       else connected.delete(link.address)
     },
     lost: ({ address }) => void connected.delete(address),

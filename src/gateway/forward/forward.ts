@@ -54,7 +54,7 @@ export function createForwarder(deps: {
       const strategy = call.isForAllPools ? searchAll : hedged
       let responses = 0
       const reply = await strategy(chosen, { caller, clock }, async (link, each) => {
-        caller.explain?.(`asked ${link.member.name} to forward ${method} to its execution client`)
+        caller.explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
         const response = await requestMaster(link, body, { untilMs, caller: each, clock })
         const { number = Infinity } = masterStatus(link.lastStatus()?.status)?.client ?? {}
         if (response === undefined || (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)))

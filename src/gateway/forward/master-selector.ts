@@ -50,7 +50,7 @@ export function createMasterSelector(deps: {
   const eligible = (): Link[] =>
     alive().filter((link) => {
       const status = statusOf(link)
-      return status?.phase === 'ready' && status.client.state === 'there'
+      return status?.phase === 'ready' && status.client.state === 'connected'
     })
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
   /** The master that serves reads of `pending`, and since when its execution client has been lagging. */

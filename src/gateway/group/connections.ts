@@ -68,7 +68,7 @@ export class GroupConnections {
     const deps = this.#deps
     const identity = {
       name: id,
-      services: { flip: { versions: HEAD_SWITCH_VERSIONS, secret } },
+      services: { 'head-switch': { versions: HEAD_SWITCH_VERSIONS, secret } },
       about: () => new Uint8Array(),
     }
     return listenForServices(groupListen, identity, {
@@ -141,7 +141,7 @@ export class GroupConnections {
       outbound.connection = connection
       const call = {
         role: 'gateway',
-        service: 'flip',
+        service: 'head-switch',
         versions: HEAD_SWITCH_VERSIONS,
         name: id,
         secret,

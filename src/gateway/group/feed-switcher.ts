@@ -95,7 +95,7 @@ export class FeedSwitcher {
     const served = phase.kind !== 'takeover' || mayGuess ? lastKnown(this.#state) : undefined
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
     const answer =
-      order === undefined || order.answer === SWITCHED ? undefined : this.#executeOrder(order, served)
+      order === undefined || order.response === SWITCHED ? undefined : this.#executeOrder(order, served)
     if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
     return answer
   }
@@ -198,7 +198,7 @@ export class FeedSwitcher {
       this.#attempt = objection === undefined ? { kind: 'switch', from, to } : undefined
       if (objection === undefined) return
       const why = `${to.feed} ${OBJECTION_MESSAGES[objection]}`
-      if (why !== this.#refused?.why) log.warn('cannot switch to another feed yet', { why })
+      if (why !== this.#refused?.why) log.warn('cannot switch to another feed yet', { reason: why })
       this.#refused = { why, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
     })
     return undefined

@@ -141,8 +141,8 @@ export class LeaderElection {
       lead.step(authority)
     }
     const answer = lead.stepFeedSwitch(order)
-    if (order !== undefined && answer !== undefined && answer !== order.answer)
-      await stored.writeOrder({ ...order, answer })
+    if (order !== undefined && answer !== undefined && answer !== order.response)
+      await stored.writeOrder({ ...order, response: answer })
   }
 
   async #campaign(stored: StoredGroup, address: string): Promise<void> {

@@ -1,7 +1,7 @@
 /**
  * The keys that a gateway group keeps in the control store (docs/gateways.md):
- *   fronts/NAME/head     the head record
- *   fronts/NAME/switch   an operator's order to serve another feed, while that command runs
+ *   groups/NAME/head     the head record
+ *   groups/NAME/switch   an operator's order to serve another feed, while that command runs
  */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
@@ -25,7 +25,7 @@ export interface TargetFeed {
 export interface SwitchOrder extends TargetFeed {
   readonly lease: string
   /** The coordinator's response: `SWITCHED`, or the reason why it is waiting. */
-  readonly answer?: string | undefined
+  readonly response?: string | undefined
 }
 
 export const SWITCHED = 'switched'
@@ -35,7 +35,7 @@ const orderShape = v.strictObject({
   generation: v.optional(integer()),
   isForced: v.optional(v.boolean()),
   lease: boundedString(1, 64),
-  answer: v.optional(boundedString(1, 4_096)),
+  response: v.optional(boundedString(1, 4_096)),
 })
 
 /** The subset of the control store that gateways use. They need neither its leases nor its watches. */
@@ -62,7 +62,7 @@ export interface StoredGroup {
  * @throws Fault control/invalid if the record cannot be decoded, or another control/* if the read fails
  */
 export async function readGroup(control: GroupStore, group: string): Promise<StoredGroup> {
-  const prefix = `fronts/${group}/`
+  const prefix = `groups/${group}/`
   const { items } = await control.list(prefix)
   const itemAt = (key: string): Item =>
     items.find((item) => item.key === key) ?? { key, value: '', revision: 0 }
@@ -133,7 +133,7 @@ export async function switchFeed(
           `gateway group "${group}" not found: start the gateways with the same --control and --group`,
         )
       if (order === undefined) await writeOrder({ cluster, generation, isForced, lease })
-      const answer = order && order.lease !== lease ? 'another switch is in progress' : order?.answer
+      const answer = order && order.lease !== lease ? 'another switch is in progress' : order?.response
       if (answer === SWITCHED) {
         await makeCurrent(control, generation)
         return found.floor

@@ -31,7 +31,7 @@ async function rig() {
     },
     ...{ clock, metrics: createGatewayMetrics(meter) },
   })
-  const open = (form: 'hash' | 'whole', owner = {}) => {
+  const open = (form: 'hash' | 'full', owner = {}) => {
     const received: string[] = []
     const notify = (result: Uint8Array): void => void received.push(fromUtf8(result))
     return { received, close: events.open(form, { notify, onLost: assert.fail, owner }) }
@@ -45,20 +45,20 @@ async function rig() {
 
 test('subscriptions receive hashes or full transactions in order, from subscribe to unsubscribe', async () => {
   const { open, announce, listeners } = await rig()
-  const [hashes, whole] = [open('hash'), open('whole')]
+  const [hashes, full] = [open('hash'), open('full')]
   await announce(['0x1'], 50)
   await announce(['0x2', '0x9', '0x3'])
   assert.deepEqual(hashes.received, ['"0x2"', '"0x9"', '"0x3"'])
-  assert.deepEqual(whole.received, ['{"hash":"0x2"}', '{"hash":"0x3"}'])
+  assert.deepEqual(full.received, ['{"hash":"0x2"}', '{"hash":"0x3"}'])
   hashes.close()
   await announce(['0x4'])
-  whole.close()
-  assert.deepEqual([hashes.received.length, whole.received.length, listeners.size], [3, 3, 0])
+  full.close()
+  assert.deepEqual([hashes.received.length, full.received.length, listeners.size], [3, 3, 0])
 })
 
 test('a flood of full transactions is dropped over the limit and counted', async () => {
   const { open, announce, meter } = await rig()
-  const { received } = open('whole')
+  const { received } = open('full')
   const most = gatewayLimits.pendingLookupsMax.value
   await announce(Array.from({ length: most + 7 }, (_, n): Hex => `0x1${n.toString(16)}`))
   assert.equal(received.length, most)

@@ -27,7 +27,7 @@ export function createPendingEvents(deps: {
   readonly metrics: GatewayMetrics
 }): PendingEvents {
   const { pending, objects, clock, metrics } = deps
-  const readers = { hash: new Set<Reader>(), whole: new Set<Reader>() }
+  const readers = { hash: new Set<Reader>(), full: new Set<Reader>() }
   let waiting: Announced[] = []
   let isLookingUp = false
   let unsubscribe = (): void => {}
@@ -54,16 +54,16 @@ export function createPendingEvents(deps: {
         untilMs: clock.nowMs() + LOOK_UP_MS_MAX,
         caller: { signal: new AbortController().signal, isShared: true },
       }
-      const found = readers.whole.size === 0 ? [] : await objects(some, limits)
+      const found = readers.full.size === 0 ? [] : await objects(some, limits)
       for (const [i, json] of found.entries())
         if (json === null) metrics.pendingTransactionsDropped.add(1)
-        else if (json !== undefined) notifyAll('whole', some[i] as Announced, json)
+        else if (json !== undefined) notifyAll('full', some[i] as Announced, json)
     }
     isLookingUp = false
   }
   const onAnnounced = (announced: readonly Announced[]): void => {
     if (readers.hash.size > 0) for (const one of announced) notifyAll('hash', one, JSON.stringify(one.hash))
-    if (readers.whole.size === 0) return
+    if (readers.full.size === 0) return
     waiting.push(...announced)
     metrics.pendingTransactionsDropped.add(waiting.splice(WAITING_MAX).length)
     void lookUp()
@@ -73,12 +73,12 @@ export function createPendingEvents(deps: {
     open(form, consumer) {
       const line = broadcast.queueOf(consumer.owner ?? consumer)
       const reader: Reader = { ...consumer, sinceMs: clock.nowMs(), line }
-      if (readers.hash.size + readers.whole.size === 0) unsubscribe = pending.subscribe(onAnnounced)
+      if (readers.hash.size + readers.full.size === 0) unsubscribe = pending.subscribe(onAnnounced)
       readers[form].add(reader)
       return () => {
         reader.line = undefined
         readers[form].delete(reader)
-        if (readers.hash.size + readers.whole.size === 0) unsubscribe()
+        if (readers.hash.size + readers.full.size === 0) unsubscribe()
       }
     },
   }

@@ -43,7 +43,7 @@ interface ChargeOptions {
   readonly costs: Costs
   readonly nowMs: number
   /** Set if the request was already rejected before its body arrived. */
-  readonly refused?: Rejection | undefined
+  readonly rejected?: Rejection | undefined
 }
 
 /**
@@ -55,7 +55,7 @@ interface ChargeOptions {
 export function charge(
   bytes: Uint8Array,
   account: Account | undefined,
-  { costs, nowMs, refused }: ChargeOptions,
+  { costs, nowMs, rejected: refused }: ChargeOptions,
 ): RequestCost {
   const body = readBody(bytes)
   const items = body.kind === 'calls' ? body.items : []

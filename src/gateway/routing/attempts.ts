@@ -133,8 +133,8 @@ export class Attempts {
   #describe(holder: Holder, { part, lane }: Requirements): string {
     const able = this.#balancer.holding(part)
     const open = able.filter(({ breaker }) => breaker.isOpen).length
-    const choice = `holders ${able.length}, open breakers ${open}, its load ${loadOf(holder, lane)}`
-    return `asked ${holder.link.member.name} (needs ${part}, ${lane}, ${choice})`
+    const choice = `holders ${able.length}, open breakers ${open}, load ${loadOf(holder, lane)}`
+    return `sent to ${holder.link.member.name} (needs ${part}, ${lane}, ${choice})`
   }
 }
 

@@ -11,7 +11,7 @@ export class Explanation {
   readonly add = (step: string): void => void this.#steps.add(step)
 
   text(): string {
-    const all = [...this.#steps].join('; ') || 'answered by the gateway'
+    const all = [...this.#steps].join('; ') || 'served by the gateway'
     return all.slice(0, CHARACTERS_MAX).replace(/[^ -~]/g, '?')
   }
 }

@@ -124,13 +124,15 @@ function mayHaveMore(link: Link, { call, part, by }: UnservedCall): boolean {
 function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }: Link) {
   const reported = lastStatus()?.status
   const status = reported?.kind === 'status' ? reported : undefined
-  const isStateSynced = status?.fills?.some(({ what, permille }) => what === 'state' && permille === 1_000)
+  const isStateSynced = status?.syncProgress?.some(
+    ({ what, permille }) => what === 'state' && permille === 1_000,
+  )
   return {
     holds,
     keepsTrie,
     isWhole: status?.hasPartialState !== true || isStateSynced === true,
     historyFrom: status?.historyFrom ?? Infinity,
-    chainFrom: holds === 'state' ? Infinity : (status?.olderFrom ?? status?.chainFrom ?? Infinity),
+    chainFrom: holds === 'state' ? Infinity : (status?.backfilledFrom ?? status?.chainFrom ?? Infinity),
   }
 }
 

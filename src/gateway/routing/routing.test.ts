@@ -97,7 +97,7 @@ test('replicas that each store one part share a batch at one head, and a missing
   const { headers } = await stage.post(BALANCE, EXPLAIN)
   assert.equal(
     headers['x-drover-explain'],
-    'asked replica at r0:1 (needs state, light, holders 1, open breakers 0, its load 0)',
+    'sent to replica at r0:1 (needs state, light, holders 1, open breakers 0, load 0)',
   )
   await stage.replicas[1]?.port.close()
   assert.equal((await stage.post(rpc('eth_getLogs'))).status, 503)
@@ -121,7 +121,7 @@ test('a call that no execution client can serve goes to the first capable upstre
   assert.deepEqual([json.result, headers['x-drover-forwarded']], ['old', 'upstream'])
   assert.match(
     String(headers['x-drover-explain']),
-    /asked master .*; upstream 1: wrong chain; upstream 2: no response; upstream 3: lacks the data; upstream 4: responded$/,
+    /forwarded \w+ to the execution client of master .*; upstream 1: wrong chain; upstream 2: no response; upstream 3: lacks the data; upstream 4: responded$/,
   )
   assert.deepEqual((await stage.post(rpc('eth_getBalance', ['0x1', 'pending']))).json.error, pruned.error)
 })
@@ -185,7 +185,7 @@ test('a null receipt is ignored from an execution client that has not reached th
     [48, 503],
     [49, 200],
   ] as const) {
-    master.client = { state: 'there', number, behind: 105 - number }
+    master.client = { state: 'connected', number, behind: 105 - number }
     master.changed()
     await stage.clock.advance(10)
     assert.equal((await stage.post(rpc('eth_getTransactionReceipt', ['0x1']))).status, status)
@@ -199,7 +199,7 @@ test('a transaction is not reported as unknown while an archive that may have it
     masters: [() => ({ result: null })],
   })
   for (const replica of stage.replicas.slice(1)) replica.apply(headAt(20))
-  for (const master of stage.masters) master.client = { state: 'there', number: 120, behind: 0 }
+  for (const master of stage.masters) master.client = { state: 'connected', number: 120, behind: 0 }
   await stage.clock.advance(1_500)
   assert.equal((await stage.post(rpc('drover_transactionStatus', [`0x${'11'.repeat(32)}`]))).status, 503)
 })
@@ -255,7 +255,7 @@ test('a replica far ahead of all execution clients does not make X-Max-Lag fail'
     replicas: [returning(1), returning(1), returning(1)],
     masters: [() => undefined],
   })
-  Object.assign(stage.masters[0] ?? {}, { client: { state: 'there', number: 106, behind: 0 } })
+  Object.assign(stage.masters[0] ?? {}, { client: { state: 'connected', number: 106, behind: 0 } })
   stage.replicas[0]?.apply(headAt(1_000))
   await stage.clock.advance(150)
   const status = async (lag: string) => (await stage.post(BALANCE, { headers: { 'x-max-lag': lag } })).status
@@ -273,9 +273,9 @@ test('a batch below its X-Min-Block waits once, and each call reports the cause'
 
 test('a historical read prefers an execution client at the head to a lagging one, and skips those that cannot serve it', async () => {
   const clients = [
-    { state: 'maintained', number: 105, behind: 0 },
-    { state: 'there', number: 85, behind: 20 },
-    { state: 'there', number: 105, behind: 0 },
+    { state: 'maintenance', number: 105, behind: 0 },
+    { state: 'connected', number: 85, behind: 20 },
+    { state: 'connected', number: 105, behind: 0 },
   ] as const
   await using stage = await openHarness({
     replicas: [cannot],

@@ -54,10 +54,11 @@ export interface GatewayStatus {
   readonly pendingTransactions: number
 }
 
-export interface ReplicaSummary extends Partial<Pick<ReplicaStatus, 'chainFrom' | 'fills' | 'joinFrom'>> {
+export interface ReplicaSummary
+  extends Partial<Pick<ReplicaStatus, 'chainFrom' | 'syncProgress' | 'joinFrom'>> {
   readonly address: string
   readonly id: string
-  readonly phase: ReplicaStatus['phase'] | 'away'
+  readonly phase: ReplicaStatus['phase'] | 'unreachable'
   /** Time in this phase as observed by this gateway; null if the replica has never connected. */
   readonly phaseSeconds: number | null
   readonly position: number | null
@@ -163,7 +164,7 @@ function describeReplica(address: string, inputs: StatusInputs, highest: number)
   return {
     address,
     id: inputs.links.nameOf(address),
-    phase: status?.phase ?? 'away',
+    phase: status?.phase ?? 'unreachable',
     phaseSeconds: inputs.times.stateSeconds(address),
     position: status?.head.position ?? null,
     head: status?.head.head.number ?? null,
@@ -179,8 +180,8 @@ function describeReplica(address: string, inputs: StatusInputs, highest: number)
     ...(link?.member.holds && { holds: link.member.holds }),
     hasPartialState: status?.hasPartialState === true,
     ...(status?.hasPartialState && {
-      chainFrom: status.olderFrom ?? status.chainFrom,
-      fills: status.fills,
+      chainFrom: status.backfilledFrom ?? status.chainFrom,
+      syncProgress: status.syncProgress,
       joinFrom: status.joinFrom,
     }),
   }

@@ -48,7 +48,7 @@ export async function startStubMaster(
   const master: Omit<StubMaster, 'port'> = {
     received: [],
     callers: new Set(),
-    client: { state: 'there', number: 1_000_000, behind: 0 },
+    client: { state: 'connected', number: 1_000_000, behind: 0 },
     head: undefined,
     respond: () => undefined,
     changed() {

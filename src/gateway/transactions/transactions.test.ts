@@ -178,7 +178,7 @@ test('a transaction is not reported as absent if one execution client lacks the 
   const lookUp = rpc('eth_getRawTransactionByHash', [hashOf('0x')])
   const { json } = await stage.post(Array(gatewayLimits.txPoolSearchesMax.value + 1).fill(lookUp))
   for (const { error } of json) assert.match(error.message, /try again/, 'within the budget and over it')
-  Object.assign(stage.masters[1] ?? {}, { client: { state: 'away', number: 0, behind: 0 } })
+  Object.assign(stage.masters[1] ?? {}, { client: { state: 'unreachable', number: 0, behind: 0 } })
   await stage.clock.advance(1_000)
   assert.match(await stage.call(lookUp.method, [hashOf('0x')]), /try again/, 'also if it is not asked')
 })
@@ -226,10 +226,7 @@ test('the response headers list the masters that received a transaction, and non
     '1',
     'sent to the execution client of master at m0:1',
   ])
-  assert.deepEqual(await headersOf('drover_sendPrivateRawTransaction'), [
-    undefined,
-    'answered by the gateway',
-  ])
+  assert.deepEqual(await headersOf('drover_sendPrivateRawTransaction'), [undefined, 'served by the gateway'])
 })
 
 test('transactionHash excludes the sidecar of a blob transaction', () => {

@@ -52,7 +52,7 @@ export const memberRecordSchema = v.object({
   /** keccak-256 of the genesis file that it serves. */
   genesis: v.optional(hashSchema),
   /** Replicas only: it has the full state from before the feed, or is syncing it from an execution client. */
-  state: v.optional(v.picklist(['whole', 'copying'])),
+  state: v.optional(v.picklist(['full', 'syncing'])),
   /** The newest complete snapshot of each generation that it serves on its link. */
   snapshots: v.optional(boundedArray(snapshotOffer, OFFERS_MAX)),
   /** Set by a replica that has not caught up yet. */

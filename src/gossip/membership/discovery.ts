@@ -50,7 +50,7 @@ export function unlistedReplicas(membership: MembershipView): string[] {
 export function stateServers(membership: MembershipView): KnownMember[] {
   const load = ({ facts }: KnownMember): number => facts.report?.value.load ?? 0
   const rank = ({ health, record }: KnownMember): number =>
-    (health === 'alive' ? 0 : 4) + (record.snapshots ? 2 : 0) + (record.state === 'whole' ? 0 : 1)
+    (health === 'alive' ? 0 : 4) + (record.snapshots ? 2 : 0) + (record.state === 'full' ? 0 : 1)
   const { link } = membership.own.record
   return membership
     .members()

@@ -188,7 +188,7 @@ export class MembershipView {
   #reject({ owner }: Entry, { code, why }: Record<'code' | 'why', string>): false {
     if (this.#clock.nowMs() - this.#rejectedMs < REJECTION_LOG_INTERVAL_MS) return false
     this.#rejectedMs = this.#clock.nowMs()
-    this.#log.error('rejected gossip entry from member', { code, member: owner, why })
+    this.#log.error('rejected gossip entry from member', { code, member: owner, reason: why })
     return false
   }
 

@@ -67,7 +67,7 @@ export function holders(
 ): KnownMember[] {
   return members.filter(({ owner, record }) => {
     const { head = -1, generation } = responses.get(owner) ?? {}
-    return record.state === 'whole' && head > filter.above && generation === (filter.generation ?? generation)
+    return record.state === 'full' && head > filter.above && generation === (filter.generation ?? generation)
   })
 }
 

@@ -92,7 +92,7 @@ export class Links {
     if (this.#isClosed) connection.close()
     this.#connections.add(connection)
     try {
-      const call = { ...this.#own, role: 'member', service: 'overlay', versions: GOSSIP_VERSIONS } as const
+      const call = { ...this.#own, role: 'member', service: 'gossip', versions: GOSSIP_VERSIONS } as const
       return await initiateHandshake(connection, call, {
         ...this.#deps,
         take: ({ name }) => this.add(connection, name, 'dialled'),

@@ -53,5 +53,5 @@ export interface LogSegment extends LogBounds {
   /** The size on disk. */
   readonly bytes: number
   /** The creation time in Unix milliseconds, by the clock of the log's host. Undefined if unknown. */
-  readonly begunMs: number | undefined
+  readonly startedMs: number | undefined
 }

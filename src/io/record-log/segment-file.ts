@@ -17,7 +17,7 @@ export interface Segment {
   readonly name: string
   readonly first: number
   /** The creation time in Unix milliseconds, or 0 if unknown. */
-  readonly begunMs: number
+  readonly startedMs: number
   /** One past its last position. */
   next: number
   end: number
@@ -121,7 +121,7 @@ async function openFinished(
       { name },
     )
   if (previous.end !== end) throw damaged(name, Math.min(end, previous.end))
-  return { file, name, first: head.first, begunMs: head.begunMs, next: first, end, offsets: undefined }
+  return { file, name, first: head.first, startedMs: head.startedMs, next: first, end, offsets: undefined }
 }
 
 /** Reads all of the newest segment that has a header. Its end may be torn. */
@@ -130,7 +130,7 @@ async function openByScan(
   isLast: boolean,
   deps: SegmentDeps,
 ): Promise<Segment> {
-  const { first, begunMs } = head
+  const { first, startedMs } = head
   const scan = scanSegment(await file.read(0, await file.size()), first, deps.checksum)
   if (scan.damagedAt !== undefined || (!isLast && scan.torn > 0))
     throw damaged(name, scan.damagedAt ?? scan.end)
@@ -145,14 +145,14 @@ async function openByScan(
   // A killed host may have left whole records that are not on the disk yet. They are synced before any reader gets them.
   if (isLast) await file.sync()
   const { offsets, end } = scan
-  return { file, name, first, begunMs, next: first + offsets.length, end, offsets }
+  return { file, name, first, startedMs, next: first + offsets.length, end, offsets }
 }
 
 export async function makeSegment(
   head: SegmentHead,
   { disk, checksum }: Pick<SegmentDeps, 'disk' | 'checksum'>,
 ): Promise<Segment> {
-  const { first, begunMs } = head
+  const { first, startedMs } = head
   const name = segmentName(first)
   const file = await disk.open(name)
   try {
@@ -164,5 +164,5 @@ export async function makeSegment(
     await file.close()
     throw error
   }
-  return { file, name, first, begunMs, next: first, end: SEGMENT_HEAD_BYTES, offsets: [] }
+  return { file, name, first, startedMs, next: first, end: SEGMENT_HEAD_BYTES, offsets: [] }
 }

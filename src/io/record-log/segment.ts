@@ -28,7 +28,7 @@ export interface SegmentHead {
   readonly identity: Uint8Array
   readonly first: number
   /** The creation time in Unix milliseconds, by the host's clock. */
-  readonly begunMs: number
+  readonly startedMs: number
   /**
    * The previous segment, which was fully synced when this one began. Undefined in the log's first segment.
    */
@@ -36,7 +36,7 @@ export interface SegmentHead {
 }
 
 export function encodeSegmentHead(
-  { identity, first, begunMs, previous }: SegmentHead,
+  { identity, first, startedMs, previous }: SegmentHead,
   checksum: Checksum,
 ): Uint8Array {
   const head = new Uint8Array(SEGMENT_HEAD_BYTES)
@@ -45,7 +45,7 @@ export function encodeSegmentHead(
   view.setUint32(8, VERSION)
   head.set(identity, 12)
   view.setBigUint64(28, BigInt(first))
-  view.setBigUint64(36, BigInt(begunMs))
+  view.setBigUint64(36, BigInt(startedMs))
   view.setBigUint64(44, BigInt(previous?.first ?? 0))
   view.setBigUint64(52, BigInt(previous?.end ?? 0))
   view.setUint32(60, checksum(head.subarray(0, 60)))
@@ -74,7 +74,7 @@ export function decodeSegmentHead(bytes: Uint8Array, checksum: Checksum): Segmen
   return {
     identity: bytes.slice(12, 28),
     first: Number(view.getBigUint64(28)),
-    begunMs: Number(view.getBigUint64(36)),
+    startedMs: Number(view.getBigUint64(36)),
     previous: previous.end === 0 ? undefined : previous,
   }
 }

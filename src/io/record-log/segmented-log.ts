@@ -97,8 +97,8 @@ export async function openSegmentedLog(
   if (names.length > 0) await deps.disk.syncDirectory()
   const identity = found ?? deps.random.bytes(16)
   if (segments.length === 0) {
-    const begunMs = Math.round(deps.clock.wallMs())
-    segments.push(await makeSegment({ first: 0, identity, begunMs, previous: undefined }, deps))
+    const startedMs = Math.round(deps.clock.wallMs())
+    segments.push(await makeSegment({ first: 0, identity, startedMs, previous: undefined }, deps))
   }
   return new Log(options, deps, identity, segments)
 }
@@ -181,9 +181,9 @@ class Log implements SegmentedLog {
   }
 
   segments(): readonly LogSegment[] {
-    return this.#segments.map(({ first, begunMs, next: after, end }) => ({
+    return this.#segments.map(({ first, startedMs, next: after, end }) => ({
       ...{ first, next: after, bytes: end },
-      begunMs,
+      startedMs,
     }))
   }
 
@@ -365,7 +365,7 @@ class Log implements SegmentedLog {
     const head = {
       first: next(this.#segments),
       identity: this.#identity,
-      begunMs: Math.max(last.begunMs, this.nowMs()),
+      startedMs: Math.max(last.startedMs, this.nowMs()),
       previous: { first: last.first, end: last.end },
     }
     const fresh = await makeSegment(head, this.#deps).catch((error: unknown) =>

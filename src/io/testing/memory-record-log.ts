@@ -66,7 +66,7 @@ export function createMemoryRecordLog(identity = 'memory'): TrimmableLog {
     },
     async segments() {
       return [
-        { ...bounds(), bytes: records.reduce((sum, { length }) => sum + length, 0), begunMs: undefined },
+        { ...bounds(), bytes: records.reduce((sum, { length }) => sum + length, 0), startedMs: undefined },
       ]
     },
   }

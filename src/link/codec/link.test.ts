@@ -127,8 +127,10 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
     headAgeMs: maybe,
     hasPartialState: fc.boolean(),
     joinFrom: maybe,
-    olderFrom: maybe,
-    fills: fc.array(record({ what: fc.constantFrom('state', 'history'), permille: u32, secondsLeft: u32 })),
+    backfilledFrom: maybe,
+    syncProgress: fc.array(
+      record({ what: fc.constantFrom('state', 'history'), permille: u32, secondsLeft: u32 }),
+    ),
   }),
   record({
     kind: fc.constant('masterStatus'),

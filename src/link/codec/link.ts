@@ -150,8 +150,8 @@ export interface ReplicaStatus {
    * Oldest backfilled block, below `chainFrom`. Backfill does not lower `chainFrom`, because a gateway
    * assumes that a response covers all blocks from `chainFrom` on, even if the response predates this status.
    */
-  readonly olderFrom?: number | undefined
-  readonly fills?: readonly SyncProgress[] | undefined
+  readonly backfilledFrom?: number | undefined
+  readonly syncProgress?: readonly SyncProgress[] | undefined
   /** Feed position of the join point that the replica offers to new replicas. */
   readonly joinFrom?: number | undefined
 }
@@ -342,9 +342,9 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
   out.optionalU64(status.feedSilentSeconds).codes(status.conditions)
   writePassedHeads(out, status.passed)
   out.optionalU64(status.headAgeMs).u8(status.hasPartialState === true ? 1 : 0)
-  const { fills = [], joinFrom } = status
-  out.optionalU64(joinFrom).optionalU64(status.olderFrom).u8(fills.length)
-  for (const { what, permille, secondsLeft } of fills) out.text(what).u32(permille).u32(secondsLeft)
+  const { syncProgress = [], joinFrom } = status
+  out.optionalU64(joinFrom).optionalU64(status.backfilledFrom).u8(syncProgress.length)
+  for (const { what, permille, secondsLeft } of syncProgress) out.text(what).u32(permille).u32(secondsLeft)
   return out.done()
 }
 
@@ -367,8 +367,8 @@ function readStatus(reader: LinkReader): ReplicaStatus {
     headAgeMs: reader.optionalU64(),
     hasPartialState: reader.flag(),
     joinFrom: reader.optionalU64(),
-    olderFrom: reader.optionalU64(),
-    fills: Array.from({ length: reader.u8() }, () => ({
+    backfilledFrom: reader.optionalU64(),
+    syncProgress: Array.from({ length: reader.u8() }, () => ({
       what: reader.text(),
       permille: reader.u32(),
       secondsLeft: reader.u32(),

@@ -45,10 +45,10 @@ export interface ClientStatus {
 }
 
 /**
- * States of an execution client. `there`: connected. `maintained`: under a maintenance lease, so it may
- * stall. `silent`: connected but unresponsive. `away`: unreachable.
+ * States of an execution client. `maintenance`: under a maintenance lease, so it may stall. `silent`: connected
+ * but unresponsive.
  */
-export const CLIENT_STATES = ['there', 'maintained', 'silent', 'away'] as const
+export const CLIENT_STATES = ['connected', 'maintenance', 'silent', 'unreachable'] as const
 export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
 

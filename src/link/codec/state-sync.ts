@@ -66,7 +66,7 @@ const MESSAGES = {
    * Served by a replica: a block and its receipts in consensus encoding. `rlp` is empty if the replica lacks
    * the block.
    */
-  older: { request: { hash: bytes }, response: { rlp: bytes, receipts: list, isComing: flag } },
+  block: { request: { hash: bytes }, response: { rlp: bytes, receipts: list, isPending: flag } },
   /** Served by a replica: see store/base-state/join-point.ts. */
   joinPoint: { request: {}, response: { point: bytes } },
   /**
@@ -101,7 +101,7 @@ type Fields = Readonly<Record<string, Field<unknown>>>
 type Values<F> = { readonly [K in keyof F]: F[K] extends Field<infer T> ? T : never }
 type StateRequest<N extends Name> = Values<(typeof MESSAGES)[N]['request']>
 type StateResponse<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
-export type OlderBlock = StateResponse<'older'>
+export type BackfillBlock = StateResponse<'block'>
 type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
 /**

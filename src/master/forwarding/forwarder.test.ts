@@ -22,7 +22,7 @@ type SendRequest = (method: string, params: readonly unknown[]) => Promise<RpcOu
 
 function forwarderTo(
   ask: SendRequest,
-  state: ClientState = 'there',
+  state: ClientState = 'connected',
   cancellableRequest?: CancellableRequest,
 ) {
   const metrics = createMasterMetrics(createMeterRegistry())
@@ -61,7 +61,7 @@ test('the forwarder passes only methods that the method table marks as forwarded
 
 test("the forwarder returns a retryable error if the client is unreachable, and translates client errors to geth's", async () => {
   const unreachable = forwarderTo(async () => {
-    throw new Fault('master/client-lost', 'away')
+    throw new Fault('master/client-lost', 'unreachable')
   })
   const { kind, error } = await unreachable(call('eth_call'))
   assert.deepEqual([kind, error?.code], ['retry', -32005])
@@ -75,7 +75,7 @@ test("the forwarder returns a retryable error if the client is unreachable, and 
 })
 
 test('the forwarder fails fast while the client is under maintenance, unresponsive or unreachable', async () => {
-  for (const state of ['maintained', 'silent', 'away'] as const) {
+  for (const state of ['maintenance', 'silent', 'unreachable'] as const) {
     const { kind, error } = await forwarderTo(() => assert.fail('it was passed on'), state)(call('eth_call'))
     assert.deepEqual([kind, error?.code], ['retry', -32005])
   }
@@ -183,7 +183,7 @@ test('a log range query uses its own connection, which closes on response, cance
     return { run, request: ask } as ExecutionClient
   }
   const onChain: SendRequest = async () => ({ result: { hash: '0xaa' } })
-  const forward = forwarderTo(onChain, 'there', createCancellableRequest(connect, 1_000, clock))
+  const forward = forwarderTo(onChain, 'connected', createCancellableRequest(connect, 1_000, clock))
   const search = (how: string, signal?: AbortSignal) =>
     forward({ ...call('eth_getLogs', [how]), at: { number: '0x1', hash: '0xaa' } }, signal)
   assert.deepEqual([(await search('fast')).result, open], [[], 0])
@@ -199,8 +199,8 @@ test('a log range query uses its own connection, which closes on response, cance
 test('an oversized response is reported only to the call that has the connection to itself', async () => {
   const cause = new Fault('net/response-too-large', 'over the limit')
   const closed: SendRequest = () => Promise.reject(new Fault('master/client-lost', 'closed', {}, { cause }))
-  const dedicated = forwarderTo(() => assert.fail('it used the shared connection'), 'there', closed)
+  const dedicated = forwarderTo(() => assert.fail('it used the shared connection'), 'connected', closed)
   for (const method of ['debug_traceCall', 'trace_filter', 'eth_getLogs', 'txpool_content'])
     assert.deepEqual((await dedicated(call(method))).error, { code: -32003, message: 'response too large' })
-  assert.equal((await forwarderTo(closed, 'there', echo)(call('eth_getBalance'))).kind, 'retry')
+  assert.equal((await forwarderTo(closed, 'connected', echo)(call('eth_getBalance'))).kind, 'retry')
 })

@@ -60,7 +60,7 @@ export function createForwarder(deps: {
     // Use geth's message, because other clients word this error differently.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
     const state = clientState()
-    if (state !== 'there') return retryLater(`the execution client is ${state}`)
+    if (state !== 'connected') return retryLater(`the execution client is unavailable (${state})`)
     const isTransaction = method.startsWith('eth_send')
     const limiter = isTransaction ? limiters.transactions : limiters.reads
     if (!limiter.admits(work.client)) return { kind: 'overloaded' }

@@ -50,9 +50,9 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
   requireSecretUnlessLocal(options.link, options.secret, 'link')
   const { statusSource, client } = deps
   const clientState = (): ClientState => {
-    if (statusSource.now()?.isMaintained === true) return 'maintained'
-    if (!client.connected()) return 'away'
-    return client.isSilent() ? 'silent' : 'there'
+    if (statusSource.now()?.isMaintained === true) return 'maintenance'
+    if (!client.connected()) return 'unreachable'
+    return client.isSilent() ? 'silent' : 'connected'
   }
   const status = (): Omit<MasterStatus, 'inFlight'> | undefined => {
     const now = statusSource.now()

@@ -72,7 +72,7 @@ export async function openFeedSink(
     onAlarm: ({ code, ...facts }) =>
       deps.log.error('fork choice found conflicting records on the feed', {
         alarm: code,
-        facts: JSON.stringify(facts),
+        details: JSON.stringify(facts),
       }),
     onLease() {}, // a file does not stall
   })

@@ -19,16 +19,16 @@ const lease = v.pipe(
   matching('16 hex digits', /^[0-9a-f]{16}$/),
   v.transform((digits) => BigInt(`0x${digits}`)),
 )
-const requestSchema = v.variant('do', [
+const requestSchema = v.variant('action', [
   v.object({
-    do: v.literal('begin'),
+    action: v.literal('begin'),
     reason: boundedString(1, REASON_CHARACTERS_MAX),
     others: v.optional(integer(0, OTHERS_MAX)),
     alarmAfterMs: integer(1, ALARM_MS_MAX),
     override: v.optional(v.boolean(), false),
   }),
-  v.object({ do: v.literal('end'), lease: v.optional(lease) }),
-  v.object({ do: v.literal('release'), lease }),
+  v.object({ action: v.literal('end'), lease: v.optional(lease) }),
+  v.object({ action: v.literal('release'), lease }),
 ])
 type MaintenanceCommand = v.InferOutput<typeof requestSchema>
 
@@ -72,7 +72,7 @@ async function runCommand(
   maintenance: Maintenance,
   signal: AbortSignal,
 ): Promise<HttpResponse> {
-  switch (command.do) {
+  switch (command.action) {
     case 'begin': {
       const decision = await maintenance.begin(command, signal)
       return decision.kind === 'granted'

@@ -57,22 +57,25 @@ test('a lease requires as many other clients as the head needs, unless the opera
     [1, 1],
   ]) {
     const { post, open } = master()
-    await post({ do: 'begin', reason: 'a test', alarmAfterMs: 1_000, others })
+    await post({ action: 'begin', reason: 'a test', alarmAfterMs: 1_000, others })
     assert.equal(open[0]?.others, asked)
   }
 })
 
 test('ending a released lease does not end the next lease', async () => {
   const { session, post, release } = master()
-  const begin = { do: 'begin', reason: 'a test', alarmAfterMs: 1_000 }
+  const begin = { action: 'begin', reason: 'a test', alarmAfterMs: 1_000 }
   const first = await post(begin)
   release()
   const second = await post(begin)
-  assert.deepEqual([(await post({ do: 'end', lease: first.lease })).status, session.maintaining], [409, true])
   assert.deepEqual(
-    [(await post({ do: 'end', lease: second.lease })).status, session.maintaining],
+    [(await post({ action: 'end', lease: first.lease })).status, session.maintaining],
+    [409, true],
+  )
+  assert.deepEqual(
+    [(await post({ action: 'end', lease: second.lease })).status, session.maintaining],
     [200, false],
   )
   await post(begin)
-  assert.equal((await post({ do: 'end' })).status, 200, 'without a lease id, the current lease ends')
+  assert.equal((await post({ action: 'end' })).status, 200, 'without a lease id, the current lease ends')
 })

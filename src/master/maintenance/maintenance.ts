@@ -44,12 +44,13 @@ export interface MaintenanceStatus {
     readonly client: string
     readonly reason: string
     /** True if fewer other clients are serving than the lease required. */
-    readonly alone: boolean
+    readonly tooFewClients: boolean
   }[]
   readonly masters: readonly {
     readonly master: string
     readonly client: string
-    readonly why: string | null
+    /** Why its client is not serving; null if it is. */
+    readonly reason: string | null
   }[]
   /** The state of each client care task that is enabled on this master. */
   readonly clientCare: readonly ClientCareStatus[]
@@ -220,12 +221,12 @@ export function createMaintenance(session: Session, getFeed: () => MaintenanceFe
         source: session.source ?? null,
         open: (feed?.leases.open() ?? []).map(({ id, holder, client, reason }) => ({
           ...{ lease: formatLeaseId(id), holder, client, reason },
-          alone: alone.has(id),
+          tooFewClients: alone.has(id),
         })),
         masters: (feed?.leases.statuses() ?? []).map(({ master, client, why }) => ({
           master,
           client,
-          why: why ?? null,
+          reason: why ?? null,
         })),
         clientCare: session.clientCare.all(),
         conditions: session.conditions.all(),
@@ -254,7 +255,7 @@ export function createMaintenance(session: Session, getFeed: () => MaintenanceFe
           break
         }
         case 'refused':
-          log.info('maintenance request denied', { holder: effect.holder, why: effect.why })
+          log.info('maintenance request denied', { holder: effect.holder, reason: effect.why })
           pendingDecisions.get(effect.id)?.({ kind: 'refused', why: effect.why })
           pendingDecisions.delete(effect.id)
           break

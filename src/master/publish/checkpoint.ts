@@ -72,7 +72,7 @@ export function resumeFromCheckpoint({ folder, readBack, log }: Deps): ChooseSta
         ? 'it is corrupt, or from another release'
         : await mismatchReason(found, feed, identity)
     if (found === undefined || why !== undefined) {
-      log.warn('ignoring feed checkpoint; reading the feed from the start', { why })
+      log.warn('ignoring feed checkpoint; reading the feed from the start', { reason: why })
       return 0
     }
     readBack.restore(found.state)

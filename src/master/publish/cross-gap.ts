@@ -61,7 +61,7 @@ export function crossGaps(
     assert(startBlock !== undefined, 'only an attached feed has gaps')
     if (base.number <= after.number || base.hash === readBack.proposedBase()) return
     log.warn('no master has the state to execute the next blocks; skipping the feed ahead to a newer block', {
-      ...{ feedEnds: describeBlock(after), goesOn: describeBlock(base) },
+      ...{ feedEnd: describeBlock(after), resumesAt: describeBlock(base) },
       skippedBlocks: base.number - after.number - 1,
     })
     await orAborted(publisher.append({ kind: 'rebase', after, base, baseHeader, startBlock }), signal)
@@ -97,7 +97,7 @@ export function crossGaps(
         return outcome
       }
       if (!mayPeerFill() && readBack.mayRebase()) await writeRebase(head, signal)
-      else waiting.report({ feedEnds: describeBlock(head) })
+      else waiting.report({ feedEnd: describeBlock(head) })
       return outcome
     },
   }

@@ -60,7 +60,7 @@ export async function chooseStrategy(
     const source = (await servesAccessLists({ client, engine: deps.engine })) ? 'bal' : 'proofs'
     log.info('verifying blocks with eth_getProof, which loads execution client more than witnesses', {
       source,
-      why,
+      reason: why,
     })
     return proofsStrategy(client, source, deps)
   }

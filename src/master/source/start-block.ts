@@ -62,7 +62,7 @@ export async function newAttachedFeed(
   log.info('chose start block for the feed', {
     block: number,
     hash: base.hash,
-    why,
+    reason: why,
   })
   return {
     ...{ kind: 'generation', chainId, genesisHash, generation: 1 },

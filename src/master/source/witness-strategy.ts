@@ -77,7 +77,7 @@ export function witnessStrategy(
       const outcome = await executeComplete({ ...fetched, hasFallback: true }, executor)
       if (!('refusal' in outcome) || outcome.refusal.field !== 'witness') return outcome
       const { block, expected } = outcome.refusal
-      log.debug('completing witness with eth_getProof', { block: block.number, lacks: expected })
+      log.debug('completing witness with eth_getProof', { block: block.number, missing: expected })
       return proofs.execute({ ...fetched, source: 'proofs' }, executor)
     },
   }

@@ -145,7 +145,7 @@ export function createChainEvents(
       lose({ ids, why }) {
         log.warn('closing subscriptions that would miss events', {
           subscriptions: ids.length,
-          why,
+          reason: why,
         })
         for (const id of ids) {
           const consumer = consumers.get(id)

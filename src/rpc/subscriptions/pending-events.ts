@@ -9,7 +9,7 @@ export interface PendingEvents {
    *
    * @param form `hash`, or `whole` for the object of `eth_getTransactionByHash`
    */
-  open(form: 'hash' | 'whole', reader: PendingReader): () => void
+  open(form: 'hash' | 'full', reader: PendingReader): () => void
   /**
    * Returns a promise that resolves once newly submitted transactions are being reported, or undefined if
    * they already are.

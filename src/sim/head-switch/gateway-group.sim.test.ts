@@ -144,7 +144,7 @@ test('the gateway group recreates a deleted head record', async () => {
   await done(
     harness.store
       .client(startIdleProcess(world, 'careless'))
-      .write([{ key: 'fronts/main/head', value: null }]),
+      .write([{ key: 'groups/main/head', value: null }]),
   )
   await run(3)
   assert.ok(harness.gateways.every(isAtTip))
@@ -177,10 +177,10 @@ test('a feed switch waits for the target feed to reach the served head, and surv
   await run(2)
   await done(harness.requestFeedSwitch({ generation: 2 }))
   await run(1)
-  assert.equal((await stored()).order?.answer, 'herd/2 has not reached the served block')
+  assert.equal((await stored()).order?.response, 'herd/2 has not reached the served block')
   feeds[1].isStopped = false
   await run(2)
-  assert.deepEqual([(await stored()).order?.answer, harness.counts.rejections], [SWITCHED, 0])
+  assert.deepEqual([(await stored()).order?.response, harness.counts.rejections], [SWITCHED, 0])
   for (const { process } of harness.gateways) process.killAndRestart('is killed')
   await run(6)
   assert.ok(harness.gateways.every(({ group }) => group?.served()?.feed === 'herd/2'))
@@ -204,7 +204,7 @@ test('a feed switch waits for a gateway that is not connected to the target feed
   await pass(70)
   await done(harness.requestFeedSwitch({ generation: 2 }))
   await pass(30)
-  assert.match((await stored()).order?.answer ?? '', /^gateway2.* is not connected/)
+  assert.match((await stored()).order?.response ?? '', /^gateway2.* is not connected/)
 })
 
 test('a feed recreated under the same name is served only after a forced switch', async () => {
@@ -252,7 +252,7 @@ test('a feed that follows another chain is served only after a forced switch', a
   for (const feed of [...feeds, harness.addFeed(harness.chain.foreignHead())]) feed.isStopped = true
   await done(harness.requestFeedSwitch({ generation: 3 }))
   await run(4)
-  assert.match((await stored()).order?.answer ?? '', /follows another chain/)
+  assert.match((await stored()).order?.response ?? '', /follows another chain/)
   await done(harness.requestFeedSwitch({ generation: 3, isForced: true }))
   await pass(LEASE_MS)
   assert.equal(harness.lastServed?.feed, 'herd/3')

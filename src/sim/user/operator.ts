@@ -50,7 +50,7 @@ export function operatorProgram(deps: OperatorDeps): Program {
       await pause(IDLE_MS)
       if (deps.isOver()) continue
       const begun = await requestMaintenance(incarnation, deps, {
-        do: 'begin',
+        action: 'begin',
         reason: 'a test',
         alarmAfterMs: 60_000,
       })
@@ -68,7 +68,7 @@ export function operatorProgram(deps: OperatorDeps): Program {
       // Repeat the request until the feed shows the lease as closed: the master may be down or may have lost
       // the request.
       while ((await isOpen(incarnation, deps, lease)) && !incarnation.signal.aborted) {
-        await requestMaintenance(incarnation, deps, { do: 'end', lease })
+        await requestMaintenance(incarnation, deps, { action: 'end', lease })
         await pause({ min: POLL_INTERVAL_MS, max: POLL_INTERVAL_MS })
       }
       monitor.onReleased(master)

@@ -13,7 +13,7 @@ import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
  * them instead of dropping them.
  */
 const FORMAT = 1
-export const SYNC_MARKER_KEY = utf8('copy')
+export const SYNC_MARKER_KEY = utf8('state-sync')
 
 export interface StateSyncMarker {
   /** No entry was read at an older block than this one. */
@@ -59,7 +59,7 @@ export function readSyncMarker(tx: Pick<ReadTx, 'get'>): StateSyncMarker | undef
   if (format !== FORMAT)
     throw new Fault(
       'state-sync/format',
-      `synced state has unsupported format ${format} (this release reads ${FORMAT}): run the release that wrote it, or remove the \`copy\` directory`,
+      `synced state has unsupported format ${format} (this release reads ${FORMAT}): run the release that wrote it, or remove the \`synced-state\` directory`,
     )
   const block = (): BlockRef => ({ number: from.u32(), hash: toHex(from.raw(32)) as BlockHash })
   return {

@@ -14,7 +14,7 @@ import { partKey, appendParts, removeParts } from '#store/parts.ts'
 import { taggedBytes } from '#store/rows/rows.ts'
 
 /** Sorts after all other keys of `meta`. */
-const PREFIX = utf8('waiting')
+const PREFIX = utf8('diff-layer')
 const SIZES_BYTES = 16
 
 /** The sizes of one block's list. They precede the list, so that a reader allocates once. */

@@ -31,7 +31,7 @@ export interface CommitPlan {
 export type CommitStep = { readonly kind: 'undo' | 'apply'; readonly block: BlockRef }
 
 /** The plan's key in the side-chain table. It is shorter than any other key there. */
-const PLAN_KEY = utf8('switch')
+const PLAN_KEY = utf8('commit-plan')
 
 interface PlanReader {
   readonly catchingUpTo: number | undefined

@@ -48,7 +48,7 @@ const commands = {
       name: `${n}`,
       role: 'replica',
       cluster: 'chaos',
-      state: n % 2 === 0 ? 'whole' : undefined,
+      state: n % 2 === 0 ? 'full' : undefined,
     } as const
     member = await startMember(
       {

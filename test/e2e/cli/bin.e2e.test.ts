@@ -81,7 +81,7 @@ test('the compile cache uses a private directory, and is disabled if others can 
     execFileSync(process.execPath, [BIN, '--version'], { env: { TMPDIR: dir } })
     return readdirSync(dir, { recursive: true, encoding: 'utf8' })
   }
-  const own = `code-of-drover-${process.geteuid?.()}`
+  const own = `drover-code-cache-${process.geteuid?.()}`
   const files = run()
   assert.ok(files.length > 1 && files.every((file) => file.startsWith(own)), String(files))
 

@@ -44,7 +44,7 @@ test(
     stack.defer(() => dev.stop())
     const { gateway } = (await dev.start()) as { gateway: string }
     await untilServing(gateway, 1)
-    const contact = await waitFor('the address', WAIT_MS, () => /^ {2}overlay +(\S+)/m.exec(dev.log)?.[1])
+    const contact = await waitFor('the address', WAIT_MS, () => /^ {2}gossip +(\S+)/m.exec(dev.log)?.[1])
     const replicaArgs = [
       '--id',
       'new',

@@ -26,7 +26,7 @@ async function withMaster(
     let body = ''
     request.on('data', (bytes) => (body += String(bytes)))
     request.on('end', () => {
-      const action = request.method === 'POST' ? (JSON.parse(body) as { do: string }).do : 'status'
+      const action = request.method === 'POST' ? (JSON.parse(body) as { action: string }).action : 'status'
       asked.push(action)
       if (asked.length <= hangUps) {
         if (instead === undefined) request.socket.destroy()

@@ -11,7 +11,7 @@ const SERVING_MS = 60_000
 export async function untilServing(gateway: string, replicas: number): Promise<void> {
   await waitFor('the cluster to serve', SERVING_MS, async () => {
     const status = await fetchStatus(gateway)
-    const hasClient = status.masters.some(({ client }) => client === 'there')
+    const hasClient = status.masters.some(({ client }) => client === 'connected')
     const routable = status.replicas.filter((replica) => replica.routable).length
     return (status.head !== null && hasClient && routable === replicas) || undefined
   })

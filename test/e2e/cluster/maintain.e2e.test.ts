@@ -16,7 +16,7 @@ const WAIT_MS = 60_000
 interface Status {
   readonly ready: boolean
   readonly open: readonly { readonly lease: string; readonly holder: string }[]
-  readonly masters: readonly { readonly master: string; readonly why: string | null }[]
+  readonly masters: readonly { readonly master: string; readonly reason: string | null }[]
 }
 
 test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
@@ -35,7 +35,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       waitFor('both masters to serve', WAIT_MS, async () => {
         const standings = await Promise.all([first, second].map(status))
         const all = standings.flatMap((one) => [
-          ...one.masters.map(({ why }) => why === null),
+          ...one.masters.map(({ reason: why }) => why === null),
           one.open.length === 0,
         ])
         return all.length === 6 && all.every(Boolean) ? true : undefined
@@ -55,7 +55,8 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         `${id} ${state}`,
         WAIT_MS,
         async () =>
-          (await status(url)).masters.some(({ master, why }) => master === id && why === state) || undefined,
+          (await status(url)).masters.some(({ master, reason: why }) => master === id && why === state) ||
+          undefined,
       )
     // A master that misses three heartbeats counts as silent, so a lease may be rejected even after
     // `bothServe`.
@@ -64,7 +65,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         const response = await fetch(`${first}/maintenance`, {
           method: 'POST',
           headers: { 'content-type': 'application/json' },
-          body: JSON.stringify({ do: 'begin', reason, alarmAfterMs }),
+          body: JSON.stringify({ action: 'begin', reason, alarmAfterMs }),
         })
         const { lease, error } = (await response.json()) as { lease?: string; error?: string }
         return lease ?? assert.fail(error)
@@ -166,7 +167,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       assert.match((await maintain(first)).output, /what shall be done/)
       assert.match((await maintain(first, '--release', 'x')).output, /16 hex digits/)
       assert.match((await maintain('http://127.0.0.1:9', '--status')).output, /maintain\/no-master/)
-      const asPage = await fetch(`${first}/maintenance`, { method: 'POST', body: '{"do":"end"}' })
+      const asPage = await fetch(`${first}/maintenance`, { method: 'POST', body: '{"action":"end"}' })
       assert.equal(asPage.status, 415)
     })
   } finally {

@@ -45,7 +45,7 @@ test('the dashboard and drover status report each failure state', {
   await t.test('drover status --json prints the same document as the dashboard', async () => {
     const { output } = await DroverProcess.run('status', '--gateway', url, '--json')
     const { verdict, members } = JSON.parse(output) as ClusterStatus
-    assert.equal(verdict.level, 'bad')
+    assert.equal(verdict.level, 'critical')
     assert.equal(members.map(({ id }) => id).join(), 'client,m1,m2,r1,r2,r3,gateway')
     assert.match(members[3]?.address ?? '', /r1\.sock$/)
   })

@@ -88,7 +88,12 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
   ],
   [
     'the execution client of all masters is down',
-    [withValues('client-away', '1'), withValues('chain/stalled', '1'), headStalled, clientStalled],
+    [
+      withValues('master/client-unreachable', '1'),
+      withValues('chain/stalled', '1'),
+      headStalled,
+      clientStalled,
+    ],
     'ClientDown MasterClientAway',
   ],
   ['the chain is stalled', [withValues('chain/stalled', '1'), headStalled, clientStalled], 'ChainStalled'],

@@ -199,7 +199,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   await t.test(
     'a replica with one join address finds a snapshot and then serves it to the next replica',
     async () => {
-      const contact = ['--join', pool.linkOf('overlay')]
+      const contact = ['--join', pool.linkOf('gossip')]
       const seed = await pool.replica('seed', '--snapshots', path('snapshots'), '--compute-threads', '0')
       let provider = { name: 'seed', process: seed.process }
       for (const name of ['found', 'next']) {

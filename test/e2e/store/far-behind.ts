@@ -42,7 +42,7 @@ interface SyncDeps {
 export async function syncToEnd(
   feed: Pick<Feed, 'log' | 'chain'>,
   kv: KeyValue,
-  blocksAtOnce: number | 'one by one',
+  batchBlocks: number | 'one by one',
   { startReader, log = silent, compress = stored }: SyncDeps = {},
 ): Promise<number> {
   const { signal } = new AbortController()
@@ -59,9 +59,9 @@ export async function syncToEnd(
   }
   let startingPoint = await prepareStore(store, feed.chain.genesis, feed.log, signal)
   const before = startingPoint.heads.head.number
-  if (blocksAtOnce !== 'one by one')
+  if (batchBlocks !== 'one by one')
     startingPoint = await catchUp(options, { ...deps, feed: feed.log, startReader }, signal, {
-      blocksAtOnce,
+      batchBlocks,
       blocksMin: 1,
     })
   const taken = startingPoint.heads.head.number - before

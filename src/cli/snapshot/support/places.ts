@@ -23,7 +23,7 @@ import { openLookups, type ReadKey } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 
 /** A replica removes all other snapshots from a folder with this file. */
-const OWN_MARK = 'of-a-replica'
+const OWN_MARK = 'owned-by-replica'
 const WANTED_CHANNEL = 'wanted chunks'
 const WANTED_AGAIN_MS = 1_000
 /** A folder of snapshots may share its disk with a store. */

@@ -13,7 +13,7 @@ const GROUP_OR_OTHERS = 0o077
  * that Drover runs, so no other user may write to it.
  */
 export function compileCacheDir(): string | undefined {
-  return privateTempDir('code-of-drover')
+  return privateTempDir('drover-code-cache')
 }
 
 /**

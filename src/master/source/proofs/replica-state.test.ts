@@ -27,7 +27,7 @@ const NETWORK = {
   after: (_: number, callback: () => void) => (setImmediate(callback), { cancel() {} }),
 }
 
-async function withReplicas(...replicas: readonly (Prestate | 'away')[]) {
+async function withReplicas(...replicas: readonly (Prestate | 'unreachable')[]) {
   const deps = {
     clock: createVirtualClock(),
     random: createPrng(1),
@@ -36,7 +36,7 @@ async function withReplicas(...replicas: readonly (Prestate | 'away')[]) {
   const services = { state: { versions: STATE_VERSIONS, secret: undefined } }
   const stateFrom = replicas.map((_, i) => `unix:r${i}`)
   for (const [i, rows] of replicas.entries()) {
-    if (rows === 'away') continue
+    if (rows === 'unreachable') continue
     const answer = createStateResponder({ prestate: () => ({ rows }) })
     const identity = { name: `r${i}`, services, about: () => new Uint8Array(0) }
     await listenForServices(`unix:r${i}`, identity, {
@@ -53,7 +53,10 @@ async function withReplicas(...replicas: readonly (Prestate | 'away')[]) {
 }
 
 test('one replica with the full state is enough to fill a gap', async () => {
-  assert.equal((await (await withReplicas('away', SYNCING, FULL_STATE)).ask(first, 0))?.accounts.size, 1)
+  assert.equal(
+    (await (await withReplicas('unreachable', SYNCING, FULL_STATE)).ask(first, 0))?.accounts.size,
+    1,
+  )
 })
 
 test('a master does not wait for replicas in state sync, whose client has pruned that state too', async () => {
@@ -61,7 +64,7 @@ test('a master does not wait for replicas in state sync, whose client has pruned
 })
 
 test('each block waits a limited time for an unreachable replica', async () => {
-  const { ask, clock } = await withReplicas(SYNCING, 'away')
+  const { ask, clock } = await withReplicas(SYNCING, 'unreachable')
   await assert.rejects(ask(first, 0), { code: 'master/no-replica' })
   await clock.advance(WAIT_MS)
   assert.equal(await ask(first, 0), undefined)

@@ -57,7 +57,7 @@ export function linkStatus({
       verifiedNumber: snapshot.heads.verified.number,
       historyFrom: snapshot.historyFrom,
       chainFrom,
-      olderFrom: snapshot.chainFrom < chainFrom ? snapshot.chainFrom : undefined,
+      backfilledFrom: snapshot.chainFrom < chainFrom ? snapshot.chainFrom : undefined,
       feedFirst: cover?.first,
       feedCoverSeconds: seconds === Number.POSITIVE_INFINITY ? undefined : seconds,
       feedSilentSeconds: sharedStatus.silentSeconds(),
@@ -66,7 +66,7 @@ export function linkStatus({
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasPartialState: snapshot.hasPartialState,
-      fills: [
+      syncProgress: [
         copied ? stateSyncProgress(copied) : base && { what: 'state', ...base },
         history && { what: 'history', ...history },
         indexProgress(snapshot, sharedStatus),

@@ -71,7 +71,7 @@ export function createMasterClient(
       if (level === 'warn') reported.add(address)
       deps.log[level]('cannot connect to master to fetch missing state', {
         address,
-        why: messageOf(error),
+        reason: messageOf(error),
       })
       forget(close)
       return undefined

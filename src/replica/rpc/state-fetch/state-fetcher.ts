@@ -66,7 +66,7 @@ export function createStateFetcher({
 
   const failed = (error: unknown, address?: Hex): false => {
     if (faultCode(error) === undefined) throw error
-    log.warn('cannot verify or store fetched state', { address, why: messageOf(error) })
+    log.warn('cannot verify or store fetched state', { address, reason: messageOf(error) })
     return false
   }
   const store: StateFetcher['store'] = (first, found) => {

@@ -14,7 +14,7 @@ test('the backfill client keeps only its connection to the replica that has the 
     connections.set(address, signal)
     return (async () => {
       if (address === 'fails') throw new Fault('net/timeout', 'no answer came')
-      return { rlp: new Uint8Array(address === 'has' ? 1 : 0), receipts: [], isComing: false }
+      return { rlp: new Uint8Array(address === 'has' ? 1 : 0), receipts: [], isPending: false }
     }) as StateRequester
   }
   const deps = { call, clock: createVirtualClock() }

@@ -11,7 +11,7 @@ import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import { SYNC_BACKOFF_MAX_MS } from '#replica/state-sync/limits.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import type { StateRequester, OlderBlock } from '#link/codec/state-sync.ts'
+import type { StateRequester, BackfillBlock } from '#link/codec/state-sync.ts'
 
 /**
  * Returns the block with this hash and its receipts, or an empty response if the store lacks it.
@@ -22,13 +22,13 @@ export function serveBackfillBlock(
   store: Pick<Store, 'snapshot'>,
   hash: Uint8Array,
   isBackfilling: boolean,
-): OlderBlock {
+): BackfillBlock {
   return inSnapshot(store, (snapshot) => {
     const number = snapshot.numberOf(toHex(hash) as BlockHash) ?? -1
     const block = number >= snapshot.chainFrom ? snapshot.block(number) : undefined
-    if (block === undefined) return { rlp: new Uint8Array(0), receipts: [], isComing: isBackfilling }
+    if (block === undefined) return { rlp: new Uint8Array(0), receipts: [], isPending: isBackfilling }
     const receipts = (snapshot.receipts(number) ?? []).map(encodeReceipt)
-    return { rlp: encodeBlock(block), receipts, isComing: false }
+    return { rlp: encodeBlock(block), receipts, isPending: false }
   })
 }
 
@@ -47,7 +47,7 @@ export function createBackfillClient(
     readonly clock: Clock
   },
   signal: AbortSignal,
-): (hash: BlockHash) => Promise<OlderBlock | undefined> {
+): (hash: BlockHash) => Promise<BackfillBlock | undefined> {
   let connection:
     | { readonly address: string; readonly ask: Promise<StateRequester>; readonly end: AbortController }
     | undefined
@@ -61,8 +61,8 @@ export function createBackfillClient(
     for (const address of connection === undefined ? addresses() : [connection.address, ...addresses()]) {
       connection ??= dial(address)
       try {
-        const response = await (await connection.ask)('older', { hash: fromHex(hash) })
-        if (response.rlp.length > 0 || response.isComing) return response
+        const response = await (await connection.ask)('block', { hash: fromHex(hash) })
+        if (response.rlp.length > 0 || response.isPending) return response
       } catch (error) {
         if (!(error instanceof Fault)) throw error
       }

@@ -81,7 +81,7 @@ export function createStateServer(
         if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
         return { slots: reading(copy, (tx) => estimateSlotCount(tx, mark, account)) }
       }),
-    older({ hash }) {
+    block({ hash }) {
       if (hash.length !== HASH_BYTES) throw malformed()
       return serveBackfillBlock(store, hash, isBackfilling?.() === true)
     },

@@ -15,7 +15,7 @@ import type { Meter } from '#io/meter.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store, StoreWriter } from '#store/store.ts'
-import type { OlderBlock } from '#link/codec/state-sync.ts'
+import type { BackfillBlock } from '#link/codec/state-sync.ts'
 import { type CallClient, fetchVerifiedBlock, verifyReplicaBlock } from './fetch-block.ts'
 import { createProgress } from './progress.ts'
 
@@ -36,7 +36,7 @@ export interface BackfillDeps {
    * Fetches a block from other replicas, which are tried first. Returns undefined if none has it or will have
    * it.
    */
-  readonly members?: ((hash: BlockHash) => Promise<OlderBlock | undefined>) | undefined
+  readonly members?: ((hash: BlockHash) => Promise<BackfillBlock | undefined>) | undefined
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -66,13 +66,13 @@ export async function runBackfill(
   /** Backfills one block. Returns the pause that must follow, in milliseconds. */
   const copy = async (block: BlockRef): Promise<number> => {
     const startMs = clock.nowMs()
-    let fromMember: OlderBlock | undefined
+    let fromMember: BackfillBlock | undefined
     try {
       if (!deps.hasFreeSpace())
         throw new Fault('backfill/disk-low', 'free disk space is below --min-free-disk')
       const callClient = clients[turn % clients.length] as CallClient
       fromMember = tryMembers ? await deps.members?.(block.hash) : undefined
-      if (fromMember?.isComing) return IDLE_MS
+      if (fromMember?.isPending) return IDLE_MS
       const older = await (fromMember
         ? verifyReplicaBlock(block.hash, fromMember, yieldToApplier)
         : fetchVerifiedBlock(block.hash, { callClient, config }, yieldToApplier))

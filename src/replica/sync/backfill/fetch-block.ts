@@ -21,7 +21,7 @@ import { headerFromJson } from '#chain/header/header-json.ts'
 import { decodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { Fault } from '#lib/fault.ts'
-import type { OlderBlock } from '#link/codec/state-sync.ts'
+import type { BackfillBlock } from '#link/codec/state-sync.ts'
 
 /** Yellow Paper §11.1. */
 const OMMERS_MAX = 2
@@ -77,7 +77,7 @@ export async function fetchVerifiedBlock(
  */
 export async function verifyReplicaBlock(
   hash: BlockHash,
-  received: OlderBlock,
+  received: BackfillBlock,
   yieldToApplier: () => Promise<void>,
 ): Promise<Pick<Frame, 'block' | 'receipts'>> {
   const block = { ...blockFromRlp(decodeRlp(received.rlp)), senders: [] }

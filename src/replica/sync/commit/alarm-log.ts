@@ -15,8 +15,8 @@ const severity = {
   duplicateId: 'error',
   dispute: 'error',
   conflictsWithFinalized: 'error',
-  ancestorNotKept: 'warn',
-  producerForgotten: 'warn',
+  ancestorPruned: 'warn',
+  producerEvicted: 'warn',
 } satisfies Record<Alarm['code'], 'error' | 'warn'>
 
 export function createAlarmLog(deps: {
@@ -36,7 +36,7 @@ export function createAlarmLog(deps: {
     deps.log[severity[code]]('fork choice found inconsistent records on the feed', {
       alarm: code,
       producer,
-      facts: JSON.stringify(facts),
+      details: JSON.stringify(facts),
     })
   }
 }

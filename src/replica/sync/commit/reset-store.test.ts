@@ -28,8 +28,8 @@ const options: ApplierOptions = {
   prove: 'receipts',
 }
 const { signal } = new AbortController()
-const NEVER = { blocksAtOnce: 8, blocksMin: Number.POSITIVE_INFINITY }
-const ALWAYS = { blocksAtOnce: 8, blocksMin: 1 }
+const NEVER = { batchBlocks: 8, blocksMin: Number.POSITIVE_INFINITY }
+const ALWAYS = { batchBlocks: 8, blocksMin: 1 }
 
 /** Runs a replica to the feed's end. */
 async function runReplica(feed: Feed, kv: KeyValue, limits = NEVER): Promise<readonly HeadMove[]> {

@@ -98,7 +98,7 @@ async function historyOf(
 }
 
 const limitsOf = fc.record<CatchUpLimits>({
-  blocksAtOnce: fc.integer({ min: 1, max: 12 }),
+  batchBlocks: fc.integer({ min: 1, max: 12 }),
   blocksMin: fc.constant(1),
 })
 
@@ -123,7 +123,7 @@ test('a lower head within a catch-up batch lowers the announced number', async (
   for (const frame of feed.branch(undefined, 'short', 12))
     await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
-  await runReplica(feed, memoryKeyValue(), { blocksAtOnce: 12, blocksMin: 1 }, { sharedStatus })
+  await runReplica(feed, memoryKeyValue(), { batchBlocks: 12, blocksMin: 1 }, { sharedStatus })
   assert.equal(sharedStatus.announcedNumber(), 12)
 })
 
@@ -172,7 +172,7 @@ test('catch-up that is killed after any transaction and resumed on a longer feed
               throw error
             },
           )
-          await runReplica(feed, kv, { ...limits, blocksAtOnce: 1 + (transactions % 12) })
+          await runReplica(feed, kv, { ...limits, batchBlocks: 1 + (transactions % 12) })
           assert.deepEqual(allRows(kv), expected, `killed after ${transactions} transactions`)
           if (!isDead) return
         }
@@ -236,7 +236,7 @@ for (const reader of [undefined, {}])
     for (const [i, frame] of frames.entries())
       await feed.publish('m1', ...(i === 9 ? damaged(partsOf(frame)) : partsOf(frame)), headAt(frame, frame))
     const kv = memoryKeyValue()
-    const applier = await runReplica(feed, kv, { blocksAtOnce: 20, blocksMin: 1 }, { reader })
+    const applier = await runReplica(feed, kv, { batchBlocks: 20, blocksMin: 1 }, { reader })
     assert.match(applier.halted() ?? '', /block 10 /)
     const snapshot = openStore(kv, { compress: stored }).snapshot()
     assert.deepEqual(snapshot.heads.head, refOf((frames[8] as Frame).block.header))
@@ -265,7 +265,7 @@ async function attachedFeed(unfit: number, fault: 'clears storage' | 'values fro
 }
 
 test('a partial-state store rejects the same frames in batches and one by one', async () => {
-  const atOnce = { blocksAtOnce: 20, blocksMin: 1 }
+  const atOnce = { batchBlocks: 20, blocksMin: 1 }
   for (const fault of ['clears storage', 'values from before'] as const)
     for (const unfit of [303, 310])
       for (const [limits, reader] of [['block by block'], [atOnce], [atOnce, {}]] as const) {
@@ -286,7 +286,7 @@ test('a bad frame above the last block of a catch-up halts the applier later', a
     ...frames.flatMap((frame) => (frame === last ? damaged(partsOf(frame)) : partsOf(frame))),
   )
   await feed.publish('m1', headAt(settled, settled), headAt(last, settled))
-  const applier = await runReplica(feed, memoryKeyValue(), { blocksAtOnce: 20, blocksMin: 1 })
+  const applier = await runReplica(feed, memoryKeyValue(), { batchBlocks: 20, blocksMin: 1 })
   assert.match(applier.halted() ?? '', /^block 12 .* failed verification/)
 })
 
@@ -298,7 +298,7 @@ test('after catch-up, the verified head is the parent of the first unproven bloc
   for (const frame of [proven, unproven, ...feed.branch(unproven, '', 10)])
     await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
   const kv = memoryKeyValue()
-  await runReplica(feed, kv, { blocksAtOnce: 20, blocksMin: 1 })
+  await runReplica(feed, kv, { batchBlocks: 20, blocksMin: 1 })
   const snapshot = openStore(kv, { compress: stored }).snapshot()
   snapshot.release()
   assert.deepEqual([snapshot.heads.head.number, snapshot.heads.verified], [12, refOf(proven.block.header)])
@@ -313,14 +313,14 @@ test('catch-up rejects a store that was interrupted on its way to a block that t
   for (let transactions = 1; ; transactions++) {
     assert.ok(transactions < 100, 'some transaction leaves the mark')
     kv = memoryKeyValue()
-    await runReplica(feed, killAfter(kv, transactions), { blocksAtOnce: 20, blocksMin: 1 }).catch(() => {})
+    await runReplica(feed, killAfter(kv, transactions), { batchBlocks: 20, blocksMin: 1 }).catch(() => {})
     const store = openStore(kv, { compress: stored })
     if (store.identity() === undefined) continue
     const snapshot = store.snapshot()
     snapshot.release()
     if (snapshot.catchingUpTo !== undefined) break
   }
-  await assert.rejects(runReplica(feed, kv, { blocksAtOnce: 20, blocksMin: 1 }, { until: 10 }), {
+  await assert.rejects(runReplica(feed, kv, { batchBlocks: 20, blocksMin: 1 }, { until: 10 }), {
     code: 'replica/incomplete-batch',
   })
 })
@@ -356,7 +356,7 @@ test('catch-up batches blocks with a state trie too, and on a root mismatch the 
         return kv.write(change)
       },
     }
-    const life = runReplica(feed, counted, { blocksAtOnce: BLOCKS, blocksMin: 1 }, { trie: true, reader })
+    const life = runReplica(feed, counted, { batchBlocks: BLOCKS, blocksMin: 1 }, { trie: true, reader })
     const last = (frames[wrong === undefined ? BLOCKS - 1 : wrong - 1] as Frame).block.header
     if (wrong === undefined) {
       assert.equal((await life).halted(), undefined)
@@ -414,10 +414,10 @@ test('blocks of an interrupted batch do not mix with an orphan that is then appl
   for (let transactions = 0; transactions < 10; transactions++) {
     const kv = memoryKeyValue()
     await assert.rejects(
-      runReplica(feed, killAfter(kv, transactions), { blocksAtOnce: 99, blocksMin: 1 }),
+      runReplica(feed, killAfter(kv, transactions), { batchBlocks: 99, blocksMin: 1 }),
       Killed,
     )
-    await runReplica(feed, kv, { blocksAtOnce: 99, blocksMin: 256 })
+    await runReplica(feed, kv, { batchBlocks: 99, blocksMin: 256 })
     assert.deepEqual(allRows(kv), allRows(expected), `killed after ${transactions} transactions`)
   }
 })
@@ -433,6 +433,6 @@ test('a store catches up when its branch grows and is then replaced by a shorter
   }
   for (const [i, one] of kept.entries())
     await feed.publish('m1', ...partsOf(one), ...(i === 0 ? [] : [headAt(one, i > 1 ? one : undefined)]))
-  await runReplica(feed, kv, { blocksAtOnce: 99, blocksMin: 1 }, { commitRowsMax: 50 })
+  await runReplica(feed, kv, { batchBlocks: 99, blocksMin: 1 }, { commitRowsMax: 50 })
   assert.equal(openStore(kv, { compress: stored }).snapshot().heads.head.number, 9)
 })

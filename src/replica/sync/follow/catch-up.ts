@@ -33,11 +33,11 @@ const BATCH_BLOCKS = 1_024
 
 /** The number of blocks per batch, and how many blocks behind a store must be for catch-up to run. */
 export interface CatchUpLimits {
-  readonly blocksAtOnce: number
+  readonly batchBlocks: number
   readonly blocksMin: number
 }
 const LIMITS: CatchUpLimits = {
-  blocksAtOnce: BATCH_BLOCKS,
+  batchBlocks: BATCH_BLOCKS,
   blocksMin: CATCH_UP_BLOCKS_MIN,
 }
 
@@ -55,7 +55,7 @@ export async function catchUp(
   options: ApplierOptions,
   deps: CatchUpDeps,
   signal: AbortSignal,
-  { blocksAtOnce, blocksMin } = LIMITS,
+  { batchBlocks, blocksMin } = LIMITS,
 ): Promise<StartingPoint> {
   const { feed, store, log } = deps
   store.finishRestart() // a full disk may have interrupted a reset during the last attempt
@@ -80,11 +80,11 @@ export async function catchUp(
   if (resumeTarget !== undefined && to < resumeTarget) throw incompleteBatch(resumeTarget)
   if (to - start.heads.head.number < (resumeTarget === undefined ? blocksMin : 1)) return start
   const { head } = start.heads
-  log.info('catching up: applying finalized blocks in batches', { from: head.number, to, blocksAtOnce })
+  log.info('catching up: applying finalized blocks in batches', { from: head.number, to, batchBlocks })
   let left = scan.finalized
   if (scan.undoneAt !== undefined) left = await applyReorg(options, deps, scan, signal)
   if (left.length > 0 && !signal.aborted)
-    await runBatches(options, deps, { left, to, resumeTarget, blocksAtOnce }, signal)
+    await runBatches(options, deps, { left, to, resumeTarget, batchBlocks }, signal)
   if (!signal.aborted) store.dropAboveHead()
   return readStartingPoint(store)
 }
@@ -114,7 +114,7 @@ async function skipTo(
 async function runBatches(
   options: ApplierOptions,
   deps: CatchUpDeps,
-  { left: finalized, to, resumeTarget, blocksAtOnce }: BatchPlan,
+  { left: finalized, to, resumeTarget, batchBlocks }: BatchPlan,
   signal: AbortSignal,
 ): Promise<void> {
   const { feed, store, log, startReader, memory } = deps
@@ -133,13 +133,13 @@ async function runBatches(
   const records = new RecordStream(range, { feed, log, reader: await startReader?.(range, signal) }, signal)
   try {
     while (left.length > 0 && !signal.aborted) {
-      const enough = Math.max(start.heads.head.number + blocksAtOnce, resumeTarget ?? 0)
+      const enough = Math.max(start.heads.head.number + batchBlocks, resumeTarget ?? 0)
       const reached = await new CatchUpBatch(options, deps, start, resumeTarget).run(records, left, enough)
       if (reached === 0) break
       left = left.slice(reached)
       start = readStartingPoint(store)
       deps.sharedStatus.setSequence(start.sequence)
-      log.info('catching up', { block: start.heads.head.number, of: to })
+      log.info('catching up', { block: start.heads.head.number, target: to })
     }
   } finally {
     await records.close()
@@ -151,7 +151,7 @@ interface BatchPlan {
   /** Number of the last block to apply. */
   readonly to: number
   readonly resumeTarget: number | undefined
-  readonly blocksAtOnce: number
+  readonly batchBlocks: number
 }
 
 /** Completes an interrupted multi-transaction commit, which must happen before anything else. */

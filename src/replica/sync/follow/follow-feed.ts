@@ -300,7 +300,7 @@ function createProgress(
       const done = applier.position() - startAt
       const left = sharedStatus.feedEnd() - applier.position()
       const secondsLeft = Math.ceil((left * (nowMs - startMs)) / Math.max(1, done) / 1_000)
-      log.info('catching up', { position: applier.position(), of: sharedStatus.feedEnd(), secondsLeft })
+      log.info('catching up', { position: applier.position(), target: sharedStatus.feedEnd(), secondsLeft })
     },
   }
 }

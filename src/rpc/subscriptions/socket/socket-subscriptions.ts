@@ -208,7 +208,7 @@ export function createSocketSubscriptions({
     // Accepted but never notified, as on a geth that is driven by the Engine API.
     if (request.kind === 'syncing') return () => {}
     if (request.kind === 'newPendingTransactions')
-      return (pending as PendingEvents).open(request.full ? 'whole' : 'hash', consumer)
+      return (pending as PendingEvents).open(request.full ? 'full' : 'hash', consumer)
     events.open(id, filterOf(request), consumer)
     return () => events.close(id)
   }

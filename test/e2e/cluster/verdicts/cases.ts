@@ -191,7 +191,7 @@ function backlogs(fixture: VerdictFixture): VerdictCases {
     waitFor('r2 to reconnect', TIMEOUT_MS, async () => {
       const { head, replicas } = await fetchStatus(cluster.gateway.url)
       const line = replicas[1]
-      if (line === undefined || line.phase === 'away') return undefined
+      if (line === undefined || line.phase === 'unreachable') return undefined
       return (head?.number ?? 0) - (line.head ?? 0)
     })
   return {
