@@ -29,7 +29,7 @@ function slotKept(slotNumber: bigint) {
   const made = nextBlock(world, [{ from: address(SENDER), to: address(CONTRACT), nonce: 0 }])
   const block = { ...made, header: headerFromFields({ ...made.header, slotNumber }) }
   const executed = executeBlock(block, world.rules, world.view)
-  if (executed.kind === 'refused') assert.fail(executed.reason)
+  if (executed.kind === 'rejected') assert.fail(executed.reason)
   return { block, executed }
 }
 

@@ -36,7 +36,7 @@ function execute(code: string, bor: object = {}, last: readonly Transaction[] = 
     rules,
     view,
   )
-  if (executed.kind === 'refused') throw new Error(executed.reason)
+  if (executed.kind === 'rejected') throw new Error(executed.reason)
   view.applyDelta(executed.delta)
   const { logs, outcome, cumulativeGasUsed: gas } = executed.receipts[0] ?? assert.fail()
   const [stored] = view.slots.get(CONTRACT)?.values() ?? []

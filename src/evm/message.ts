@@ -41,7 +41,7 @@ export type RejectionCause =
 
 /** A message that failed validation and cannot run. `reason` is geth's error message. */
 export interface CallRejection {
-  readonly kind: 'refused'
+  readonly kind: 'rejected'
   readonly cause: RejectionCause
   readonly reason: string
   /**
@@ -52,7 +52,7 @@ export interface CallRejection {
 }
 
 export function rejectCall(reason: string, cause: RejectionCause = 'other'): CallRejection {
-  return { kind: 'refused', cause, reason }
+  return { kind: 'rejected', cause, reason }
 }
 
 const ZERO_ADDRESS = new Uint8Array(20)

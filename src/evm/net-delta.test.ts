@@ -25,7 +25,7 @@ function execute(
   withdrawals = [] as never[],
 ): ExecutedBlock {
   const outcome = executeBlock(nextBlock(world, transactions, withdrawals), world.rules, world.view)
-  if (outcome.kind === 'refused') assert.fail(outcome.reason)
+  if (outcome.kind === 'rejected') assert.fail(outcome.reason)
   return outcome
 }
 function accountsOf(delta: Delta) {
@@ -191,7 +191,7 @@ test('executeBlock rejects an invalid block with the reason, without affecting t
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: STORE } })
   const refusalOf = (transactions: readonly WorldTransaction[]): string => {
     const outcome = executeBlock(nextBlock(world, transactions), world.rules, world.view)
-    return outcome.kind === 'refused' ? outcome.reason : outcome.kind
+    return outcome.kind === 'rejected' ? outcome.reason : outcome.kind
   }
   const to = address(2)
   assert.match(refusalOf([{ from: sender, nonce: 1, to }]), /^transaction 0 failed: nonce/)
@@ -221,8 +221,8 @@ test('executeBlock reports the keys of missing state', () => {
     world.rules,
     lacking,
   )
-  assert.equal(outcome.kind, 'refused')
-  if (outcome.kind !== 'refused') return
+  assert.equal(outcome.kind, 'rejected')
+  if (outcome.kind !== 'rejected') return
   assert.deepEqual(outcome.missing, [{ kind: 'slot', address: toHex(address(2)), slot: toHex(word(7)) }])
 })
 

@@ -46,7 +46,7 @@ function execute(
     withdrawals: undefined,
   }
   const outcome = executeBlock(legacy as never, rules, world.view, { trie: trieOf(world), pace })
-  if (outcome.kind === 'refused') assert.fail(outcome.reason)
+  if (outcome.kind === 'rejected') assert.fail(outcome.reason)
   return outcome
 }
 function accountsOf(delta: Delta) {

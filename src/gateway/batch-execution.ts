@@ -110,8 +110,8 @@ export class BatchExecution {
   /** Returns the head that the whole body was bound to, for the response headers. */
   async boundTo(): Promise<{ head?: HeadContext; verifiedNumber?: number }> {
     const routed = this.#bound && (await this.#bound)
-    if (routed?.kind === 'answer') {
-      const { verifiedNumber } = routed.answer
+    if (routed?.kind === 'response') {
+      const { verifiedNumber } = routed.response
       return { head: routed.head, ...(verifiedNumber !== undefined && { verifiedNumber }) }
     }
     const head = await this.#head
@@ -123,13 +123,13 @@ export class BatchExecution {
     if (routed.kind === 'late') return failure(call, TIMED_OUT)
     if (routed.kind === 'overloaded') return failure(call, OVERLOADED)
     if (routed.kind === 'unavailable') return this.#unavailable(call)
-    const item = routed.answer.items[this.#toReplicas.indexOf(call)]
+    const item = routed.response.items[this.#toReplicas.indexOf(call)]
     switch (item?.kind) {
       case undefined: // fewer items than calls: a faulty replica omitted this one
         return failure(call, NO_REPLICA)
       case 'silent':
         return {}
-      case 'answered':
+      case 'responded':
       case 'encoded':
         return this.#confirmed(call, item, routed.head)
       case 'streamed':
@@ -144,11 +144,11 @@ export class BatchExecution {
   /** Returns the replica's response, unless a dev node overrides it. */
   async #confirmed(
     call: Call,
-    item: ResponseItem & { kind: 'answered' | 'encoded' },
+    item: ResponseItem & { kind: 'responded' | 'encoded' },
     head: HeadContext,
   ): Promise<Settled> {
     const { devNodeOverride } = this.#deps
-    const json = item.kind === 'answered' ? item.json : item.parts
+    const json = item.kind === 'responded' ? item.json : item.parts
     if (!devNodeOverride.isActive(call)) return { json }
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
     this.#limits.caller.explain?.('checked the state read against the dev node')
@@ -162,7 +162,7 @@ export class BatchExecution {
   async #forwardUnserved(
     call: Call,
     item: ResponseItem & { kind: 'forward' },
-    { head, from }: RouteResult & { kind: 'answer' },
+    { head, from }: RouteResult & { kind: 'response' },
   ): Promise<Settled> {
     const status = from.lastStatus()?.status
     const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
@@ -242,8 +242,8 @@ export class BatchExecution {
 
   /** Serves a call in the gateway as a replica would, at the same head as the rest of the body. */
   async #serveLocally(call: Call): Promise<Settled> {
-    const refused = validateLocalCall(this.#deps, call, this.#limits)
-    if (refused !== undefined) return refused
+    const rejected = validateLocalCall(this.#deps, call, this.#limits)
+    if (rejected !== undefined) return rejected
     const identity = this.#deps.links.identity()
     if (identity === undefined) return failure(call, NO_REPLICA)
     if (call.method === 'eth_chainId') return result(call, identity.chainId)
@@ -265,7 +265,7 @@ export class BatchExecution {
     const { router } = this.#deps
     this.#head ??=
       this.#bound?.then((routed) =>
-        routed.kind === 'answer' ? routed.head : router.boundNow(this.#limits),
+        routed.kind === 'response' ? routed.head : router.boundNow(this.#limits),
       ) ?? router.head(this.#limits.minBlock, this.#limits.caller)
     return this.#head
   }
@@ -296,8 +296,8 @@ export function validateLocalCall(
 ): Settled | undefined {
   metrics.localCalls.add(1, LOCAL_CALL_LABELS[call.method] as { method: string })
   caller.explain?.(`the gateway served ${call.method} itself`)
-  const refused = rejectAnyParams(call.params)
-  return refused && failure(call, refused)
+  const rejected = rejectAnyParams(call.params)
+  return rejected && failure(call, rejected)
 }
 
 /** Returns the error for a method that takes no parameters, if any were passed. */

@@ -54,7 +54,7 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
       if (deps.devNodeOverride.isActive()) return parseAndDispatch(deps, input, { limits })
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
         // A response without a block means that the body had no calls.
-        const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
+        const isRead = routed.kind === 'response' && routed.response.block !== undefined
         const passed = isRead ? passThrough(input, routed) : undefined
         return passed ?? parseAndDispatch(deps, input, { limits, early: routed })
       }
@@ -76,10 +76,10 @@ function serveBlockNumber(
   if (batch || call === undefined || isSettled(call) || call.method !== 'eth_blockNumber') return undefined
   const head = deps.links.identity() && deps.router.boundNow(limits)
   if (head === undefined) return undefined
-  const refused = validateLocalCall(deps, call, limits)
-  const { json, retryLater = false } = refused ?? result(call, head.head.number)
+  const rejected = validateLocalCall(deps, call, limits)
+  const { json, retryLater = false } = rejected ?? result(call, head.head.number)
   const jsons = json === undefined ? [] : [json]
-  return { batch, jsons, retryLater, forwarded: false, head: refused ? undefined : head }
+  return { batch, jsons, retryLater, forwarded: false, head: rejected ? undefined : head }
 }
 
 function parseAndDispatch(
@@ -150,16 +150,16 @@ function passThrough(
   { batch, count }: Pick<MethodScan | Calls, 'batch' | 'count'>,
   routed: RouteResult,
 ): DispatchResult | undefined {
-  if (routed.kind !== 'answer' || routed.answer.items.length !== count) return undefined
+  if (routed.kind !== 'response' || routed.response.items.length !== count) return undefined
   const jsons: ResponseText[] = []
   let retryLater = true
-  for (const item of routed.answer.items) {
+  for (const item of routed.response.items) {
     if (item.kind === 'forward') return undefined
     if (item.kind === 'silent') continue
     retryLater &&= item.kind === 'retry'
     jsons.push(item.kind === 'encoded' ? item.parts : item.kind === 'streamed' ? item.stream : item.json)
   }
-  const { verifiedNumber, free } = routed.answer
+  const { verifiedNumber, free } = routed.response
   return {
     batch,
     jsons,

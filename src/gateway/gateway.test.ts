@@ -137,7 +137,7 @@ test('the gateway serves a mixed batch in order, at one head and with exact ids,
         id === undefined
           ? { kind: 'silent' as const }
           : {
-              kind: 'answered' as const,
+              kind: 'responded' as const,
               json: `{"jsonrpc":"2.0","id":9007199254740993,"result":"${head.head.number}"}`,
             },
       ),
@@ -170,7 +170,7 @@ test('the gateway parses a body if the replica response contradicts the method s
   for (const replica of replicas)
     replica.respond = (body, { head }) => {
       const text = fromUtf8(body)
-      if (!text.endsWith('}')) return { batch: false, items: [{ kind: 'answered', json: 'no calls' }] }
+      if (!text.endsWith('}')) return { batch: false, items: [{ kind: 'responded', json: 'no calls' }] }
       if (!text.includes('Raw')) return echoHead(body, head)
       const item = { kind: 'forward', request: text, otherwise: 'no client' } as const
       return { batch: false, items: [item], block: head.head }
@@ -194,15 +194,15 @@ test('a transaction goes to every master, tolerates one that is down or already 
     const { call, asked, scope } = await rig({ masters })
     const answer = await call('eth_sendRawTransaction', [RAW])
     await scope.close()
-    return { answer, asked: asked.length }
+    return { response: answer, asked: asked.length }
   }
   assert.deepEqual(await send({ 'a:1': takes, 'b:1': () => undefined }), {
-    answer: { jsonrpc: '2.0', id: 1, result: HASH },
+    response: { jsonrpc: '2.0', id: 1, result: HASH },
     asked: 2,
   })
-  assert.equal((await send({ 'a:1': known, 'b:1': () => undefined })).answer.result, HASH, 'idempotent')
-  assert.match((await send({ 'a:1': low, 'b:1': low })).answer.error.message, /nonce too low/)
-  assert.equal((await send({ 'a:1': () => undefined })).answer.error.code, -32005)
+  assert.equal((await send({ 'a:1': known, 'b:1': () => undefined })).response.result, HASH, 'idempotent')
+  assert.match((await send({ 'a:1': low, 'b:1': low })).response.error.message, /nonce too low/)
+  assert.equal((await send({ 'a:1': () => undefined })).response.error.code, -32005)
 })
 
 test('eth_sendRawTransactionSync waits until a served block includes the transaction', async () => {
@@ -212,7 +212,7 @@ test('eth_sendRawTransactionSync waits until a served block includes the transac
     replica.respond = (_, { head }) => {
       const result = (head?.head.number ?? 0) > 105 ? receipt : null
       const json = JSON.stringify({ jsonrpc: '2.0', id: 1, result })
-      return { batch: false, items: [{ kind: 'answered', json }], block: head?.head as BlockRef }
+      return { batch: false, items: [{ kind: 'responded', json }], block: head?.head as BlockRef }
     }
   const waits = call('eth_sendRawTransactionSync', [RAW])
   await clock.advance(700)
@@ -222,7 +222,7 @@ test('eth_sendRawTransactionSync waits until a served block includes the transac
   assert.deepEqual(asked, ['a:1 eth_sendRawTransaction'])
 
   for (const replica of replicas)
-    replica.respond = () => ({ batch: false, items: [{ kind: 'answered', json: '{"result":null}' }] })
+    replica.respond = () => ({ batch: false, items: [{ kind: 'responded', json: '{"result":null}' }] })
   assert.deepEqual((await call('eth_sendRawTransactionSync', [RAW, 1_500], 3_000)).error, {
     ...{ code: 4, data: HASH },
     message: "The transaction was added to the transaction pool but wasn't processed in 1.5s",
@@ -238,7 +238,7 @@ test('one caller cannot use up the receipt wait quota, and replicas can distingu
   for (const replica of replicas)
     replica.respond = (_, { client }) => {
       clients.add(client)
-      return { batch: false, items: [{ kind: 'answered', json: '{"result":null}' }] }
+      return { batch: false, items: [{ kind: 'responded', json: '{"result":null}' }] }
     }
   const body = `{"jsonrpc":"2.0","id":1,"method":"eth_sendRawTransactionSync","params":["${RAW}",100]}`
   const codeOf = async (client: string, ms: number): Promise<number> =>
@@ -317,8 +317,8 @@ test('the gateway rejects requests and keeps running with oversized bodies, too 
   for (const address of addresses) transport.cut(address)
   await clock.advance(100)
   assert.equal(gateway.isReady(), false)
-  const refused = await post(body, {}, 1_000)
-  assert.equal(refused.status, 503)
+  const rejected = await post(body, {}, 1_000)
+  assert.equal(rejected.status, 503)
   assert.equal(gateway.status().head?.number, 105, 'the head stays while nobody can answer at it')
   await scope.close()
 })
@@ -346,8 +346,8 @@ test('a request that hangs replicas reaches only two of them, and light reads co
   await clock.advance(5_000)
   assert.equal(taken.size, 2)
   assert.equal((await heavy).status, 503)
-  const refused = (await Promise.all(light)).filter(({ status }) => status !== 200)
-  assert(refused.length < 30, `${refused.length} of 300 light reads were refused`)
+  const rejected = (await Promise.all(light)).filter(({ status }) => status !== 200)
+  assert(rejected.length < 30, `${rejected.length} of 300 light reads were refused`)
   await scope.close()
 })
 
@@ -506,7 +506,7 @@ test('a transaction is rebroadcast after a full pool, and no longer once its non
     replica.respond = (body) => ({
       batch: true,
       items: (JSON.parse(fromUtf8(body)) as unknown[]).map(() => ({
-        kind: 'answered',
+        kind: 'responded',
         json: '{"result":null}',
       })),
     })
@@ -609,7 +609,7 @@ test('subscribers are notified of every head of the cluster, and never before it
     replica.respond = async (body) => {
       served.push(gateway.status().head?.number)
       const [hash] = (JSON.parse(fromUtf8(body)) as { params: string[] }).params
-      return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify({ hash })) }] }
+      return { batch: false, items: [{ kind: 'responded', json: resultText('1', JSON.stringify({ hash })) }] }
     }
     replica.apply(headAt(8, other107))
   }

@@ -266,7 +266,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   scope.defer(() => head.close())
   const gate = createGate(options, {
     isShort,
-    refused(reason) {
+    rejected(reason) {
       metrics.requestsRejected.add(1, { reason })
       if (isShort()) cache.clear()
       failures.count()

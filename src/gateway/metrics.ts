@@ -15,7 +15,7 @@ export const LOCAL_CALL_LABELS = Object.fromEntries(
 /** Labels of `drover_gateway_attempts_failed_total`, by the outcome of the attempt. */
 export const FAILED_ATTEMPT_LABELS = {
   notHeld: { reason: 'head_unavailable' },
-  refused: { reason: 'rejected' },
+  rejected: { reason: 'rejected' },
   lost: { reason: 'connection_lost' },
   silent: { reason: 'unresponsive' },
 } as const

@@ -112,7 +112,7 @@ function respondAt(chain: PoolChain, text: string, head: HeadContext) {
     const receipt = includedIn === undefined ? null : { blockNumber: `0x${includedIn.toString(16)}` }
     const nonce = `0x${chain.nonceAt(head.head.number).toString(16)}`
     const result = method === 'eth_getTransactionReceipt' ? receipt : nonce
-    return { kind: 'answered', json: JSON.stringify({ jsonrpc: '2.0', id, result }) }
+    return { kind: 'responded', json: JSON.stringify({ jsonrpc: '2.0', id, result }) }
   })
   return { batch: Array.isArray(parsed), items, block: head.head }
 }

@@ -46,14 +46,17 @@ export async function inspectGossip(
       ...deps,
       onLost: lost,
       onFrame: (peer, frame) =>
-        (frame.kind === 'result' || frame.kind === 'refusal') && onResponse(peer, frame),
+        (frame.kind === 'result' || frame.kind === 'rejection') && onResponse(peer, frame),
     },
   )
   try {
     const peer = await connectToFirst(options.join, links)
     if (options.set !== undefined) await sendRequest(peer, { kind: 'set', ...options.set })
-    const { answers } = await sendRequest(peer, { kind: 'query', timeoutMs: Math.ceil(options.timeoutMs) })
-    return reportOf(await sendRequest(peer, { kind: 'copy' }), new Map(answers), options)
+    const { responses: answers } = await sendRequest(peer, {
+      kind: 'query',
+      timeoutMs: Math.ceil(options.timeoutMs),
+    })
+    return reportOf(await sendRequest(peer, { kind: 'fullSync' }), new Map(answers), options)
   } finally {
     links.close()
   }
@@ -67,7 +70,7 @@ function connectToFirst([first = '', ...others]: readonly string[], links: Links
 }
 
 function reportOf(
-  copy: Result<'copy'>,
+  copy: Result<'fullSync'>,
   responses: QueryResponses,
   { above = -1, generation }: InspectOptions,
 ) {

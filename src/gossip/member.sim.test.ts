@@ -264,19 +264,19 @@ test('a query whose broadcast is lost finds every live holder, and its error bou
   await clock.advance(1_000)
   partition(all.slice(6))
   member.taskDeps.gossip.broadcast = () => {}
-  const [answers] = await Promise.all([member.query(500), clock.advance(500)])
+  const [responses] = await Promise.all([member.query(500), clock.advance(500)])
   const known = member.membership.members()
   assert.deepEqual(
-    holders(known, answers, { above: 2 }).map(({ record }) => record.name),
+    holders(known, responses, { above: 2 }).map(({ record }) => record.name),
     ['r4', 'r5'],
   )
-  assert.deepEqual(holders(known, answers, { above: 2, generation: 3 }), [])
-  assert.deepEqual(snapshotHolders(known, answers, { above: 4, generation: 3 }), [
+  assert.deepEqual(holders(known, responses, { above: 2, generation: 3 }), [])
+  assert.deepEqual(snapshotHolders(known, responses, { above: 4, generation: 3 }), [
     { name: 'r5', generation: 3, block: 5 },
   ])
-  assert.deepEqual(snapshotHolders(known, answers, { above: 0, generation: 2 }), [])
-  assert.deepEqual(aggregate(known, answers, 'load')?.sum, { value: 60, error: 30 })
-  assert.deepEqual(aggregate(known, answers, 'head')?.max, { value: 5, error: 3 })
+  assert.deepEqual(snapshotHolders(known, responses, { above: 0, generation: 2 }), [])
+  assert.deepEqual(aggregate(known, responses, 'load')?.sum, { value: 60, error: 30 })
+  assert.deepEqual(aggregate(known, responses, 'head')?.max, { value: 5, error: 3 })
 })
 
 test('every member sums the trends of all members within the error bounds', async () => {

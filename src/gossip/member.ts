@@ -217,12 +217,12 @@ export class Member {
       case 'delta':
       case 'behind':
         return this.#antiEntropy.onFrame(peer, frame)
-      case 'ask':
+      case 'request':
         return void this.#respond(peer, frame)
       case 'result':
-      case 'refusal':
+      case 'rejection':
         return this.#requests.onResponse(peer, frame)
-      case 'answer':
+      case 'queryResponse':
         return this.#queries.onResponse(peer, frame)
       default:
         return this.taskDeps.gossip.step({ ...frame, from: peer, to: this.membership.self })
@@ -313,12 +313,12 @@ export class Member {
       )
   }
 
-  async #respond(peer: string, { id, request }: FrameOf<'ask'>): Promise<void> {
+  async #respond(peer: string, { id, request }: FrameOf<'request'>): Promise<void> {
     try {
       this.links.send(peer, { kind: 'result', id, result: (await this.#handleRequest(peer, request)) ?? {} })
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      this.links.send(peer, { kind: 'refusal', id, why: error.message })
+      this.links.send(peer, { kind: 'rejection', id, why: error.message })
     }
   }
 
@@ -327,7 +327,7 @@ export class Member {
     switch (request.kind) {
       case 'scan':
         return admission.admit(request.work, 'scan', peer)
-      case 'copy':
+      case 'fullSync':
         return this.#antiEntropy.serveFullSync(peer)
       case 'genesis':
         return serveGenesis({ ...request, peer }, this.#genesis, this.taskDeps)
@@ -338,7 +338,7 @@ export class Member {
       case 'report':
         return this.#healthReport()
       case 'query':
-        return this.query(request.timeoutMs).then((answers) => ({ answers: [...answers] }))
+        return this.query(request.timeoutMs).then((responses) => ({ responses: [...responses] }))
       case 'set':
         return this.set(request.name, request.value)
     }

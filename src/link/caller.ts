@@ -92,7 +92,7 @@ export function createLinkCaller(connection: Connection, name: string, deps: Cal
   const send = (id: number, response: LinkHandlerResult, request?: InFlightRequest<unknown>): void => {
     if ('kind' in response)
       return sendMessage(
-        response.kind === 'notHeld' ? { kind: 'notHeld', id } : { kind: 'refused', id, why: 'overloaded' },
+        response.kind === 'notHeld' ? { kind: 'notHeld', id } : { kind: 'rejected', id, why: 'overloaded' },
       )
     const [item] = response.items
     if (item?.kind === 'streamed') return sendStream(id, response, item.stream)
@@ -102,11 +102,11 @@ export function createLinkCaller(connection: Connection, name: string, deps: Cal
     // caller buffers batches and the responses of masters, which carry no block.
     const isCollected = response.items.length > 1 || response.block === undefined
     if (isCollected && length > COLLECTED_BYTES_MAX)
-      return sendMessage({ kind: 'refused', id, why: 'failed' })
+      return sendMessage({ kind: 'rejected', id, why: 'failed' })
     // Always send short responses. Otherwise one user who reads a long response slowly would block the link
     // for everyone.
     if (length > PIECE_BYTES_MAX && outbox.size() > 0 && outbox.bytes() + length > OUTBOX_BYTES_MAX)
-      return sendMessage({ kind: 'refused', id, why: 'overloaded' })
+      return sendMessage({ kind: 'rejected', id, why: 'overloaded' })
     outbox.add(id, { parts, length }, request?.takePermit())
   }
   /**
@@ -121,7 +121,7 @@ export function createLinkCaller(connection: Connection, name: string, deps: Cal
   const failed = (id: number, error: unknown): void => {
     // One failed request must not affect the others. The caller retries on another member.
     log.error('a request failed', { caller: name, error: messageOf(error) })
-    sendMessage({ kind: 'refused', id, why: 'failed' })
+    sendMessage({ kind: 'rejected', id, why: 'failed' })
   }
   const finish = async (
     id: number,
@@ -142,7 +142,7 @@ export function createLinkCaller(connection: Connection, name: string, deps: Cal
     const { id, body, deadlineMs } = message
     const why = handler === undefined ? 'failed' : rejectReason(id)
     if (why !== undefined || handler === undefined)
-      return sendMessage({ kind: 'refused', id, why: why ?? 'failed' })
+      return sendMessage({ kind: 'rejected', id, why: why ?? 'failed' })
     const request = new InFlightRequest(head, message.client)
     try {
       const response = traced(handler, message, deps.tracer)(body, request)
@@ -163,7 +163,7 @@ export function createLinkCaller(connection: Connection, name: string, deps: Cal
       running.get(message.id)?.abort('request cancelled by caller')
       running.delete(message.id)
       outbox.drop(message.id)
-    } else if (message.kind === 'taken') outbox.acknowledge(message.id, message.bytes)
+    } else if (message.kind === 'consumed') outbox.acknowledge(message.id, message.bytes)
     else if (message.kind === 'wantMoves') moves.start()
     else if (message.kind === 'wantPending') followPending(message.isWanted)
     else if (deps.feedEnd !== undefined)
@@ -181,7 +181,7 @@ export function createLinkCaller(connection: Connection, name: string, deps: Cal
       })
       connection.close()
     }
-  }, 'lent')
+  }, 'borrowed')
   return {
     inFlight: () => running.size,
     isIdle: () => running.size === 0 && outbox.size() === 0,

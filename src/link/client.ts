@@ -114,7 +114,7 @@ function createLink(
     else if (message.kind === 'headMoved') deps.onMove?.(message, link)
     else if (message.kind === 'pending') deps.onPending?.(link, message.transactions)
     else requests.onMessage(message)
-  }, 'lent')
+  }, 'borrowed')
   deps.onOpen(link)
   if (deps.onMove !== undefined) connection.send(encodeToServer({ kind: 'wantMoves' }))
   return link

@@ -26,7 +26,7 @@ test('createRequests rejects a body that exceeds the message size and keeps the 
   const requests = createRequests(connection, deps)
   const ask = (bytes: number) =>
     requests.sendRequest({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
-  assert.deepEqual(await ask(MESSAGE_BYTES_MAX), { kind: 'refused', why: 'overloaded' })
+  assert.deepEqual(await ask(MESSAGE_BYTES_MAX), { kind: 'rejected', why: 'overloaded' })
   assert.deepEqual([sentBytes, requests.count()], [[], 0])
   void ask(MESSAGE_BYTES_MAX - 65_536)
   assert.equal(sentBytes.length, 1, 'the largest body that is let through fits')
@@ -67,7 +67,7 @@ test('createRequests drops a long response under memory pressure and cancels the
   const outcome = requests.sendRequest({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
   for (const last of [false, false, true])
     requests.onMessage({ kind: 'piece', id: 0, last, bytes: new Uint8Array(1_000) })
-  assert.deepEqual(await outcome, { kind: 'refused', why: 'overloaded' })
+  assert.deepEqual(await outcome, { kind: 'rejected', why: 'overloaded' })
   assert.deepEqual(wanted, [1_000, 2_000])
   assert.deepEqual(sent.at(-1), encodeToServer({ kind: 'cancel', id: 0 }))
 })

@@ -27,9 +27,9 @@ const IDS = 4_294_967_296
 export const SLOW_REQUEST_MS = 20
 
 export type Outcome =
-  | { readonly kind: 'answer'; readonly response: LinkResponse }
+  | { readonly kind: 'response'; readonly response: LinkResponse }
   | { readonly kind: 'notHeld' }
-  | { readonly kind: 'refused'; readonly why: RejectReason }
+  | { readonly kind: 'rejected'; readonly why: RejectReason }
   /** The connection was lost, or the caller aborted the request. */
   | { readonly kind: 'lost' }
   /** The member stopped responding, and the request was abandoned. */
@@ -139,7 +139,7 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
     // The connection may have been lost since this link was chosen.
     if (ended) return Promise.resolve({ kind: 'lost' })
     if (count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
-      return Promise.resolve({ kind: 'refused', why: 'overloaded' })
+      return Promise.resolve({ kind: 'rejected', why: 'overloaded' })
     const id = nextId
     nextId = (nextId + 1) % IDS
     const { promise, resolve } = Promise.withResolvers<Outcome>()
@@ -161,13 +161,13 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
     const bufferedBytes = collector.bytesOf(piece.id)
     // A response may be copied once more after its last piece.
     if (bufferedBytes > 0 && !isShared && memory?.isShort(piece.last ? bufferedBytes : piece.bytes.length)) {
-      abandon(piece.id, { kind: 'refused', why: 'overloaded' })
+      abandon(piece.id, { kind: 'rejected', why: 'overloaded' })
       return undefined
     }
     const response = collector.add(piece)
     // The sender may be one window ahead. A short response fits into the window and needs no acknowledgement.
     if (response === undefined && collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
-      connection.send(encodeToServer({ kind: 'taken', id: piece.id, bytes: piece.bytes.length }))
+      connection.send(encodeToServer({ kind: 'consumed', id: piece.id, bytes: piece.bytes.length }))
     return response
   }
   const endAll = (kind: 'lost' | 'silent'): void => {
@@ -194,9 +194,9 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
         const mayStream = request.allowsStream && !collector.has(message.id)
         const response =
           (mayStream ? streams.tryOpen(message) : undefined) ?? collect(message, request.caller)
-        if (response !== undefined) settle(message.id, { kind: 'answer', response })
+        if (response !== undefined) settle(message.id, { kind: 'response', response })
       } else if (message.kind === 'notHeld') settle(message.id, { kind: 'notHeld' })
-      else settle(message.id, { kind: 'refused', why: message.why })
+      else settle(message.id, { kind: 'rejected', why: message.why })
     },
   }
 }

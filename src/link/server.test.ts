@@ -44,7 +44,7 @@ async function rig(secret = 'sesame') {
           return () => {}
         },
       },
-      forward: () => ({ batch: false, items: [{ kind: 'answered', json: '1' }] }),
+      forward: () => ({ batch: false, items: [{ kind: 'responded', json: '1' }] }),
     },
   )
   const link = async (given: string | undefined = secret, role: LinkOptions['role'] = 'gateway') => {
@@ -95,6 +95,6 @@ test("a master's link server serves requests without a head and rejects those wi
   await clock.advance(10)
   assert.deepEqual(
     (await Promise.all(asked)).map(({ kind }) => kind),
-    ['answer', 'refused'],
+    ['response', 'rejected'],
   )
 })

@@ -25,8 +25,12 @@ function port(secret?: string) {
   return async (method: string, target: string, headers: Record<string, string> = {}, body = '{}') => {
     const { signal } = new AbortController()
     const request = { method, target, headers, body: utf8(body), remote: '192.0.2.1', signal }
-    const answer = await handler(request)
-    return { status: answer.status, text: String(answer.body), challenge: answer.headers['www-authenticate'] }
+    const response = await handler(request)
+    return {
+      status: response.status,
+      text: String(response.body),
+      challenge: response.headers['www-authenticate'],
+    }
   }
 }
 

@@ -71,7 +71,7 @@ export async function followHeads(
       session.statusChanged()
       const known = await lastSupportedBlock(session, latest)
       const reached = await walker.advance(known, signal)
-      const outcome = reached === 'reached' && known !== latest ? 'refused' : reached
+      const outcome = reached === 'reached' && known !== latest ? 'rejected' : reached
       if (outcome === 'left') {
         failed() // usually a reorg, but a client that resyncs from scratch stays in this state for hours
         continue
@@ -82,7 +82,7 @@ export async function followHeads(
       }
       session.processedHead = latest
       problem.resolved()
-      session.conditions.set('master/block-rejected', outcome === 'refused')
+      session.conditions.set('master/block-rejected', outcome === 'rejected')
       setPhase(session, outcome === 'reached' ? 'serving' : 'syncing')
     } catch (error) {
       if (signal.aborted) return

@@ -43,9 +43,9 @@ export type HandshakeMessage =
   | { readonly kind: 'challenge'; readonly version: number; readonly nonce: Uint8Array }
   | { readonly kind: 'proof'; readonly mac: Uint8Array }
   | Welcome
-  | { readonly kind: 'refused'; readonly code: string; readonly message: string }
+  | { readonly kind: 'rejected'; readonly code: string; readonly message: string }
 
-const KINDS = ['hello', 'challenge', 'proof', 'welcome', 'refused'] as const
+const KINDS = ['hello', 'challenge', 'proof', 'welcome', 'rejected'] as const
 const MAGIC = 'drover'
 
 export function encodeHandshake(message: HandshakeMessage): Uint8Array {
@@ -66,7 +66,7 @@ function fieldsOf(message: HandshakeMessage): readonly Uint8Array[] {
       return [message.mac]
     case 'welcome':
       return [message.mac, utf8(message.name), utf8(message.cluster), message.about]
-    case 'refused':
+    case 'rejected':
       return [utf8(message.code), utf8(message.message)]
   }
 }
@@ -95,7 +95,7 @@ function messageFrom(fields: Fields, kind: HandshakeMessage['kind'] | undefined)
       const mac = fields.exactly(MAC_BYTES)
       return { kind, mac, name: fields.name(), cluster: fields.name(), about: fields.next() }
     }
-    case 'refused':
+    case 'rejected':
       return { kind, code: fields.name(), message: decodePeerText(fields.next()) }
     default:
       throw malformed()

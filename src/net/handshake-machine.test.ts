@@ -50,13 +50,13 @@ function runHandshake(
     const message = tamper(next, messages.length)
     messages.push(message)
     if (messages.length % 2 === 1) {
-      const answer = far.take(message)
-      caller = answer.other
-      next = answer.reply
+      const response = far.take(message)
+      caller = response.other
+      next = response.reply
     } else {
-      const answer = near.take(message)
-      host = answer.other
-      next = answer.reply
+      const response = near.take(message)
+      host = response.other
+      next = response.reply
     }
   }
   return { messages, host, caller }

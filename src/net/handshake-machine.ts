@@ -118,7 +118,7 @@ export function createCallerHandshake(call: ServiceRequest, nonce: Uint8Array): 
     first: hello,
     take(bytes) {
       const message = decodeHandshake(bytes)
-      if (message.kind === 'refused') throw rejectionFrom(message)
+      if (message.kind === 'rejected') throw rejectionFrom(message)
       if (message.kind === 'challenge' && version === undefined) {
         if (!isWithin(message.version, versions)) throw malformed()
         version = message.version
@@ -236,6 +236,6 @@ function checkCluster({ name, cluster }: Hello, server: ServerIdentity): void {
 /** The rejection codes that are passed through. An unauthenticated peer could send any code. */
 const CODE = /^(handshake\/[a-z]+|net\/timeout)$/
 
-function rejectionFrom({ code, message }: HandshakeMessage & { kind: 'refused' }): Fault {
+function rejectionFrom({ code, message }: HandshakeMessage & { kind: 'rejected' }): Fault {
   return new Fault(CODE.test(code) ? code : 'handshake/protocol', `rejected by peer: ${message}`)
 }

@@ -77,7 +77,7 @@ function runHandshake<Other, T>(
   const abort = (fault: Fault): void => {
     end()
     reject(fault)
-    connection.send(encodeHandshake({ kind: 'refused', code: fault.code, message: fault.message }))
+    connection.send(encodeHandshake({ kind: 'rejected', code: fault.code, message: fault.message }))
     connection.close()
   }
   const timeMaxMs = HANDSHAKE_TIMEOUT_MS

@@ -104,13 +104,13 @@ test('an oversized handshake message closes the connection without a rejection m
   const eventsAfter = async (length: number): Promise<string[]> => {
     const events: string[] = []
     const connection = await connect()
-    connection.onMessage(() => void events.push('refusal'))
+    connection.onMessage(() => void events.push('rejection'))
     connection.onLost(() => void events.push('lost'))
     connection.send(new Uint8Array(length))
     await clock.advance(10)
     return events
   }
   const max = HANDSHAKE_BYTES_MAX
-  assert.deepEqual(await eventsAfter(max), ['refusal', 'lost'])
+  assert.deepEqual(await eventsAfter(max), ['rejection', 'lost'])
   assert.deepEqual(await eventsAfter(max + 1), ['lost'])
 })

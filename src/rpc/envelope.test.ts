@@ -11,10 +11,10 @@ function calls(body: Body) {
   return body.items.map((item) => (item.kind === 'call' ? item.call : assert.fail(item.json)))
 }
 function rejection(body: Body): unknown {
-  assert.equal(body.kind, 'refused')
+  assert.equal(body.kind, 'rejected')
   return JSON.parse(body.json)
 }
-const refused = (code: number, message: string) => ({ jsonrpc: '2.0', id: null, error: { code, message } })
+const rejected = (code: number, message: string) => ({ jsonrpc: '2.0', id: null, error: { code, message } })
 
 const aCall = fc.record(
   {
@@ -89,7 +89,7 @@ test('readBody turns any bytes into calls or one rejection, which is valid JSON'
   fc.assert(
     fc.property(hostile, (text) => {
       const body = read(text)
-      if (body.kind === 'refused') return void JSON.parse(body.json)
+      if (body.kind === 'rejected') return void JSON.parse(body.json)
       JSON.parse(text) // only valid JSON is accepted
       for (const item of body.items) JSON.parse(item.kind === 'call' ? item.call.idText : item.json)
     }),
@@ -126,7 +126,7 @@ test('readBody accepts invalid UTF-8, as geth does', () => {
 })
 
 test('readBody reports invalid JSON as a parse error', () => {
-  const error = refused(-32700, 'parse error')
+  const error = rejected(-32700, 'parse error')
   for (const text of [
     '\ufeff{}',
     '{',
@@ -151,23 +151,23 @@ test('readBody checks the body limits before parsing', () => {
   const batch = (count: number): string => `[${Array.from({ length: count }, () => one).join(',')}]`
   assert.equal(calls(read(batch(elementsMax))).length, elementsMax)
   assert.deepEqual(rejection(read(batch(elementsMax + 1))), [
-    { ...refused(-32600, 'batch too large'), id: 3 },
+    { ...rejected(-32600, 'batch too large'), id: 3 },
   ])
   // Parsing an invalid element is expensive, so parsing stops at the first one.
-  assert.deepEqual(rejection(read(`[${','.repeat(elementsMax + 1)}]`)), refused(-32700, 'parse error'))
+  assert.deepEqual(rejection(read(`[${','.repeat(elementsMax + 1)}]`)), rejected(-32700, 'parse error'))
   const nested = (depth: number): string =>
     `{"jsonrpc":"2.0","id":1,"method":"m","params":${'['.repeat(depth)}${']'.repeat(depth)}}`
   assert.equal(calls(read(nested(depthMax - 1))).length, 1)
   assert.deepEqual(
     rejection(read(nested(depthMax))),
-    refused(-32600, `the request is nested deeper than ${depthMax} levels`),
+    rejected(-32600, `the request is nested deeper than ${depthMax} levels`),
   )
   assert.deepEqual(
     rejection(read(nested(1_000_000))),
-    refused(-32600, `the request is nested deeper than ${depthMax} levels`),
+    rejected(-32600, `the request is nested deeper than ${depthMax} levels`),
   )
   const wide = `{"jsonrpc":"2.0","id":1,"method":"m","params":[${'{},'.repeat(valuesMax)}{}]}`
-  assert.deepEqual(rejection(read(wide)), refused(-32600, `the request has more than ${valuesMax} values`))
+  assert.deepEqual(rejection(read(wide)), rejected(-32600, `the request has more than ${valuesMax} values`))
 })
 
 test('readBody treats the names of Object.prototype members as ordinary names', () => {
@@ -209,10 +209,10 @@ test('readBody reads a mutated batch that is still JSON like its elements one by
       try {
         values = JSON.parse(text)
       } catch {
-        assert.equal(body.kind, 'refused')
+        assert.equal(body.kind, 'rejected')
         return
       }
-      if (!Array.isArray(values) || values.length === 0) return assert.equal(body.kind, 'refused')
+      if (!Array.isArray(values) || values.length === 0) return assert.equal(body.kind, 'rejected')
       assert(body.kind === 'calls' && body.batch)
       assert.equal(body.items.length, values.length)
       for (const item of body.items)

@@ -34,12 +34,12 @@ export interface Call {
 export type BodyItem =
   | { readonly kind: 'call'; readonly call: Call }
   /** Not a valid call; `json` is the response. */
-  | { readonly kind: 'refused'; readonly json: string }
+  | { readonly kind: 'rejected'; readonly json: string }
 
 export type Body =
   | { readonly kind: 'calls'; readonly batch: boolean; readonly items: readonly BodyItem[] }
   /** The whole body is rejected with one response. */
-  | { readonly kind: 'refused'; readonly json: string }
+  | { readonly kind: 'rejected'; readonly json: string }
 
 /**
  * Parses a request body into its calls, after checking it against {@link BODY_LIMITS}. Invalid input does not
@@ -48,7 +48,7 @@ export type Body =
 export function readBody(bytes: Uint8Array): Body {
   // Reject binary data, such as a compressed body, early. Decoding would replace its invalid UTF-8 byte by
   // byte.
-  if (!JSON_STARTS.has(bytes[0])) return refused({ code: CODE.parse, message: 'parse error' })
+  if (!JSON_STARTS.has(bytes[0])) return rejected({ code: CODE.parse, message: 'parse error' })
   const text = decodeUtf8Lossy(bytes)
   const found = outline(text, BODY_LIMITS)
   switch (found.kind) {
@@ -57,16 +57,16 @@ export function readBody(bytes: Uint8Array): Body {
     case 'batch':
       return readBatch(text, found.ranges)
     case 'malformed':
-      return isJson(text) ? refused(INVALID) : refused({ code: CODE.parse, message: 'parse error' })
+      return isJson(text) ? rejected(INVALID) : rejected({ code: CODE.parse, message: 'parse error' })
     case 'tooManyElements':
       return batchTooLarge(text, found.ranges)
     case 'tooDeep':
-      return refused({
+      return rejected({
         code: CODE.invalidRequest,
         message: `the request is nested deeper than ${BODY_LIMITS.depthMax} levels`,
       })
     case 'tooManyValues':
-      return refused({
+      return rejected({
         code: CODE.invalidRequest,
         message: `the request has more than ${BODY_LIMITS.valuesMax} values`,
       })
@@ -75,8 +75,8 @@ export function readBody(bytes: Uint8Array): Body {
 
 const INVALID: RpcError = { code: CODE.invalidRequest, message: 'invalid request' }
 
-function refused(error: RpcError): Body {
-  return { kind: 'refused', json: errorText('null', error) }
+function rejected(error: RpcError): Body {
+  return { kind: 'rejected', json: errorText('null', error) }
 }
 
 /** A plain number or string is valid JSON, but not a request. */
@@ -92,28 +92,28 @@ function batchTooLarge(text: string, ranges: readonly (readonly [number, number]
   let idText = 'null'
   for (const [from, to] of ranges) {
     const item = readCall(trimJson(text.slice(from, to)))
-    if (item === undefined) return refused({ code: CODE.parse, message: 'parse error' })
+    if (item === undefined) return rejected({ code: CODE.parse, message: 'parse error' })
     if (item.kind !== 'call' || item.call.notification) continue
     idText = item.call.idText
     break
   }
   const error = { code: CODE.invalidRequest, message: 'batch too large' }
-  return { kind: 'refused', json: `[${errorText(idText, error)}]` }
+  return { kind: 'rejected', json: `[${errorText(idText, error)}]` }
 }
 
 function readSingle(text: string): Body {
   const item = readCall(trimJson(text))
   return item === undefined
-    ? refused({ code: CODE.parse, message: 'parse error' })
+    ? rejected({ code: CODE.parse, message: 'parse error' })
     : { kind: 'calls', batch: false, items: [item] }
 }
 
 function readBatch(text: string, ranges: readonly (readonly [number, number])[]): Body {
   if (ranges.length === 1 && trimJson(text.slice(...(ranges[0] as [number, number]))) === '') {
-    return refused({ code: CODE.invalidRequest, message: 'empty batch' })
+    return rejected({ code: CODE.invalidRequest, message: 'empty batch' })
   }
   const values = tryParse(text)
-  if (values === undefined) return refused({ code: CODE.parse, message: 'parse error' })
+  if (values === undefined) return rejected({ code: CODE.parse, message: 'parse error' })
   assert(
     Array.isArray(values) && values.length === ranges.length,
     'batch outline does not match the parsed array',
@@ -141,16 +141,16 @@ function readCall(text: string): BodyItem | undefined {
 /** @param text the JSON text from which `value` was parsed */
 function callOf(value: unknown, text: string): BodyItem {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
-    return { kind: 'refused', json: errorText('null', INVALID) }
+    return { kind: 'rejected', json: errorText('null', INVALID) }
   const { jsonrpc, id, method, params } = value as Record<string, unknown>
   const hasId = id !== undefined
   const idText = hasId ? textOfId(id, text) : 'null'
   if (idText === undefined || jsonrpc !== '2.0' || typeof method !== 'string' || method === '') {
-    return { kind: 'refused', json: errorText(idText ?? 'null', INVALID) }
+    return { kind: 'rejected', json: errorText(idText ?? 'null', INVALID) }
   }
   if (method.length > METHOD_LENGTH_MAX) {
     const message = `method name too long: ${method.length} > ${METHOD_LENGTH_MAX}`
-    return { kind: 'refused', json: errorText(idText, { code: CODE.invalidRequest, message }) }
+    return { kind: 'rejected', json: errorText(idText, { code: CODE.invalidRequest, message }) }
   }
   return { kind: 'call', call: { idText, method, params, requestText: text, notification: !hasId } }
 }

@@ -11,7 +11,7 @@ function gate(callerRequestsMax: number) {
   let short = false
   const made = createGate(
     { callerRequestsMax, bodyBytesMax: 5 * MIB },
-    { isShort: () => short, refused: (reason) => refused.push(reason) },
+    { isShort: () => short, onRejected: (reason) => refused.push(reason) },
   )
   const head = (remote: string, method: string, length: number | undefined) => ({
     method,
@@ -30,17 +30,17 @@ function gate(callerRequestsMax: number) {
     const [leaving] = inside.splice(at, 1)
     if (leaving !== undefined) made.left(leaving)
   }
-  return { enter, leave, refused, setShort: (is: boolean) => (short = is) }
+  return { enter, leave, onRejected: refused, setShort: (is: boolean) => (short = is) }
 }
 
 test('the gate limits in-flight requests per caller without affecting other callers', () => {
-  const { enter, leave, refused } = gate(2)
+  const { enter, leave, onRejected: refused } = gate(2)
   assert.equal(enter('192.0.2.1'), undefined)
   assert.equal(enter('192.0.2.1'), undefined)
-  const answer = enter('192.0.2.1')
-  assert.equal(answer?.status, 503)
-  assert.equal(answer?.headers['retry-after'], '1')
-  assert.deepEqual(JSON.parse(String(answer?.body)), {
+  const response = enter('192.0.2.1')
+  assert.equal(response?.status, 503)
+  assert.equal(response?.headers['retry-after'], '1')
+  assert.deepEqual(JSON.parse(String(response?.body)), {
     jsonrpc: '2.0',
     id: null,
     error: { code: -32005, message: 'too many requests of one client (max 2), try again' },
@@ -52,7 +52,7 @@ test('the gate limits in-flight requests per caller without affecting other call
 })
 
 test('the gate admits only operator endpoints under memory pressure', () => {
-  const { enter, leave, refused, setShort } = gate(1)
+  const { enter, leave, onRejected: refused, setShort } = gate(1)
   setShort(true)
   assert.equal(enter('192.0.2.1')?.status, 503)
   assert.equal(enter('192.0.2.1', 'GET'), undefined)
@@ -85,7 +85,7 @@ test('the gate admits a caller exactly while it is below its limit, in any order
 test('the gate distinguishes callers behind a trusted proxy', () => {
   const made = createGate(
     { callerRequestsMax: 1, bodyBytesMax: MIB, trustedProxies: ['10.0.0.0/8'] },
-    { isShort: () => false, refused: () => {} },
+    { isShort: () => false, onRejected: () => {} },
   )
   const enter = (user: string) =>
     made.enter({ method: 'POST', remote: '10.0.0.1', headers: { 'x-forwarded-for': user } })
@@ -97,10 +97,10 @@ test('the gate distinguishes callers behind a trusted proxy', () => {
     /--trusted-proxies is "nginx"/,
   )
 })
-const never = { isShort: () => false, refused: () => {} }
+const never = { isShort: () => false, onRejected: () => {} }
 
 test('the gate limits large bodies in total and per caller, and always admits small ones', () => {
-  const { enter, leave, refused } = gate(100)
+  const { enter, leave, onRejected: refused } = gate(100)
   const large = 4 * MIB
   for (const client of ['a', 'b', 'c', 'd']) {
     for (let i = 0; i < 4; i++) assert.equal(enter(client, 'POST', large), undefined)
@@ -117,7 +117,7 @@ test('the gate limits large bodies in total and per caller, and always admits sm
 test('the gate counts the received bytes of a body without Content-Length', () => {
   const made = createGate(
     { callerRequestsMax: 100, bodyBytesMax: 5 * MIB },
-    { isShort: () => false, refused: () => {} },
+    { isShort: () => false, onRejected: () => {} },
   )
   const heads = Array.from({ length: 100 }, () => ({ method: 'POST', remote: 'a', headers: {} }))
   const grow = (bodyBytes: number): number =>
@@ -139,7 +139,7 @@ test('the gate counts the received bytes of a body without Content-Length', () =
 test('the gate limits subscriptions per caller and in total', () => {
   const { messagesOf } = createGate(
     { callerRequestsMax: 1, bodyBytesMax: MIB },
-    { isShort: () => false, refused() {} },
+    { isShort: () => false, onRejected() {} },
   )
   const open = (n: number) => messagesOf({ method: 'GET', headers: {}, remote: `192.0.2.${n}` })
   const most = rpcLimits.callerSubscriptionsBytesMax.value - 512

@@ -92,7 +92,7 @@ export function createGate(
   parts: {
     /** Returns true under memory pressure. */
     readonly isShort: () => boolean
-    readonly refused: (reason: GateReason) => void
+    readonly onRejected: (reason: GateReason) => void
   },
 ): RpcGate {
   const { trustedProxies = [] } = options
@@ -109,7 +109,7 @@ export function createGate(
   const counted = new Map<Head, number>()
   let bytes = 0
   const reject = (reason: GateReason, message: string): RpcError => {
-    parts.refused(reason)
+    parts.onRejected(reason)
     return { code: CODE.limit, message }
   }
   /** Raises a body's counted size from `before` to `length`, if the limits allow it. */

@@ -8,7 +8,7 @@ import type { Deps } from '#lib/bytes.ts'
 
 /** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
 export type ResponseItem =
-  | { readonly kind: 'answered'; readonly json: string }
+  | { readonly kind: 'responded'; readonly json: string }
   /** The response object in parts, because its result is already encoded as bytes. */
   | { readonly kind: 'encoded'; readonly parts: Deps }
   /**

@@ -78,7 +78,7 @@ async function watch(replica: PoolMember) {
 function copierCpuNs({ process: { pid } }: PoolMember): number {
   const read = (task: string, file: string): string =>
     readFileSync(`/proc/${pid}/task/${task}/${file}`, 'utf8')
-  const copier = readdirSync(`/proc/${pid}/task`).find((task) => read(task, 'comm').startsWith('copier'))
+  const copier = readdirSync(`/proc/${pid}/task`).find((task) => read(task, 'comm').startsWith('state-sync'))
   return Number.parseInt(read(copier ?? '', 'schedstat'), 10)
 }
 

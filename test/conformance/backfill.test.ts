@@ -65,7 +65,7 @@ function attached() {
       const json =
         item?.kind === 'encoded'
           ? fromUtf8(joinParts(item.parts))
-          : item?.kind === 'answered'
+          : item?.kind === 'responded'
             ? item.json
             : assert.fail()
       return JSON.parse(tamper(json, method)).result

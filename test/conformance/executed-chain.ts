@@ -55,7 +55,7 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
         trie: snapshot.trieRows(),
       })
       snapshot.release()
-      if (executed.kind === 'refused') assert.fail(executed.reason)
+      if (executed.kind === 'rejected') assert.fail(executed.reason)
       const { receipts, delta, deltaHash } = executed
       const proof = { senders: 'recovered', source: 'file', level: 'receipts' } as const
       const frame: Frame = { block, receipts, delta, deltaHash, ...proof }

@@ -25,7 +25,7 @@ test(
         assert.ok('items' in got)
         const [item] = got.items
         // There is no master to query for unknown transactions, so use the replica's own response.
-        if (item?.kind === 'answered') return item.json
+        if (item?.kind === 'responded') return item.json
         if (item?.kind === 'encoded') return fromUtf8(joinParts(item.parts))
         return item?.kind === 'forward' ? item.otherwise : assert.fail(JSON.stringify(item))
       },

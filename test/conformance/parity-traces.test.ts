@@ -34,7 +34,7 @@ async function send(method: string, ...params: readonly unknown[]): Promise<unkn
   assert.ok('items' in got)
   const [item] = got.items
   const text =
-    item?.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item?.kind === 'answered' && item.json
+    item?.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item?.kind === 'responded' && item.json
   const { result, error } = JSON.parse(text || assert.fail(JSON.stringify(item))) as Json
   assert.equal(error, undefined)
   return result

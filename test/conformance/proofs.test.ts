@@ -41,7 +41,7 @@ function client() {
     const got = await handle(utf8(body), { signal: new AbortController().signal })
     assert.ok('items' in got)
     const [item] = got.items
-    if (item?.kind === 'answered') return JSON.parse(item.json)
+    if (item?.kind === 'responded') return JSON.parse(item.json)
     if (item?.kind === 'encoded') return JSON.parse(fromUtf8(joinParts(item.parts)))
     return assert.fail(JSON.stringify(item))
   }
@@ -124,33 +124,33 @@ test(
   needs('execution-apis'),
   async () => {
     const ask = client()
-    const refusal = async (...params: unknown[]): Promise<string> => {
+    const rejection = async (...params: unknown[]): Promise<string> => {
       const { error } = await ask('eth_getProof', params)
-      return error === undefined ? 'answered' : `${error.code} ${error.message}`
+      return error === undefined ? 'responded' : `${error.code} ${error.message}`
     }
-    assert.equal(await refusal(ABSENT), '-32602 missing value for required argument 1')
+    assert.equal(await rejection(ABSENT), '-32602 missing value for required argument 1')
     assert.equal(
-      await refusal(ABSENT, 'x', 'latest'),
+      await rejection(ABSENT, 'x', 'latest'),
       '-32602 invalid argument 1: json: cannot unmarshal string into Go value of type []string',
     )
     assert.equal(
-      await refusal(ABSENT, [7], 'latest'),
+      await rejection(ABSENT, [7], 'latest'),
       '-32602 invalid argument 1: json: cannot unmarshal number into Go value of type string',
     )
-    assert.equal(await refusal(ABSENT, ['0xzz'], 'latest'), '-32602 invalid hex in storage key: "0xzz"')
+    assert.equal(await rejection(ABSENT, ['0xzz'], 'latest'), '-32602 invalid hex in storage key: "0xzz"')
     assert.equal(
-      await refusal(ABSENT, [`0x${'0'.repeat(66)}`], 'latest'),
+      await rejection(ABSENT, [`0x${'0'.repeat(66)}`], 'latest'),
       `-32602 storage key too long (want at most 32 bytes): "0x${'0'.repeat(66)}"`,
     )
     assert.equal(
-      await refusal(
+      await rejection(
         ABSENT,
         Array.from({ length: 1_025 }, () => '0x0'),
         'latest',
       ),
       '-32602 too many storage keys requested (max 1024, got 1025)',
     )
-    assert.equal(await refusal(ABSENT, [], '0x100'), '-32000 header not found')
-    assert.equal(await refusal(ABSENT, ['', '1', '0X2'], 'latest'), 'answered')
+    assert.equal(await rejection(ABSENT, [], '0x100'), '-32000 header not found')
+    assert.equal(await rejection(ABSENT, ['', '1', '0X2'], 'latest'), 'responded')
   },
 )

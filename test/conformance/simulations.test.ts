@@ -35,7 +35,7 @@ test('recorded simulations return the same responses as geth 1.17.8', needs('get
         const answered = await handle(utf8(JSON.stringify(send)), { signal: new AbortController().signal })
         assert.ok('items' in answered)
         const [item] = answered.items
-        assert.ok(item?.kind === 'answered', JSON.stringify(item))
+        assert.ok(item?.kind === 'responded', JSON.stringify(item))
         assert.deepEqual(JSON.parse(item.json), got[0]?.[1])
       })
     }

@@ -68,7 +68,7 @@ async function responseTo({ handle }: RpcHandler, request: object): Promise<unkn
   const got = await handle(utf8(JSON.stringify(request)), { signal: new AbortController().signal })
   assert.ok('items' in got)
   const [item] = got.items
-  if (item?.kind === 'answered') return JSON.parse(item.json)
+  if (item?.kind === 'responded') return JSON.parse(item.json)
   if (item?.kind === 'encoded') return JSON.parse(fromUtf8(joinParts(item.parts)))
   return item?.kind === 'forward' ? undefined : assert.fail(JSON.stringify(item))
 }

@@ -19,7 +19,7 @@ const MAINNET = {
 } // biome-ignore format: one table
 const TEN = { chainId: 10, terminalTotalDifficulty: 0 }
 
-const refusal = (config: unknown, run: (value: unknown) => unknown = parseChainConfig): string => {
+const rejection = (config: unknown, run: (value: unknown) => unknown = parseChainConfig): string => {
   try {
     run(config)
   } catch (error) {
@@ -62,7 +62,7 @@ test('parseChainConfig takes the Merge block from the config and never guesses i
   assert.equal(fork({ terminalTotalDifficulty: 5, terminalTotalDifficultyPassed: true }, 0), 'merge')
   assert.equal(fork({}, 1_000_000), 'london')
   assert.match(
-    refusal({ chainId: 10, terminalTotalDifficulty: 5, shanghaiTime: 9 }),
+    rejection({ chainId: 10, terminalTotalDifficulty: 5, shanghaiTime: 9 }),
     /^chain\/malformed: .*mergeNetsplitBlock/,
   )
   // Sepolia's config has its netsplit block, which came after its Merge.
@@ -79,7 +79,7 @@ test('parseChainConfig takes the Merge block from the config and never guesses i
 test('parseChainConfig rejects unsupported chains and names the config key', () => {
   for (const key of ['arbitrum', 'clique', 'parlia']) {
     assert.match(
-      refusal({ ...TEN, [key]: {} }),
+      rejection({ ...TEN, [key]: {} }),
       new RegExp(`^chain/unsupported-rules: .*config\\.${key}`),
       key,
     )
@@ -87,12 +87,12 @@ test('parseChainConfig rejects unsupported chains and names the config key', () 
 })
 
 test('an unknown fork is rejected from its first block on and ignored if unscheduled', () => {
-  assert.match(refusal({ ...TEN, regolithTime: 0 }), /^chain\/unsupported-rules: .*config\.regolithTime/)
+  assert.match(rejection({ ...TEN, regolithTime: 0 }), /^chain\/unsupported-rules: .*config\.regolithTime/)
   const { rulesAt, simulatedRules } = parseChainConfig({ ...TEN, moonBlock: 7, sunTime: 900 })
   assert.equal(rulesAt(6, 899).fork, parseChainConfig(TEN).rulesAt(6, 899).fork)
   assert.throws(() => rulesAt(7, 0), { code: 'chain/unknown-fork', message: /moonBlock 7/ })
   assert.throws(() => simulatedRules({ number: 1, timestamp: 900, merged: true }), /sunTime 900/)
-  assert.equal(refusal({ ...TEN, verkleTime: null }), 'accepted')
+  assert.equal(rejection({ ...TEN, verkleTime: null }), 'accepted')
 })
 
 test('Amsterdam activates by timestamp and changes blob parameters only if configured', () => {
@@ -114,7 +114,7 @@ test('simulatedRules applies post-Merge forks only to blocks marked as merged', 
 
 test('parseChainConfig rejects invalid blob parameters', () => {
   const withBlobs = (blobs: unknown) =>
-    refusal({ ...TEN, cancunTime: 0, bpo1Time: 5, blobSchedule: { bpo1: blobs } })
+    rejection({ ...TEN, cancunTime: 0, bpo1Time: 5, blobSchedule: { bpo1: blobs } })
   assert.equal(withBlobs({ target: 10, max: 15, baseFeeUpdateFraction: 1 }), 'accepted')
   assert.match(withBlobs(undefined), /blobSchedule\.bpo1 is missing/)
   assert.match(withBlobs({ target: 10, max: 15, baseFeeUpdateFraction: 0 }), /^chain\/malformed/)
@@ -122,20 +122,20 @@ test('parseChainConfig rejects invalid blob parameters', () => {
 })
 
 test('checkForkOrder rejects out-of-order forks, as geth does', () => {
-  assert.equal(refusal(MAINNET, checkForkOrder), 'accepted')
+  assert.equal(rejection(MAINNET, checkForkOrder), 'accepted')
   assert.match(
-    refusal({ ...MAINNET, berlinBlock: 13_000_000 }, checkForkOrder),
+    rejection({ ...MAINNET, berlinBlock: 13_000_000 }, checkForkOrder),
     /londonBlock is at 12965000, but config\.berlinBlock/,
   )
   assert.match(
-    refusal({ ...MAINNET, berlinBlock: undefined }, checkForkOrder),
+    rejection({ ...MAINNET, berlinBlock: undefined }, checkForkOrder),
     /berlinBlock before it is not scheduled/,
   )
   assert.match(
-    refusal({ ...MAINNET, pragueTime: 1 }, checkForkOrder),
+    rejection({ ...MAINNET, pragueTime: 1 }, checkForkOrder),
     /pragueTime is at 1, but config\.cancunTime/,
   )
-  assert.equal(refusal({ ...MAINNET, muirGlacierBlock: undefined }, checkForkOrder), 'accepted')
+  assert.equal(rejection({ ...MAINNET, muirGlacierBlock: undefined }, checkForkOrder), 'accepted')
 })
 
 test('EIP-170 keys are accepted when they coincide with eip158Block', () => {
@@ -161,7 +161,7 @@ test('EIP-170 keys are refused when they differ from eip158Block', () => {
     { ...presetConfig('hoodi'), eip170Time: 1 },
     { ...TEN, eip170Block: 0 },
   ])
-    assert.match(refusal(config), /^chain\/unsupported-rules: config.eip170/)
+    assert.match(rejection(config), /^chain\/unsupported-rules: config.eip170/)
 })
 
 test('the Hoodi preset activates Amsterdam', () => {
@@ -181,5 +181,5 @@ test('BPO3 may follow or precede Amsterdam, but not precede BPO2', () => {
     assert.equal(rulesAt(30_000_000, bpo3Time).blob?.max, 32)
     assert.equal(rulesAt(30_000_000, amsterdamTime + 10).fork, 'amsterdam')
   }
-  assert.match(refusal({ ...base, bpo3Time: 1 }, checkForkOrder), /bpo3Time is at 1, but config.bpo2Time/)
+  assert.match(rejection({ ...base, bpo3Time: 1 }, checkForkOrder), /bpo3Time is at 1, but config.bpo2Time/)
 })

@@ -72,7 +72,7 @@ const ALTERATIONS: Record<string, (leaves: TrieEntry[], at: number, leaf: TrieEn
 
 test('proveRange rejects 10,000 altered ranges, each with its best possible proof', () => {
   for (const [name, alter] of Object.entries(ALTERATIONS))
-    for (let refused = 0; refused < 1_000; ) {
+    for (let rejected = 0; rejected < 1_000; ) {
       const trie = prng.pick(tries)
       const { origin, leaves: honest, proof } = anyRange(trie)
       if (honest.length === 0) continue
@@ -82,7 +82,7 @@ test('proveRange rejects 10,000 altered ranges, each with its best possible proo
       if (isDeepStrictEqual(leaves, trie.range(origin, Math.max(1, leaves.length)).leaves)) continue
       const page = { origin, leaves, proof: [...proof, ...trie.proof(leaves.at(-1)?.key ?? origin)] }
       assert.throws(() => proveRange(trie.root, page), { code: 'chain/range-proof' }, name)
-      refused++
+      rejected++
     }
 })
 

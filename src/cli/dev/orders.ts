@@ -7,7 +7,7 @@ import type { DevControl, DevCommand } from '#dashboard/page/dev-commands.ts'
 
 type ToDashboard =
   | { readonly kind: 'offers'; readonly offers: DevCapabilities }
-  | { readonly kind: 'done'; readonly id: number; readonly refusal?: string }
+  | { readonly kind: 'done'; readonly id: number; readonly rejection?: string }
 type FromDashboard = { readonly kind: 'order'; readonly id: number; readonly order: DevCommand }
 
 /** A process with an IPC channel: the child as its parent sees it, or the parent as the child does. */
@@ -18,7 +18,7 @@ export interface Peer {
 
 /** The dashboard's end. @returns the control, once the cluster has offered it */
 export function takeOffers(dev: Peer): () => DevControl | undefined {
-  const waiting = new Map<number, (refusal: string | undefined) => void>()
+  const waiting = new Map<number, (rejection: string | undefined) => void>()
   let control: DevControl | undefined
   let lastId = 0
   const carryOut: DevControl['execute'] = async (order) => {
@@ -26,14 +26,14 @@ export function takeOffers(dev: Peer): () => DevControl | undefined {
     const id = ++lastId
     waiting.set(id, resolve)
     dev.send({ kind: 'order', id, order } satisfies FromDashboard)
-    const refusal = await promise
-    if (refusal !== undefined) throw new Error(refusal)
+    const rejection = await promise
+    if (rejection !== undefined) throw new Error(rejection)
   }
   dev.onMessage((received) => {
     const message = received as ToDashboard
     if (message.kind === 'offers') control = { capabilities: message.offers, execute: carryOut }
     if (message.kind !== 'done') return
-    waiting.get(message.id)?.(message.refusal)
+    waiting.get(message.id)?.(message.rejection)
     waiting.delete(message.id)
   })
   return () => control
@@ -54,7 +54,7 @@ export function offerOrders(
     const { id, order } = message
     void carryOut(order).then(
       () => send({ kind: 'done', id }),
-      (error: unknown) => send({ kind: 'done', id, refusal: String(error) }),
+      (error: unknown) => send({ kind: 'done', id, rejection: String(error) }),
     )
   })
 }

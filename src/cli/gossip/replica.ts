@@ -129,8 +129,8 @@ async function fillOptions(
     parseBackfillBlocks(given) > 0 || (given.stateSync && given.stateSyncEnode === undefined)
   const untilMs = runtime.clock.nowMs() + PATIENCE_MS
   const look = (): Noted['chain'] | 'unknown' => {
-    const refusal = member.rejection()
-    if (refusal !== undefined) throw refusal
+    const rejection = member.rejection()
+    if (rejection !== undefined) throw rejection
     const named = discoverChain(member.membership, notes.before.chain?.feed)
     if (named !== undefined && (feed ?? named.feed) !== undefined)
       return { ...named, masters: mastersOf(member) }

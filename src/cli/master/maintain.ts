@@ -226,7 +226,7 @@ function openMaster(url: string, secret: string | undefined): Master {
       if (response.status !== 200 && response.status !== 409)
         throw new Fault('maintain/no-master', `${url} answers ${response.status}: ${text.slice(0, 200)}`)
       const value = bodyOf(response) as Record<string, string>
-      return response.status === 200 ? { ok: true, value } : { ok: false, why: value['error'] ?? 'refused' }
+      return response.status === 200 ? { ok: true, value } : { ok: false, why: value['error'] ?? 'rejected' }
     },
     async status(lease) {
       const response = await ask(lease === undefined ? '' : `?lease=${lease}`)

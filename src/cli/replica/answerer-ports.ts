@@ -11,7 +11,7 @@ export function takeAnswerers(take: (port: MessagePort) => void, scope: Scope): 
     for (const port of ports) port.close()
   })
   return (order) => {
-    if (order.kind !== 'addAnswerer') return
+    if (order.kind !== 'addRpcThread') return
     const { port } = order
     ports.add(port)
     port.on('close', () => ports.delete(port))

@@ -6,9 +6,9 @@
  */
 import { availableParallelism } from 'node:os'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
-import type { AnswererThreadData } from '#cli/replica/workers/answerer.ts'
+import type { AnswererThreadData } from '#cli/replica/workers/rpc.ts'
 import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
-import type { ComputerThreadData } from '#cli/replica/workers/computer.ts'
+import type { ComputerThreadData } from '#cli/replica/workers/compute.ts'
 import { Fault } from '#lib/fault.ts'
 import type { PortClaim } from '#io/node/net/port-claim.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
@@ -84,8 +84,8 @@ export async function startReplicaThreads(
   const copier =
     takesState || usesSnapshots(replica)
       ? holdWriter({
-          name: 'copier',
-          entry: threadFile('copier'),
+          name: 'state-sync',
+          entry: threadFile('state-sync'),
           resourceLimits: { maxYoungGenerationSizeMb: COPIER_YOUNG_MB },
         })
       : undefined
@@ -110,7 +110,7 @@ export async function startReplicaThreads(
       })
     })
   const answering = Array.from({ length: streams }, (_, slot) =>
-    openThreadSlot(`answerer ${slot}`, () => begin(slot, true), deps, scope),
+    openThreadSlot(`rpc ${slot}`, () => begin(slot, true), deps, scope),
   )
   const computing = Array.from({ length: replica.computeThreads }, (_, i) =>
     openThreadSlot(`computer ${i}`, beginComputer, patiently, scope),
@@ -139,7 +139,7 @@ export async function startReplicaThreads(
 /** For a new thread that asks this one. */
 function portTo(thread: Thread): MessagePort {
   const { port1, port2 } = new MessageChannel()
-  thread.order({ kind: 'addAnswerer', port: port1 }, [port1])
+  thread.order({ kind: 'addRpcThread', port: port1 }, [port1])
   return port2
 }
 
@@ -218,8 +218,8 @@ function answererPlan({
     sharesPort: port.canShare,
   } satisfies AnswererThreadData
   return {
-    name: `answerer at ${link.address}`,
-    entry: threadFile('answerer'),
+    name: `rpc at ${link.address}`,
+    entry: threadFile('rpc'),
     data,
     transfer: [meterPort, applier, copier, heavy?.port2, cold].filter((one) => one !== undefined),
     gone() {
@@ -239,8 +239,8 @@ function computerPlan(
   const cold = state?.connect()
   let remove: (() => void) | undefined
   return {
-    name: 'computer',
-    entry: threadFile('computer'),
+    name: 'compute',
+    entry: threadFile('compute'),
     data: {
       options: replica,
       clientVersion,

@@ -1,4 +1,4 @@
-/** The folder `copy` of a replica: the whole state from before its feed. */
+/** The `synced-state` directory of a replica: the full state from before its feed. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { Fault } from '#lib/fault.ts'

@@ -50,7 +50,7 @@ async function world() {
     return next.one
   }
   const restarts = countRestarts(clock)
-  const slot = await openThreadSlot('answerer', begin, { clock, log: silent, restarts }, scope)
+  const slot = await openThreadSlot('rpc', begin, { clock, log: silent, restarts }, scope)
   const last = () => threads.at(-1) as ReturnType<typeof thread>
   return {
     ...{ clock, scope, slot, threads, last },

@@ -47,7 +47,7 @@ export type ThreadOrder =
   /** To an answer thread: the link's address is free now. */
   | { readonly kind: 'openLink' }
   /** To the applier and the copier: the port of a new answer thread. */
-  | { readonly kind: 'addAnswerer'; readonly port: MessagePort }
+  | { readonly kind: 'addRpcThread'; readonly port: MessagePort }
 
 const FIRST_FILE = new URL('../main.ts', import.meta.url)
 /** A thread loads the files that are installed at its start. It compares their release with this one. */

@@ -161,7 +161,7 @@ class MemberConnection {
     this.#connection = connection
     const take = (host: ServerInfo): void => {
       this.#deps.onHandshake?.(this.#address, host)
-      connection.onMessage((bytes) => this.#onMessage(bytes), 'lent')
+      connection.onMessage((bytes) => this.#onMessage(bytes), 'borrowed')
       connection.onLost((cause) =>
         this.end(new Fault('net/lost', `lost connection to ${this.#address}`, {}, { cause })),
       )

@@ -52,7 +52,7 @@ export async function* watchEtcd(
         throw new Fault('control/too-old', 'the watch is too far behind: list the keys again')
       if (!isTransient(error)) throw error
       broken.value = true
-      if ((await probing) === 'wentBack')
+      if ((await probing) === 'revisionRegressed')
         throw new Fault(
           'control/store-mismatch',
           `etcd is behind this watch's revision ${after}: it was restored or recreated`,
@@ -72,7 +72,7 @@ async function probe(
   prefix: string,
   { api, clock }: WatchDeps,
   { open, broken, seen }: { open: AbortSignal; broken: { value: boolean }; seen: () => number },
-): Promise<'wentBack' | 'ended'> {
+): Promise<'revisionRegressed' | 'ended'> {
   const { failovers } = api
   try {
     do {
@@ -80,7 +80,7 @@ async function probe(
       // The stream may bring newer revisions during the read.
       const needed = seen()
       const response = await api.call('kv/range', { key: toEtcd(prefix) }, PROBE_MS)
-      if (Number(response?.header?.revision) < needed) return 'wentBack'
+      if (Number(response?.header?.revision) < needed) return 'revisionRegressed'
     } while (api.failovers === failovers && !broken.value)
   } catch (error) {
     if (!open.aborted && !(error instanceof Fault)) throw error

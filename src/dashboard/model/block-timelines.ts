@@ -98,7 +98,7 @@ export function createBlockTimelines(): BlockTimelines {
       forget()
     },
     seenByClient: (hash, atMs) =>
-      applyOrBuffer(hash, 'born', (block) => (block.firstSeenAt = Math.min(block.firstSeenAt, atMs))),
+      applyOrBuffer(hash, 'firstSeen', (block) => (block.firstSeenAt = Math.min(block.firstSeenAt, atMs))),
     setHead(hash) {
       if (hash === newest || !blocks.has(hash)) return 0
       newest = hash

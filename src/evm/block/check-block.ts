@@ -34,7 +34,7 @@ export function checkBlock(
   const before = numberDifference(block, parent) ?? blockDifference(block)
   if (before !== undefined) return { kind: 'different', difference: before }
   const executed = executeBlock(block, rules, view, execution)
-  if (executed.kind === 'refused') {
+  if (executed.kind === 'rejected') {
     const { reason, missing } = executed
     const difference = { field: 'transactions', expected: 'executable', computed: reason }
     return { kind: 'different', difference, ...(missing && { missing }) }

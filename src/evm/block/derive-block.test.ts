@@ -69,7 +69,7 @@ function differenceOf(outcome: ReturnType<typeof deriveBlock>): Difference {
 test('deriveBlock verifies a block from a witness alone and returns the replaced values', () => {
   const { block, witness, world, rules } = scene()
   const whole = executeBlock(block, rules, world.view)
-  if (whole.kind === 'refused') assert.fail(whole.reason)
+  if (whole.kind === 'rejected') assert.fail(whole.reason)
   const before = valuesBefore(whole.delta, world.view)
   const frame = proven(deriveBlock(sealBlock(block, world), rules, witness))
   assert.deepEqual(frame.deltaHash, whole.deltaHash)

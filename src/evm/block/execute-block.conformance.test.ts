@@ -40,9 +40,9 @@ test(
       }
       const { header } = block
       const rules = genesis.config.rulesAt(header.number, header.timestamp)
-      if (!isActive(rules, 'byzantium')) assert.equal(executeBlock(block, rules, state).kind, 'refused')
+      if (!isActive(rules, 'byzantium')) assert.equal(executeBlock(block, rules, state).kind, 'rejected')
       const outcome = executeBlock(block, rules, state, { trie })
-      assert.equal(outcome.kind, 'executed', outcome.kind === 'refused' ? outcome.reason : '')
+      assert.equal(outcome.kind, 'executed', outcome.kind === 'rejected' ? outcome.reason : '')
       if (outcome.kind !== 'executed') return
       executed++
       assert.equal(executionDifference(block, outcome), undefined, `block ${header.number}`)

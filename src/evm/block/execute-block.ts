@@ -39,7 +39,7 @@ export interface ExecutedBlock {
  * it. If `missing` is present, the cause is instead that the view lacks those keys.
  */
 export interface RejectedBlock extends Failure {
-  readonly kind: 'refused'
+  readonly kind: 'rejected'
 }
 
 const U64_MAX = (1n << 64n) - 1n
@@ -66,11 +66,11 @@ export function executeBlock(
   { trie, pace = unpaced }: ExecutionOptions = {},
 ): ExecutedBlock | RejectedBlock {
   const impossible = checkHeaderLimits(block, rules)
-  if (impossible !== undefined) return { kind: 'refused', ...impossible }
+  if (impossible !== undefined) return { kind: 'rejected', ...impossible }
   const run = needsSteps(rules)
     ? runInSteps(block, rules, view, { trie, pace })
     : runAtOnce(block, rules, view, pace)
-  if ('reason' in run) return { kind: 'refused', ...run }
+  if ('reason' in run) return { kind: 'rejected', ...run }
   // Fields are listed explicitly here and below, because spreading `run` measurably slows an empty block.
   const { receipts, requests, gasUsed, delta, accessList } = run
   const hash = deltaHash(delta)

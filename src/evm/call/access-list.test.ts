@@ -45,5 +45,5 @@ test('findAccessList returns a list for a call that reverts', () => {
 test('findAccessList rejects a call whose gas does not cover the list', () => {
   const world = createWorld({ 2: { code: code('5 SLOAD') } })
   const { outcome } = accessOf(world, { to: address(2), gas: 24_000n })
-  assert.equal(outcome.kind === 'refused' && outcome.cause, 'intrinsicGas')
+  assert.equal(outcome.kind === 'rejected' && outcome.cause, 'intrinsicGas')
 })

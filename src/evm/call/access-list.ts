@@ -40,7 +40,7 @@ export function findAccessList(caller: CallRunner, input: CallInput, context: Ca
     const watcher = watchAccess(accessList, excluded)
     const outcome = caller.call({ ...input, accessList }, { ...context, environment, watcher })
     const found = watcher.list()
-    const hasRun = outcome.kind !== 'refused' && outcome.kind !== 'missing'
+    const hasRun = outcome.kind !== 'rejected' && outcome.kind !== 'missing'
     if (!hasRun || isSame(found, accessList)) return { accessList, outcome }
     accessList = found
   }

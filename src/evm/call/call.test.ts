@@ -63,7 +63,7 @@ test('call rejects conflicting arguments or a wrong chain id before any other ch
   const world = createWorld({})
   const reasonOf = (input: CallInput) => {
     const outcome = callAt(world, { value: ETHER, ...input })
-    return outcome.kind === 'refused' ? [outcome.reason, outcome.suppliedGas] : outcome.kind
+    return outcome.kind === 'rejected' ? [outcome.reason, outcome.suppliedGas] : outcome.kind
   }
   const price = 'both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified'
   assert.deepEqual(reasonOf({ gasPrice: 1n, maxFeePerGas: 1n, chainId: 99n }), [price, undefined])
@@ -98,7 +98,7 @@ test('call reports failed creations with geth’s messages', () => {
   const create = (init: Uint8Array, gas = 50_000_000n) =>
     callAt(world, { from: address(1), input: init, gas })
   const reasonOf = (outcome: ReturnType<typeof create>) =>
-    outcome.kind === 'halted' || outcome.kind === 'refused' ? outcome.reason : outcome.kind
+    outcome.kind === 'halted' || outcome.kind === 'rejected' ? outcome.reason : outcome.kind
   assert.equal(reasonOf(create(deploying(fromHex('0xef')))), 'invalid code: must not begin with 0xef')
   assert.equal(
     reasonOf(create(code('24577 0 RETURN'))),
@@ -154,12 +154,12 @@ test('call rejects invalid messages with geth’s errors and the supplied gas', 
   ]
   for (const [input, reason] of cases) {
     const outcome = callAt(world, { from, ...input })
-    assert.equal(outcome.kind === 'refused' ? outcome.reason : outcome.kind, reason)
-    assert.equal(outcome.kind === 'refused' && outcome.suppliedGas, input.gas ?? 50_000_000n)
+    assert.equal(outcome.kind === 'rejected' ? outcome.reason : outcome.kind, reason)
+    assert.equal(outcome.kind === 'rejected' && outcome.suppliedGas, input.gas ?? 50_000_000n)
   }
   const early = callAt(world, { from, to: address(2), chainId: 5n })
   assert.deepEqual(early, {
-    kind: 'refused',
+    kind: 'rejected',
     cause: 'other',
     reason: "chainId does not match node's (have=5, want=1)",
   })

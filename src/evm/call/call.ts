@@ -74,9 +74,9 @@ export function createCallRunner(): CallRunner {
       const message = messageFrom(input, block, gas)
       if ('kind' in message) return message
       const seen = environments.seenBy(message, block)
-      const refusal = preCheck(message, seen, context.view)
-      if (refusal?.kind === 'missing') return refusal
-      if (refusal !== undefined) return { ...refusal, suppliedGas: gas }
+      const rejection = preCheck(message, seen, context.view)
+      if (rejection?.kind === 'missing') return rejection
+      if (rejection !== undefined) return { ...rejection, suppliedGas: gas }
       return run(evm, message, seen, context)
     },
   }

@@ -92,7 +92,7 @@ test('estimateGas distinguishes an exceeded allowance, a revert, a halt and a re
   const halted = estimateAt(world, { to: address(6) })
   assert.equal(halted.kind === 'failed' && halted.outcome.kind, 'halted')
   const poor = estimateAt(world, { to: address(2), value: 2n * ETHER })
-  assert.equal(poor.kind === 'failed' && poor.outcome.kind, 'refused')
+  assert.equal(poor.kind === 'failed' && poor.outcome.kind, 'rejected')
 })
 
 test('estimateGas bounds gas by the balance if a price is set, and rejects a sender who cannot pay', () => {

@@ -60,7 +60,7 @@ export function estimateGas(caller: CallRunner, input: CallInput, context: CallC
   if (first.kind !== 'returned') {
     const outOfGas =
       (first.kind === 'halted' && first.reason.startsWith('out of gas')) ||
-      (first.kind === 'refused' && first.cause === 'intrinsicGas')
+      (first.kind === 'rejected' && first.cause === 'intrinsicGas')
     return outOfGas ? { kind: 'exceeds', allowance: bound } : { kind: 'failed', outcome: first, gas: bound }
   }
   return search(attempt, first, bound)
@@ -73,7 +73,7 @@ function search(attempt: (gas: bigint) => CallOutcome, first: Returned, bound: b
   const tryAt = (gas: bigint): Failed | undefined => {
     const outcome = attempt(gas)
     if (outcome.kind === 'missing') return { kind: 'failed', outcome, gas }
-    if (outcome.kind === 'refused' && outcome.cause !== 'intrinsicGas')
+    if (outcome.kind === 'rejected' && outcome.cause !== 'intrinsicGas')
       return { kind: 'failed', outcome, gas }
     if (outcome.kind === 'returned') high = gas
     else low = gas

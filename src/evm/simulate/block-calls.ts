@@ -49,7 +49,7 @@ export class BlockCalls {
   readonly senders: Uint8Array[] = []
   readonly #evm: Evm
   readonly #environment: EvmEnvironment
-  readonly #manner: SimulationOptions
+  readonly #simulation: SimulationOptions
   readonly #budget: Budget
   /**
    * Totals so far: the cumulative gas of the receipts, and the two block totals used from Amsterdam on
@@ -59,11 +59,14 @@ export class BlockCalls {
   #nextLog = 0
 
   constructor(
-    { environment, manner }: { readonly environment: EvmEnvironment; readonly manner: SimulationOptions },
+    {
+      environment,
+      simulation,
+    }: { readonly environment: EvmEnvironment; readonly simulation: SimulationOptions },
     { evm, budget }: { readonly evm: Evm; readonly budget: Budget },
   ) {
     this.#environment = environment
-    this.#manner = manner
+    this.#simulation = simulation
     this.#evm = evm
     this.#budget = budget
   }
@@ -87,16 +90,16 @@ export class BlockCalls {
     const message = messageFrom(this.#withBlobFee(input), this.#environment, gas)
     if ('kind' in message) return failureOf(message)
     Object.assign(message, { nonce })
-    const mode = this.#manner.validation ? 'validated' : 'called'
-    const refusal = preCheck(message, this.#environment, this.#evm, mode)
-    if (refusal?.kind === 'refused') return failureOf(refusal, gas)
-    return refusal ?? this.#transact(input, message, gas < wanted)
+    const mode = this.#simulation.validation ? 'validated' : 'called'
+    const rejection = preCheck(message, this.#environment, this.#evm, mode)
+    if (rejection?.kind === 'rejected') return failureOf(rejection, gas)
+    return rejection ?? this.#transact(input, message, gas < wanted)
   }
 
   /** Without validation, a blob fee cap that is omitted or zero defaults to the block's blob base fee. */
   #withBlobFee(input: CallInput): CallInput {
     const { blobVersionedHashes: blobs, maxFeePerBlobGas = 0n } = input
-    if (blobs === undefined || maxFeePerBlobGas !== 0n || this.#manner.validation) return input
+    if (blobs === undefined || maxFeePerBlobGas !== 0n || this.#simulation.validation) return input
     return { ...input, maxFeePerBlobGas: this.#environment.blob?.gasPrice ?? 0n }
   }
 
@@ -117,7 +120,7 @@ export class BlockCalls {
     const ran = this.#evm.transact(transactionFrom(message, this.#environment, nonce), watcher)
     const outcome = toCallOutcome(ran, message, this.#environment)
     if (outcome.kind === 'missing') return outcome
-    if (outcome.kind === 'refused') return failureOf(outcome, message.gas)
+    if (outcome.kind === 'rejected') return failureOf(outcome, message.gas)
     const call = { outcome, logs: this.#logsOf(outcome, watcher), isGasCapped }
     this.#budget.bytes -= bytesOf(call)
     if (this.#budget.bytes < 0) return failure('resultSize', 'response too large')
@@ -131,7 +134,7 @@ export class BlockCalls {
   #watcher(): LogWatcher | undefined {
     // From Amsterdam on, transfers are logs of their own (EIP-7708).
     if (this.#environment.spec >= SPEC.amsterdam) return watchLogs(this.#nextLog, 'untraced')
-    return this.#manner.traceTransfers ? watchLogs(this.#nextLog, 'traced') : undefined
+    return this.#simulation.traceTransfers ? watchLogs(this.#nextLog, 'traced') : undefined
   }
 
   #logsOf(outcome: ExecutedOutcome, watcher: LogWatcher | undefined): readonly IndexedLog[] {
@@ -182,7 +185,7 @@ export class BlockCalls {
     if (spec < SPEC.amsterdam) return gasLimit - this.#gas.used
     const execution = gasLimit - this.#gas.regular
     const state = gasLimit - this.#gas.state
-    if (this.#manner.validation && execution >= TRANSACTION_GAS_MAX) return state
+    if (this.#simulation.validation && execution >= TRANSACTION_GAS_MAX) return state
     return execution < state ? execution : state
   }
 }

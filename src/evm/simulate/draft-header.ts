@@ -30,13 +30,13 @@ export interface Draft {
 export function draftOf(
   wanted: NumberedBlock,
   parent: Header,
-  { config, manner }: { readonly config: ChainConfig; readonly manner: SimulationOptions },
+  { config, simulation }: { readonly config: ChainConfig; readonly simulation: SimulationOptions },
 ): Draft | Failure {
-  const { header, rules } = draftHeader(wanted, parent, { config, validates: manner.validation })
+  const { header, rules } = draftHeader(wanted, parent, { config, validates: simulation.validation })
   const impossible = checkHeaderLimits({ header }, rules)
   if (impossible !== undefined) return impossible
   const { blobBaseFee } = wanted.block
-  const isCapped = manner.validation && isActive(rules, 'amsterdam')
+  const isCapped = simulation.validation && isActive(rules, 'amsterdam')
   const environment = {
     ...overrideEnvironment(
       environmentOf(header, rules, 'call'),

@@ -26,7 +26,7 @@ const ENTRIES_MAX = 8
  */
 const READ_ACCOUNTS_MAX = 16
 
-type RunOptions = Pick<SimulationRun, 'config' | 'manner' | 'pace'>
+type RunOptions = Pick<SimulationRun, 'config' | 'simulation' | 'pace'>
 
 /** Caches the result of running an empty block on each recently used base. */
 export class EmptyBlockCache {
@@ -46,7 +46,7 @@ export class EmptyBlockCache {
     if (options.config.json !== this.#config) this.#entries.clear()
     this.#config = options.config.json
     // The key includes the state root, because a re-derived frame may change a block's state.
-    const key = `${base.header.hash}${toHex(trieRootOf(base.trie, ACCOUNTS))}${options.manner.validation}`
+    const key = `${base.header.hash}${toHex(trieRootOf(base.trie, ACCOUNTS))}${options.simulation.validation}`
     const known = this.#entries.get(key)
     if (known === undefined && this.#entries.size === ENTRIES_MAX)
       this.#entries.delete(this.#entries.keys().next().value as string)

@@ -44,7 +44,7 @@ function simulated(...given: Parameters<typeof outcomeOn>): readonly SimulatedBl
   return 'kind' in outcome ? assert.fail(JSON.stringify(outcome)) : outcome
 }
 
-function refusal(...given: Parameters<typeof outcomeOn>): readonly [cause: string, reason: string] {
+function rejection(...given: Parameters<typeof outcomeOn>): readonly [cause: string, reason: string] {
   const outcome = outcomeOn(...given)
   return 'kind' in outcome && outcome.kind === 'failed' ? [outcome.cause, outcome.reason] : assert.fail()
 }
@@ -106,15 +106,15 @@ test('simulate assigns ascending numbers and timestamps, and fills gaps with emp
       [4, 1_000],
     ],
   )
-  assert.deepEqual(refusal(world, [{ block: { number: 0 } }]), [
+  assert.deepEqual(rejection(world, [{ block: { number: 0 } }]), [
     'blockNumber',
     'block numbers must be in order: 0 <= 0',
   ])
-  assert.deepEqual(refusal(world, [{ block: { timestamp: 100 } }]), [
+  assert.deepEqual(rejection(world, [{ block: { timestamp: 100 } }]), [
     'blockTime',
     'block timestamps must be in order: 100 <= 100',
   ])
-  assert.deepEqual(refusal(world, [{ block: { number: 4 } }], { blocksMax: 3 }), [
+  assert.deepEqual(rejection(world, [{ block: { number: 4 } }], { blocksMax: 3 }), [
     'clientLimit',
     'too many blocks',
   ])
@@ -123,13 +123,16 @@ test('simulate assigns ascending numbers and timestamps, and fills gaps with emp
 test('all calls of a simulation share one gas limit and one result size limit', () => {
   const world = createWorld({ 2: { code: code('INVALID') }, 3: { code: code('1000 0 RETURN') } })
   const burn = { calls: [{ from: SENDER, to: address(2) }] }
-  assert.deepEqual(refusal(world, [burn, burn], { gasMax: 100_000n }), [
+  assert.deepEqual(rejection(world, [burn, burn], { gasMax: 100_000n }), [
     'intrinsicGas',
     'err: intrinsic gas too low: have 0, want 21000 (supplied gas 0)',
   ])
   const large = { calls: [{ from: SENDER, to: address(3) }] }
   assert.equal(simulated(world, [large, large], { bytesMax: 2_000 }).length, 2)
-  assert.deepEqual(refusal(world, [large, large], { bytesMax: 1_999 }), ['resultSize', 'response too large'])
+  assert.deepEqual(rejection(world, [large, large], { bytesMax: 1_999 }), [
+    'resultSize',
+    'response too large',
+  ])
 })
 
 test('simulate rejects fees too large for revm instead of truncating them', () => {
@@ -137,7 +140,7 @@ test('simulate rejects fees too large for revm instead of truncating them', () =
   const call = { from: SENDER, to: address(2), blobVersionedHashes: blobs, gas: 21_000n }
   const many = Array.from({ length: 1_000 }, () => call)
   const world = createWorld({ 1: { balance: 10n ** 18n } })
-  assert.deepEqual(refusal(world, [{ calls: many }, {}]), [
+  assert.deepEqual(rejection(world, [{ calls: many }, {}]), [
     'impossible',
     'the header has a blob base fee above 128 bits',
   ])

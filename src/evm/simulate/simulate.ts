@@ -38,23 +38,26 @@ type Outcome = readonly SimulatedBlock[] | SimulationFailure | MissingOutcome
  * @returns the simulated blocks, a failure of the entire request, or the keys of missing state
  * @throws Fault wasm/trap, and anything that the base state or `pace` throws
  */
-export function simulate(manner: Simulation, context: SimulationContext): Outcome {
+export function simulate(simulation: Simulation, context: SimulationContext): Outcome {
   const { base, config, blocksMax, pace, emptyBlockCache } = context
-  const blocks = completeChain(manner.blocks, base.header, blocksMax)
+  const blocks = completeChain(simulation.blocks, base.header, blocksMax)
   if ('kind' in blocks) return blocks
-  const cached = blocks[0] && emptyBlockCache?.find(blocks[0], base, { config, manner, pace })
-  const outcome = simulateAll(blocks, { manner, cached }, context)
+  const cached = blocks[0] && emptyBlockCache?.find(blocks[0], base, { config, simulation, pace })
+  const outcome = simulateAll(blocks, { simulation, cached }, context)
   const needsAll = cached !== undefined && 'kind' in outcome && outcome.kind === 'missing'
-  return needsAll ? simulateAll(blocks, { manner, cached: undefined }, context) : outcome
+  return needsAll ? simulateAll(blocks, { simulation, cached: undefined }, context) : outcome
 }
 
 function simulateAll(
   blocks: readonly NumberedBlock[],
-  { manner, cached }: { readonly manner: SimulationOptions; readonly cached: CachedEmptyBlock | undefined },
+  {
+    simulation,
+    cached,
+  }: { readonly simulation: SimulationOptions; readonly cached: CachedEmptyBlock | undefined },
   { base, config, gasMax, bytesMax, pace }: SimulationContext,
 ): Outcome {
   const chain = new SimulatedChain(base, pace, cached?.changes)
-  const run = { chain, config, manner, budget: { gas: gasMax, bytes: bytesMax }, pace }
+  const run = { chain, config, simulation, budget: { gas: gasMax, bytes: bytesMax }, pace }
   const out: SimulatedBlock[] = []
   for (const block of blocks) {
     pace()

@@ -41,7 +41,7 @@ export interface SimulatedBlock {
 export interface SimulationRun {
   readonly chain: SimulatedChain
   readonly config: ChainConfig
-  readonly manner: SimulationOptions
+  readonly simulation: SimulationOptions
   readonly budget: Budget
   readonly pace: Pace
 }
@@ -79,7 +79,7 @@ export function simulateBlock(
   if (cached !== undefined && environment.precompiles !== undefined) return { kind: 'missing', keys: [] }
   const evm = threadEvm()
   evm.bind(view, environment, run.pace)
-  const calls = new BlockCalls({ environment, manner: run.manner }, { evm, budget: run.budget })
+  const calls = new BlockCalls({ environment, simulation: run.simulation }, { evm, budget: run.budget })
   const draft: Block = { header, transactions: [], senders: [], ommers: [] }
   if (isActive(rules, 'shanghai')) Object.assign(draft, { withdrawals: wanted.block.withdrawals ?? [] })
   const ended = runSession(evm, wanted.calls, { draft, rules, calls, run, cached })
@@ -98,7 +98,7 @@ function applyOverrides(
 ): EvmEnvironment | SimulationFailure | MissingOutcome {
   if (overrides.size === 0) return environment
   const overridden = readOverrides(view, overrides, environment)
-  if ('kind' in overridden) return overridden.kind === 'refused' ? failureOf(overridden) : overridden
+  if ('kind' in overridden) return overridden.kind === 'rejected' ? failureOf(overridden) : overridden
   const { delta, precompiles } = overridden
   chain.change(delta)
   return precompiles.length === 0 ? environment : { ...environment, precompiles }
@@ -140,8 +140,8 @@ function runSession(
   let isComplete = false
   try {
     const before = cached === undefined ? callBeforeTransactions(evm, draft.header, rules) : undefined
-    const refused = before === undefined ? runCalls(evm, inputs, session) : failed(before)
-    if (refused !== undefined) return refused
+    const rejected = before === undefined ? runCalls(evm, inputs, session) : failed(before)
+    if (rejected !== undefined) return rejected
     evm.accessIndex(inputs.length + 1)
     const requests = endBlock(evm, session)
     if (requests !== undefined && 'reason' in requests) return failed(requests)
@@ -162,8 +162,8 @@ function runCalls(
   for (const [i, input] of inputs.entries()) {
     run.pace()
     evm.accessIndex(i + 1)
-    const refused = calls.run(input)
-    if (refused !== undefined) return refused
+    const rejected = calls.run(input)
+    if (rejected !== undefined) return rejected
     if (isActive(rules, 'byzantium')) continue
     calls.commitTo(commitSession(evm, session).stateRoot)
     evm.begin()

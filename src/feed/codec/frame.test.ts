@@ -124,18 +124,18 @@ test('a frame of an attached feed round-trips with the previous values of its de
 })
 
 test('decodeFrame rejects previous values that do not match the delta', () => {
-  const refused = (spoiled: Partial<ValuesBefore>, why: RegExp): void => {
+  const rejected = (spoiled: Partial<ValuesBefore>, why: RegExp): void => {
     const bytes = encodeFrame({ ...sample(utf8('payload')), before: { ...before, ...spoiled } }, zstd)
     assert.throws(() => decodeFrame(bytes, zstd), why)
   }
   const length = /length of a column does not match the delta/
-  refused({ exists: Uint8Array.of(0) }, length)
-  refused({ nonces: new Uint8Array(15) }, length)
-  refused({ balances: new Uint8Array(96) }, length)
-  refused({ codeHashes: new Uint8Array(32) }, length)
-  refused({ slotValues: new Uint8Array() }, length)
-  refused({ exists: Uint8Array.of(0, 2) }, /exists flag is not 0 or 1/)
-  refused({ exists: Uint8Array.of(0, 0) }, /a non-existent account has non-zero fields/)
+  rejected({ exists: Uint8Array.of(0) }, length)
+  rejected({ nonces: new Uint8Array(15) }, length)
+  rejected({ balances: new Uint8Array(96) }, length)
+  rejected({ codeHashes: new Uint8Array(32) }, length)
+  rejected({ slotValues: new Uint8Array() }, length)
+  rejected({ exists: Uint8Array.of(0, 2) }, /exists flag is not 0 or 1/)
+  rejected({ exists: Uint8Array.of(0, 0) }, /a non-existent account has non-zero fields/)
 })
 
 test('encodeFrame reproduces the recorded frame of schema 1 byte for byte', () => {

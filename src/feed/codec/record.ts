@@ -167,7 +167,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
         baseStateRoot: digest(value.baseStateRoot, 'base state root'),
         settings: {
           agree: value.settings?.masterQuorum ?? 1,
-          ...(value.settings?.allowRewind && { goesBack: true }),
+          ...(value.settings?.allowRewind && { allowRewind: true }),
         },
         ...(value.startBlock && { startBlock: decodeStartBlock(value.startBlock) }),
       }
@@ -240,7 +240,7 @@ function encodeGeneration(body: Generation): object {
     base: refFields(body.base),
     baseHeader: body.baseHeader,
     baseStateRoot: fromHex(body.baseStateRoot),
-    settings: { masterQuorum: body.settings.agree, allowRewind: body.settings.goesBack === true },
+    settings: { masterQuorum: body.settings.agree, allowRewind: body.settings.allowRewind === true },
     ...(body.startBlock && { startBlock: encodeStartBlock(body.startBlock) }),
   }
 }

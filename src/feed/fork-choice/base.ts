@@ -25,7 +25,7 @@ export function initialState(
   const state: FeedState = {
     cluster,
     startBlockNumber: startBlock === undefined ? null : base.number,
-    goesBack: settings.goesBack === true,
+    allowRewind: settings.allowRewind === true,
     agree: settings.agree,
     ...UNDISPUTED,
     schema,

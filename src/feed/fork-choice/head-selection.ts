@@ -84,7 +84,7 @@ function alarm(what: Alarm): FeedEffect[] {
  * block's children must still be retained, or the head could never leave it.
  */
 function isRewind(state: FeedState, id: string, { head }: StoredHeadEvent): boolean {
-  if (!state.goesBack || id !== state.leader) return false
+  if (!state.allowRewind || id !== state.leader) return false
   return head.number >= keptAbove(state.floor.number, state.highest) && head.number < state.head.number
 }
 

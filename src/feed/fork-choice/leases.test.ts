@@ -40,7 +40,7 @@ function feed() {
 
 const kinds = (effects: readonly LeaseEffect[]): string[] => effects.map(({ kind }) => kind)
 const whyOf = ([effect]: readonly LeaseEffect[]): string | undefined =>
-  effect?.kind === 'refused' ? effect.why : undefined
+  effect?.kind === 'rejected' ? effect.why : undefined
 
 test('Leases grants one client at a time, and the next once the first serves again', () => {
   const { heartbeat, ask, leases } = feed()
@@ -86,7 +86,7 @@ test('Leases counts masters that share a client as one', () => {
 test('an operator can override a rejection and release an abandoned lease', () => {
   const { heartbeat, ask, release, leases } = feed()
   heartbeat('m1', 'serving')
-  assert.deepEqual(kinds(ask('m1', 1n, { override: true })), ['granted', 'alone'])
+  assert.deepEqual(kinds(ask('m1', 1n, { override: true })), ['granted', 'tooFewClients'])
   const [ended] = release('m2', 1n)
   assert.ok(ended?.kind === 'ended' && ended.by === 'operator')
   assert.deepEqual(leases.open(), [])
@@ -97,11 +97,15 @@ test('Leases raises one alarm each time the only other client is lost', () => {
   const { heartbeat, ask } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
   ask('m1', 1n)
-  assert.deepEqual(kinds(heartbeat('m2', 'syncing')), ['alone'])
+  assert.deepEqual(kinds(heartbeat('m2', 'syncing')), ['tooFewClients'])
   assert.deepEqual(kinds(heartbeat('m2', 'syncing')), [])
   assert.deepEqual(kinds(heartbeat('m2', 'serving')), [])
   for (let i = 0; i < 2; i++) assert.deepEqual(kinds(heartbeat('m1', 'maintaining')), [])
-  assert.deepEqual(kinds(heartbeat('m1', 'maintaining')), ['alone'], 'three heartbeats since its last record')
+  assert.deepEqual(
+    kinds(heartbeat('m1', 'maintaining')),
+    ['tooFewClients'],
+    'three heartbeats since its last record',
+  )
 })
 
 test('Leases treats a record that was appended twice as one lease', () => {
@@ -122,7 +126,16 @@ test('without an override, Leases never lets two clients stall at once, nor the 
   const client = (master: string): string => (master === 'm4' ? 'c3' : `c${master.slice(1)}`)
   const step = fc.record({
     master: fc.constantFrom(...masters),
-    what: fc.constantFrom('serving', 'syncing', 'maintaining', 'draining', 'ask', 'ask', 'release', 'grow'),
+    what: fc.constantFrom(
+      'serving',
+      'syncing',
+      'maintaining',
+      'draining',
+      'request',
+      'request',
+      'release',
+      'grow',
+    ),
     behind: fc.nat(8),
   })
   fc.assert(
@@ -134,7 +147,7 @@ test('without an override, Leases never lets two clients stall at once, nor the 
       for (const { master, what, behind } of steps) {
         if (what === 'grow') grow(++highest)
         else if (what === 'release') release(master, id)
-        else if (what !== 'ask') {
+        else if (what !== 'request') {
           const head = Math.max(0, highest - behind)
           newest.set(master, { phase: what, head })
           heartbeat(master, what as Phase, { head, client: client(master) })

@@ -33,10 +33,10 @@ export interface OpenLease {
 
 export type LeaseEffect =
   | { readonly kind: 'granted'; readonly lease: OpenLease }
-  | { readonly kind: 'refused'; readonly id: bigint; readonly holder: string; readonly why: string }
+  | { readonly kind: 'rejected'; readonly id: bigint; readonly holder: string; readonly why: string }
   | { readonly kind: 'ended'; readonly lease: OpenLease; readonly by: 'release' | 'serving' | 'operator' }
   /** Fewer other clients serve than the open lease requires. */
-  | { readonly kind: 'alone'; readonly lease: OpenLease; readonly serving: number }
+  | { readonly kind: 'tooFewClients'; readonly lease: OpenLease; readonly serving: number }
 
 interface Master {
   client: string
@@ -166,7 +166,7 @@ export class Leases {
     this.#judged.push(id)
     if (this.#judged.length > KEPT_MAX) this.#judged.shift()
     const why = override ? undefined : this.rejectionReason(holder, client, others, highest)
-    if (why !== undefined) return [{ kind: 'refused', id, holder, why }]
+    if (why !== undefined) return [{ kind: 'rejected', id, holder, why }]
     const lease = { id, holder, client, reason, position, others, alarmAfterMs }
     this.#open.set(id, lease)
     return [{ kind: 'granted', lease }]
@@ -206,7 +206,7 @@ export class Leases {
       if (serving >= lease.others) this.#alone.delete(lease.id)
       else if (!this.#alone.has(lease.id)) {
         this.#alone.add(lease.id)
-        effects.push({ kind: 'alone', lease, serving })
+        effects.push({ kind: 'tooFewClients', lease, serving })
       }
     }
     return effects

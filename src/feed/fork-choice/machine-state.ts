@@ -49,7 +49,7 @@ export interface FeedState {
   /** Number of an attached feed's start block. Null if the feed began at a genesis. */
   startBlockNumber: number | null
   /** True if the head may be rewound, as configured in the feed's settings. */
-  goesBack: boolean
+  allowRewind: boolean
   readonly agree: number
   /** The highest schema of all records. Masters write it. */
   schema: number
@@ -96,7 +96,7 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
   const {
     cluster,
     startBlockNumber,
-    goesBack,
+    allowRewind,
     schema,
     head,
     safe,
@@ -110,7 +110,7 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
     version: VERSION,
     cluster,
     startBlockNumber,
-    goesBack,
+    allowRewind,
     schema,
     head,
     safe,

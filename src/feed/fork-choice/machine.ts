@@ -73,7 +73,7 @@ export interface FeedMachine {
    */
   startBlockNumber(): number | undefined
   /** True if the head may be rewound to an ancestor. */
-  goesBack(): boolean
+  allowRewind(): boolean
   /** The minimum number of masters, on different clients, that have derived each canonical block. */
   agree(): number
   /** Proposed new bases that do not have enough votes yet. */
@@ -161,7 +161,7 @@ function machine(restored: MachineState | undefined): FeedMachine {
     positionOf: (id) => current?.state.producers.get(id)?.lastPosition,
     isServing: (id) => current?.state.producers.get(id)?.phase === 'serving',
     startBlockNumber: () => current?.state.startBlockNumber ?? undefined,
-    goesBack: () => current?.state.goesBack === true,
+    allowRewind: () => current?.state.allowRewind === true,
     agree: () => current?.state.agree ?? 1,
     proposals: () => (current === undefined ? [] : proposals(current.state)),
     dispute: () => current?.state.dispute,

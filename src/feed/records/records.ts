@@ -105,7 +105,7 @@ export interface ClusterSettings {
   /** `--master-quorum N`: masters on N different clients must have derived the same deltaHash. */
   readonly agree: number
   /** Set for a dev node. Its user may rewind it to an older block (`evm_revert`), and the head follows. */
-  readonly goesBack?: true
+  readonly allowRewind?: true
 }
 
 /** Part `index` of `count` of a frame's bytes. Parts of one producer with one digest make a frame. */

@@ -99,7 +99,7 @@ test('Guard charges each call its cost, and a batch above the burst size leaves 
   await edge.clock.advance(2_000)
   assert.equal(await edge.status(Array(30).fill(BALANCE)), 200)
   assert.equal((await edge.send(BALANCE)).headers['retry-after'], '05')
-  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 32, units: 38, refusals: 2 } })
+  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 32, units: 38, rejections: 2 } })
 })
 
 test('Guard rate-limits anonymous callers by address, and takes that address only from a trusted proxy', async () => {
@@ -196,6 +196,6 @@ test('per-caller limits count by API key, not by address', async () => {
 test('Guard charges a rejected body for its size', async () => {
   await using edge = await rig({ rate: 5, deny: ['eth_getLogs'] })
   assert.equal(await edge.status(rpc('eth_getLogs', ['x'.repeat(20 * 4_096)])), 403)
-  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 0, units: 20, refusals: 1 } })
+  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 0, units: 20, rejections: 1 } })
   assert.equal(await edge.status(BALANCE), 429)
 })

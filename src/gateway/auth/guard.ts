@@ -121,9 +121,9 @@ export class Guard {
           return undefined
         }
         const known = { method, target: '/', headers, remote: remoteOf(head, account) }
-        const refused = inner.enter(known)
-        if (refused === undefined) inside.set(head, known)
-        return refused
+        const rejected = inner.enter(known)
+        if (rejected === undefined) inside.set(head, known)
+        return rejected
       },
       grown(head, bodyBytes) {
         const known = inside.get(head)
@@ -246,11 +246,11 @@ export class Guard {
     return extractRequestId(head) ?? (this.#deps.audit && `${this.#idPrefix}-${++this.#ids}`)
   }
 
-  #charge(body: Uint8Array, { account }: CallerIdentity, refused?: Rejection): RequestCost {
+  #charge(body: Uint8Array, { account }: CallerIdentity, rejected?: Rejection): RequestCost {
     return charge(body, account, {
       costs: this.#options.costs,
       nowMs: this.#deps.clock.nowMs(),
-      rejected: refused,
+      rejected,
     })
   }
 
@@ -284,7 +284,7 @@ export class Guard {
     this.#deps.audit?.request({ id, address, key: account?.name, ...outcome }, cost)
     if (cost.rejection === undefined) return
     this.#deps.metrics.requestsDenied.add(1, { reason: cost.rejection.reason })
-    if (account !== undefined) account.usage.refusals++
+    if (account !== undefined) account.usage.rejections++
   }
 }
 

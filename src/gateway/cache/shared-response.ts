@@ -64,9 +64,9 @@ export function toSharedResponse(
   { method, start }: KeyedCall,
   routed: RouteResult,
 ): SharedResponse | undefined {
-  if (routed.kind !== 'answer' || routed.answer.block === undefined) return undefined
-  const { answer, head, from } = routed
-  const rest = restOf(answer.items[0], start)
+  if (routed.kind !== 'response' || routed.response.block === undefined) return undefined
+  const { response, head, from } = routed
+  const rest = restOf(response.items[0], start)
   if (rest === undefined) return undefined
   const text = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, PREFIX_CHARACTERS))
   const failsWith = (code: number): boolean => text.startsWith(`,"error":{"code":${code},`)
@@ -79,13 +79,13 @@ export function toSharedResponse(
     isCacheable,
     head,
     from,
-    verifiedNumber: answer.verifiedNumber,
+    verifiedNumber: response.verifiedNumber,
     verifiedThen: verifiedAt(from),
   }
 }
 
 function restOf(item: ResponseItem | undefined, start: string): string | Uint8Array | undefined {
-  if (item?.kind === 'answered') return item.json.slice(start.length)
+  if (item?.kind === 'responded') return item.json.slice(start.length)
   // Copy the bytes, because a view would keep a long id in memory.
   return item?.kind === 'encoded' ? joinParts(item.parts).slice(utf8(start).length) : undefined
 }
@@ -97,15 +97,15 @@ export function responseFor(
 ): RouteResult {
   const items: ResponseItem[] = [
     typeof rest === 'string'
-      ? { kind: 'answered', json: start + rest }
+      ? { kind: 'responded', json: start + rest }
       : { kind: 'encoded', parts: [start, rest] },
   ]
   const block = head.head
-  const answer =
+  const response =
     verifiedNumber === undefined
       ? { batch: false, items, block }
       : { batch: false, items, block, verifiedNumber }
-  return { kind: 'answer', answer, head, from }
+  return { kind: 'response', response, head, from }
 }
 
 export function verifiedAt(link: Link): number | undefined {

@@ -29,7 +29,7 @@ function gatewayWith(served: readonly ReturnType<typeof positionAt>[], logCharac
   const ask = async (body: Uint8Array) => ({
     batch: true,
     items: (JSON.parse(fromUtf8(body)) as { params: [{ blockHash: string }] }[]).map(({ params }) => ({
-      kind: 'answered' as const,
+      kind: 'responded' as const,
       json: resultText('1', `[{"n":${Number(params[0].blockHash) >> 4},"removed":false,"data":"${data}"}]`),
     })),
   })

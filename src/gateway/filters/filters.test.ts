@@ -85,7 +85,7 @@ async function rig() {
         batch: true,
         block: bound.head,
         items: calls.map((call) => ({
-          kind: 'answered',
+          kind: 'responded',
           json: `{"jsonrpc":"2.0","id":1,"result":${log(call)}}`,
         })),
       }
@@ -308,7 +308,7 @@ test('filter changes end at the head of their request, even if the head moves du
 
 const LACKING: Readonly<Record<string, ResponseItem>> = {
   'report a block as unknown': {
-    kind: 'answered',
+    kind: 'responded',
     json: '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"unknown block"}}',
   },
   'refer a block to an execution client': { kind: 'forward', request: '{}', otherwise: '{}' },
@@ -364,7 +364,7 @@ test('a filter keeps its cursor while a header cannot be read', async () => {
   const [failed] = await Promise.all([user.call('eth_getFilterChanges', [id]), clock.advance(35_000)])
   assert.equal(failed.error?.code, -32005)
   const header = { number: '0x6a', parentHash: block(105).hash }
-  answerAll(replicas, { kind: 'answered', json: JSON.stringify({ jsonrpc: '2.0', id: 1, result: header }) })
+  answerAll(replicas, { kind: 'responded', json: JSON.stringify({ jsonrpc: '2.0', id: 1, result: header }) })
   assert.deepEqual(await user.poll(id), [106])
   await user.close()
 })

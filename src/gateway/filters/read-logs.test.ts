@@ -19,10 +19,10 @@ test('readLogs splits a filter with thousands of topics into bodies that a repli
       signal: new AbortController().signal,
       async ask(bytes) {
         const body = readBody(bytes)
-        if (body.kind === 'refused') return { batch: false, items: [{ kind: 'answered', json: body.json }] }
+        if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
         const calls = JSON.parse(fromUtf8(bytes)) as { params: [{ blockHash: string }] }[]
         const items = calls.map(({ params }) => ({
-          kind: 'answered' as const,
+          kind: 'responded' as const,
           json: resultText('1', `["${params[0].blockHash}"]`),
         }))
         return { batch: true, items }
@@ -46,7 +46,7 @@ test('readLogs applies criteria in every spelling that geth accepts', async () =
         assert.deepEqual(JSON.parse(fromUtf8(bytes))[0].params, [
           { blockHash: '0x1', address: '0xa', topics: ['0xb'] },
         ])
-        return { batch: true, items: [{ kind: 'answered', json: resultText('1', '[]') }] }
+        return { batch: true, items: [{ kind: 'responded', json: resultText('1', '[]') }] }
       },
     },
   )
@@ -63,7 +63,7 @@ test('readLogs retries an unknown block with the same body object, so that it go
       signal: new AbortController().signal,
       async ask(bytes) {
         bodies.push(bytes)
-        return { batch: true, items: [{ kind: 'answered', json }] }
+        return { batch: true, items: [{ kind: 'responded', json }] }
       },
     },
   )

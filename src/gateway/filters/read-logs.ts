@@ -82,7 +82,7 @@ async function listIn(item: ResponseItem): Promise<string> {
   // A replica that lacks the oldest blocks refers an unknown hash to an execution client.
   if (item.kind === 'forward') throw failed('server', UNKNOWN_BLOCK)
   if (item.kind === 'retry' || item.kind === 'silent') throw tryAgain()
-  const body = item.kind === 'answered' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
+  const body = item.kind === 'responded' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
   const text = fromUtf8(await collectBody({ body }))
   if (text.startsWith(BEFORE)) return text.slice(BEFORE.length, -1)
   throw new RpcFailure((JSON.parse(text) as { readonly error: RpcError }).error)

@@ -9,8 +9,8 @@ test('a filter lookup ignores replicas that have been down for longer than the f
   const clock = createVirtualClock()
   const times = createStatusTimestamps(clock)
   const request = async () => ({
-    kind: 'answer',
-    response: { items: [{ kind: 'answered', json: '{"result":null}' }] },
+    kind: 'response',
+    response: { items: [{ kind: 'responded', json: '{"result":null}' }] },
   })
   const link = { group: 'r3', member: { streams: 1 }, lastStatus: () => undefined, request } as never
   const records = createFilterRecords({
@@ -29,7 +29,7 @@ test('a filter lookup retries a replica whose response was late', async () => {
   const clock = createVirtualClock()
   const request = async () => {
     if (clock.nowMs() > 0)
-      return { kind: 'answer', response: { items: [{ kind: 'answered', json: '{"result":"ended"}' }] } }
+      return { kind: 'response', response: { items: [{ kind: 'responded', json: '{"result":"ended"}' }] } }
     await clock.sleep(2_000)
     return { kind: 'late' }
   }
@@ -47,7 +47,7 @@ test('a filter lookup retries a replica whose response was late', async () => {
 test('a filter record is stored in each of two generations', async () => {
   const clock = createVirtualClock()
   const record = { reads: 0 } as never
-  const items = [{ kind: 'answered', json: JSON.stringify({ result: record }) }]
+  const items = [{ kind: 'responded', json: JSON.stringify({ result: record }) }]
   const asked: number[] = []
   const replicas = [1, 1, 1, 2, 2].map((generation, i) => ({
     ...{
@@ -56,7 +56,7 @@ test('a filter record is stored in each of two generations', async () => {
       member: { cluster: 'c', generation },
       lastStatus: () => undefined,
     },
-    request: async () => (asked.push(generation), { kind: 'answer', response: { items } }),
+    request: async () => (asked.push(generation), { kind: 'response', response: { items } }),
   }))
   const links = { all: () => replicas as never, members: () => [] }
   const records = createFilterRecords({ clock, times: createStatusTimestamps(clock), links })

@@ -78,7 +78,7 @@ export function createFilterRecords({
       { body: utf8(JSON.stringify(request)), deadlineMs: RECORD_TIMEOUT_MS },
       caller,
     )
-    const text = outcome.kind === 'answer' ? responseText(outcome.response) : undefined
+    const text = outcome.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as { readonly result: FilterStatus }).result
   }
   /** A replica that has been down for longer than the filter timeout holds no records. */

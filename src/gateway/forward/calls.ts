@@ -33,7 +33,7 @@ const RETRY_LATER = -32005
 /** Parses and classifies the calls of a body. For an invalid body, returns the error response instead. */
 export function readCalls(body: Uint8Array): Calls | string {
   const read = readBody(body)
-  if (read.kind === 'refused') return read.json
+  if (read.kind === 'rejected') return read.json
   const { batch, items } = read
   return { kind: 'calls', body, batch, count: items.length, items: items.map(classify) }
 }
@@ -53,7 +53,7 @@ export function failure(call: RpcCall, error: RpcError): Settled {
 }
 
 function classify(item: BodyItem): Call | Settled {
-  if (item.kind === 'refused') return { json: item.json }
+  if (item.kind === 'rejected') return { json: item.json }
   const method = methodOf(item.call.method)
   if (method === undefined) return failure(item.call, unknownMethod(item.call))
   // Copy the fields explicitly: a spread with extra fields costs as much as parsing the call.

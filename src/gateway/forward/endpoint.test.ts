@@ -27,8 +27,8 @@ test('Endpoint redacts the key of its URL from values and property names of an e
     ...{ code: 1, message: `no "${key}"` },
     data: { [key]: `\n${KEY.slice(1)}` }, // as JSON, the escape and the rest spell the key
   })
-  const answer = await responseTo(JSON.stringify({ error: errorWith(KEY) }))
-  assert.deepEqual(JSON.parse(answer?.json ?? ''), errorWith(REDACTED))
+  const response = await responseTo(JSON.stringify({ error: errorWith(KEY) }))
+  assert.deepEqual(JSON.parse(response?.json ?? ''), errorWith(REDACTED))
 })
 
 test('Endpoint treats a result that is nested too deeply as a failure', async () => {

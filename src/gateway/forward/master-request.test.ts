@@ -19,8 +19,8 @@ test('a lone surrogate is forwarded as U+FFFD, as geth reads it, and all other t
 })
 
 test("requestMaster passes a master's result through as text without parsing it", async () => {
-  const items = [{ kind: 'answered', json: '{"jsonrpc":"2.0","id":1,"result":{"a": 1.0}}' }]
-  const link = { request: async () => ({ kind: 'answer', response: { items } }) } as unknown as Link
+  const items = [{ kind: 'responded', json: '{"jsonrpc":"2.0","id":1,"result":{"a": 1.0}}' }]
+  const link = { request: async () => ({ kind: 'response', response: { items } }) } as unknown as Link
   const clock = createVirtualClock()
   const limits = { untilMs: clock.nowMs() + 1, caller: new AbortController(), clock }
   assert.deepEqual(await requestMaster(link, encodeCall('txpool_content', []), limits), {

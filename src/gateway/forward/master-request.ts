@@ -58,7 +58,7 @@ export async function requestMaster(
   const deadlineMs = untilMs - clock.nowMs()
   if (deadlineMs <= 0) return undefined
   const outcome = await link.request({ body, deadlineMs }, caller)
-  return outcome.kind === 'answer' ? readResponse(outcome.response) : undefined
+  return outcome.kind === 'response' ? readResponse(outcome.response) : undefined
 }
 
 /**

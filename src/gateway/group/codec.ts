@@ -63,15 +63,15 @@ const fromGateway = v.strictObject({
   ready: v.optional(integer()),
   feeds: v.array(v.strictObject({ feed: boundedString(1, 512), head: integer() })),
   message: strictVariants<ToCoordinator['kind']>({
-    ask: { round, nonce: integer(1) },
+    request: { round, nonce: integer(1) },
     report: { round, nonce: integer(1), valid: v.optional(head), high: v.optional(head) },
     leave: {},
   }),
 })
 const toHolder = strictVariants<ToHolder['kind']>({
-  grant: { round, head, nonce: integer(), forMs: integer() },
+  lease: { round, head, nonce: integer(), forMs: integer() },
   close: { round },
-  take: { round },
+  requestReport: { round },
 })
 
 export function encodeHeadSwitch(message: FromGateway | ToHolder): Uint8Array {

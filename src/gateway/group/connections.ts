@@ -79,7 +79,7 @@ export class GroupConnections {
         this.#inbound.set(name, connection)
         connection.onMessage(
           (bytes) => deps.fromGateway(name, decodeFromGateway(bytes)),
-          'lent',
+          'borrowed',
           HEAD_SWITCH_MESSAGE_BYTES_MAX,
         )
         connection.onLost(() => {
@@ -169,7 +169,7 @@ export class GroupConnections {
       outbound.lastMessageMs = deps.clock.nowMs()
       deps.fromCoordinator(decodeToHolder(bytes))
     }
-    connection.onMessage(receive, 'lent', HEAD_SWITCH_MESSAGE_BYTES_MAX)
+    connection.onMessage(receive, 'borrowed', HEAD_SWITCH_MESSAGE_BYTES_MAX)
     connection.onLost(() => {
       if (this.#outbound !== outbound) return
       this.#outbound = undefined

@@ -27,7 +27,7 @@ const PAUSE_EVERY_LEASES = 10
 
 const OBJECTION_MESSAGES = {
   behind: 'has not reached the served block',
-  lessFinal: 'has not reached the served safe and finalized blocks',
+  lowerFinalized: 'has not reached the served safe and finalized blocks',
   unknown: 'could not be checked for the served blocks',
   sibling: 'has a different block at the served height',
   conflict: 'does not have the served finalized block: it follows another chain',
@@ -57,7 +57,7 @@ export class FeedSwitcher {
   readonly #deps: FeedSwitcherDeps
   /** A comparison in progress, or the switch that it has approved. */
   #attempt: 'comparing' | Switch | undefined
-  #refused: { readonly why: string; readonly untilMs: number } | undefined
+  #rejected: { readonly why: string; readonly untilMs: number } | undefined
   readonly #linked = new Map<string, readonly ServableFeed[]>()
   /**
    * The control store lease of the last forced order. A forced switch also applies to the served feed, which
@@ -94,10 +94,10 @@ export class FeedSwitcher {
       this.#settings.failoverMode === 'unclean' && this.#deps.clock.nowMs() >= this.#state.inheritedUntilMs
     const served = phase.kind !== 'takeover' || mayGuess ? lastKnown(this.#state) : undefined
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
-    const answer =
+    const response =
       order === undefined || order.response === SWITCHED ? undefined : this.#executeOrder(order, served)
     if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
-    return answer
+    return response
   }
 
   /** Records the feeds for which a gateway has ready replicas. */
@@ -179,7 +179,7 @@ export class FeedSwitcher {
    */
   #compare(from: GroupHead, to: GroupHead): string | undefined {
     const { feeds, hashAt, clock, random, log, scope } = this.#deps
-    if (this.#refused !== undefined && clock.nowMs() < this.#refused.untilMs) return this.#refused.why
+    if (this.#rejected !== undefined && clock.nowMs() < this.#rejected.untilMs) return this.#rejected.why
     const [address] = anyOf(feeds.holders(to), random)
     const known = [to.head, to.safe, to.finalized]
     const hashOf = async ({ number }: BlockRef) =>
@@ -198,8 +198,8 @@ export class FeedSwitcher {
       this.#attempt = objection === undefined ? { kind: 'switch', from, to } : undefined
       if (objection === undefined) return
       const why = `${to.feed} ${OBJECTION_MESSAGES[objection]}`
-      if (why !== this.#refused?.why) log.warn('cannot switch to another feed yet', { reason: why })
-      this.#refused = { why, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
+      if (why !== this.#rejected?.why) log.warn('cannot switch to another feed yet', { reason: why })
+      this.#rejected = { why, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
     })
     return undefined
   }

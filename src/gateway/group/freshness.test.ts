@@ -120,7 +120,7 @@ test('X-Max-Lag in blocks is measured from the highest block of any member', asy
 test('X-Max-Lag in seconds is measured from the timestamp of the head', async () => {
   const { post, answerBy, clock } = await rig()
   const json = resultText('1', `{"timestamp":"0x${Math.floor(clock.wallMs() / 1_000).toString(16)}"}`)
-  answerBy(async (body, { head }) => ({ ...echoHead(body, head), items: [{ kind: 'answered', json }] }))
+  answerBy(async (body, { head }) => ({ ...echoHead(body, head), items: [{ kind: 'responded', json }] }))
   await clock.advance(3_000)
   assert.deepEqual(
     [(await post({ 'x-max-lag': '5s' })).status, (await post({ 'x-max-lag': '2s' })).status],

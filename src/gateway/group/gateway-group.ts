@@ -211,7 +211,7 @@ export class GatewayGroup implements Head {
       gatewayLost: (from) => this.#election.lead?.step({ kind: 'lost', from }),
       fromCoordinator: (message) => {
         if (this.#lease.receive(message)) this.#withoutLeaseMs = 0
-        if (message.kind !== 'grant') return
+        if (message.kind !== 'lease') return
         this.#failure = undefined
         if (this.#isCutOff) this.#updateCutOff()
         this.#updateHead()

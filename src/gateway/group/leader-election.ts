@@ -140,9 +140,9 @@ export class LeaderElection {
       if (writing !== undefined) lead.step({ kind: 'recorded' })
       lead.step(authority)
     }
-    const answer = lead.stepFeedSwitch(order)
-    if (order !== undefined && answer !== undefined && answer !== order.response)
-      await stored.writeOrder({ ...order, response: answer })
+    const response = lead.stepFeedSwitch(order)
+    if (order !== undefined && response !== undefined && response !== order.response)
+      await stored.writeOrder({ ...order, response })
   }
 
   async #campaign(stored: StoredGroup, address: string): Promise<void> {

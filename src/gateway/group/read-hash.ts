@@ -19,6 +19,6 @@ export async function readHash(
   const call = { jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByNumber', params: [quantityText(number)] }
   const request = { head, body: utf8(JSON.stringify(call)), deadlineMs: gatewayLimits.headWaitMaxMs.value }
   const outcome = await link?.request(request, new AbortController())
-  const json = outcome?.kind === 'answer' ? await resultOf(outcome.response) : undefined
+  const json = outcome?.kind === 'response' ? await resultOf(outcome.response) : undefined
   return (JSON.parse(json ?? 'null') as { readonly hash?: BlockHash } | null)?.hash
 }

@@ -80,7 +80,7 @@ export class ReadLease {
     this.silentSinceMs = Infinity
     if (reply !== undefined) this.#send(reply)
     if (message.kind === 'close') this.#closedMs ??= nowMs
-    if (message.kind !== 'grant' || message.nonce === 0) return false
+    if (message.kind !== 'lease' || message.nonce === 0) return false
     // Otherwise each late lease would trigger another request, and a backlog would never shrink.
     this.#isRequesting = message.nonce < this.#holder.nonce
     if (message.forMs === 0) metrics.zeroLengthLeases.add(1)

@@ -133,13 +133,13 @@ export async function switchFeed(
           `gateway group "${group}" not found: start the gateways with the same --control and --group`,
         )
       if (order === undefined) await writeOrder({ cluster, generation, isForced, lease })
-      const answer = order && order.lease !== lease ? 'another switch is in progress' : order?.response
-      if (answer === SWITCHED) {
+      const response = order && order.lease !== lease ? 'another switch is in progress' : order?.response
+      if (response === SWITCHED) {
         await makeCurrent(control, generation)
         return found.floor
       }
-      if (answer !== undefined && answer !== why) onWaiting?.(answer)
-      why = answer ?? why
+      if (response !== undefined && response !== why) onWaiting?.(response)
+      why = response ?? why
     }
     throw new Fault('switch/timeout', `the gateways have not switched within ${timeoutMs} ms: ${why}`)
   } finally {

@@ -55,7 +55,7 @@ interface ChargeOptions {
 export function charge(
   bytes: Uint8Array,
   account: Account | undefined,
-  { costs, nowMs, rejected: refused }: ChargeOptions,
+  { costs, nowMs, rejected }: ChargeOptions,
 ): RequestCost {
   const body = readBody(bytes)
   const items = body.kind === 'calls' ? body.items : []
@@ -63,7 +63,8 @@ export function charge(
   const ofBytes = Math.floor(bytes.length / UNIT_BYTES)
   let units = ofBytes + Math.max(1, items.length)
   for (const { method } of calls) units += (costs.get(method) ?? 1) - 1
-  const rejection = account && (forbidden(calls, account) ?? checkRateLimit(units, account, nowMs) ?? refused)
+  const rejection =
+    account && (forbidden(calls, account) ?? checkRateLimit(units, account, nowMs) ?? rejected)
   // Parsing is always charged. Otherwise large refused bodies would cost nothing.
   if (rejection !== undefined) units = ofBytes
   account?.pay(units, rejection === undefined ? calls.length : 0)

@@ -11,7 +11,7 @@ const BURST_SECONDS = 2
 export interface Usage {
   calls: number
   units: number
-  refusals: number
+  rejections: number
 }
 
 export class Account {
@@ -23,7 +23,7 @@ export class Account {
   #units = Number.POSITIVE_INFINITY
   #filledMs = 0
 
-  constructor(name: string, terms: KeyPolicy, usage: Usage = { calls: 0, units: 0, refusals: 0 }) {
+  constructor(name: string, terms: KeyPolicy, usage: Usage = { calls: 0, units: 0, rejections: 0 }) {
     this.name = name
     this.terms = terms
     this.usage = usage

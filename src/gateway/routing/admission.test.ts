@@ -15,7 +15,7 @@ function rig(inFlightMax: number, queuedMax: number) {
     }
     const entered = admission.acquire(request)
     if (entered === true) running.push(request)
-    if (typeof entered === 'boolean') return entered ? 'runs' : 'refused'
+    if (typeof entered === 'boolean') return entered ? 'runs' : 'rejected'
     void entered.then((hasEntered) => hasEntered && running.push(request))
     return 'waits'
   }
@@ -26,7 +26,7 @@ function rig(inFlightMax: number, queuedMax: number) {
 test('admission lets in a small body while large bodies use the whole byte budget', () => {
   const { enter } = rig(1_024, 0)
   for (let i = 0; i < 16; i++) assert.equal(enter(i % 4, 4 * 1024 * 1024), 'runs')
-  assert.deepEqual([enter(9, 100_000), enter(9)], ['refused', 'runs'])
+  assert.deepEqual([enter(9, 100_000), enter(9)], ['rejected', 'runs'])
 })
 
 test('admission keeps a slot for a third caller while two callers flood', () => {
@@ -37,7 +37,7 @@ test('admission keeps a slot for a third caller while two callers flood', () => 
 
 test('a flooding caller neither fills the admission queue nor delays the next caller', async () => {
   const { admission, clock, running, enter, flood } = rig(1, 10)
-  assert.equal(flood(1, 20).at(-1), 'refused')
+  assert.equal(flood(1, 20).at(-1), 'rejected')
   assert.equal(enter(2), 'waits')
   for (const turn of [0, 1]) {
     admission.release(running[turn] as AdmissionRequest)
@@ -62,7 +62,7 @@ test('admission releases all capacity of finished and abandoned requests', async
 test('admission releases the bytes of a large body that is abandoned in the queue', async () => {
   const { clock, enter } = rig(1, 10)
   const allBytes = BODY_BYTES_MAX
-  assert.deepEqual([enter(1), enter(2, allBytes), enter(3, allBytes)], ['runs', 'waits', 'refused'])
+  assert.deepEqual([enter(1), enter(2, allBytes), enter(3, allBytes)], ['runs', 'waits', 'rejected'])
   await clock.advance(1_000)
   assert.equal(enter(3, allBytes), 'waits')
 })

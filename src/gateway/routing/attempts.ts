@@ -66,7 +66,7 @@ export class Attempts {
   begin(
     request: ReplicaRequest,
     { holder, head }: Pick<Attempt, 'holder' | 'head'>,
-    how: 'hedged' | 'alone',
+    how: 'hedged' | 'unhedged',
   ): Attempt {
     const { body, needs, caller, untilMs } = request
     caller.explain?.(this.#describe(holder, needs))
@@ -83,11 +83,11 @@ export class Attempts {
 
   end({ holder, request, hedge }: Attempt, outcome: Outcome): void {
     if (request.needs.lane === 'heavy') holder.heavy--
-    if (outcome.kind === 'answer') {
+    if (outcome.kind === 'response') {
       hedge?.cancel(outcome)
       return holder.breaker.succeeded()
     }
-    const why = outcome.kind === 'refused' ? outcome.why : outcome.kind
+    const why = outcome.kind === 'rejected' ? outcome.why : outcome.kind
     request.caller.explain?.(`${holder.link.member.name}: ${why}`)
     if (why === 'failed' || why === 'silent') this.#recordFailure(holder)
   }
@@ -103,7 +103,7 @@ export class Attempts {
     explain?.(`${slow.link.member.name}: slow`)
     const over = new AbortController()
     const caller = { signal: over.signal, client, traceparent, explain, isShared }
-    const attempt = this.begin({ ...request, caller }, { holder, head }, 'alone')
+    const attempt = this.begin({ ...request, caller }, { holder, head }, 'unhedged')
     const cancel = (taken: Outcome): void => {
       over.abort()
       void attempt.outcome.then((outcome) => outcome === taken || discard(outcome))
@@ -111,7 +111,7 @@ export class Attempts {
     first.hedge = { attempt, cancel }
     void Promise.race([first.outcome.then(() => undefined), attempt.outcome]).then((won) => {
       if (
-        won?.kind !== 'answer' ||
+        won?.kind !== 'response' ||
         won.response.items.some(({ kind }) => kind === 'forward' || kind === 'retry')
       )
         return
@@ -140,7 +140,7 @@ export class Attempts {
 
 /** Cancels an unused streamed response, which would otherwise keep its slot on the link. */
 function discard(outcome: Outcome): void {
-  const item = outcome.kind === 'answer' ? outcome.response.items[0] : undefined
+  const item = outcome.kind === 'response' ? outcome.response.items[0] : undefined
   if (item?.kind === 'streamed') item.stream.cancel()
 }
 

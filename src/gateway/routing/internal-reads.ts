@@ -32,9 +32,9 @@ export function createInternalReader(
       repeatable: true,
       avoided,
     })
-    if (routed.kind !== 'answer') return undefined
+    if (routed.kind !== 'response') return undefined
     // Once all holders have responded, start over.
     servedBy.set(body, avoided?.includes(routed.from) === false ? [...avoided, routed.from] : [routed.from])
-    return routed.answer
+    return routed.response
   }
 }

@@ -103,7 +103,7 @@ test('a draining replica finishes a large response', async () => {
   const asked = links.get('r:1')?.request(request, new AbortController())
   await clock.advance(10)
   const outcome = await asked
-  const item = outcome?.kind === 'answer' ? outcome.response.items[0] : undefined
+  const item = outcome?.kind === 'response' ? outcome.response.items[0] : undefined
   assert.ok(item?.kind === 'streamed')
   replica.port.drain()
   await clock.advance(2_000)

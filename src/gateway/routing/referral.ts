@@ -21,7 +21,7 @@ const PRUNING_SKEW_BLOCKS = 8
 const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])
 
 export interface ReplicaResponse {
-  readonly answer: RpcResponse
+  readonly response: RpcResponse
   /** The replica that responded. If several did, the one that searched the most blocks. */
   readonly from: Link
 }
@@ -49,8 +49,8 @@ export async function refer(
   first: ReplicaResponse,
   query: QueryMatchingReplica,
 ): Promise<ReplicaResponse> {
-  const { batch } = first.answer
-  const items = [...first.answer.items]
+  const { batch } = first.response
+  const items = [...first.response.items]
   let open = openCalls(body, first)
   let { from } = first
   for (let round = 0; round < REFERRALS_MAX && open.length > 0; round++) {
@@ -60,10 +60,10 @@ export async function refer(
     )
     if (next === 'unreachable')
       for (const { index, call } of open) items[index] = toRetry(items[index] as Referred, call)
-    if (typeof next === 'string' || next.answer.items.length !== open.length) break
+    if (typeof next === 'string' || next.response.items.length !== open.length) break
     for (const [i, one] of open.entries()) {
       if (!covers(coverageOf(next.from).holds, one.part)) continue
-      items[one.index] = next.answer.items[i] as ResponseItem
+      items[one.index] = next.response.items[i] as ResponseItem
       one.by = next.from
     }
     if (coverageOf(next.from).chainFrom < coverageOf(from).chainFrom) from = next.from
@@ -73,7 +73,7 @@ export async function refer(
   // execution client would receive all reads.
   for (const { index } of open.filter(lacksItsPart))
     items[index] = { kind: 'retry', json: (items[index] as Referred).otherwise }
-  return { answer: { ...first.answer, items }, from }
+  return { response: { ...first.response, items }, from }
 }
 
 type Referred = ResponseItem & { kind: 'forward' }
@@ -91,10 +91,10 @@ function toRetry({ request }: Referred, { idText }: Call): Referred {
   }
 }
 
-function openCalls(body: Uint8Array, { answer, from }: ReplicaResponse): UnservedCall[] {
+function openCalls(body: Uint8Array, { response, from }: ReplicaResponse): UnservedCall[] {
   const read = readBody(body)
   return (read.kind === 'calls' ? read.items : []).flatMap((item, index) =>
-    item.kind === 'call' && answer.items[index]?.kind === 'forward'
+    item.kind === 'call' && response.items[index]?.kind === 'forward'
       ? { index, call: item.call, part: partReadBy(item.call.method), by: from }
       : [],
   )

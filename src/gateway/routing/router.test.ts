@@ -97,8 +97,8 @@ async function rig(
 }
 
 function servedAt(routed: RouteResult): number {
-  assert.equal(routed.kind, 'answer')
-  return routed.kind === 'answer' ? routed.head.head.number : -1
+  assert.equal(routed.kind, 'response')
+  return routed.kind === 'response' ? routed.head.head.number : -1
 }
 
 test('the router spreads requests over the holders of the served head', async () => {
@@ -249,7 +249,7 @@ test('a call for an announced block waits for the next head and is served there'
 
   replica.respond = async () => retry
   const routed = await ask({ ms: 600 })
-  assert(routed.kind === 'answer' && routed.answer.items[0]?.kind === 'retry')
+  assert(routed.kind === 'response' && routed.response.items[0]?.kind === 'retry')
   await scope.close()
 })
 
@@ -317,10 +317,10 @@ test('a large response does not block light reads', async () => {
   assert(replica)
   replica.respond = async (body, { head }) =>
     replica.received.length === 1
-      ? { batch: false, items: [{ kind: 'answered', json: 'x'.repeat(5_000_000) }] }
+      ? { batch: false, items: [{ kind: 'responded', json: 'x'.repeat(5_000_000) }] }
       : echoHead(body, head)
   const big = await ask()
-  const [item] = big.kind === 'answer' ? big.answer.items : []
+  const [item] = big.kind === 'response' ? big.response.items : []
   assert.equal(item?.kind, 'streamed')
   assert.equal(servedAt(await ask()), 105) // while the large response is still unread
   await scope.close()
@@ -395,6 +395,6 @@ test('a call is not referred to a replica of another feed, and does not wait for
   }
   const routed = await Promise.race([router.route(utf8(request), limits), clock.advance(100)])
   assert.equal(links.all('replica').length, 2)
-  assert.deepEqual(routed?.kind === 'answer' && routed.answer.items, items)
+  assert.deepEqual(routed?.kind === 'response' && routed.response.items, items)
   await scope.close()
 })

@@ -33,7 +33,7 @@ const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
 
 export type RouteResult =
-  | (ReplicaResponse & { readonly kind: 'answer'; readonly head: HeadContext })
+  | (ReplicaResponse & { readonly kind: 'response'; readonly head: HeadContext })
   /** No head is served, the head is below `minBlock`, or no holder was available in time. */
   | { readonly kind: 'unavailable' }
   | { readonly kind: 'overloaded' }
@@ -125,27 +125,27 @@ class RoutingTask implements ReplicaRequest {
         const chosen =
           this.#choose() ?? (this.#failure !== 'overloaded' && (await this.#wait(() => this.#choose())))
         if (!chosen) break
-        attempt = attempts.begin(this, chosen, this.#limits.repeatable && count === 0 ? 'hedged' : 'alone')
+        attempt = attempts.begin(this, chosen, this.#limits.repeatable && count === 0 ? 'hedged' : 'unhedged')
       }
       const outcome = await attempt.outcome
       attempts.end(attempt, outcome)
       // After these outcomes, another attempt needs a later head than the one that the burst is bound to.
-      if (outcome.kind === 'notHeld' || outcome.kind === 'answer') this.#burst = undefined
-      if (outcome.kind !== 'answer') {
+      if (outcome.kind === 'notHeld' || outcome.kind === 'response') this.#burst = undefined
+      if (outcome.kind !== 'response') {
         if (!this.#shouldRetry(attempt, outcome)) break
         attempt = attempt.hedge?.attempt
         continue
       }
       const own = {
-        kind: 'answer',
-        answer: outcome.response,
+        kind: 'response',
+        response: outcome.response,
         head: attempt.head,
         from: attempt.holder.link,
       } as const
-      const routed = own.answer.items.some(isReferred)
+      const routed = own.response.items.some(isReferred)
         ? { ...own, ...(await refer(this.body, own, this.#referralQueryAt(own))) }
         : own
-      if (!needsLaterHead(routed.answer)) return routed
+      if (!needsLaterHead(routed.response)) return routed
       const isLaterServed = () => (head.served()?.position ?? 0) > own.head.position || undefined
       if (!(await this.#wait(isLaterServed))) return routed
       attempt = undefined
@@ -175,7 +175,7 @@ class RoutingTask implements ReplicaRequest {
   }
 
   /** Records a failed attempt, and returns whether to retry. */
-  #shouldRetry({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'answer' }>): boolean {
+  #shouldRetry({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'response' }>): boolean {
     const { metrics } = this.#deps
     if (outcome.kind === 'late' || this.caller.signal.aborted) {
       hedge?.cancel(outcome)
@@ -228,10 +228,10 @@ class RoutingTask implements ReplicaRequest {
         tried.add(holder.link)
         metrics.reroutedRequests.add(1)
         caller.explain?.('referred calls that need more data than that replica stores')
-        const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'alone')
+        const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'unhedged')
         const outcome = await attempt.outcome
         attempts.end(attempt, outcome)
-        if (outcome.kind === 'answer') return { answer: outcome.response, from: holder.link }
+        if (outcome.kind === 'response') return { response: outcome.response, from: holder.link }
         if (outcome.kind === 'late' || outcome.kind === 'silent' || caller.signal.aborted) break
       }
       return 'unreachable'
@@ -244,8 +244,8 @@ function isReferred({ kind }: ResponseItem): boolean {
 }
 
 /** Returns true if a call requested a block that is announced but not served yet. */
-function needsLaterHead(answer: RpcResponse): boolean {
-  return answer.items.some((item) => item.kind === 'retry')
+function needsLaterHead(response: RpcResponse): boolean {
+  return response.items.some((item) => item.kind === 'retry')
 }
 
 function mayHaveRun({ kind }: Outcome): boolean {
@@ -253,5 +253,5 @@ function mayHaveRun({ kind }: Outcome): boolean {
 }
 
 function isOverload(outcome: Outcome): boolean {
-  return outcome.kind === 'refused' && outcome.why === 'overloaded'
+  return outcome.kind === 'rejected' && outcome.why === 'overloaded'
 }

@@ -107,7 +107,7 @@ function asReplica(respond: StubHandler): StubReplica['respond'] {
     const text = (response: StubResponse): string =>
       JSON.stringify({ jsonrpc: '2.0', id: call.id, ...response })
     const response = await respond(call.method, call.params)
-    if (response !== undefined) return { kind: 'answered', json: text(response) }
+    if (response !== undefined) return { kind: 'responded', json: text(response) }
     const at = call.method === 'eth_getLogs' ? { number: '0x69', hash: headAt(5).head.hash } : undefined
     return {
       kind: 'forward',

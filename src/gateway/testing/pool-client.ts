@@ -80,7 +80,7 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
     pool.set(nonce, hash)
     return { result: hash }
   }
-  const answer = (method: string, [param]: readonly unknown[]): RpcOutcome => {
+  const response = (method: string, [param]: readonly unknown[]): RpcOutcome => {
     if (method === 'eth_sendRawTransaction') return send(String(param))
     let nonce = chain.nonceAt(client.head())
     while (pool.has(nonce)) nonce++
@@ -102,11 +102,11 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
     async request(method, params) {
       if (params.includes('pending')) client.pendingReads++
       await clock.sleep(2)
-      if (healed === undefined) return answer(method, params)
+      if (healed === undefined) return response(method, params)
       const late = clock.sleep(TIMEOUT_MS).then(() => 'late' as const)
       if ((await Promise.race([healed.promise, late])) === 'late')
         throw new Fault('master/client-timeout', 'request to execution client timed out')
-      return answer(method, params)
+      return response(method, params)
     },
     call: () => Promise.reject(new Error('forwarded calls must not use call()')),
     connected: () => true,

@@ -74,7 +74,7 @@ export async function startStubMaster(
         master.callers.add(client)
         const response = await master.respond(method, params)
         const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...response })
-        return { batch: false, items: [{ kind: response === undefined ? 'retry' : 'answered', json }] }
+        return { batch: false, items: [{ kind: response === undefined ? 'retry' : 'responded', json }] }
       },
       status: () => ({
         kind: 'masterStatus',

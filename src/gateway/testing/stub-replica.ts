@@ -47,7 +47,7 @@ export function echoHead(body: Uint8Array, head: HeadContext): RpcResponse {
   return {
     batch: Array.isArray(parsed),
     items: calls.map(({ id }) => ({
-      kind: 'answered',
+      kind: 'responded',
       json: JSON.stringify({ jsonrpc: '2.0', id, result: head.head.number }),
     })),
     block: head.head,

@@ -61,7 +61,7 @@ export async function transactionStatus(
     return result({ status: 'included', blockNumber, blockHash, finalized })
   }
   const own = tracker.find(hash.toLowerCase(), limits.caller.client)
-  if (own?.status === 'pending') return result({ status: own.status, lane: own.lane, refusal: own.refusal })
+  if (own?.status === 'pending') return result({ status: own.status, lane: own.lane, refusal: own.rejection })
   if (found.length > 0 && own?.replacedBy === undefined) return result({ status: 'pending', lane: 'public' })
   if (own !== undefined) return result({ status: own.status, lane: own.lane, replacedBy: own.replacedBy })
   return results.length > 0 ? UNKNOWN : responses[0]

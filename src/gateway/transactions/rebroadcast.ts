@@ -21,7 +21,7 @@ const LOOKUPS_MAX = 64
 /** Transactions rebroadcast per round; the others follow in later rounds. */
 const RESENT_MAX = 64
 const ROUND_MS = 10_000
-const REFUSAL_CHARACTERS_MAX = 256
+const REJECTION_CHARACTERS_MAX = 256
 
 interface Deps {
   readonly tracker: TransactionTracker
@@ -101,7 +101,7 @@ const RELAY_WAIT_MS = 50
 async function resendOne(one: PendingEntry, { lanes, clock }: Deps): Promise<void> {
   const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS)
   if (response !== undefined && response !== RELAYS_UNREACHABLE)
-    one.refusal = errorMessageOf(response)?.slice(0, REFUSAL_CHARACTERS_MAX)
+    one.rejection = errorMessageOf(response)?.slice(0, REJECTION_CHARACTERS_MAX)
 }
 
 /** Looks up the outcome of each transaction at the served head. Returns undefined if no replica responds. */
@@ -113,24 +113,26 @@ async function lookUp(due: readonly PendingEntry[], options: RouteOptions, route
   ]
   const body = utf8(JSON.stringify(calls.map((call, id) => ({ jsonrpc: '2.0', id, ...call }))))
   const routed = await router.route(body, options)
-  if (routed.kind !== 'answer') return undefined
-  const { items } = routed.answer
+  if (routed.kind !== 'response') return undefined
+  const { items } = routed.response
   // Only a receipt is large enough to be streamed.
   if (items[0]?.kind === 'streamed') items[0].stream.cancel()
-  return due.map(({ senderNonce, refusal }, i) => {
+  return due.map(({ senderNonce, rejection }, i) => {
     if (items[i]?.kind === 'streamed' || resultIn(items[i]) !== undefined) return 'included'
     if (items[i]?.kind === 'retry') return undefined
     const count = senderNonce && resultIn(items[due.length + senders.indexOf(senderNonce.from)])
     // If replicas lack the sender's nonce, use the execution client's rejection from the last round.
     const isUsed =
-      senderNonce && count !== undefined ? Number(count) > senderNonce.nonce : NONCE_USED.test(refusal ?? '')
+      senderNonce && count !== undefined
+        ? Number(count) > senderNonce.nonce
+        : NONCE_USED.test(rejection ?? '')
     return isUsed ? 'replaced' : undefined
   })
 }
 
 /** Extracts the result of a response. Returns undefined for `null` and for an error too. */
 function resultIn(item: ResponseItem | undefined): unknown {
-  if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
-  const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))
+  if (item?.kind !== 'responded' && item?.kind !== 'encoded') return undefined
+  const text = item.kind === 'responded' ? item.json : fromUtf8(joinParts(item.parts))
   return (JSON.parse(text) as { readonly result?: unknown }).result ?? undefined
 }

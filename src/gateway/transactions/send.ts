@@ -85,11 +85,11 @@ export function createTransactionSender(deps: {
     const body = utf8(JSON.stringify(call))
     while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
       const routed = await router.route(body, { ...limits, minBlock: 0, repeatable: true })
-      const found = routed.kind === 'answer' ? await resultOf(routed.answer) : undefined
+      const found = routed.kind === 'response' ? await resultOf(routed.response) : undefined
       if (found !== undefined && found !== 'null') return found
       // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
       // number.
-      const next = routed.kind === 'answer' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
+      const next = routed.kind === 'response' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
       await router.head(next, limits.caller)
     }
     return undefined

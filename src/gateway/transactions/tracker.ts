@@ -29,7 +29,7 @@ export interface PendingEntry extends Accepted {
   readonly sinceMs: number
   sentMs: number
   /** The error message, if the last broadcast was rejected. */
-  refusal: string | undefined
+  rejection: string | undefined
 }
 
 interface FinishedEntry extends Accepted {
@@ -68,7 +68,7 @@ export class TransactionTracker {
       status: 'pending',
       sinceMs: nowMs,
       sentMs: nowMs,
-      refusal: undefined,
+      rejection: undefined,
     }
     this.#remove(hash)
     this.#ended.delete(hash)
@@ -108,7 +108,7 @@ export class TransactionTracker {
     let next = nonce
     for (; Number.isSafeInteger(next); next++) {
       const one = this.#bySenderNonce.get(keyOf({ from, nonce: next }))
-      if (one === undefined || one.refusal !== undefined || !isVisibleTo(one, client)) break
+      if (one === undefined || one.rejection !== undefined || !isVisibleTo(one, client)) break
     }
     return next
   }

@@ -65,11 +65,11 @@ test('the pending nonce is the highest of all pools, and counts tracked transact
 })
 
 test('a rejection is not final while another execution client at the head may have accepted the transaction', async () => {
-  for (const [refusal, expected] of [
+  for (const [rejection, expected] of [
     ['txpool is full', /try again/],
     ['nonce too low', /nonce too low/],
   ] as const) {
-    await using stage = await rig([refusing(refusal), () => undefined])
+    await using stage = await rig([refusing(rejection), () => undefined])
     assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), expected)
   }
 })
@@ -308,8 +308,8 @@ test('a transaction that its sender replaces during a round is not rebroadcast i
   for (const raw of [first, second]) await stage.call('eth_sendRawTransaction', [raw])
   for (const master of stage.masters)
     master.respond = (method, params) => {
-      const answer = client(method, params)
-      return params[0] === first ? stage.clock.sleep(200).then(() => answer) : answer
+      const response = client(method, params)
+      return params[0] === first ? stage.clock.sleep(200).then(() => response) : response
     }
   await stage.grow(1_000)
   await stage.call('eth_sendRawTransaction', [replacement])

@@ -45,10 +45,10 @@ const broadcast = v.variant('kind', [
 ])
 
 /** Each kind of work has its own admission control. */
-const work = v.picklist(['probe', 'copy', 'genesis', 'state'])
+const work = v.picklist(['probe', 'fullSync', 'genesis', 'state'])
 const request = v.variant('kind', [
   v.object({ kind: v.literal('scan'), work }),
-  v.object({ kind: v.literal('copy') }),
+  v.object({ kind: v.literal('fullSync') }),
   v.object({ kind: v.literal('genesis'), hash: hashSchema, from: integer() }),
   v.object({ kind: v.literal('stateSlot'), action: v.picklist(['hold', 'release']) }),
   v.object({ kind: v.literal('report') }),
@@ -57,12 +57,12 @@ const request = v.variant('kind', [
 ])
 const RESULTS = {
   scan: v.object({}),
-  copy: v.object(stateFields),
+  fullSync: v.object(stateFields),
   /** An empty piece marks the end of the file. */
   genesis: v.object({ piece: text(PIECE_CHARACTERS_MAX, /^/) }),
   stateSlot: v.object({}),
   report: healthReportSchema,
-  query: v.object({ answers: boundedArray(pair(address, healthReportSchema), MEMBERS_MAX) }),
+  query: v.object({ responses: boundedArray(pair(address, healthReportSchema), MEMBERS_MAX) }),
   set: v.object({}),
 } satisfies Record<Request['kind'], unknown>
 
@@ -93,11 +93,11 @@ const frame = v.variant('kind', [
   // Replaces a delta that would be too large.
   v.object({ kind: v.literal('behind') }),
 
-  v.object({ kind: v.literal('ask'), id: integer(), request }),
+  v.object({ kind: v.literal('request'), id: integer(), request }),
   // Only the caller knows the kind of the request, so it validates the result with `parseResult`.
   v.object({ kind: v.literal('result'), id: integer(), result: v.optional(v.unknown()) }),
-  v.object({ kind: v.literal('refusal'), id: integer(), why: text(2_048) }),
-  v.object({ kind: v.literal('answer'), id, report: healthReportSchema }),
+  v.object({ kind: v.literal('rejection'), id: integer(), why: text(2_048) }),
+  v.object({ kind: v.literal('queryResponse'), id, report: healthReportSchema }),
 ])
 
 export type Frame = Readonly<v.InferOutput<typeof frame>>

@@ -124,7 +124,7 @@ export class Links {
       link.idleTicks = 0
       if (this.#connections.has(connection)) this.#deps.onFrame(peer, decodeFrame(bytes))
     }
-    connection.onMessage(onMessage, 'lent', MESSAGE_BYTES_LIMIT)
+    connection.onMessage(onMessage, 'borrowed', MESSAGE_BYTES_LIMIT)
     return peer
   }
 

@@ -26,7 +26,7 @@ export function createRequestTracker(send: Send, clock: Clock) {
       pending.reject(new Fault('net/timeout', `request to ${peer} timed out`)),
     )
     waiting.set(id, pending)
-    send(peer, { kind: 'ask', id, request })
+    send(peer, { kind: 'request', id, request })
     try {
       return parseResult<(typeof request)['kind']>(request.kind, await pending.promise)
     } finally {
@@ -37,7 +37,7 @@ export function createRequestTracker(send: Send, clock: Clock) {
   return {
     sendRequest,
     isAwaited: (peer: string): boolean => [...waiting.values()].some((pending) => pending.peer === peer),
-    onResponse(peer: string, frame: FrameOf<'result' | 'refusal'>): void {
+    onResponse(peer: string, frame: FrameOf<'result' | 'rejection'>): void {
       const pending = waiting.get(frame.id)
       if (pending?.peer !== peer) return
       if (frame.kind === 'result') pending.resolve(frame.result)

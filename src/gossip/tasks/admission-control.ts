@@ -40,7 +40,7 @@ export function createAdmissionControl({
 }) {
   const machines: Record<Work, Admission<string>> = {
     probe: new Admission({ ...SHORT_WORK, scanEveryMs: 2_000, scanPeersMax: 2 }, random),
-    copy: new Admission(SHORT_WORK, random),
+    fullSync: new Admission(SHORT_WORK, random),
     genesis: new Admission(SHORT_WORK, random),
     state: new Admission(STATE_SYNC, random),
   }

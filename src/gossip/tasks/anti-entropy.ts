@@ -74,9 +74,9 @@ export class AntiEntropy {
   }
 
   /** Returns all entries and settings for a peer's full sync. @throws Fault member/busy */
-  serveFullSync(peer: string): Result<'copy'> {
+  serveFullSync(peer: string): Result<'fullSync'> {
     const { membership, admission, clock } = this.#deps
-    admission.admit('copy', 'sync', peer)
+    admission.admit('fullSync', 'sync', peer)
     return {
       entries: membership.table.missingFrom([], 'all', clock.nowMs()),
       settings: membership.settings.changes(),
@@ -98,8 +98,8 @@ export class AntiEntropy {
     const { membership, gossip, admission, sendRequest, clock, metrics } = this.#deps
     if (this.#isSyncing) return
     this.#isSyncing = true
-    const copy = await admission.syncFromAny('copy', [...gossip.node.peers.active], (peer) =>
-      sendRequest(peer, { kind: 'copy' }),
+    const copy = await admission.syncFromAny('fullSync', [...gossip.node.peers.active], (peer) =>
+      sendRequest(peer, { kind: 'fullSync' }),
     )
     this.#isSyncing = false
     if (copy === undefined) return

@@ -64,11 +64,11 @@ export function createQueries(
       const spreadMs = Math.min(timeoutMs / 3, SPREAD_MS_PER_MEMBER * membership.table.rows.size)
       const timer = clock.after(random.unit() * spreadMs, () => {
         responseTimers.delete(timer)
-        send(caller, { kind: 'answer', id, report: healthReport() })
+        send(caller, { kind: 'queryResponse', id, report: healthReport() })
       })
       responseTimers.add(timer)
     },
-    onResponse(peer: string, response: FrameOf<'answer'>): void {
+    onResponse(peer: string, response: FrameOf<'queryResponse'>): void {
       const query = open.get(response.id)
       if (query === undefined) metrics.lateResponses.add(1)
       else query.collect(peer, response.report)

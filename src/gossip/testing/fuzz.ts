@@ -72,7 +72,7 @@ export async function fuzzMember(
   const { membership } = member
   for (const read of [directoryOf, discoverChain]) read(membership)
   trending(membership.members())
-  parseResult('copy', {
+  parseResult('fullSync', {
     entries: membership.table.missingFrom([], 'all', clock.nowMs()),
     settings: membership.settings.changes(),
   })
@@ -138,7 +138,7 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
     () => ({ kind: 'query', caller: peer(), id: id(), timeoutMs: number() }),
   ]
   const requests: (() => Request)[] = [
-    () => ({ kind: 'scan', work: pick(['probe', 'copy', 'genesis', 'state']) }),
+    () => ({ kind: 'scan', work: pick(['probe', 'fullSync', 'genesis', 'state']) }),
     () => ({ kind: 'genesis', hash: `0x${'0'.repeat(64)}`, from: number() }),
     () => ({ kind: 'stateSlot', action: pick(['hold', 'release']) }),
     () => ({ kind: 'set', ...setting() }),
@@ -153,12 +153,12 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
     () => ({ kind: 'graft', trees: some(peer), ids: some(id) }),
     () => ({ kind: 'prune', tree: peer() }),
     () => ({ kind: 'delta', entries: some(entry), settings: some(setting), wanted: vector() }),
-    () => ({ kind: 'ask', id: number(), request: pick(requests)() }),
+    () => ({ kind: 'request', id: number(), request: pick(requests)() }),
     () =>
       chance(0.5)
         ? { kind: 'result', id: number(), result: null }
-        : { kind: 'refusal', id: number(), why: '' },
-    () => ({ kind: 'answer', id: id(), report: { head: number() } }),
+        : { kind: 'rejection', id: number(), why: '' },
+    () => ({ kind: 'queryResponse', id: id(), report: { head: number() } }),
   ]
   /** Frames that scan a full table, and are therefore sent rarely. */
   const expensive: (() => Frame)[] = [
@@ -168,7 +168,7 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
     () =>
       pick<Frame>([
         { kind: 'vector', vector: vector() },
-        { kind: 'ask', id: 1, request: { kind: pick(['copy', 'query']), timeoutMs: number() } },
+        { kind: 'request', id: 1, request: { kind: pick(['fullSync', 'query']), timeoutMs: number() } },
       ]),
   ]
   return {

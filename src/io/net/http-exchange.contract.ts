@@ -75,9 +75,9 @@ function streams(scenario: Scenario): void {
       `a stream whose parts are ready ${how} is delivered in full`,
       () => plain(streamOf(parts, how)),
       async ({ ask, broken }) => {
-        const answer = await ask()
-        assert.equal(answer.headers['content-length'], undefined)
-        assert.equal(await textOf(answer), `éb${'x'.repeat(100_000)}end`)
+        const response = await ask()
+        assert.equal(response.headers['content-length'], undefined)
+        assert.equal(await textOf(response), `éb${'x'.repeat(100_000)}end`)
         assert.deepEqual(broken, [])
       },
     )
@@ -88,11 +88,11 @@ function streams(scenario: Scenario): void {
       'a stream is produced no faster than the client reads',
       () => plain(stream),
       async ({ ask, rig }) => {
-        const answer = await ask()
-        await answer.read()
+        const response = await ask()
+        await response.read()
         const made = await countAtStall(stream.made, rig)
-        while (stream.made() < made + 10) assert.notEqual(await answer.read(), undefined)
-        answer.disconnect()
+        while (stream.made() < made + 10) assert.notEqual(await response.read(), undefined)
+        response.disconnect()
         await rig.settle()
         assert.equal(stream.cancelled(), 1)
       },
@@ -106,9 +106,9 @@ function streams(scenario: Scenario): void {
       `a stream is cancelled once when ${method === 'HEAD' ? 'the method is HEAD' : 'the listener closes'}`,
       () => ({ ...plain(stream), taken: () => taken++ }),
       async ({ ask, listener, rig }) => {
-        const answer = await ask({ method })
-        assert.equal(answer.status, 200)
-        if (method === 'HEAD') assert.equal(await answer.read(), undefined)
+        const response = await ask({ method })
+        assert.equal(response.status, 200)
+        if (method === 'HEAD') assert.equal(await response.read(), undefined)
         else await listener.close({ graceMs: 0 })
         await rig.settle()
         assert.deepEqual([stream.cancelled(), taken], [1, 1])
@@ -120,9 +120,9 @@ function streams(scenario: Scenario): void {
     'a client can distinguish a failed stream from a complete one',
     () => plain(streamOf([['half'], new Error('disk failure')], 'later')),
     async ({ ask, broken }) => {
-      const answer = await ask()
-      assert.equal(fromUtf8((await answer.read()) as Uint8Array), 'half')
-      await assert.rejects(answer.read())
+      const response = await ask()
+      assert.equal(fromUtf8((await response.read()) as Uint8Array), 'half')
+      await assert.rejects(response.read())
       assert.match(String(broken), /disk failure/)
     },
   )
@@ -154,8 +154,8 @@ function upgraded(scenario: Scenario): void {
     'an upgrade offer that the handler ignores is served as an ordinary request',
     () => plain('x'),
     async ({ ask }) => {
-      const answer = await ask({ headers: UPGRADE_HEADERS })
-      assert.deepEqual([answer.status, await textOf(answer)], [200, 'x'])
+      const response = await ask({ headers: UPGRADE_HEADERS })
+      assert.deepEqual([response.status, await textOf(response)], [200, 'x'])
     },
   )
 
@@ -308,8 +308,9 @@ function endless(): ByteStream & { made(): number; cancelled(): number } {
   }
 }
 
-async function textOf(answer: HttpExchange): Promise<string> {
+async function textOf(response: HttpExchange): Promise<string> {
   const pieces: Uint8Array[] = []
-  for (let piece = await answer.read(); piece !== undefined; piece = await answer.read()) pieces.push(piece)
+  for (let piece = await response.read(); piece !== undefined; piece = await response.read())
+    pieces.push(piece)
   return fromUtf8(joinParts(pieces))
 }

@@ -45,8 +45,8 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     })
     const here = `http://127.0.0.1:${server.port}`
     for (const length of [0, 10, 900_000]) {
-      const refused = await fetch(`${here}/no`, { method: 'POST', body: 'x'.repeat(length) })
-      assert.deepEqual([refused.status, await refused.text()], [503, 'not now, 127.0.0.1'])
+      const rejected = await fetch(`${here}/no`, { method: 'POST', body: 'x'.repeat(length) })
+      assert.deepEqual([rejected.status, await rejected.text()], [503, 'not now, 127.0.0.1'])
     }
     assert.equal(await (await fetch(`${here}/yes`, { method: 'POST', body: 'y' })).text(), 'in')
     const client = connectRaw(server.port)

@@ -66,9 +66,9 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
     await done.promise
     assert.deepEqual(got, ['first:a', 'second:b', 'second:c'])
   })
-  for (const bytes of ['lent', undefined] as const)
+  for (const bytes of ['borrowed', undefined] as const)
     scenario(
-      `a handler receives ${bytes === 'lent' ? 'borrowed' : 'owned'} messages of any size, also when sent in parts`,
+      `a handler receives ${bytes === 'borrowed' ? 'borrowed' : 'owned'} messages of any size, also when sent in parts`,
       async (near, far) => {
         const messages = SIZES.map((length, seed) =>
           Uint8Array.from({ length }, (_, i) => (i * 7 + seed * 13) & 255),
@@ -81,7 +81,7 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
         const got: Uint8Array[] = []
         const all = Promise.withResolvers<void>()
         near.onMessage((message) => {
-          got.push(bytes === 'lent' ? message.slice() : message)
+          got.push(bytes === 'borrowed' ? message.slice() : message)
           if (got.length === 3 * messages.length) all.resolve()
         }, bytes)
         near.send(new Uint8Array(1))

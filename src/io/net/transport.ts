@@ -58,11 +58,11 @@ export interface Connection {
    * Sets the message handler, replacing any previous one. If the handler throws a Fault, the connection
    * closes with that cause. Any other error is a bug and terminates the process.
    *
-   * @param bytes `lent`: the message is valid only until the handler returns, and is then overwritten.
+   * @param bytes `borrowed`: the message is valid only until the handler returns, and is then overwritten.
    *   Otherwise the handler may retain it.
    * @param bytesMax a longer message closes the connection before any of it is buffered
    */
-  onMessage(handler: (message: Uint8Array) => void, bytes?: 'lent', bytesMax?: number): void
+  onMessage(handler: (message: Uint8Array) => void, bytes?: 'borrowed', bytesMax?: number): void
   /** Sets a handler that is called once when the connection ends for any reason, and never synchronously. */
   onLost(handler: (cause: unknown) => void): void
   /**

@@ -139,9 +139,9 @@ function createEnd(
     },
     queuedBytes: () => 0,
     drained: async () => {},
-    onMessage(handler: (message: Uint8Array) => void, bytes?: 'lent', max = MESSAGE_BYTES_MAX) {
+    onMessage(handler: (message: Uint8Array) => void, bytes?: 'borrowed', max = MESSAGE_BYTES_MAX) {
       bytesMax = max
-      onMessage = guardHandler(bytes === 'lent' ? poisonAfterUse(handler) : handler, closeWith)
+      onMessage = guardHandler(bytes === 'borrowed' ? poisonAfterUse(handler) : handler, closeWith)
       end.deliver()
     },
     onLost(handler: (cause: unknown) => void) {

@@ -104,7 +104,7 @@ const toServer: fc.Arbitrary<ToServer> = fc.oneof(
   }),
   record({ kind: fc.constant('cancel'), id: u32 }),
   record({ kind: fc.constant('requestFeedEnd'), nonce: u32 }),
-  record({ kind: fc.constant('taken'), id: u32, bytes: u32 }),
+  record({ kind: fc.constant('consumed'), id: u32, bytes: u32 }),
   record({ kind: fc.constant('wantMoves') }),
   record({ kind: fc.constant('wantPending'), isWanted: fc.boolean() }),
 )
@@ -145,7 +145,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
   }),
   record({ kind: fc.constant('piece'), id: u32, last: fc.boolean(), bytes }),
   record({ kind: fc.constant('notHeld'), id: u32 }),
-  record({ kind: fc.constant('refused'), id: u32, why: fc.constantFrom(...REJECT_REASONS) }),
+  record({ kind: fc.constant('rejected'), id: u32, why: fc.constantFrom(...REJECT_REASONS) }),
   record({ kind: fc.constant('feedEnd'), nonce: u32, next: u64 }),
   record({
     kind: fc.constant('headMoved'),
@@ -224,7 +224,7 @@ test('decodeToCaller rejects a head move with too many blocks', () => {
 
 const json = fc.string({ unit: 'grapheme', maxLength: 300 })
 const item: fc.Arbitrary<LinkItem> = fc.oneof(
-  record({ kind: fc.constant('answered'), json }),
+  record({ kind: fc.constant('responded'), json }),
   record({ kind: fc.constant('silent') }),
   record({ kind: fc.constant('forward'), request: json, otherwise: json }),
   record({ kind: fc.constant('retry'), json }),
@@ -260,7 +260,7 @@ test('ResponseCollector reassembles interleaved responses', () => {
 })
 
 test('a large response is split into pieces of at most 64 KiB and reassembled', () => {
-  const big = { batch: false, items: [{ kind: 'answered', json: 'é'.repeat(200_000) }] } as const
+  const big = { batch: false, items: [{ kind: 'responded', json: 'é'.repeat(200_000) }] } as const
   const pieces = piecesOf(7, big)
   assert(pieces.length > 6)
   for (const piece of pieces) assert(encodeToCaller({ kind: 'piece', ...piece }).length <= 64 * 1024)
@@ -311,7 +311,7 @@ test('an encoded item has the same wire format as its JSON text', () => {
     fc.property(fc.string(), (json) => {
       const parts = [json.slice(0, 3), utf8(json.slice(3, 5)), json.slice(5)]
       const encoded = encodeJoined({ batch: false, items: [{ kind: 'encoded', parts }] })
-      assert.deepEqual(encoded, encodeJoined({ batch: false, items: [{ kind: 'answered', json }] }))
+      assert.deepEqual(encoded, encodeJoined({ batch: false, items: [{ kind: 'responded', json }] }))
     }),
   )
 })

@@ -45,7 +45,7 @@ export type ToServer =
    * Flow control: the reader of a long response has consumed `bytes` more bytes, so the server may send that
    * many more.
    */
-  | { readonly kind: 'taken'; readonly id: number; readonly bytes: number }
+  | { readonly kind: 'consumed'; readonly id: number; readonly bytes: number }
   | { readonly kind: 'requestFeedEnd'; readonly nonce: number }
   /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
   | { readonly kind: 'wantMoves' }
@@ -82,7 +82,7 @@ export type ToCaller =
    * state history.
    */
   | { readonly kind: 'notHeld'; readonly id: number }
-  | { readonly kind: 'refused'; readonly id: number; readonly why: RejectReason }
+  | { readonly kind: 'rejected'; readonly id: number; readonly why: RejectReason }
   /** One past the last feed position, read after the request arrived. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
   /** Sent before the first status that reports this head or a later one. */
@@ -183,12 +183,12 @@ const HAS_CLIENT = 4
 /** Capacity for all fields except the body. A request contains three block references. */
 const ENVELOPE_BYTES = 160
 
-const TO_SERVER = ['request', 'cancel', 'requestFeedEnd', 'taken', 'wantMoves', 'wantPending'] as const
+const TO_SERVER = ['request', 'cancel', 'requestFeedEnd', 'consumed', 'wantMoves', 'wantPending'] as const
 const TO_CALLER = [
   'status',
   'piece',
   'notHeld',
-  'refused',
+  'rejected',
   'feedEnd',
   'masterStatus',
   'headMoved',
@@ -214,7 +214,7 @@ export function encodeToServer(message: ToServer, memo?: HeadMemo): Uint8Array {
       return out.sized(message.body).done()
     case 'cancel':
       return out.u32(message.id).done()
-    case 'taken':
+    case 'consumed':
       return out.u32(message.id).u32(message.bytes).done()
     case 'requestFeedEnd':
       return out.u32(message.nonce).done()
@@ -252,7 +252,7 @@ function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer 
     }
     case 'cancel':
       return { kind, id: reader.u32() }
-    case 'taken':
+    case 'consumed':
       return { kind, id: reader.u32(), bytes: reader.u32() }
     case 'requestFeedEnd':
       return { kind, nonce: reader.u32() }
@@ -272,7 +272,7 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
       return writeMasterStatus(out, message)
     case 'notHeld':
       return out.u32(message.id).done()
-    case 'refused':
+    case 'rejected':
       return out.u32(message.id).u8(REJECT_REASONS.indexOf(message.why)).done()
     case 'feedEnd':
       return out.u32(message.nonce).u64(message.next).done()
@@ -322,7 +322,7 @@ function readToCaller(reader: LinkReader): ToCaller {
       return { kind, id: reader.u32(), last: reader.flag(), bytes: reader.sized() }
     case 'notHeld':
       return { kind, id: reader.u32() }
-    case 'refused':
+    case 'rejected':
       return { kind, id: reader.u32(), why: reader.oneOf(REJECT_REASONS) }
     case 'feedEnd':
       return { kind, nonce: reader.u32(), next: reader.u64() }

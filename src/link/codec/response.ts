@@ -46,14 +46,14 @@ export interface LinkResponse {
  * @returns undefined if the item carries no result or error to pass on, as with `retry`
  */
 export function responseText({ items: [item], free }: LinkResponse): string | undefined {
-  if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
-  const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))
+  if (item?.kind !== 'responded' && item?.kind !== 'encoded') return undefined
+  const text = item.kind === 'responded' ? item.json : fromUtf8(joinParts(item.parts))
   free?.()
   return text
 }
 
 export type LinkItem =
-  | { readonly kind: 'answered'; readonly json: string }
+  | { readonly kind: 'responded'; readonly json: string }
   | { readonly kind: 'encoded'; readonly parts: Deps }
   /** Always the only item of its response. */
   | { readonly kind: 'streamed'; readonly stream: ByteStream }
@@ -61,7 +61,7 @@ export type LinkItem =
   | { readonly kind: 'forward'; readonly request: string; readonly otherwise: string }
   | { readonly kind: 'retry'; readonly json: string }
 
-const KINDS = ['answered', 'silent', 'forward', 'retry', 'streamed'] as const
+const KINDS = ['responded', 'silent', 'forward', 'retry', 'streamed'] as const
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
 export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 
@@ -79,7 +79,7 @@ export function encodeResponse(response: LinkResponse, memo?: BlockMemo): Uint8A
   out.u32(response.items.length)
   for (const item of response.items) {
     // Encoded and text items have the same wire format.
-    out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'answered' : item.kind))
+    out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'responded' : item.kind))
     if (item.kind === 'forward') out.text(item.request).text(item.otherwise)
     else if (item.kind === 'encoded') {
       const parts = item.parts.map((part) => (typeof part === 'string' ? utf8(part) : part))
@@ -101,7 +101,7 @@ export function encodeResponse(response: LinkResponse, memo?: BlockMemo): Uint8A
 /** Estimates the encoded size, assuming ASCII text and excluding encoded items. */
 function expectedBytes({ items }: LinkResponse): number {
   let bytes = 64
-  for (const item of items) bytes += item.kind === 'answered' ? 5 + item.json.length : 64
+  for (const item of items) bytes += item.kind === 'responded' ? 5 + item.json.length : 64
   return bytes
 }
 
@@ -145,7 +145,7 @@ function decodeItem(reader: LinkReader, keep = withoutCopy): LinkItem {
   if (kind === 'silent') return { kind }
   if (kind === 'streamed') throw malformed('streamed item in a buffered response')
   if (kind === 'forward') return { kind, request: reader.text(), otherwise: reader.text() }
-  if (kind === 'answered' && reader.peekLength() > TEXT_BYTES_MAX)
+  if (kind === 'responded' && reader.peekLength() > TEXT_BYTES_MAX)
     return { kind: 'encoded', parts: keep(reader.sized()) }
   return { kind, json: reader.text() }
 }
@@ -169,7 +169,7 @@ export function readStreamStart(bytes: Uint8Array, memo: BlockMemo): StreamStart
   const head = readHead(reader, memo)
   if (reader.u32() !== 1) return undefined
   const kind = reader.oneOf(KINDS)
-  const isLong = kind === 'streamed' || (kind === 'answered' && reader.u32() > UNSTREAMED_BYTES_MAX)
+  const isLong = kind === 'streamed' || (kind === 'responded' && reader.u32() > UNSTREAMED_BYTES_MAX)
   return isLong ? { head, bytes: bytes.subarray(reader.at()) } : undefined
 }
 
@@ -327,7 +327,7 @@ function decodeSingle(
   if (first === undefined) return undefined
   const reader = new LinkReader(first)
   const head = readHead(reader, memo)
-  if (reader.u32() !== 1 || reader.oneOf(KINDS) !== 'answered') return undefined
+  if (reader.u32() !== 1 || reader.oneOf(KINDS) !== 'responded') return undefined
   const itemBytes = reader.u32()
   const at = reader.at()
   if (itemBytes !== length - at) return undefined

@@ -28,7 +28,7 @@ export function createIncomingStream(
 ): IncomingStream {
   let received = new ChunkBuffer(chunks)
   let current: ChunkBuffer | undefined
-  let state: 'open' | 'whole' | 'broken' = 'open'
+  let state: 'open' | 'complete' | 'broken' = 'open'
   let why = ''
   let reader: PromiseWithResolvers<Deps | undefined> | undefined
   const timeOut = (cause: string) => (): void => {
@@ -47,7 +47,7 @@ export function createIncomingStream(
     if (reader === undefined) return
     const { resolve, reject } = reader
     if (received.length > 0) resolve(take())
-    else if (state === 'whole') resolve(undefined)
+    else if (state === 'complete') resolve(undefined)
     else if (state === 'broken') reject(new Fault('net/lost', why))
     else return
     timeout.cancel()
@@ -72,7 +72,7 @@ export function createIncomingStream(
       received.add(bytes)
       if (last) {
         timeout.cancel()
-        state = 'whole'
+        state = 'complete'
       }
       wakeReader()
     },
@@ -87,7 +87,7 @@ export function createIncomingStream(
       }
       // Bytes that arrived before the stream broke are still valid.
       if (received.length > 0) return take()
-      if (state === 'whole') return undefined
+      if (state === 'complete') return undefined
       if (state === 'broken') throw new Fault('net/lost', why)
       reader = Promise.withResolvers()
       timeout = clock.after(
@@ -99,7 +99,7 @@ export function createIncomingStream(
     cancel() {
       drop()
       if (state === 'open') events.onCancel()
-      state = 'whole'
+      state = 'complete'
     },
   }
 }

@@ -33,7 +33,7 @@ export function createIncomingStreams(
       const start = last ? undefined : readStreamStart(bytes, memo)
       if (start === undefined) return undefined
       const stream = createIncomingStream(deps, {
-        onConsumed: (taken) => connection.send(encodeToServer({ kind: 'taken', id, bytes: taken })),
+        onConsumed: (taken) => connection.send(encodeToServer({ kind: 'consumed', id, bytes: taken })),
         onCancel() {
           open.delete(id)
           connection.send(encodeToServer({ kind: 'cancel', id }))

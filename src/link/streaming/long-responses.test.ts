@@ -25,7 +25,7 @@ const head = { position: 1, head: block, safe: block, finalized: block }
  * Sets up an in-memory link whose server responds to every request with this item, both as a replica and as a
  * master.
  */
-async function rig(answer: () => ResponseItem) {
+async function rig(response: () => ResponseItem) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const member = { cluster: 'c', chainId: 1, genesisHash: block.hash, generation: 1, streams: 1 }
@@ -40,8 +40,8 @@ async function rig(answer: () => ResponseItem) {
         status: () => undefined,
         feedEnd: async () => 0,
       },
-      ...{ onChange: () => () => {}, handle: () => ({ batch: false, items: [answer()], block }) },
-      forward: () => ({ batch: false, items: [answer()] }),
+      ...{ onChange: () => () => {}, handle: () => ({ batch: false, items: [response()], block }) },
+      forward: () => ({ batch: false, items: [response()] }),
     },
   )
   const connection = await transport.connect('r:1', { timeoutMs: 100 })
@@ -75,7 +75,7 @@ async function requestStream(link: Link, advance: () => Promise<void>): Promise<
   const asked = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
   await advance()
   const outcome = await asked
-  const [item] = outcome.kind === 'answer' ? outcome.response.items : []
+  const [item] = outcome.kind === 'response' ? outcome.response.items : []
   assert.equal(item?.kind, 'streamed')
   return (item as Extract<ResponseItem, { kind: 'streamed' }>).stream
 }
@@ -146,7 +146,7 @@ test('an encoded response is streamed above 1 MiB and buffered below', async () 
     const asked = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
     await advance()
     const outcome = await asked
-    const [item] = outcome.kind === 'answer' ? outcome.response.items : []
+    const [item] = outcome.kind === 'response' ? outcome.response.items : []
     assert.equal(item?.kind, kind)
     const got =
       item?.kind === 'streamed'
@@ -163,7 +163,7 @@ test("a master's long response is buffered, because the gateway reads it", async
   const asked = link.request({ body: utf8('{}'), deadlineMs: 1_000 }, { signal })
   await clock.advance(20)
   const outcome = await asked
-  const [item] = outcome.kind === 'answer' ? outcome.response.items : []
+  const [item] = outcome.kind === 'response' ? outcome.response.items : []
   assert.ok(item?.kind === 'encoded', item?.kind)
   assert.deepEqual(concatBytes(...(item.parts as Uint8Array[])), bytes)
 })
@@ -185,13 +185,13 @@ test('a streamed response times out if the replica stalls', async () => {
 test('short responses are still sent while an unread response fills the outbox', async () => {
   const items: ResponseItem[] = [
     { kind: 'encoded', parts: [new Uint8Array(OUTBOX_BYTES_MAX)] },
-    { kind: 'answered', json: '1' },
+    { kind: 'responded', json: '1' },
   ]
   const { clock, link } = await rig(() => items.shift() as ResponseItem)
   await requestStream(link, () => clock.advance(20))
   const short = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
   await clock.advance(20)
-  assert.equal((await short).kind, 'answer')
+  assert.equal((await short).kind, 'response')
 })
 
 test('a long response is rejected while an unread response fills the outbox', async () => {
@@ -203,7 +203,7 @@ test('a long response is rejected while an unread response fills the outbox', as
   await requestStream(link, () => clock.advance(20))
   const long = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
   await clock.advance(20)
-  assert.deepEqual(await long, { kind: 'refused', why: 'overloaded' })
+  assert.deepEqual(await long, { kind: 'rejected', why: 'overloaded' })
 })
 
 test('a streamed response that is never read is cancelled', async () => {

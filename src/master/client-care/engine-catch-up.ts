@@ -175,9 +175,9 @@ async function payloadOf(
   const { executor, clock } = session.deps
   const endMs = clock.nowMs() + PARENT_TIMEOUT_MS
   for (let isMoved = false; ; ) {
-    const answer = await executor.request('payload', frame)
-    if (answer.kind === 'payload') return answer
-    if (answer.kind === 'never' || clock.nowMs() > endMs) return { why: answer.why }
+    const response = await executor.request('payload', frame)
+    if (response.kind === 'payload') return response
+    if (response.kind === 'never' || clock.nowMs() > endMs) return { why: response.why }
     if (!isMoved && !(await move())) return { why: "another program is moving the client's head" }
     isMoved = true
     await clock.sleep(STORE_POLL_MS, signal)

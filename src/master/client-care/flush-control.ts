@@ -31,7 +31,7 @@ const RETRY_MS = 2_000
 const ALARM_AFTER_MS = 3_600_000
 const NOW = '0s'
 
-type IntervalResult = { readonly kind: 'kept' } | { readonly kind: 'refused'; readonly why: string }
+type IntervalResult = { readonly kind: 'kept' } | { readonly kind: 'rejected'; readonly why: string }
 
 /** Schedules flushes until the signal is aborted. Returns immediately without `--trie-flush-interval`. */
 export async function controlFlushes(
@@ -52,10 +52,10 @@ export async function controlFlushes(
    */
   const ensureLongInterval = async (): Promise<IntervalResult> => {
     const found = await client.request('debug_getTrieFlushInterval', [])
-    if ('error' in found) return { kind: 'refused', why: describeRpcError(found.error) }
+    if ('error' in found) return { kind: 'rejected', why: describeRpcError(found.error) }
     if (goDurationMs(String(found.result)) === LONG_INTERVAL_FACTOR * everyMs) return { kind: 'kept' }
     const set = await client.request('debug_setTrieFlushInterval', [long])
-    return 'error' in set ? { kind: 'refused', why: describeRpcError(set.error) } : { kind: 'kept' }
+    return 'error' in set ? { kind: 'rejected', why: describeRpcError(set.error) } : { kind: 'kept' }
   }
 
   /** Triggers a flush while the lease is held, and returns whether it completed. */
@@ -76,7 +76,7 @@ export async function controlFlushes(
   const flushUnderLease = async (): Promise<boolean> => {
     const request = { reason: REASON, alarmAfterMs: ALARM_AFTER_MS, override: false }
     const decision = await maintenance.begin(request, signal)
-    if (decision.kind === 'refused') {
+    if (decision.kind === 'rejected') {
       clientCare.report('flush control', `waiting: ${decision.why}`, 'info')
       return false
     }
@@ -93,7 +93,7 @@ export async function controlFlushes(
   for (let isFirst = true; ; ) {
     try {
       const result = await ensureLongInterval()
-      if (result.kind === 'refused') {
+      if (result.kind === 'rejected') {
         clientCare.report('flush control', `not supported by the client: ${result.why}`, 'warn')
         await clock.sleep(CHECK_INTERVAL_MS, signal)
         continue

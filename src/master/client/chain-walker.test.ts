@@ -96,7 +96,7 @@ test('ChainWalker rejects a nearby head whose branch forks below the retained ch
   })
   assert.equal(
     await walk.advance(refOf(headers[4] ?? assert.fail()), new AbortController().signal),
-    'refused',
+    'rejected',
   )
 })
 
@@ -154,7 +154,7 @@ test('ChainWalker retries a rejected block after a delay, not for each new head'
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
   const [first, second, third] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef]
   const own = new Map([[first.number, first.hash]])
-  const outcomes: unknown[] = [{ refusal: {} }, 'gap']
+  const outcomes: unknown[] = [{ rejection: {} }, 'gap']
   let executions = 0
   const walk = createChainWalker(first, {
     client: {
@@ -171,12 +171,12 @@ test('ChainWalker retries a rejected block after a delay, not for each new head'
     ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
   })
   const { signal } = new AbortController()
-  assert.equal(await walk.advance(second, signal), 'refused')
+  assert.equal(await walk.advance(second, signal), 'rejected')
   await clock.advance(29_000)
-  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 1])
+  assert.deepEqual([await walk.advance(third, signal), executions], ['rejected', 1])
   await clock.advance(1_000)
-  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 2], 'it is no gap')
-  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 2])
+  assert.deepEqual([await walk.advance(third, signal), executions], ['rejected', 2], 'it is no gap')
+  assert.deepEqual([await walk.advance(third, signal), executions], ['rejected', 2])
   await clock.advance(30_000)
   assert.deepEqual([await walk.advance(third, signal), walk.head()], ['reached', third])
 })

@@ -47,11 +47,11 @@ const REJECTED_RETRY_MS = 30_000
  * The result of advancing to a head:
  * - `reached`: the head is on the local chain.
  * - `left`: the client no longer has that branch, or is far behind. Its next head shows where it went.
- * - `refused`: a block is invalid, or the branch forks below the oldest block that can be undone.
+ * - `rejected`: a block is invalid, or the branch forks below the oldest block that can be undone.
  * - `gap`: the client no longer has the parent state of the next block.
  * - `held`: the next block is above the ceiling.
  */
-export type AdvanceResult = 'reached' | 'left' | 'refused' | 'gap' | 'held'
+export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'gap' | 'held'
 
 export interface ChainWalkerDeps {
   readonly client: ExecutionClient
@@ -135,7 +135,7 @@ export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): Chain
       // A restarted client may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
       if (await isBelowRetained(cursor)) {
         deepFork.report({ head: describeBlock(target), own: describeBlock(own) })
-        return 'refused'
+        return 'rejected'
       }
       if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       const header = await fetchHeader(client, cursor.hash)
@@ -185,10 +185,10 @@ export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): Chain
     own = await executor.request('undoTo', { number: ancestor.number })
   }
 
-  const reject = (hash: BlockHash): 'refused' => {
+  const reject = (hash: BlockHash): 'rejected' => {
     if (rejected.size >= REJECTED_BLOCKS_MAX) rejected.clear()
     rejected.set(hash, clock.nowMs() + REJECTED_RETRY_MS)
-    return 'refused'
+    return 'rejected'
   }
 
   /**
@@ -197,7 +197,7 @@ export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): Chain
   const executeUnlessRejected = async (branch: Branch, signal: AbortSignal): Promise<AdvanceResult> => {
     const suspect = branch.hashes.find((hash) => rejected.has(hash))
     if (suspect === undefined) return execute(branch, signal)
-    if (clock.nowMs() < (rejected.get(suspect) as number)) return 'refused'
+    if (clock.nowMs() < (rejected.get(suspect) as number)) return 'rejected'
     const outcome = await execute(branch, signal)
     return outcome === 'gap' && rejected.has(suspect) ? reject(suspect) : outcome
   }
@@ -213,7 +213,7 @@ export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): Chain
       if (fetched?.block.header.parentHash !== own.hash) return 'left'
       const outcome = await deps.execute(fetched)
       if (outcome === 'gap') return 'gap'
-      if ('refusal' in outcome) return reject(fetched.block.header.hash)
+      if ('rejection' in outcome) return reject(fetched.block.header.hash)
       own = outcome.frame.block
       rejected.delete(own.hash)
       // A partly applied reorg must not lower the head.
@@ -266,14 +266,15 @@ export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): Chain
     branch: Branch,
     take: () => Promise<boolean>,
     signal: AbortSignal,
-  ): Promise<AdvanceResult | 'taken'> => {
+  ): Promise<AdvanceResult | 'appliedFromFeed'> => {
     try {
       const outcome = await executeValidPrefix(branch, signal)
-      return outcome === 'gap' && (await take()) ? 'taken' : outcome
+      return outcome === 'gap' && (await take()) ? 'appliedFromFeed' : outcome
     } catch (error) {
       if (faultCode(error) !== 'master/client-error' || signal.aborted) throw error
       if (failing?.above !== own.hash) failing = { above: own.hash, sinceMs: clock.nowMs() }
-      if (clock.nowMs() - failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take())) return 'taken'
+      if (clock.nowMs() - failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take()))
+        return 'appliedFromFeed'
       throw error
     }
   }
@@ -304,7 +305,7 @@ export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): Chain
         const far = target.number > own.number + FAR_BEHIND_BLOCKS
         const branch = far ? await byNumbers(target) : await byParents(target)
         const outcome = typeof branch === 'string' ? branch : await executeOrApply(branch, take, signal)
-        if (outcome === 'taken') continue
+        if (outcome === 'appliedFromFeed') continue
         if (outcome !== 'reached') return outcome
         named = true
         if (far) log.info('catching up', { head: own.number, target: target.number })
@@ -318,7 +319,7 @@ export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): Chain
   }
 }
 
-type BranchSearchResult = Branch | 'left' | 'refused'
+type BranchSearchResult = Branch | 'left' | 'rejected'
 
 interface Branch {
   readonly ancestor: BlockRef

@@ -54,9 +54,9 @@ class HttpOnly implements AsyncDisposable {
           return {
             send: (text) => {
               const { id } = JSON.parse(text) as { id: number }
-              const refused = { error: { code: -32601, message: 'notifications not supported' } }
-              const answer = this.socket === 'heads' ? { result: '0x1' } : refused
-              deliver(JSON.stringify({ jsonrpc: '2.0', id, ...answer }))
+              const rejected = { error: { code: -32601, message: 'notifications not supported' } }
+              const response = this.socket === 'heads' ? { result: '0x1' } : rejected
+              deliver(JSON.stringify({ jsonrpc: '2.0', id, ...response }))
               if (this.socket === 'heads') this.subscribed = deliver
             },
             onMessage: (handler) => (deliver = handler),

@@ -19,7 +19,7 @@ type Request = { id: number; method: string; params: unknown[] }
  * Creates a fake execution client that responds with the callback's result, or not at all if that is
  * undefined.
  */
-function simulatedClient(answer: (request: Request) => unknown) {
+function simulatedClient(response: (request: Request) => unknown) {
   const sockets: { deliver(text: string): void; lose(cause?: Error): void }[] = []
   const seen: Request[] = []
   const webSocket: WebSocketClient = {
@@ -30,7 +30,7 @@ function simulatedClient(answer: (request: Request) => unknown) {
         send(text) {
           const request = JSON.parse(text) as Request
           seen.push(request)
-          const given = request.method === 'eth_subscribe' ? { result: '0x1' } : answer(request)
+          const given = request.method === 'eth_subscribe' ? { result: '0x1' } : response(request)
           if (given !== undefined)
             queueMicrotask(() =>
               onMessage(JSON.stringify({ jsonrpc: '2.0', id: request.id, ...Object(given) })),
@@ -53,8 +53,8 @@ function simulatedClient(answer: (request: Request) => unknown) {
 
 const noHttp: HttpClient = { request: () => assert.fail('no HTTP here') }
 
-function running(answer: (request: Request) => unknown, timeoutMs = 2_000) {
-  const simulated = simulatedClient(answer)
+function running(response: (request: Request) => unknown, timeoutMs = 2_000) {
+  const simulated = simulatedClient(response)
   const client = createExecutionClient(
     { url: 'ws://client', timeoutMs },
     {

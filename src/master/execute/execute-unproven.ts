@@ -23,9 +23,9 @@ export function executeUnproven(
     unprovenState,
     hasCode,
   }: { rules: Rules; unprovenState: UnprovenState; hasCode: (hash: Uint8Array) => boolean },
-): { readonly frame: Frame } | { readonly refusal: BlockRejection } | { readonly missing: MissingState } {
+): { readonly frame: Frame } | { readonly rejection: BlockRejection } | { readonly missing: MissingState } {
   const outcome = deriveUnproven(block, rules, unprovenState)
-  if ('difference' in outcome) return { refusal: { block: refOf(block.header), ...outcome.difference } }
+  if ('difference' in outcome) return { rejection: { block: refOf(block.header), ...outcome.difference } }
   return 'frame' in outcome ? { frame: withNewCodes(outcome.frame, unprovenState, hasCode) } : outcome
 }
 

@@ -89,8 +89,8 @@ export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
               })
             })
       if ('missing' in outcome) return outcome
-      if ('refusal' in outcome && hasFallback) return outcome
-      if ('refusal' in outcome) return rejectBlock(outcome.refusal, deps)
+      if ('rejection' in outcome && hasFallback) return outcome
+      if ('rejection' in outcome) return rejectBlock(outcome.rejection, deps)
       const { frame } = outcome
       const mismatch = commit(frame, store, finalizedNumber)
       if (mismatch !== undefined) return rejectBlock(mismatch, deps)
@@ -160,7 +160,7 @@ function verifyBlock(
   block: Block,
   origin: Pick<Frame, 'senders' | 'source'>,
   { store, genesis }: ExecutorDeps,
-): { frame: Frame } | { refusal: BlockRejection } {
+): { frame: Frame } | { rejection: BlockRejection } {
   const { header } = block
   return withSnapshot(store, (snapshot) => {
     const { head } = snapshot.heads
@@ -169,7 +169,7 @@ function verifyBlock(
       view: snapshot.stateAt(head.number),
       trie: snapshot.trieRows(),
     })
-    if (checked.kind === 'different') return { refusal: { block: refOf(header), ...checked.difference } }
+    if (checked.kind === 'different') return { rejection: { block: refOf(header), ...checked.difference } }
     const frame: Frame = {
       block,
       receipts: checked.receipts,
@@ -196,7 +196,7 @@ function reexecute(block: Block, { store, genesis }: ExecutorDeps): PayloadExtra
     const executed = executeBlock(block, rules, snapshot.stateAt(parent), {
       trie: snapshot.trieRows(parent),
     })
-    if (executed.kind === 'refused' || executionDifference(block, executed) !== undefined) return undefined
+    if (executed.kind === 'rejected' || executionDifference(block, executed) !== undefined) return undefined
     return executed
   })
 }

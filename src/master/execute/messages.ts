@@ -58,7 +58,7 @@ export interface ExecutionInput {
   readonly hasFallback?: true
 }
 
-export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly refusal: BlockRejection }
+export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly rejection: BlockRejection }
 
 /** The starting point of a stateless executor, each time it is opened. */
 export interface StatelessStart {

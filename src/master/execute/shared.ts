@@ -36,14 +36,14 @@ const WRONG_WITNESS = 'witness from execution client lacks state that the block 
 
 /** Logs and counts a rejected block. */
 export function rejectBlock(
-  refusal: BlockRejection,
+  rejection: BlockRejection,
   { log, metrics }: { readonly log: Logger; readonly metrics: MasterMetrics },
-): { refusal: BlockRejection } {
+): { rejection: BlockRejection } {
   metrics.blocksRejected.add(1)
-  const { block, field, expected, computed } = refusal
+  const { block, field, expected, computed } = rejection
   const fields = { block: describeBlock(block), field, expected, computed }
   log.error(field === 'witness' ? WRONG_WITNESS : WRONG_BLOCK, fields)
-  return { refusal }
+  return { rejection }
 }
 
 /** Checks and decodes another master's frame, or returns why it cannot be applied. */

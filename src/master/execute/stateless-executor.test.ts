@@ -65,7 +65,7 @@ function begin(executor: ExecutorClient, { base, baseHeader, genesisHash }: Retu
 async function frameOf(executor: ExecutorClient, input: ExecutionInput | undefined): Promise<EncodedFrame> {
   assert.ok(input)
   const outcome = await executeComplete(input, executor)
-  if ('refusal' in outcome) assert.fail(JSON.stringify(outcome.refusal))
+  if ('rejection' in outcome) assert.fail(JSON.stringify(outcome.rejection))
   return outcome.frame
 }
 const toFeedFrame = (frame: EncodedFrame): FeedFrame => ({
@@ -113,7 +113,7 @@ test('the stateless executor stays at the parent of a rejected block', async () 
     ['witness', { ...one, witness: { ...one.witness, state: [] } }],
   ] as const) {
     const outcome = await executeComplete(input, executor)
-    assert.equal('refusal' in outcome && outcome.refusal.field, field)
+    assert.equal('rejection' in outcome && outcome.rejection.field, field)
   }
   assert.deepEqual((await frameOf(executor, one)).block, refOf(one.block.header))
 })
@@ -122,8 +122,8 @@ test('the stateless executor builds a payload that needs no execution', async ()
   const chain = createChain(1)
   const executor = createExecutor()
   await begin(executor, chain)
-  const answer = await executor.request('payload', toFeedFrame(await frameOf(executor, chain.blocks[0])))
-  assert.equal(answer.kind === 'payload' ? answer.method : answer.why, 'engine_newPayloadV4')
+  const response = await executor.request('payload', toFeedFrame(await frameOf(executor, chain.blocks[0])))
+  assert.equal(response.kind === 'payload' ? response.method : response.why, 'engine_newPayloadV4')
 })
 
 test('the stateless executor uses the chain config that comes with a block', async () => {
@@ -134,6 +134,6 @@ test('the stateless executor uses the chain config that comes with a block', asy
   await begin(executor, chain)
   const old = JSON.stringify({ ...JSON.parse(chainConfig), cancunTime: 9e9, pragueTime: 9e9, osakaTime: 9e9 })
   const outcome = await executeComplete({ ...one, chainConfig: old }, executor)
-  assert.equal('refusal' in outcome && outcome.refusal.field, 'fork')
+  assert.equal('rejection' in outcome && outcome.rejection.field, 'fork')
   await frameOf(executor, { ...one, chainConfig })
 })

@@ -69,8 +69,10 @@ export function createStatelessExecutor(
       const outcome = derive(asked, config.rulesAt(header.number, header.timestamp))
       if ('missing' in outcome) return outcome
       if ('difference' in outcome) {
-        const refusal = { block: refOf(header), ...outcome.difference }
-        return asked.hasFallback && refusal.field === 'witness' ? { refusal } : rejectBlock(refusal, deps)
+        const rejection = { block: refOf(header), ...outcome.difference }
+        return asked.hasFallback && rejection.field === 'witness'
+          ? { rejection }
+          : rejectBlock(rejection, deps)
       }
       const frame = toEncodedFrame(outcome.frame, compress)
       chain.add(frame.block)

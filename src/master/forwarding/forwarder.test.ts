@@ -38,10 +38,10 @@ function forwarderTo(
     client?: number,
   ): Promise<ForwardResult> => {
     const text = utf8(typeof body === 'string' ? body : JSON.stringify(body))
-    const answer = await forwarder(text, { head: undefined, client, signal, holdPermit() {} })
-    if ('kind' in answer) return { kind: answer.kind }
-    const [item] = answer.items
-    assert(item?.kind === 'answered' || item?.kind === 'retry')
+    const response = await forwarder(text, { head: undefined, client, signal, holdPermit() {} })
+    if ('kind' in response) return { kind: response.kind }
+    const [item] = response.items
+    assert(item?.kind === 'responded' || item?.kind === 'retry')
     return { kind: item.kind, ...(JSON.parse(item.json) as object) }
   }
 }

@@ -78,7 +78,7 @@ export function createForwarder(deps: {
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       return 'error' in outcome
         ? failure(toGethError(method, outcome.error))
-        : toResponse('answered', `${RESULT_PREFIX}${JSON.stringify(outcome.result ?? null)}}`)
+        : toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(outcome.result ?? null)}}`)
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
@@ -113,12 +113,12 @@ function parse(body: Uint8Array): Call | undefined {
   }
 }
 
-function toResponse(kind: 'answered' | 'retry', json: string): RpcResponse {
+function toResponse(kind: 'responded' | 'retry', json: string): RpcResponse {
   return { batch: false, items: [{ kind, json }] }
 }
 
 function failure(error: RpcError): RpcResponse {
-  return toResponse('answered', errorResponse(error))
+  return toResponse('responded', errorResponse(error))
 }
 
 /** Builds a response that makes the gateway retry on another master. */

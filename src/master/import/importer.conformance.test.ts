@@ -92,7 +92,7 @@ async function rejectionOf(importing: Promise<unknown>): Promise<string> {
     if (!(error instanceof Fault)) throw error
     return `${error.code}: ${error.message}`
   }
-  return 'taken'
+  return 'accepted'
 }
 
 const load = async () => {
@@ -116,18 +116,18 @@ test(
         const corrupted = rlp.slice()
         const at = prng.between(0, rlp.length - 1)
         corrupted[at] = (corrupted[at] as number) ^ (1 << prng.between(0, 7))
-        const refusal = await rejectionOf(
+        const rejection = await rejectionOf(
           imports.take(concatBytes(...before, corrupted, ...blocks.slice(i + 1, i + 2))),
         )
         await imports.undoTo(i) // a change that only the child reveals was accepted
-        const what = `block ${i + 1}, byte ${at}: ${refusal}`
+        const what = `block ${i + 1}, byte ${at}: ${rejection}`
         // An author may choose any seal and extra data, so a last block with other values is still valid.
-        if (refusal === 'taken') assert.equal(i, blocks.length - 1, what)
-        else if (refusal.startsWith('import/malformed'))
-          assert.match(refusal, new RegExp(`in block ${i + 1},|within a block|no block starts`), what)
+        if (rejection === 'accepted') assert.equal(i, blocks.length - 1, what)
+        else if (rejection.startsWith('import/malformed'))
+          assert.match(rejection, new RegExp(`in block ${i + 1},|within a block|no block starts`), what)
         else {
           const named =
-            /^import\/(rejected|gap|chain-mismatch): .*?block (\d+).*?(?:: (\w+): |$)/.exec(refusal) ??
+            /^import\/(rejected|gap|chain-mismatch): .*?block (\d+).*?(?:: (\w+): |$)/.exec(rejection) ??
             assert.fail(what)
           assert.ok([i, i + 1, i + 2].includes(Number(named[2])), what)
           if (named[3]) fields.add(named[3])

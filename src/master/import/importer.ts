@@ -92,7 +92,7 @@ export async function importChain(deps: ImportDeps, start: BlockRef, signal: Abo
     // Read the next blocks and recover their senders while this one executes. A failure of either surfaces
     // below.
     const [outcome] = await Promise.all([executing, fill()])
-    if ('refusal' in outcome) throw invalidBlock(outcome.refusal.block, outcome.refusal)
+    if ('rejection' in outcome) throw invalidBlock(outcome.rejection.block, outcome.rejection)
     head = outcome.frame.block
     const isHead = ++blocks % HEAD_EVENT_EVERY_BLOCKS === 0 || ahead.length === 0
     await sink.frame(outcome.frame, isHead ? 'head' : 'passed')

@@ -29,7 +29,7 @@ export interface MaintenanceRequest {
 
 export type MaintenanceDecision =
   | { readonly kind: 'granted'; readonly lease: bigint }
-  | { readonly kind: 'refused'; readonly why: string }
+  | { readonly kind: 'rejected'; readonly why: string }
 
 export interface MaintenanceStatus {
   readonly master: string
@@ -96,11 +96,11 @@ export interface MaintenanceFeed {
 }
 
 const NOT_READY: MaintenanceDecision = {
-  kind: 'refused',
+  kind: 'rejected',
   why: 'this master has not read the feed to its end yet: try again',
 }
 const QUEUE_FULL: MaintenanceDecision = {
-  kind: 'refused',
+  kind: 'rejected',
   why: 'too many requests are queued for the feed: try again',
 }
 const LEASE_BYTES = 8
@@ -183,11 +183,11 @@ export function createMaintenance(session: Session, getFeed: () => MaintenanceFe
     async begin(request, signal) {
       const feed = getFeed()
       if (feed === undefined) return NOT_READY
-      if (session.maintaining) return { kind: 'refused', why: 'this master is under maintenance already' }
+      if (session.maintaining) return { kind: 'rejected', why: 'this master is under maintenance already' }
       // A leader loses its rank by requesting a lease, so do not request one that would be denied.
       const others = request.others ?? feed.leases.requiredClients()
       const why = request.override ? undefined : feed.leases.whyNot(options.clientId, others)
-      if (why !== undefined) return { kind: 'refused', why }
+      if (why !== undefined) return { kind: 'rejected', why }
       session.maintaining = true
       session.heartbeatNow()
       const requesting = requestLease(
@@ -200,7 +200,7 @@ export function createMaintenance(session: Session, getFeed: () => MaintenanceFe
       void requesting.then(({ kind }) => {
         if (kind === 'granted') serveAgain()
       })
-      return { kind: 'refused', why: 'the caller stopped waiting' }
+      return { kind: 'rejected', why: 'the caller stopped waiting' }
     },
     end(lease = held) {
       if (held === undefined || lease !== held) return false
@@ -254,9 +254,9 @@ export function createMaintenance(session: Session, getFeed: () => MaintenanceFe
           pendingDecisions.delete(id)
           break
         }
-        case 'refused':
+        case 'rejected':
           log.info('maintenance request denied', { holder: effect.holder, reason: effect.why })
-          pendingDecisions.get(effect.id)?.({ kind: 'refused', why: effect.why })
+          pendingDecisions.get(effect.id)?.({ kind: 'rejected', why: effect.why })
           pendingDecisions.delete(effect.id)
           break
         case 'ended': {
@@ -270,7 +270,7 @@ export function createMaintenance(session: Session, getFeed: () => MaintenanceFe
           if (held === id) serveAgain() // released by an operator
           break
         }
-        case 'alone': {
+        case 'tooFewClients': {
           const { id, holder, others } = effect.lease
           alone.add(id)
           log.error('too few execution clients are serving while one is under maintenance', {

@@ -181,17 +181,17 @@ test('a checkpoint of a long chain keeps finalized blocks indexed and stays smal
 /** Creates an in-memory directory. */
 function memoryFolder(): { folder: Disk; files: Map<string, Uint8Array>; refuse(yes: boolean): void } {
   const files = new Map<string, Uint8Array>()
-  let refused = false
+  let rejected = false
   const never = (): never => assert.fail('only whole files are read and replaced')
   const folder: Disk = {
     ...{ list: never, open: never, remove: never, syncDirectory: never },
     readAll: async (name) => files.get(name),
     async replace(name, bytes) {
-      if (refused) throw new Error('the disk is full')
+      if (rejected) throw new Error('the disk is full')
       files.set(name, bytes)
     },
   }
-  return { folder, files, refuse: (yes) => (refused = yes) }
+  return { folder, files, refuse: (yes) => (rejected = yes) }
 }
 
 const COMMANDS = [

@@ -25,7 +25,7 @@ function master() {
       clock,
       log,
       metrics,
-      client: { connected: () => seen.connected, disconnectReason: () => 'refused' },
+      client: { connected: () => seen.connected, disconnectReason: () => 'rejected' },
     },
     conditions: createMasterConditions({ log, metrics }),
     phase: 'serving',

@@ -77,11 +77,11 @@ function localWithDevFallback(client: ExecutionClient, deps: Omit<RoundDeps, 'ex
       const unproven = await fallback.fetch(hash)
       if (typeof unproven !== 'object') return outcome
       const again = await fallback.execute(unproven, executor)
-      if (again === 'gap' || 'refusal' in again || hasChanged) return again
+      if (again === 'gap' || 'rejection' in again || hasChanged) return again
       hasChanged = true
       deps.log.warn(
         'dev node changed its state without a block; executing further blocks on the state that it reports',
-        { block: number, field: outcome.refusal.field },
+        { block: number, field: outcome.rejection.field },
       )
       return again
     },
@@ -106,7 +106,7 @@ export function feedFromGenesis(
     base: refOf(baseHeader),
     baseHeader: baseHeader.rlp,
     baseStateRoot: toHex(genesis.header.stateRoot),
-    settings: { agree: 1, ...(isDevNodeVersion(version) && { goesBack: true }) },
+    settings: { agree: 1, ...(isDevNodeVersion(version) && { allowRewind: true }) },
   }
   return {
     newFeed: async () => own,

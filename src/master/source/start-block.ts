@@ -66,7 +66,7 @@ export async function newAttachedFeed(
   })
   return {
     ...{ kind: 'generation', chainId, genesisHash, generation: 1 },
-    settings: { agree: 1, ...(isDev && { goesBack: true }) },
+    settings: { agree: 1, ...(isDev && { allowRewind: true }) },
     ...{ base: refOf(base), baseHeader: base.rlp, baseStateRoot: toHex(base.stateRoot) },
     startBlock: { chainConfig, hashesBelow, ...(safe && { safe }), ...(finalized && { finalized }) },
   }

@@ -66,9 +66,9 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
     ...other,
   }
   const ask: ExecutionClient['request'] = async (method, params) => {
-    const answer = answers[method]
-    assert(answer, method)
-    return answer(params)
+    const response = answers[method]
+    assert(response, method)
+    return response(params)
   }
   const client: ExecutionClient = {
     request: ask,
@@ -176,13 +176,13 @@ test('identify falls back to proofs without witnesses, if they lead to the lates
   })
 })
 
-for (const failure of ['too large', 'too slow', 'refused'])
+for (const failure of ['too large', 'too slow', 'rejected'])
   test(`fetch falls back to proofs if the witness is ${failure}`, async () => {
     let now = 'too large'
     const proof = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
     const noWitness = (): RpcOutcome => {
       if (now === 'too slow') throw new Fault('master/client-timeout', 'no answer')
-      return now === 'refused' ? noMethod() : { error: { code: -32003, message: 'response too large' } }
+      return now === 'rejected' ? noMethod() : { error: { code: -32003, message: 'response too large' } }
     }
     const client = runningNode(
       { head: 5 },

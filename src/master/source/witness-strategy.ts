@@ -75,8 +75,8 @@ export function witnessStrategy(
     async execute(fetched, executor) {
       if (fetched.source !== undefined) return proofs.execute(fetched, executor)
       const outcome = await executeComplete({ ...fetched, hasFallback: true }, executor)
-      if (!('refusal' in outcome) || outcome.refusal.field !== 'witness') return outcome
-      const { block, expected } = outcome.refusal
+      if (!('rejection' in outcome) || outcome.rejection.field !== 'witness') return outcome
+      const { block, expected } = outcome.rejection
       log.debug('completing witness with eth_getProof', { block: block.number, missing: expected })
       return proofs.execute({ ...fetched, source: 'proofs' }, executor)
     },

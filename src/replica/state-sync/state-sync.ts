@@ -69,7 +69,7 @@ export function startStateSync(
       await clock.sleep(POLL_INTERVAL_MS, signal)
     await runStateSyncer(
       options,
-      { ...deps, store, sources, onStalled: stallReporter('copier'), fetched: sharedStatus.baseProgress },
+      { ...deps, store, sources, onStalled: stallReporter('syncer'), fetched: sharedStatus.baseProgress },
       signal,
     )
   })

@@ -177,9 +177,9 @@ test('a join point is offered only at a finalized canonical block', async () => 
   for (let i = 0; i < 45; i++) {
     if (i % 15 === 3) world.reorg(7)
     await world.blocks(1)
-    const answer = await r1.ask('joinPoint', {}).catch(() => undefined)
-    if (answer === undefined) continue
-    const { header, joined } = decodeJoinPoint(answer.point)
+    const response = await r1.ask('joinPoint', {}).catch(() => undefined)
+    if (response === undefined) continue
+    const { header, joined } = decodeJoinPoint(response.point)
     assert.equal(header.hash, world.chain[header.number]?.header.hash)
     assert.ok(header.number <= world.finalized(), `block ${header.number} is finalized`)
     offered.add(joined.position)

@@ -48,7 +48,7 @@ function rig(...heads: readonly string[]) {
           number: Number.parseInt(params[0], 10),
           parentHash: parents.get(params[0]),
         })
-        return { batch: false, items: [{ kind: 'answered', json: resultText('1', json) }] }
+        return { batch: false, items: [{ kind: 'responded', json: resultText('1', json) }] }
       },
     },
     scope,

@@ -7,7 +7,7 @@ export interface PendingEvents {
    * Reports each transaction as JSON until the returned function is called or the reader's `onLost` is. All
    * readers share the bytes.
    *
-   * @param form `hash`, or `whole` for the object of `eth_getTransactionByHash`
+   * @param form `hash`, or `full` for the object of `eth_getTransactionByHash`
    */
   open(form: 'hash' | 'full', reader: PendingReader): () => void
   /**

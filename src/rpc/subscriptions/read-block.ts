@@ -92,8 +92,8 @@ export async function resultOf(response: RpcResponse | undefined): Promise<strin
   const [item] = response?.items ?? []
   try {
     if (item?.kind === 'forward') return 'null'
-    if (item?.kind !== 'answered' && item?.kind !== 'encoded' && item?.kind !== 'streamed') return undefined
-    const body = item.kind === 'answered' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
+    if (item?.kind !== 'responded' && item?.kind !== 'encoded' && item?.kind !== 'streamed') return undefined
+    const body = item.kind === 'responded' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
     const text = fromUtf8(await collectBody({ body }))
     if (!text.startsWith(BEFORE)) return undefined
     return text.slice(BEFORE.length, -AFTER.length)

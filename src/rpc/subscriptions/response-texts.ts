@@ -100,7 +100,7 @@ async function collect(stream: ByteStream, { signal, client, quota }: BufferCont
  * own error.
  */
 export function rejectionTexts(items: readonly BodyItem[], error: RpcError): Deps[] {
-  return items.flatMap((item) => (item.kind === 'refused' ? [[item.json]] : errorTexts([item.call], error)))
+  return items.flatMap((item) => (item.kind === 'rejected' ? [[item.json]] : errorTexts([item.call], error)))
 }
 
 /** Formats the same error for each call that is not a notification. */

@@ -39,7 +39,7 @@ export interface CheckerDeps {
 
 export interface ResponseAtBlock {
   readonly exchange: Exchange
-  readonly items: Extract<Exchange['outcome'], { kind: 'answered' }>['items']
+  readonly items: Extract<Exchange['outcome'], { kind: 'responded' }>['items']
   /** The block named in the response headers. */
   readonly block: BuiltBlock
 }

@@ -48,7 +48,7 @@ export function forgingSource(honest: Source, from: number): Source {
         ...chain,
         async execute(fetched, executor) {
           const outcome = await chain.execute(fetched, executor)
-          if (outcome === 'gap' || 'refusal' in outcome || outcome.frame.block.number < from) return outcome
+          if (outcome === 'gap' || 'rejection' in outcome || outcome.frame.block.number < from) return outcome
           return {
             frame: toEncodedFrame(
               withForgedAccount(decodeFrame(outcome.frame.bytes, noCompression)),

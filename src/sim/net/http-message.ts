@@ -20,7 +20,7 @@ export type Message =
   | { readonly kind: 'head'; readonly head: ResponseHead }
   | { readonly kind: 'part'; readonly bytes: Uint8Array }
   /** Flow control: the client has read this many bytes of the parts. */
-  | { readonly kind: 'taken'; readonly bytes: number }
+  | { readonly kind: 'consumed'; readonly bytes: number }
   | { readonly kind: 'end' }
 
 /** Nominal size of a message's headers, used to count the bytes in flight. */
@@ -59,7 +59,7 @@ export function readResponse(end: ConnectionEnd<Message>): ResponseReader {
     async read() {
       for (;;) {
         const part = parts.shift()
-        if (part !== undefined && !isComplete) end.send({ kind: 'taken', bytes: part.length }, HEAD_BYTES)
+        if (part !== undefined && !isComplete) end.send({ kind: 'consumed', bytes: part.length }, HEAD_BYTES)
         if (part !== undefined && part.length > 0) return part
         if (part !== undefined) continue
         if (isComplete) return undefined

@@ -86,7 +86,7 @@ function stream(
   } else pump.pull()
   return {
     onMessage(message) {
-      if (message.kind === 'taken') requestNext()
+      if (message.kind === 'consumed') requestNext()
     },
     onDraining() {},
     onLost: () => pump.cancel(),
@@ -136,7 +136,7 @@ function upgrade({ incarnation, end, onBroken }: ServerSide, response: HttpUpgra
       if (message.kind === 'part') {
         queued.push(message.bytes)
         deliver()
-      } else if (message.kind === 'taken') {
+      } else if (message.kind === 'consumed') {
         unreadBytes -= message.bytes
         if (unreadBytes === 0) upgraded.drained()
       }

@@ -56,7 +56,7 @@ function connectionOf(end: ConnectionEnd<Uint8Array>, ended: () => void): Connec
     queuedBytes: () => end.queuedBytes(),
     drained: () => end.drained(),
     onMessage(next, bytes, bytesMax = MESSAGE_BYTES_MAX) {
-      const take = bytes === 'lent' ? poisonAfterUse(next) : next
+      const take = bytes === 'borrowed' ? poisonAfterUse(next) : next
       const bounded = (message: Uint8Array): void => {
         if (message.length > bytesMax) throw messageTooLong(end.peer, message.length, bytesMax)
         take(message)

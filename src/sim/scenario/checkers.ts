@@ -73,7 +73,7 @@ export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: Sc
       if (scenario === 'faulty-replicas') checkResponseLatency(exchange, world)
       if (exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
         checkLiveness(exchange, deps, availability)
-      if (outcome.kind !== 'answered' || outcome.head === undefined) return
+      if (outcome.kind !== 'responded' || outcome.head === undefined) return
       const block = consensus.block(outcome.head.hash)
       if (block === undefined || block.number !== outcome.head.number)
         return world.violate('P1', `${exchange.user} was served at a block that was never built`)

@@ -41,7 +41,7 @@ export interface Exchange {
   readonly queries: readonly Query[]
   readonly outcome:
     | {
-        readonly kind: 'answered'
+        readonly kind: 'responded'
         readonly status: number
         /** The block named in the response headers. */
         readonly head: { readonly number: number; readonly hash: string } | undefined

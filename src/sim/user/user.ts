@@ -171,7 +171,7 @@ async function sendBatch(
     const outcome: Exchange['outcome'] =
       items === undefined
         ? { kind: 'failed', why: `status ${status}` }
-        : { kind: 'answered', status, head, items }
+        : { kind: 'responded', status, head, items }
     return { ...request, receivedMs: nowMs(), outcome }
   } catch (error) {
     return { ...request, receivedMs: nowMs(), outcome: { kind: 'failed', why: messageOf(error) } }
@@ -179,7 +179,7 @@ async function sendBatch(
 }
 
 function remember({ outcome }: Exchange, seen: BuiltBlock[], { block }: UserDeps): void {
-  if (outcome.kind !== 'answered') return
+  if (outcome.kind !== 'responded') return
   const hash = (outcome.items[1] as { result?: { hash?: string } }).result?.hash
   const built = hash === undefined ? undefined : block(hash)
   if (built === undefined || seen.includes(built)) return

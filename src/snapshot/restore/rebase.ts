@@ -40,7 +40,7 @@ export interface RebaseDeps extends BlockDeps {
    * Returns which layer is held while a snapshot of this store is taken: first the local layer, then only the
    * base.
    */
-  readonly held: () => 'top' | 'base' | undefined
+  readonly held: () => 'localLayer' | 'base' | undefined
   readonly log: Logger
 }
 
@@ -100,7 +100,7 @@ async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortS
   if (next !== undefined && held() === undefined && commit((writer) => writer.setBaseSnapshot(next)))
     log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   const needsSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMarker()?.next.length))
-  while (held() !== 'top' && needsSweep()) {
+  while (held() !== 'localLayer' && needsSweep()) {
     const untilMs = clock.nowMs() + SWEEP_MS
     if (!commit((writer) => writer.sweep(deps.chunks, () => clock.nowMs() < untilMs))) return
     if (!needsSweep()) log.info('rebased store onto snapshot')

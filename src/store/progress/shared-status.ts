@@ -29,7 +29,7 @@ const FIELDS = {
   feedFirst: 7,
   retention: 8,
   headAt: 9,
-  copyConditions: 10,
+  stateSyncConditions: 10,
   historyPermille: 11,
   historySeconds: 12,
   indexUs: 13,
@@ -153,7 +153,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
   const get = (field: keyof typeof FIELDS): number => Number(Atomics.load(numbers, FIELDS[field]))
   const set = (field: keyof typeof FIELDS, value: number): void =>
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
-  const conditions = (): readonly ConditionCode[] => conditionsIn(get('conditions') | get('copyConditions'))
+  const conditions = (): readonly ConditionCode[] =>
+    conditionsIn(get('conditions') | get('stateSyncConditions'))
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
     sequence: () => get('sequence'),
@@ -180,7 +181,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     forksRevision: () => get('forks'),
     incrementForksRevision: () => set('forks', get('forks') + 1),
     setConditions: (codes) => set('conditions', conditionBits(codes)),
-    setStateSyncConditions: (codes) => set('copyConditions', conditionBits(codes)),
+    setStateSyncConditions: (codes) => set('stateSyncConditions', conditionBits(codes)),
     isStale: () => conditions().includes('feed/stale'),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),

@@ -71,11 +71,11 @@ const commands = {
   },
   vote: (against: string) => member.failureDetector.vote(against),
   async query(above: number) {
-    const answers = await member.query(2_000)
+    const responses = await member.query(2_000)
     const known = member.membership.members()
     return {
-      holders: holders(known, answers, { above, generation: 3 }).map(({ owner }) => owner),
-      sum: aggregate(known, answers, 'load')?.sum,
+      holders: holders(known, responses, { above, generation: 3 }).map(({ owner }) => owner),
+      sum: aggregate(known, responses, 'load')?.sum,
     }
   },
   trend() {

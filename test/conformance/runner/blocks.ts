@@ -58,7 +58,7 @@ function resultDifference({ block, rules, witness, state }: RecordedBlock): Diff
     return 'difference' in derived ? derived.difference : undefined
   }
   const executed = executeBlock(block, rules, state, { trie: NO_ROWS })
-  if (executed.kind === 'refused') return differs('transactions', 'executable', executed.reason)
+  if (executed.kind === 'rejected') return differs('transactions', 'executable', executed.reason)
   // Before Byzantium receipts hold state roots, which need the whole trie.
   const found = isActive(rules, 'byzantium')
     ? executionDifference(block, executed)

@@ -86,10 +86,10 @@ function exact(response: string, text: string): string | undefined {
     return `the response is not JSON: ${text.slice(0, TEXT_SHOWN)}`
   }
   const expected = parseExactly(response)
-  const refusal = has('result', expected) && has('error', got) ? got.error : undefined
-  return refusal === undefined
+  const rejection = has('result', expected) && has('error', got) ? got.error : undefined
+  return rejection === undefined
     ? firstDifference(expected, got)
-    : `expected a result, got the error ${shown(refusal)}`
+    : `expected a result, got the error ${shown(rejection)}`
 }
 
 function has<Key extends string>(key: Key, value: unknown): value is Record<Key, unknown> {

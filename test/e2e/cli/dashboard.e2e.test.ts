@@ -112,8 +112,8 @@ test('remote access to the dashboard requires TLS and a token', {
     ['--host', '0.0.0.0'],
     ['--dashboard-cert', cert, '--dashboard-key', key],
   ]
-  const refusals = [open, [...open, ...tls], [...open, '--dashboard-token-file', token]]
-  for (const args of refusals) {
+  const rejections = [open, [...open, ...tls], [...open, '--dashboard-token-file', token]]
+  for (const args of rejections) {
     const { code, output } = await DroverProcess.run('dashboard', ...args)
     assert.notEqual(code, 0)
     assert.match(

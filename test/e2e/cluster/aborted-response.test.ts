@@ -133,7 +133,7 @@ function failingAfterOnePage(): Mailbox<ComputeRequest, ComputeReply> {
       if (ask.kind === 'cancel') return
       const isFirst = ask.call.paging?.from === undefined
       const item = { kind: 'encoded', parts: [utf8(FIRST_PAGE)] } as const
-      const page = { kind: 'answered', item, next: { number: 1 } } as const
+      const page = { kind: 'responded', item, next: { number: 1 } } as const
       queueMicrotask(() => onReply({ id: ask.id, outcome: isFirst ? page : { kind: 'failed' } }))
     },
   }

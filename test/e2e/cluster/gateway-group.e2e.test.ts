@@ -92,11 +92,11 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
         async () => (await post(first, NUMBER)).status === 503 || undefined,
       )
       const socket = overWebSocket([first.replace('http', 'ws')], 0, { subscribing() {}, notified() {} })
-      const refusal = await socket.send(
+      const rejection = await socket.send(
         JSON.stringify({ ...NUMBER, method: 'eth_subscribe', params: ['newHeads'] }),
       )
       socket.close()
-      assert.match(JSON.stringify(refusal), /-32005/)
+      assert.match(JSON.stringify(rejection), /-32005/)
       // Each gateway detects the loss independently.
       await waitFor(
         'a response marked as session-consistent',

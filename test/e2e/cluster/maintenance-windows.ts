@@ -121,7 +121,7 @@ export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
   return {
     granted: count('granted'),
     ended: count('ended'),
-    rejections: effects.flatMap((one) => (one.kind === 'refused' ? [one.why] : [])),
+    rejections: effects.flatMap((one) => (one.kind === 'rejected' ? [one.why] : [])),
     openMax,
     openNow: reader.leases.open().length,
     timeline,

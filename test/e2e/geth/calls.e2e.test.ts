@@ -102,7 +102,7 @@ function formatCall(outcome: CallOutcome): string {
     }
     case 'halted':
       return `-32000 ${outcome.reason}`
-    case 'refused':
+    case 'rejected':
       return outcome.suppliedGas === undefined
         ? `-32000 ${outcome.reason}`
         : `-32000 err: ${outcome.reason} (supplied gas ${outcome.suppliedGas})`
@@ -119,7 +119,7 @@ function formatEstimate(estimate: Estimate): string {
     case 'noFunds':
       return `-32000 ${estimate.reason}`
     case 'failed':
-      return estimate.outcome.kind === 'refused' && estimate.outcome.suppliedGas !== undefined
+      return estimate.outcome.kind === 'rejected' && estimate.outcome.suppliedGas !== undefined
         ? `-32000 failed with ${estimate.gas} gas: ${estimate.outcome.reason}`
         : formatCall(estimate.outcome)
   }

@@ -77,7 +77,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
       },
       { chainId: CHAIN, mayCreate: true },
     )()
-  const refusal = async (...given: Parameters<typeof open>): Promise<readonly [string, string]> => {
+  const rejection = async (...given: Parameters<typeof open>): Promise<readonly [string, string]> => {
     try {
       await (await open(...given)).close()
     } catch (error) {
@@ -103,25 +103,25 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
 
   test('each SASL mechanism rejects a wrong password', async () => {
     for (const kafkaSasl of ['plain', 'scram-sha-256', 'scram-sha-512'] as const) {
-      const [code, message] = await refusal({ kafkaSasl, kafkaPassword: 'sesame' })
+      const [code, message] = await rejection({ kafkaSasl, kafkaPassword: 'sesame' })
       assert.equal(code, 'feed/rejected', `${kafkaSasl}: ${message}`)
       assert.match(message, /check --kafka-sasl, --kafka-user and the password/)
     }
   })
 
   test('a broker with an untrusted certificate, or one for another host, is rejected', async () => {
-    const unknown = await refusal({ kafkaAuthoritiesPath: undefined })
+    const unknown = await rejection({ kafkaAuthoritiesPath: undefined })
     assert.equal(unknown[0], 'feed/rejected', unknown[1])
     assert.match(unknown[1], /--kafka-ca/)
-    const elsewhere = await refusal({}, 'herd', ports.elsewhere)
+    const elsewhere = await rejection({}, 'herd', ports.elsewhere)
     assert.equal(elsewhere[0], 'feed/rejected', elsewhere[1])
     assert.match(elsewhere[1], /127\.0\.0\.1 is not in the cert/)
   })
 
   test('using TLS on a plaintext port, or no TLS on a TLS port, fails within the timeouts', async () => {
-    const spoken = await refusal({}, 'herd', ports.open)
+    const spoken = await rejection({}, 'herd', ports.open)
     assert.match(spoken[0], /^feed\/(lost|rejected)$/, spoken[1])
-    const silent = await refusal({ kafkaTls: false, kafkaAuthoritiesPath: undefined })
+    const silent = await rejection({ kafkaTls: false, kafkaAuthoritiesPath: undefined })
     assert.match(silent[0], /^feed\/(lost|rejected)$/, silent[1])
   })
 

@@ -50,8 +50,8 @@ function fakeExecutor(
     execute: ({ block }: { block: Parameters<typeof blockDifference>[0] }) => {
       assert.equal(blockDifference(block), undefined)
       assert.equal(block.header.parentHash, hashes.at(-1))
-      const refusal = { block: refOf(block.header), field: 'gasUsed', expected: '1', computed: '2' }
-      if (block.header.number === refusedNumber) return { refusal }
+      const rejection = { block: refOf(block.header), field: 'gasUsed', expected: '1', computed: '2' }
+      if (block.header.number === refusedNumber) return { rejection }
       hashes.push(block.header.hash)
       return { frame: { block: refOf(block.header) } }
     },
@@ -199,10 +199,10 @@ test(
       async (anvil, client) => {
         await anvil.mine(5)
         const { walk, frames, toLatest } = await walkOn(client, 4)
-        assert.equal(await toLatest(), 'refused')
+        assert.equal(await toLatest(), 'rejected')
         assert.equal(walk.head().number, 3)
         await anvil.mine(1)
-        assert.equal(await toLatest(), 'refused')
+        assert.equal(await toLatest(), 'rejected')
         assert.deepEqual(frames, [1, 2, 3])
       },
     ),

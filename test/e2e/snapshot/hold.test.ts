@@ -41,7 +41,7 @@ test('a replica holds history for a snapshot up to a limit, and releases the hol
   let bytes = 0
   const held = obeyHolds(dir, { store: { historyBytes: () => bytes }, sharedStatus, log: silent }, scope)
   await holdReplica(dir, scope)(3)
-  await until(() => held() === 'top')
+  await until(() => held() === 'localLayer')
   assert.equal(keptFrom(), 3)
   bytes = snapshotLimits.snapshotHistoryBytesMax.value + 1
   await until(() => keptFrom() === 9)

@@ -32,7 +32,7 @@ import { memoryRepository } from './memory-objects.ts'
 const ALICE = makeAddress(0xa11ce)
 const alice = toHex(ALICE)
 const codeHash = fromHex(EMPTY_CODE_HASH)
-const REJECTED = 'refused'
+const REJECTED = 'rejected'
 
 type Call = readonly [method: string, ...params: unknown[]]
 
@@ -104,7 +104,7 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
 
 function resultOf(item: ResponseItem): unknown {
   if (item.kind === 'retry') return REJECTED
-  assert.ok(item.kind === 'answered' || item.kind === 'encoded', item.kind)
+  assert.ok(item.kind === 'responded' || item.kind === 'encoded', item.kind)
   const { result, error } = JSON.parse(item.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item.json)
   assert.equal(error, undefined)
   return result
@@ -201,7 +201,7 @@ test('a paged result is rejected, because the next catch-up batch would interrup
   assert.ok(getLogs !== undefined)
   const { rpcHandler } = await restored({
     methods: methods.set('eth_getLogs', { ...getLogs, costClass: 'compute' }),
-    offload: async () => ({ kind: 'answered', item, next: { number: 16 } }),
+    offload: async () => ({ kind: 'responded', item, next: { number: 16 } }),
   })
   const params = [{ fromBlock: '0x10', toBlock: '0x10' }]
   const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getLogs', params }))

@@ -77,7 +77,7 @@ export function obeyHolds(
       sharedStatus.setPinnedFrom(hold?.text && hold.bytesMax ? Number(hold.text) : undefined)
     }
   })
-  return () => hold && (hold.text === '' ? 'base' : 'top')
+  return () => hold && (hold.text === '' ? 'base' : 'localLayer')
 }
 
 async function readHold(file: string): Promise<string | undefined> {

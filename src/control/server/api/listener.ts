@@ -46,7 +46,7 @@ export function startListener(driver: Driver, transport: Transport): Promise<Lis
     callers.add(connection)
     connection.onLost(() => callers.delete(connection))
     const bytesMax = peer === undefined ? controlLimits.controlRequestBytesMax.value : QUEUED_BYTES_MAX
-    connection.onMessage((bytes) => onMessage(bytes, connection, peer), 'lent', bytesMax)
+    connection.onMessage((bytes) => onMessage(bytes, connection, peer), 'borrowed', bytesMax)
   }
   const onMessage = (bytes: Uint8Array, connection: Connection, peer: number | undefined): void => {
     const frame = decodeControlFrame(bytes)

@@ -44,7 +44,7 @@ export class Persistence {
    * as a stall.
    */
   #stalledMs: number | undefined
-  #job: 'take' | 'fetch' | undefined
+  #job: 'create' | 'fetch' | undefined
   #fetched: Manifest | undefined
   /** Size of the applied entries that no durable snapshot covers. */
   #backlogBytes = 0
@@ -94,7 +94,7 @@ export class Persistence {
     // Entries since the previous snapshot stay in memory, for followers that are slightly behind.
     const [dropUpTo, covered] = [raft.snapshot.index, this.#backlogBytes]
     if (mark.index === dropUpTo) return Promise.resolve()
-    this.#job = 'take'
+    this.#job = 'create'
     const snapshotting = dataDir.snapshots.create(store, mark).then(async () => {
       this.#backlogBytes -= covered
       step({ kind: 'snapshotted', mark, dropUpTo })

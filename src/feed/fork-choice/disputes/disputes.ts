@@ -45,8 +45,8 @@ export function detectDispute(state: FeedState, producer: string, reported: Chec
  * Checks whether a dispute halts this feed. It does not with a dev node, unless masters must agree: a dev
  * node changes state without a block, so its masters may differ although none is wrong.
  */
-function stopsAtDisputes({ goesBack, agree }: FeedState): boolean {
-  return !goesBack || agree > 1
+function stopsAtDisputes({ allowRewind, agree }: FeedState): boolean {
+  return !allowRewind || agree > 1
 }
 
 /** Formats a dispute for operators. The master whose frame was accepted is listed first. */

@@ -80,7 +80,7 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
       baseStateRoot: hashOf(base ?? '0'),
       settings: {
         agree: Number(option(args, 'quorum') ?? 1),
-        ...(args.includes('rewind') && { goesBack: true }),
+        ...(args.includes('rewind') && { allowRewind: true }),
       },
       ...(base && { startBlock: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...finalityIn(args) } }),
     }

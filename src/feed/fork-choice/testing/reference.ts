@@ -17,7 +17,7 @@ export interface Decisions {
 interface ReferenceState extends Decisions {
   /** The highest number that the head has had. */
   top: number
-  readonly goesBack: boolean
+  readonly allowRewind: boolean
   readonly agree: number
   /** From the base up to the head. */
   chain: readonly BlockRef[]
@@ -46,7 +46,7 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
     floor: base,
     leader: undefined,
     top: base.number,
-    goesBack: settings.goesBack === true,
+    allowRewind: settings.allowRewind === true,
     ...{ agree: settings.agree, chain: [base], kept: [], isVoid: false, dispute: undefined },
   }
   const proposed = new Map<string, Rebase>()
@@ -76,7 +76,7 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
       proposed.delete(master)
       voidTo = record.position
     } else if (record !== undefined) {
-      if (!now.goesBack || now.agree > 1) compare(now, record, accepted)
+      if (!now.allowRewind || now.agree > 1) compare(now, record, accepted)
       if (now.dispute === undefined) decide(now, base, accepted, before, record)
     }
   }
@@ -294,7 +294,7 @@ function evaluateSlowly(
   function isRewind(): boolean {
     const { number } = event.head
     return (
-      now.goesBack && producer === now.leader && number >= now.floor.number && number < now.head.number // 2
+      now.allowRewind && producer === now.leader && number >= now.floor.number && number < now.head.number // 2
     )
   }
 

@@ -252,11 +252,11 @@ export function nextAfter(served: GroupHead, proposed: GroupHead | undefined): G
   return mayFollow ? proposed : served
 }
 
-/** C2: resends `take` or `close` to a gateway whose lease request shows that it may have missed it. */
+/** C2: resends `requestReport` or `close` to a gateway whose lease request shows that it may have missed it. */
 function remind({ phase, round }: Coordinator, to: string, message: ToCoordinator): Send[] {
   if (phase.kind === 'open' || message.kind === 'leave') return []
   if (phase.kind === 'takeover')
-    return message.kind === 'ask' ? [{ to, message: { kind: 'take', round } }] : []
+    return message.kind === 'request' ? [{ to, message: { kind: 'requestReport', round } }] : []
   return compareRounds(message.round, round) < 0 ? [{ to, message: { kind: 'close', round } }] : []
 }
 
@@ -271,7 +271,7 @@ function issueLease(view: Coordinator, [to, gateway]: readonly [string, MemberSt
   if (phase.kind !== 'open' || !isRecorded(view, to)) return []
   if (forMs > 0) gateway.untilMs = Math.max(gateway.untilMs, nowMs + withClockDrift(forMs))
   gateway.nonce = 0
-  return [{ to, message: { kind: 'grant', round, head: phase.served, nonce, forMs } }]
+  return [{ to, message: { kind: 'lease', round, head: phase.served, nonce, forMs } }]
 }
 
 /** C1: checks that the head record lists a gateway, whether or not a pending write has taken effect. */

@@ -41,10 +41,10 @@ export function bind(holder: Holder, arrivedMs: number): GroupHead | undefined {
 }
 
 /** Builds a lease request and records its send time, from which the lease will be measured (G3). */
-export function requestLease(holder: Holder, nowMs: number): ToCoordinator & { kind: 'ask' } {
+export function requestLease(holder: Holder, nowMs: number): ToCoordinator & { kind: 'request' } {
   const nonce = ++holder.nonce
   holder.requests = [...holder.requests.slice(1 - REQUESTS_KEPT), { nonce, sentMs: nowMs }]
-  return { kind: 'ask', round: holder.round, nonce }
+  return { kind: 'request', round: holder.round, nonce }
 }
 
 /** Gives up the current lease and any that are still in transit. */
@@ -63,13 +63,13 @@ export function stepHolder(holder: Holder, message: ToHolder, nowMs: number): To
   if (compareRounds(message.round, holder.round) < 0) return undefined
   holder.round = message.round
   switch (message.kind) {
-    case 'grant':
+    case 'lease':
       acceptLease(holder, message)
       return undefined
     case 'close':
       holder.untilMs = -Infinity // only a new lease allows binding again
       return requestLease(holder, nowMs)
-    case 'take':
+    case 'requestReport':
       return { ...requestLease(holder, nowMs), kind: 'report', valid: bind(holder, nowMs), high: holder.head }
   }
 }

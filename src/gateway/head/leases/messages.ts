@@ -59,12 +59,12 @@ export function compareRounds(a: Round, b: Round): number {
 
 export type ToCoordinator =
   /** Requests a lease. In a closing round it also confirms that the gateway has stopped binding requests. */
-  | { readonly kind: 'ask'; readonly round: Round; readonly nonce: number }
+  | { readonly kind: 'request'; readonly round: Round; readonly nonce: number }
   | Report
   /** The gateway is leaving, and will never bind a request again. */
   | { readonly kind: 'leave' }
 
-/** The reply to `take`. It also requests a lease. */
+/** The reply to `requestReport`. It also requests a lease. */
 export interface Report {
   readonly kind: 'report'
   readonly round: Round
@@ -80,10 +80,10 @@ export type ToHolder =
   /** Stop binding: the head is about to move. */
   | { readonly kind: 'close'; readonly round: Round }
   /** A new coordinator requests a report. */
-  | { readonly kind: 'take'; readonly round: Round }
+  | { readonly kind: 'requestReport'; readonly round: Round }
 
 export interface Lease {
-  readonly kind: 'grant'
+  readonly kind: 'lease'
   readonly round: Round
   readonly head: GroupHead
   /**

@@ -11,12 +11,12 @@ import type { DecidedHead } from '#chain/block/decided-head.ts'
  */
 export type HasBlock = (block: BlockRef) => boolean | undefined
 
-export type Objection = 'behind' | 'lessFinal' | 'unknown' | 'sibling' | 'conflict'
+export type Objection = 'behind' | 'lowerFinalized' | 'unknown' | 'sibling' | 'conflict'
 
 /** Returns an objection that follows from block numbers alone, without querying the chain. */
 export function objectionByNumbers(served: DecidedHead, next: DecidedHead): Objection | undefined {
   if (next.head.number < served.head.number) return 'behind'
-  return next.finalized.number < served.finalized.number ? 'lessFinal' : undefined
+  return next.finalized.number < served.finalized.number ? 'lowerFinalized' : undefined
 }
 
 /**
@@ -31,5 +31,5 @@ export function objectionTo(served: DecidedHead, next: DecidedHead, has: HasBloc
     if (has(served.finalized) !== true) return has(served.finalized) === false ? 'conflict' : 'unknown'
   }
   // The safe block may decrease only in a reorg that removes it.
-  return next.safe.number < served.safe.number && has(served.safe) !== false ? 'lessFinal' : undefined
+  return next.safe.number < served.safe.number && has(served.safe) !== false ? 'lowerFinalized' : undefined
 }

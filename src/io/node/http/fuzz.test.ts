@@ -60,7 +60,7 @@ test('the chunked parser agrees with llhttp on the content and end of every body
   fc.assert(
     fc.property(chunkedText, (text) => {
       const ours = readChunked(text, [])
-      if (ours.state !== 'whole' || BLANK_AFTER_SIZE.test(text)) return
+      if (ours.state !== 'complete' || BLANK_AFTER_SIZE.test(text)) return
       whole++
       const theirs = parseWithLlhttp(Buffer.from(HEAD + text.slice(0, ours.used), 'latin1'))
       assert.equal(theirs.rejected, false)

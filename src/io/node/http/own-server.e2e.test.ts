@@ -60,8 +60,8 @@ for (const [kind, head, bytes] of [
     using({ heldBytesMax: 1.4 * bytes }, small, async ({ port }) => {
       const clients = [connectRaw(port), connectRaw(port)]
       for (const client of clients) client.send(head + 'x'.repeat(bytes))
-      const [refused] = await Promise.race(clients.map((client) => client.ended()))
-      assert.equal(refused?.status, 503)
+      const [rejected] = await Promise.race(clients.map((client) => client.ended()))
+      assert.equal(rejected?.status, 503)
       for (const client of clients) client.close()
       // The memory of the rejected connection is free again.
       const next = connectRaw(port)

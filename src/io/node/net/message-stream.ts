@@ -28,12 +28,12 @@ export class MessageStream {
   /**
    * Sets the message handler.
    *
-   * @param bytes `lent`: each message is overwritten after the handler returns
+   * @param bytes `borrowed`: each message is overwritten after the handler returns
    * @param bytesMax the size limit of one message
    */
-  deliverTo(handler: (message: Uint8Array) => void, bytes: 'lent' | undefined, bytesMax: number): void {
+  deliverTo(handler: (message: Uint8Array) => void, bytes: 'borrowed' | undefined, bytesMax: number): void {
     this.#deliver = handler
-    this.#lends = bytes === 'lent'
+    this.#lends = bytes === 'borrowed'
     this.#bytesMax = bytesMax
   }
 

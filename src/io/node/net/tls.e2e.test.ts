@@ -131,7 +131,7 @@ function testAll(): void {
   for (const { name, ends, messages, code = 'handshake/tls' } of cases)
     test(`${name} produces one clear Fault at each end`, async (t) => {
       const logged: string[] = []
-      const refused = Promise.withResolvers<void>()
+      const rejected = Promise.withResolvers<void>()
       const deps = { clock: createClock(), random: createRandom() }
       const versions = { from: 1, to: 1 }
       const listener = await listenForServices(
@@ -144,7 +144,7 @@ function testAll(): void {
             ...silent,
             warn(_, fields) {
               logged.push(String(fields?.['error']))
-              refused.resolve()
+              rejected.resolve()
             },
           },
           take: () => assert.fail('nobody is let in'),
@@ -161,7 +161,7 @@ function testAll(): void {
         assert.equal((error as { code?: string }).code, code)
         return true
       })
-      await refused.promise
+      await rejected.promise
       assert.equal(logged.length, 1)
       assert.match(logged[0] as string, messages[0])
     })

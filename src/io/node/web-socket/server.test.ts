@@ -62,10 +62,10 @@ test('an oversized message closes only its own connection', async () => {
   greedy.onMessage(() => {})
   greedy.send('x'.repeat(300_000))
   assert.match(String(await lost.promise), /1009/)
-  const answer = Promise.withResolvers<string>()
-  other.onMessage(answer.resolve)
+  const response = Promise.withResolvers<string>()
+  other.onMessage(response.resolve)
   other.send('still here')
-  assert.equal(await answer.promise, 'echo still here')
+  assert.equal(await response.promise, 'echo still here')
   other.close()
 })
 

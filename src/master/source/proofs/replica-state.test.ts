@@ -37,12 +37,12 @@ async function withReplicas(...replicas: readonly (Prestate | 'unreachable')[]) 
   const stateFrom = replicas.map((_, i) => `unix:r${i}`)
   for (const [i, rows] of replicas.entries()) {
     if (rows === 'unreachable') continue
-    const answer = createStateResponder({ prestate: () => ({ rows }) })
+    const response = createStateResponder({ prestate: () => ({ rows }) })
     const identity = { name: `r${i}`, services, about: () => new Uint8Array(0) }
     await listenForServices(`unix:r${i}`, identity, {
       ...deps,
       logger: silent,
-      take: (line) => serveExchange(line, answer),
+      take: (line) => serveExchange(line, response),
     })
   }
   const options = { id: 'm1', secret: undefined, stateFrom, stateWaitMs: WAIT_MS }

@@ -100,7 +100,7 @@ export interface RequestContext {
 }
 
 export type BatchOutcome =
-  | { readonly kind: 'answered'; readonly answer: RpcResponse }
+  | { readonly kind: 'responded'; readonly response: RpcResponse }
   /** This block was announced, or requested as the minimum, but is not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
   /** The head is not, or no longer, on this store's canonical chain. */
@@ -231,8 +231,8 @@ export class BatchExecution implements RpcContext {
         return this.#yieldAndResume(i, body)
       }
       const item = items[i] as BodyItem
-      if (item.kind === 'refused') {
-        this.#add({ kind: 'answered', json: item.json })
+      if (item.kind === 'rejected') {
+        this.#add({ kind: 'responded', json: item.json })
         continue
       }
       const outcome = this.#timed(item.call)
@@ -245,9 +245,9 @@ export class BatchExecution implements RpcContext {
     }
     const block = this.head.head
     const verifiedNumber = Math.min(this.snapshot.heads.verified.number, block.number)
-    const answer = { batch: body.batch, items: this.#items, block, verifiedNumber }
-    if (this.#releasers.length > 0) Object.assign(answer, this.#takeReleasers())
-    return this.#heavy.length === 0 ? { kind: 'answered', answer } : this.#runOffloaded(answer)
+    const response = { batch: body.batch, items: this.#items, block, verifiedNumber }
+    if (this.#releasers.length > 0) Object.assign(response, this.#takeReleasers())
+    return this.#heavy.length === 0 ? { kind: 'responded', response } : this.#runOffloaded(response)
   }
 
   #takeReleasers(): Pick<RpcResponse, 'free'> {
@@ -262,7 +262,7 @@ export class BatchExecution implements RpcContext {
   }
 
   /** Runs the offloaded calls sequentially, so that a batch occupies at most one slot in the queue. */
-  async #runOffloaded(answer: RpcResponse): Promise<BatchOutcome> {
+  async #runOffloaded(response: RpcResponse): Promise<BatchOutcome> {
     const { offload, clock, metrics, isShort } = this.#deps
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
     this.release() // this thread reads nothing further
@@ -276,14 +276,14 @@ export class BatchExecution implements RpcContext {
       // Batches are interleaved on the compute workers, so their results accumulate concurrently.
       if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
       // A batch response is sent in one piece, so its large results are not paged.
-      const offloaded = answer.batch ? call : { ...call, paging: {} }
+      const offloaded = response.batch ? call : { ...call, paging: {} }
       const outcome = await offload(offloaded, this.head, this.#request)
       this.#request.signal.throwIfAborted()
       if (outcome.kind === 'notHeld') return NOT_HELD
       if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
       // A gateway can retry on another replica.
       if (outcome.kind === 'full' && this.#request.head !== undefined) return BUSY
-      if (outcome.kind === 'answered') {
+      if (outcome.kind === 'responded') {
         this.#count(outcome.item)
         this.#items[at] =
           outcome.next === undefined ? outcome.item : this.#paged(call, outcome.item, outcome.next)
@@ -293,7 +293,7 @@ export class BatchExecution implements RpcContext {
       metrics.count(call.method, 0, rejected.errorCode)
       this.#items[at] = rejected.item
     }
-    return { kind: 'answered', answer }
+    return { kind: 'responded', response }
   }
 
   /** Streams a paged result. Later pages need only the head, so they can outlive this execution. */

@@ -77,7 +77,7 @@ export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): Bat
 async function releaseWhenDone(outcome: Promise<BatchOutcome>, run: BatchExecution): Promise<BatchOutcome> {
   try {
     const result = await outcome
-    if (result.kind === 'answered') run.transferPermit()
+    if (result.kind === 'responded') run.transferPermit()
     return result
   } finally {
     run.release()

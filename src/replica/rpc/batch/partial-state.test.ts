@@ -64,7 +64,7 @@ function replica({ isFurther = false, first = FIRST } = {}) {
       signal: new AbortController().signal,
     })) as RpcResponse
     const [item] = items
-    if (item?.kind === 'answered') return JSON.parse(item.json)
+    if (item?.kind === 'responded') return JSON.parse(item.json)
     assert.equal(item?.kind, 'forward', JSON.stringify(item))
     return { asked: JSON.parse(item.request).params, otherwise: JSON.parse(item.otherwise) }
   }

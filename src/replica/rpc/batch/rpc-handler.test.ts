@@ -100,9 +100,9 @@ function replica({
   const ask = async (body: unknown, request: Partial<RequestContext> = {}): Promise<RpcHandlerResult> =>
     handler.handle(utf8(JSON.stringify(body)), { signal: new AbortController().signal, ...request })
   const items = async (body: unknown, request: Partial<RequestContext> = {}): Promise<readonly Item[]> => {
-    const answer = await ask(body, request)
-    assert.ok('items' in answer, 'the head is held')
-    return answer.items
+    const response = await ask(body, request)
+    assert.ok('items' in response, 'the head is held')
+    return response.items
   }
   return { chain, sharedStatus, meter, handler, wakes, grow, write, commit, add, ask, items }
 }
@@ -112,7 +112,7 @@ function call(method: string, ...params: unknown[]): Record<string, unknown> {
 }
 
 function result(item: Item | undefined): unknown {
-  assert.ok(item?.kind === 'answered' || item?.kind === 'encoded', 'the item has a result')
+  assert.ok(item?.kind === 'responded' || item?.kind === 'encoded', 'the item has a result')
   return (JSON.parse(textOf(item)) as { result: unknown }).result
 }
 
@@ -152,7 +152,7 @@ test('a response reports the block it was read at and the verified block', async
   write((writer) => writer.setFinality({ safe: verified!, finalized: verified!, verified: verified! }))
   assert.deepEqual(await ask(call('eth_blockNumber')), {
     batch: false,
-    items: [{ kind: 'answered', json: '{"jsonrpc":"2.0","id":1,"result":"0x2"}' }],
+    items: [{ kind: 'responded', json: '{"jsonrpc":"2.0","id":1,"result":"0x2"}' }],
     block: head,
     verifiedNumber: 1,
   })
@@ -358,12 +358,12 @@ test('requests fail as not ready until the replica reaches the end of the feed',
     },
   )
   const body = utf8(JSON.stringify([call('eth_blockNumber'), 5]))
-  const answer = await handler.handle(body, { signal: new AbortController().signal })
-  assert.ok('items' in answer)
+  const response = await handler.handle(body, { signal: new AbortController().signal })
+  assert.ok('items' in response)
   const message = 'not ready: catching up, at feed position 7 of 9'
-  assert.deepEqual(error(answer.items[0]), { code: -32005, message })
-  assert.equal(answer.items[0]?.kind, 'retry')
-  assert.equal(error(answer.items[1]).code, -32600)
+  assert.deepEqual(error(response.items[0]), { code: -32005, message })
+  assert.equal(response.items[0]?.kind, 'retry')
+  assert.equal(error(response.items[1]).code, -32600)
 })
 
 test('calls that need an execution client are forwarded with a fallback response', async () => {
@@ -479,8 +479,8 @@ test("eth_getLogs rejects too many results with a suggested range in Infura's fo
   add({ logs: [[log(1)]] })
   add({ logs: [Array.from({ length: 9_999 }, () => log(2))] })
   add({ logs: [[log(3)]] })
-  const [refused] = await items(call('eth_getLogs', { fromBlock: '0x0', toBlock: '0x3' }))
-  assert.deepEqual(error(refused), {
+  const [rejected] = await items(call('eth_getLogs', { fromBlock: '0x0', toBlock: '0x3' }))
+  assert.deepEqual(error(rejected), {
     code: -32005,
     message: 'query returned more than 10000 results. Try with this block range [0x0, 0x2].',
     data: { from: '0x0', to: '0x2', limit: 10_000 },
@@ -493,8 +493,8 @@ test('eth_getLogs rejects a wide range and suggests the widest allowed one', asy
   const { chain, commit, items } = replica()
   const frames = Array.from({ length: 10_001 }, () => chain.next())
   commit(...frames)
-  const [refused] = await items(call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2711' }))
-  assert.match(error(refused).message, /^query exceeds the limit of 10000 blocks\. .*\[0x1, 0x2710\]\.$/)
+  const [rejected] = await items(call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2711' }))
+  assert.match(error(rejected).message, /^query exceeds the limit of 10000 blocks\. .*\[0x1, 0x2710\]\.$/)
   const [fitting] = await items(call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2710' }))
   assert.deepEqual(result(fitting), [])
 })
@@ -556,7 +556,8 @@ test('light batches queue behind long ones, and stop queueing once those finish'
   add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
   const long = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
   const light = Array.from({ length: 20 }, () => call('eth_getBalance', alice, 'latest'))
-  const isServed = async (): Promise<boolean> => (await items(light)).every(({ kind }) => kind === 'answered')
+  const isServed = async (): Promise<boolean> =>
+    (await items(light)).every(({ kind }) => kind === 'responded')
   const longOnes = Promise.all([items(long), items(long)])
   let answered = 0
   const waiting = Array.from({ length: 10 }, () => isServed().finally(() => answered++))
@@ -631,8 +632,8 @@ test('a reorged block is served by hash, with its own state', async () => {
   assert.equal(results[6].hash, instead.block.header.hash)
   assert.equal(results[7], null, 'a block above the head is not served early')
 
-  const [refused] = await items(call('eth_getBalance', alice, { blockHash: hash, requireCanonical: true }))
-  assert.match(textOf(refused as Item), /"code":-32000,"message":"hash is not currently canonical"/)
+  const [rejected] = await items(call('eth_getBalance', alice, { blockHash: hash, requireCanonical: true }))
+  assert.match(textOf(rejected as Item), /"code":-32000,"message":"hash is not currently canonical"/)
   const [raw] = await items(call('debug_getRawHeader', { blockHash: hash, requireCanonical: true }))
   assert.equal(
     result(raw as Item),
@@ -741,7 +742,7 @@ test('signing methods report an unknown account and are never forwarded', async 
     ...['eth_sendTransaction', 'eth_signTransaction', 'eth_resend'].map((method) => call(method, whole)),
   ])
   for (const item of answers) {
-    assert.equal(item.kind, 'answered')
+    assert.equal(item.kind, 'responded')
     assert.deepEqual(JSON.parse(textOf(item)).error, { code: -32000, message: 'unknown account' })
   }
 })

@@ -72,10 +72,10 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
     releaseIdleSnapshot: runner.releaseIdleSnapshot,
     handle(bytes, request) {
       const body = readBody(bytes)
-      if (body.kind === 'refused') return { batch: false, items: [{ kind: 'answered', json: body.json }] }
+      if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
       if (!sharedStatus.isReady()) return handleDuringCatchUp(body, request, { runner, served, deps })
       const first = runner.run(body, request, request.head === undefined)
-      if (!(first instanceof Promise) && first.kind === 'answered') return first.answer
+      if (!(first instanceof Promise) && first.kind === 'responded') return first.response
       return handleAsync(body, request, { first, runner, deps })
     },
   }
@@ -102,16 +102,16 @@ function handleDuringCatchUp(
   const { signal, minBlock, client } = request
   const pinned = { head, signal, minBlock: minBlock ?? 0, ...(client !== undefined && { client }) }
   return Promise.resolve(runner.run(body, pinned, false)).then((outcome) => {
-    if (outcome.kind !== 'answered') return rejection
-    const { block: _block, verifiedNumber: _verified, ...answer } = outcome.answer
-    const items = answer.items.map((item, i) => {
+    if (outcome.kind !== 'responded') return rejection
+    const { block: _block, verifiedNumber: _verified, ...response } = outcome.response
+    const items = response.items.map((item, i) => {
       // Later pages need the head of the first page, which the next catch-up batch drops.
       if (item.kind === 'streamed') item.stream.cancel()
       // Data that is missing now may still arrive, such as the snapshot's older blocks.
       else if (item.kind !== 'forward') return item
       return rejection.items[i] as ResponseItem
     })
-    return { ...answer, items }
+    return { ...response, items }
   })
 }
 
@@ -136,7 +136,7 @@ async function handleAsync(
   let outcome = await first
   let changed: Promise<void> | undefined
   for (let attempts = 1; ; ) {
-    if (outcome.kind === 'answered') return outcome.answer
+    if (outcome.kind === 'responded') return outcome.response
     if (outcome.kind === 'busy')
       // A gateway can try other replicas. Retry items would make it query this one again at the next head.
       return request.head === undefined ? retryAll(body, 'too many long requests, try again') : OVERLOADED
@@ -160,7 +160,7 @@ function retryAll({ batch, items }: Calls, message: string): RpcResponse {
   return {
     batch,
     items: items.map((item) =>
-      item.kind === 'call' ? retryLater(item.call, message).item : { kind: 'answered', json: item.json },
+      item.kind === 'call' ? retryLater(item.call, message).item : { kind: 'responded', json: item.json },
     ),
   }
 }

@@ -148,7 +148,7 @@ function invokeHandler(handler: Handler, { params }: Call, context: RpcContext):
 
 function success({ idText, notification }: Call, result: Json | EncodedResult): CallResponse {
   if (!(result instanceof EncodedResult))
-    return { item: notification ? SILENT : { kind: 'answered', json: resultText(idText, jsonText(result)) } }
+    return { item: notification ? SILENT : { kind: 'responded', json: resultText(idText, jsonText(result)) } }
   const { bytes, free } = result
   if (notification) {
     free?.()
@@ -177,7 +177,7 @@ function jsonText(result: Json): string {
 export function failure(call: Call, error: RpcError): CallResponse {
   const item: ResponseItem = call.notification
     ? SILENT
-    : { kind: 'answered', json: errorText(call.idText, error) }
+    : { kind: 'responded', json: errorText(call.idText, error) }
   return { item, errorCode: error.code }
 }
 

@@ -17,7 +17,7 @@ export type HeavyCall = Call & { readonly paging?: Paging }
 export type OffloadOutcome =
   /** If `next` is set, the item is a page and more follow. If `spool` is set, the result is in that file. */
   | {
-      readonly kind: 'answered'
+      readonly kind: 'responded'
       readonly item: ResponseItem
       readonly next?: Cursor
       readonly spool?: string
@@ -39,7 +39,7 @@ const LONG_TEXT_CHARACTERS = 16_384
  * thread.
  */
 export function encodeIfLong(item: ResponseItem): ResponseItem {
-  return item.kind === 'answered' && item.json.length >= LONG_TEXT_CHARACTERS
+  return item.kind === 'responded' && item.json.length >= LONG_TEXT_CHARACTERS
     ? { kind: 'encoded', parts: [utf8(item.json)] }
     : item
 }
@@ -49,7 +49,7 @@ export function encodeIfLong(item: ResponseItem): ResponseItem {
  * exclusively.
  */
 export function buffersOf(outcome: OffloadOutcome): readonly ArrayBuffer[] {
-  if (outcome.kind !== 'answered' || outcome.item.kind !== 'encoded') return []
+  if (outcome.kind !== 'responded' || outcome.item.kind !== 'encoded') return []
   const arrays = outcome.item.parts.filter((part) => typeof part !== 'string')
   return [...new Set(arrays.map(({ buffer }) => buffer as ArrayBuffer))]
 }
@@ -81,7 +81,7 @@ export interface ComputeJob {
 }
 export interface ComputeJobResult {
   readonly job: number
-  readonly outcome: Extract<OffloadOutcome, { kind: 'answered' | 'tooLow' | 'notHeld' }>
+  readonly outcome: Extract<OffloadOutcome, { kind: 'responded' | 'tooLow' | 'notHeld' }>
   /** Missing state to fetch before a rerun. The outcome is used only if that fails. */
   readonly need?: StateNeed
 }

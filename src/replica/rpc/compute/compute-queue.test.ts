@@ -59,7 +59,7 @@ function world() {
       /** Finishes the most recent job. */
       finish(json = 'done') {
         const { job } = orders.at(-1) as ComputeJob
-        theirs.post({ job, outcome: { kind: 'answered', item: { kind: 'answered', json } } })
+        theirs.post({ job, outcome: { kind: 'responded', item: { kind: 'responded', json } } })
       },
     }
     one.remove = queue.addWorker({ box: ours, cancelled, kill: () => one.killed++ })
@@ -82,7 +82,7 @@ test('the compute queue runs calls in FIFO order, one at a time per worker', asy
   assert.deepEqual(c.ids(), ['1', '2', '3'])
   const answers = await Promise.all([first, second, third])
   assert.deepEqual(
-    answers.map((outcome) => outcome.kind === 'answered' && 'json' in outcome.item && outcome.item.json),
+    answers.map((outcome) => outcome.kind === 'responded' && 'json' in outcome.item && outcome.item.json),
     ['one', 'two', 'three'],
   )
 })
@@ -96,7 +96,7 @@ test('a full compute queue rejects immediately, and accepts again once it has ca
   c.finish()
   const late = a.aside(call(1_000), HEAD, neverAborted)
   for (let i = 0; i < max + 1; i++) c.finish()
-  for (const one of [...taken, late]) assert.equal((await one).kind, 'answered')
+  for (const one of [...taken, late]) assert.equal((await one).kind, 'responded')
 })
 
 test('a caller that floods the queue leaves another caller a slot and every second turn', () => {
@@ -129,7 +129,7 @@ test('a call may queue for longer than the call timeout, up to a limit', async (
   await clock.advance(replicaRpcLimits.computeQueueTimeoutMs.value)
   assert.deepEqual(await waiting, { kind: 'full' })
   c.finish()
-  assert.equal((await running).kind, 'answered')
+  assert.equal((await running).kind, 'responded')
   assert.deepEqual(c.ids(), ['1'])
 })
 
@@ -158,7 +158,7 @@ test('removing an RPC thread cancels its calls and no others', async () => {
   c.finish()
   assert.deepEqual(c.ids(), ['1', '3'])
   c.finish()
-  assert.equal((await other).kind, 'answered')
+  assert.equal((await other).kind, 'responded')
 })
 
 test('a call whose worker exits is retried once, then fails', async () => {
@@ -170,7 +170,7 @@ test('a call whose worker exits is retried once, then fails', async () => {
   const second = computer()
   assert.deepEqual(second.ids(), ['1'])
   second.finish()
-  assert.equal((await once).kind, 'answered')
+  assert.equal((await once).kind, 'responded')
   const twice = a.aside(call(2), HEAD, neverAborted)
   second.remove()
   const third = computer()
@@ -189,7 +189,7 @@ test('an unresponsive compute worker is killed', async () => {
   c.remove()
   const next = computer()
   next.finish()
-  assert.equal((await stuck).kind, 'answered')
+  assert.equal((await stuck).kind, 'responded')
 })
 
 test('a full queue still accepts the next page of a started response', async () => {
@@ -199,5 +199,5 @@ test('a full queue still accepts the next page of a started response', async () 
   const page = a.aside({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, neverAborted)
   c.finish()
   c.finish()
-  assert.equal((await page).kind, 'answered')
+  assert.equal((await page).kind, 'responded')
 })

@@ -207,7 +207,7 @@ export function createComputeQueue(
 }
 
 const OUTCOME_LABELS = {
-  answered: { outcome: 'completed' },
+  responded: { outcome: 'completed' },
   notHeld: { outcome: 'head_unavailable' },
   tooLow: { outcome: 'block_unavailable' },
   full: { outcome: 'queue_full' },

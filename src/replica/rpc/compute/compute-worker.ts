@@ -109,11 +109,11 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       if (hasState && attempt.isStatePruned && methods.get(call.method)?.costClass !== 'compute')
         throw new HeadUnavailable(head.head)
       if (attempt.need !== undefined)
-        return queue.post({ job, outcome: { kind: 'answered', item: attempt.item }, need: attempt.need })
+        return queue.post({ job, outcome: { kind: 'responded', item: attempt.item }, need: attempt.need })
       metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
       const item = encodeIfLong(attempt.item)
       const outcome = {
-        kind: 'answered',
+        kind: 'responded',
         item,
         ...(attempt.next && { next: attempt.next }),
         ...(attempt.spool && { spool: attempt.spool }),

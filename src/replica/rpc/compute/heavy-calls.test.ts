@@ -135,20 +135,22 @@ function replica(
       id,
       ...('method' in call ? call : { method: 'eth_call', params: [call, 'latest'] }),
     }))
-    const answer = await handler.handle(utf8(JSON.stringify(body)), { signal: new AbortController().signal })
-    assert.ok('items' in answer)
-    const texts = answer.items.map((item) =>
+    const response = await handler.handle(utf8(JSON.stringify(body)), {
+      signal: new AbortController().signal,
+    })
+    assert.ok('items' in response)
+    const texts = response.items.map((item) =>
       'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : '{}',
     )
     const answers = texts.map((text) => JSON.parse(text) as { result?: string; error?: { code: number } })
-    return { ...answer, answers, numbers: answers.map(({ result }) => Number(result)) }
+    return { ...response, answers, numbers: answers.map(({ result }) => Number(result)) }
   }
   /** Sends a single call outside a batch, so that its result may be paged. */
   const sendOne = async (method: string) => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [] }))
-    const answer = await handler.handle(body, { signal: new AbortController().signal })
-    assert.ok('items' in answer)
-    return answer.items[0]
+    const response = await handler.handle(body, { signal: new AbortController().signal })
+    assert.ok('items' in response)
+    return response.items[0]
   }
   return { add, ask, askOne: sendOne, handler, sharedStatus, meter, chain, write, gaveWay: yields }
 }
@@ -161,9 +163,9 @@ test('a batch stops collecting large results under memory pressure', async () =>
     () => traced > 0,
   )
   const calls = [1, 2, 3].map((id) => ({ jsonrpc: '2.0', id, method: 'test_trace' }))
-  const answer = await handler.handle(utf8(JSON.stringify(calls)), new AbortController())
-  assert.ok('items' in answer)
-  assert.deepEqual([answer.items.map(({ kind }) => kind), traced], [['retry', 'retry', 'retry'], 1])
+  const response = await handler.handle(utf8(JSON.stringify(calls)), new AbortController())
+  assert.ok('items' in response)
+  assert.deepEqual([response.items.map(({ kind }) => kind), traced], [['retry', 'retry', 'retry'], 1])
 })
 
 test('a heavy call yields the CPU repeatedly', async () => {
@@ -190,7 +192,7 @@ test('a compute worker returns long responses as bytes and short ones as text', 
   const text = 'é'.repeat(20_000)
   for (const [result, kind] of [
     [text, 'encoded'],
-    ['short', 'answered'],
+    ['short', 'responded'],
   ] as const) {
     const { add, askOne } = replica(undefined, () => result)
     add()
@@ -233,7 +235,7 @@ test('an offloaded call gets a retryable error if the queue is full, and an inte
   const { items, answers } = await ask(LIGHT, HEAVY, HEAVY)
   assert.deepEqual(
     items.map(({ kind }) => kind),
-    ['answered', 'retry', 'answered'],
+    ['responded', 'retry', 'responded'],
   )
   assert.deepEqual(
     answers.map(({ error }) => error?.code),

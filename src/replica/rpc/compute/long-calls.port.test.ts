@@ -112,7 +112,7 @@ function compute() {
     }
     orders[0]?.(order)
     const outcome = results.at(-1)?.outcome
-    assert.ok(outcome?.kind === 'answered', outcome?.kind)
+    assert.ok(outcome?.kind === 'responded', outcome?.kind)
     return { text: textOf(outcome.item), bound }
   }
   const close = async () => {

@@ -29,7 +29,7 @@ export function streamPages(
       page = []
       if (next === undefined) return undefined
       const outcome = await more(next, reader.signal)
-      if (outcome.kind !== 'answered' || outcome.item.kind !== 'encoded')
+      if (outcome.kind !== 'responded' || outcome.item.kind !== 'encoded')
         throw new Fault(
           'replica/response-aborted',
           `cannot finish streamed response: ${REASONS[outcome.kind]}`,
@@ -42,7 +42,7 @@ export function streamPages(
 }
 
 const REASONS = {
-  answered: 'its next page failed',
+  responded: 'its next page failed',
   tooLow: 'its block is no longer served',
   notHeld: 'its block was removed by a reorg',
   full: 'too many heavy calls are queued',

@@ -49,7 +49,7 @@ export function createAccessList(runner: CallRunner, suggestedTip: (context: Rpc
     const at = { view, header, rules, gasMax: context.gasMax, pace: evmPace(context) }
     const { accessList, outcome } = findAccessList(runner, input, at)
     if (outcome.kind === 'missing') throw missingState(context)
-    if (outcome.kind === 'refused')
+    if (outcome.kind === 'rejected')
       throw failed('server', rejectionMessage(outcome, { ...input, accessList }, at))
     return {
       accessList: accessListJson(accessList),
@@ -66,7 +66,7 @@ function hasFeeField({ gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBl
 
 /** Formats geth's error message, which includes the hash of the transaction that the call would become. */
 function rejectionMessage(
-  { reason, suppliedGas: gas }: Extract<CallOutcome, { kind: 'refused' }>,
+  { reason, suppliedGas: gas }: Extract<CallOutcome, { kind: 'rejected' }>,
   call: CallInput & { readonly nonce: bigint },
   { header, rules: { chainId } }: CallContext,
 ): string {

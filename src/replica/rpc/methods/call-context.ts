@@ -83,7 +83,7 @@ export function callFailure(
       return failed('reverted', revertMessage(outcome.output), toHex(outcome.output))
     case 'halted':
       return failed('server', outcome.reason)
-    case 'refused': {
+    case 'rejected': {
       const { reason, suppliedGas } = outcome
       return failed(
         'server',

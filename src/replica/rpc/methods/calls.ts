@@ -73,7 +73,7 @@ export function estimatedGas(
       throw failed('server', estimate.reason)
     case 'failed': {
       const { outcome, gas } = estimate
-      if (outcome.kind === 'refused' && outcome.suppliedGas !== undefined)
+      if (outcome.kind === 'rejected' && outcome.suppliedGas !== undefined)
         throw failed('server', `failed with ${gas} gas: ${outcome.reason}`)
       throw callFailure(outcome, context)
     }

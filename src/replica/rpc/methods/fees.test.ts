@@ -94,9 +94,9 @@ interface History {
 }
 
 function feeHistory(params: readonly unknown[], context: RpcContext): History {
-  const answer = feeHistoryMethods.eth_feeHistory(params, context)
-  assert.ok(answer instanceof EncodedResult)
-  return JSON.parse(fromUtf8(answer.bytes)) as History
+  const response = feeHistoryMethods.eth_feeHistory(params, context)
+  assert.ok(response instanceof EncodedResult)
+  return JSON.parse(fromUtf8(response.bytes)) as History
 }
 
 function contextOf(snapshot: Snapshot, config: ChainConfig): RpcContext {
@@ -129,8 +129,8 @@ test('eth_feeHistory matches the reference implementation, both uncached and cac
         rewardsOf(snapshot, i + 1),
       )
       for (const _ of ['read', 'kept']) {
-        const answer = feeHistory([wanted.length, 'latest', PERCENTILES], context)
-        assert.deepEqual(answer.reward, expected)
+        const response = feeHistory([wanted.length, 'latest', PERCENTILES], context)
+        assert.deepEqual(response.reward, expected)
       }
       snapshot.release()
     }),
@@ -165,19 +165,19 @@ test('a long eth_feeHistory agrees with single-block queries, also when partly c
   fc.assert(
     fc.property(range, fc.constantFrom([50], [10, 50]), ({ last, count }, percentiles) => {
       const first = Math.max(0, last - count + 1)
-      const answer = ask(count, last, percentiles, shared)
+      const response = ask(count, last, percentiles, shared)
       const expected = alone.slice(first, last + 1)
-      assert.equal(answer.oldestBlock, quantityText(first))
+      assert.equal(response.oldestBlock, quantityText(first))
       assert.deepEqual(
-        answer.reward.map((each) => each.at(-1)),
+        response.reward.map((each) => each.at(-1)),
         expected.map(({ reward }) => reward[0]?.[0]),
       )
-      assert.ok(answer.reward.every(({ length }) => length === percentiles.length))
+      assert.ok(response.reward.every(({ length }) => length === percentiles.length))
       assert.deepEqual(
-        answer.gasUsedRatio,
+        response.gasUsedRatio,
         expected.flatMap(({ gasUsedRatio }) => gasUsedRatio),
       )
-      assert.deepEqual(answer.baseFeePerGas, [
+      assert.deepEqual(response.baseFeePerGas, [
         ...expected.map(({ baseFeePerGas }) => baseFeePerGas[0]),
         expected.at(-1)?.baseFeePerGas[1],
       ])

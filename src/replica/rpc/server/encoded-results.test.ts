@@ -67,7 +67,7 @@ function replica(cacheBytes: number) {
     const answer = await handler.handle(body, { signal: new AbortController().signal })
     assert.ok('items' in answer)
     const [item] = answer.items
-    if (item?.kind === 'answered') return item.json
+    if (item?.kind === 'responded') return item.json
     assert.equal(item?.kind, 'encoded')
     const text = fromUtf8(joinParts(item.parts))
     answer.free?.()

@@ -11,10 +11,10 @@ const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
 
 function filterStore() {
   const clock = createVirtualClock()
-  const answer = createFilterStore(clock)
+  const response = createFilterStore(clock)
   const ask = (asked: FilterRequest, client = 1): FilterStatus | 'overloaded' => {
     const { signal } = new AbortController()
-    const answered = answer(utf8(JSON.stringify(asked)), {
+    const answered = response(utf8(JSON.stringify(asked)), {
       head: undefined,
       signal,
       client,
@@ -22,7 +22,7 @@ function filterStore() {
     })
     if (answered instanceof Promise || 'kind' in answered) return 'overloaded'
     const [item] = answered.items
-    assert(item?.kind === 'answered')
+    assert(item?.kind === 'responded')
     return (JSON.parse(item.json) as { result: FilterStatus }).result
   }
   return { clock, ask }

@@ -75,6 +75,6 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
       put(id, { ...newest, client: (known ?? caller).client })
     }
     const status = request.ask === 'keep' ? statusOf(id) : before
-    return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify(status)) }] }
+    return { batch: false, items: [{ kind: 'responded', json: resultText('1', JSON.stringify(status)) }] }
   }
 }

@@ -41,7 +41,7 @@ function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = tr
     })
   return { ask, asked, logged }
 }
-const answered = (json: string): ResponseItem => ({ kind: 'answered', json })
+const answered = (json: string): ResponseItem => ({ kind: 'responded', json })
 const retry = (json: string): ResponseItem => ({ kind: 'retry', json })
 const forward: ResponseItem = { kind: 'forward', request: '{}', otherwise: '"otherwise"' }
 const silentItem: ResponseItem = { kind: 'silent' }

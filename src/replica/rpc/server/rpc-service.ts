@@ -201,7 +201,7 @@ export async function startRpcService(
     offload: deps.compute && createOffload(deps.compute, deps.spools),
     isShort,
   })
-  const gate = createGate(options, { isShort, refused: (reason) => rejected.add(1, { reason }) })
+  const gate = createGate(options, { isShort, onRejected: (reason) => rejected.add(1, { reason }) })
   const sockets = createWebSocketHandler({ ...deps, rpcHandler, gate }, scope)
   scope.spawn('open the link', async (signal) => {
     await orAborted(opened.promise, signal)
@@ -279,7 +279,7 @@ async function openLink(
   const isShort = (): boolean => memory?.isShort() === true
   const status: LinkServerDeps['status'] = () =>
     linkStatus({ store, sharedStatus, served, decided: decided(), clock, isShort: isShort() })
-  const answer: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
+  const response: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
   return startLinkServer(
     { address: options.link, member, secret: options.secret },
     {
@@ -287,7 +287,7 @@ async function openLink(
       clock,
       random,
       log,
-      handle: answer,
+      handle: response,
       forward: createFilterStore(clock),
       state: serveState,
       status,

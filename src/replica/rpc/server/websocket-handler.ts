@@ -47,21 +47,21 @@ export function createWebSocketHandler(
     client?: CallerKey,
   ): Promise<RpcResponse | undefined> => {
     try {
-      const answer = await rpcHandler.handle(body, { signal, client })
-      return 'kind' in answer ? undefined : answer
+      const response = await rpcHandler.handle(body, { signal, client })
+      return 'kind' in response ? undefined : response
     } catch (error) {
       if (!signal.aborted) log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
       return undefined
     }
   }
-  const answer: BodyHandler = async (body, { signal, client }) => {
+  const response: BodyHandler = async (body, { signal, client }) => {
     const answered = await ask(body, signal, client)
     if (answered === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
     return { jsons: responseTexts(answered), free: answered.free }
   }
   const events = createChainEvents({ request: ask, clock, log, metrics }, scope)
   return {
-    deps: { handle: answer, events, gate, clock, random, log, metrics },
+    deps: { handle: response, events, gate, clock, random, log, metrics },
     onHeadChange(store, moves) {
       for (const move of moves) events.addMove(move)
       const snapshot = store.snapshot()

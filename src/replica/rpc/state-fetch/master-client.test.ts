@@ -14,7 +14,7 @@ test('the master client fails over when an execution client does not respond, an
   const clock = createVirtualClock()
   const deps = { clock, random: createPrng(1), transport: createMemoryTransport(clock), log: silent }
   const chain = { cluster: 'c', chainId: 1, generation: 1, genesisHash: `0x${'00'.repeat(32)}` as BlockHash }
-  for (const kind of ['retry', 'answered'] as const)
+  for (const kind of ['retry', 'responded'] as const)
     await startLinkServer(
       {
         address: `unix:${kind}`,
@@ -29,7 +29,7 @@ test('the master client fails over when an execution client does not respond, an
       },
     )
   const ask = createMasterClient(
-    { name: 'r1', masters: ['unix:retry', 'unix:answered'], secret: undefined },
+    { name: 'r1', masters: ['unix:retry', 'unix:responded'], secret: undefined },
     { ...deps, chunks: createBufferPool(1_024, 1), signal: new AbortController().signal },
   )
   const next = async () => (await Promise.all([ask('eth_getProof', []), clock.advance(100)]))[0]

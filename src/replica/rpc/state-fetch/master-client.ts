@@ -82,7 +82,7 @@ export function createMasterClient(
     if (link === undefined) return undefined
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const outcome = await link.request({ body, deadlineMs: DEADLINE_MS }, { signal: deps.signal })
-    const text = outcome.kind === 'answer' ? responseText(outcome.response) : undefined
+    const text = outcome.kind === 'response' ? responseText(outcome.response) : undefined
     // This master's client is down or slow. The next master's client may be healthy.
     if (text === undefined && options.masters.length > 1) link.close()
     return text === undefined ? undefined : (JSON.parse(text) as { readonly result?: unknown }).result

@@ -81,11 +81,11 @@ test('StateFetcher stores missing keys with their code, and records absent accou
 
 test('StateFetcher stores nothing whose proof does not match the state root', async () => {
   const altered: ExecutionClientRpc = async (method, params) => {
-    const answer = (await honest(method, params)) as { accountProof: Hex[]; storageProof: object[] }
-    const [first] = answer.accountProof
+    const response = (await honest(method, params)) as { accountProof: Hex[]; storageProof: object[] }
+    const [first] = response.accountProof
     const node = fromHex(first as Hex)
     node[node.length - 1] = (node.at(-1) as number) ^ 1
-    return { ...answer, accountProof: [toHex(node)] }
+    return { ...response, accountProof: [toHex(node)] }
   }
   const missing = { contract: Lookup.missing, slot: Lookup.missing, nobody: Lookup.missing, code: undefined }
   assert.deepEqual(await kept(altered, [ACCOUNT, CONTRACT_SLOT]), { ...missing, balance: 0, value: 0 })

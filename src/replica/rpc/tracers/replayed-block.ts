@@ -131,7 +131,7 @@ export function executionResultOf(outcome: CallOutcome, context: RpcContext): Tr
       return { gasUsed: outcome.gasUsed, isFailed: outcome.kind === 'reverted', output: outcome.output }
     case 'halted':
       return { gasUsed: outcome.gasUsed, isFailed: true, output: new Uint8Array(0) }
-    case 'refused':
+    case 'rejected':
       throw failed(
         'server',
         outcome.suppliedGas === undefined ? outcome.reason : `tracing failed: ${outcome.reason}`,

@@ -308,7 +308,7 @@ export class Applier {
     return this.#halted !== undefined || (this.#pending.apply.at(-1)?.number ?? 0) >= voidFrom
   }
   #holdMs(): number {
-    const maxMs = this.#machine.goesBack() ? REWIND_HOLD_MS : Number.POSITIVE_INFINITY
+    const maxMs = this.#machine.allowRewind() ? REWIND_HOLD_MS : Number.POSITIVE_INFINITY
     return this.#hold.waitMs(this.#writer.head().number, this.#decidedHeads().head.number, maxMs)
   }
   #isHeld(): boolean {

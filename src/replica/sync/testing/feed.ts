@@ -37,7 +37,7 @@ export class Feed {
    * Publishes the generation record.
    * @param startBlock makes it an attached feed, whose replicas start without state
    */
-  async begin(agree = 1, goesBack = false, startBlock?: StartBlock): Promise<void> {
+  async begin(agree = 1, allowRewind = false, startBlock?: StartBlock): Promise<void> {
     const { header, config } = this.chain.genesis
     await this.publish('m1', {
       kind: 'generation',
@@ -47,7 +47,7 @@ export class Feed {
       base: refOf(header),
       baseHeader: header.rlp,
       baseStateRoot: toHex(header.stateRoot),
-      settings: { agree, ...(goesBack && { goesBack }) },
+      settings: { agree, ...(allowRewind && { allowRewind }) },
       ...(startBlock && { startBlock }),
     })
   }

@@ -93,7 +93,7 @@ function createRig(consumers: Readonly<Record<string, SubscriptionFilter>> = {})
       take({ kind: 'moved', ...moveOf(from, to), heads: heads.map(blockOf) })
     },
     /** Responds to reads until none is pending. */
-    answer() {
+    response() {
       for (let read = reads.shift(); read !== undefined; read = reads.shift())
         take({
           kind: 'read',
@@ -144,14 +144,14 @@ for (const [title, { from, to, ...expected }] of Object.entries(changes))
   test(`step emits events as geth does: ${title}`, () => {
     const rig = createRig(EVERY_KIND)
     rig.move(chainOf(from), chainOf(to))
-    rig.answer()
+    rig.response()
     for (const [id, events] of Object.entries(expected)) assert.deepEqual(rig.received(id), events, id)
   })
 
 test('step emits every intermediate head of the cluster, and no other block', () => {
   const rig = createRig(EVERY_KIND)
   rig.move(chainOf('0'), chainOf('0 1 2 3 4'), ['2', '4'])
-  rig.answer()
+  rig.response()
   assert.deepEqual(rig.received('heads'), ['header 2', 'header 4'])
   assert.deepEqual(rig.received('receipts'), ['first of 2, second of 2', 'first of 4, second of 4'])
 })
@@ -191,7 +191,7 @@ test('step filters new and removed logs by address, topics and block bounds', ()
   )
   rig.move(chainOf('0'), chainOf('0 1 2'))
   rig.move(chainOf('0 1 2'), chainOf('0'))
-  rig.answer()
+  rig.response()
   assert.deepEqual(rig.received('address'), ['+1.1', '+1.2', '+2.1', '+2.2', '-1.1', '-1.2', '-2.1', '-2.2'])
   assert.deepEqual(rig.received('topic'), ['+1.0', '+1.2', '+2.0', '+2.2', '-1.0', '-1.2', '-2.0', '-2.2'])
   assert.deepEqual(rig.received('any topic must exist'), [])
@@ -203,7 +203,7 @@ test('step emits only the receipts of selected transactions, and nothing if a bl
   const rig = createRig({ chosen: { kind: 'receipts', transactions: ['second of 2', 'other'] } })
   rig.move(chainOf('0'), chainOf('0 1'))
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
-  rig.answer()
+  rig.response()
   assert.deepEqual(rig.received('chosen'), ['second of 2'])
 })
 
@@ -215,7 +215,7 @@ test('step reads a block once, and only if a consumer needs it', () => {
   rig.open('c', ALL_RECEIPTS)
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
   assert.deepEqual(rig.reads, [{ kind: 'read', part: 'receipts', block: blockOf('2') }])
-  rig.answer()
+  rig.response()
   rig.move(chainOf('0 1 2'), chainOf('0 1 2b-'))
   assert.deepEqual(
     rig.reads.map((read) => read.block.hash),
@@ -228,7 +228,7 @@ test('step sends a new consumer only later moves, even while older ones are pend
   rig.move(chainOf('0'), chainOf('0 1'))
   rig.open('young', ALL_LOGS)
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
-  rig.answer()
+  rig.response()
   assert.deepEqual(rig.received('old'), ['+1.0', '+1.1', '+1.2', '+2.0', '+2.1', '+2.2'])
   assert.deepEqual(rig.received('young'), ['+2.0', '+2.1', '+2.2'])
 })
@@ -241,7 +241,7 @@ test('step closes only the consumers that wait for an unreadable block', () => {
   rig.reads.splice(0)
   rig.take({ kind: 'read', block: '1' as BlockHash, part: 'header', json: partOf('header', '1') })
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
-  rig.answer()
+  rig.response()
   assert.deepEqual(rig.lost, [{ kind: 'lose', ids: ['logs'], why: 'unreadable' }])
   assert.deepEqual(
     [rig.received('logs'), rig.received('young')?.length, rig.received('heads')?.length],
@@ -269,7 +269,7 @@ const steps = fc.array(
   fc.oneof(
     fc.record({ back: fc.nat(4), forward: fc.integer({ min: 1, max: 3 }) }),
     fc.record({ toggle: fc.nat(5) }),
-    fc.record({ answer: fc.nat(9) }),
+    fc.record({ response: fc.nat(9) }),
   ),
   { maxLength: 60 },
 )
@@ -312,7 +312,7 @@ test("step delivers each consumer's events in order, however late the blocks are
             rig.take({ kind: 'closed', id })
           }
         } else {
-          const [read] = rig.reads.splice(one.answer % Math.max(1, rig.reads.length), 1)
+          const [read] = rig.reads.splice(one.response % Math.max(1, rig.reads.length), 1)
           if (read !== undefined)
             rig.take({
               kind: 'read',
@@ -322,7 +322,7 @@ test("step delivers each consumer's events in order, however late the blocks are
             })
         }
       }
-      rig.answer()
+      rig.response()
       for (const [id, events] of expected) assert.deepEqual(rig.received(id), events)
     }),
   )

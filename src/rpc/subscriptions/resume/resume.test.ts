@@ -82,7 +82,7 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
                 number: chains.flat().find((block) => block.hash === hash)?.number,
                 parentHash: parents.get(hash),
               }
-        return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify(result)) }] }
+        return { batch: false, items: [{ kind: 'responded', json: resultText('1', JSON.stringify(result)) }] }
       },
     },
     scope,

@@ -38,7 +38,7 @@ const echo: BodyHandler = (body) => {
   return { jsons: calls.map(({ id, method }) => resultText(String(id), JSON.stringify(method))) }
 }
 
-function rig({ answer = echo, callerRequestsMax = 10_000, extraData = '0x' } = {}) {
+function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } = {}) {
   const scope = openScope('test')
   const meter = createMeterRegistry()
   const metrics = createEventMetrics(meter)
@@ -51,8 +51,8 @@ function rig({ answer = echo, callerRequestsMax = 10_000, extraData = '0x' } = {
     },
     scope,
   )
-  const gate = createGate({ callerRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, refused() {} })
-  const deps = { handle: answer, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
+  const gate = createGate({ callerRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, rejected() {} })
+  const deps = { handle: response, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
   const shared = sessionDeps(deps)
   let ended = 0
   const open = () => {
@@ -120,7 +120,7 @@ test('SocketSession sends each new head until the caller unsubscribes', async ()
 test("SocketSession starts a batch's subscriptions before its reads, and responds before the first event", async () => {
   const slow = Promise.withResolvers<void>()
   const { open, grow, scope } = rig({
-    answer: async (body, caller) => {
+    response: async (body, caller) => {
       await slow.promise
       return echo(body, caller)
     },
@@ -177,8 +177,11 @@ test('SocketSession sends cursors on request and resumes after one', async () =>
 
 test('SocketSession calls `sent` once a response is written, and not if the caller left before', async () => {
   let sent = 0
-  const answer: BodyHandler = async (body, caller) => ({ ...(await echo(body, caller)), sent: () => sent++ })
-  const { open, scope } = rig({ answer })
+  const response: BodyHandler = async (body, caller) => ({
+    ...(await echo(body, caller)),
+    sent: () => sent++,
+  })
+  const { open, scope } = rig({ response })
   const socket = open()
   socket.emitMessage(call(1, 'a'))
   await settle()
@@ -243,7 +246,7 @@ test('SocketSession sends a whole replay at once without closing the caller as s
 
 test('SocketSession limits the events held back for a slow batch', async () => {
   const { open, grow, scope } = rig({
-    answer: () => new Promise(() => {}),
+    response: () => new Promise(() => {}),
     extraData: `0x${'00'.repeat(MAX / 4)}`,
   })
   const socket = open()
@@ -257,7 +260,7 @@ test('SocketSession limits the events held back for a slow batch', async () => {
 })
 
 test('SocketSession still responds to an invalid call when over a limit', async () => {
-  const { open, scope } = rig({ answer: () => new Promise(() => {}), callerRequestsMax: 1 })
+  const { open, scope } = rig({ response: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
   socket.emitMessage(call(1, 'slow'))
   socket.emitMessage({ jsonrpc: '2.0', id: 2 })
@@ -269,7 +272,7 @@ test('SocketSession still responds to an invalid call when over a limit', async 
 })
 
 test('SocketSession rejects each call with its own id when over a limit', async () => {
-  const { open, scope } = rig({ answer: () => new Promise(() => {}), callerRequestsMax: 1 })
+  const { open, scope } = rig({ response: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
   socket.emitMessage(call(1, 'slow'))
   socket.emitMessage([call(2, 'a'), call(3, 'b')])
@@ -336,7 +339,7 @@ test('SocketSession responds to invalid JSON and then closes the connection', as
 test('SocketSession completes in-flight requests on drain and then closes', async () => {
   const slow = Promise.withResolvers<void>()
   const { open, scope, ended } = rig({
-    answer: async (body, caller) => {
+    response: async (body, caller) => {
       await slow.promise
       return echo(body, caller)
     },
@@ -377,7 +380,7 @@ function tracedChain(parentOf = (number: number) => `0x${number - 1}`): BodyHand
 }
 
 test('traceChain waits for its reader, and sends the blocks with transactions and the last block', async () => {
-  const { open, clock, scope } = rig({ answer: tracedChain() })
+  const { open, clock, scope } = rig({ response: tracedChain() })
   const socket = open()
   socket.unread = 1
   socket.emitMessage(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
@@ -404,7 +407,7 @@ test('traceChain waits for its reader, and sends the blocks with transactions an
 })
 
 test('traceChain never continues on another branch', async () => {
-  const { open, clock, scope } = rig({ answer: tracedChain(() => '0xff') })
+  const { open, clock, scope } = rig({ response: tracedChain(() => '0xff') })
   const socket = open()
   socket.emitMessage(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
   await settle()

@@ -154,7 +154,7 @@ export class SocketSession {
   async #onMessage(bytes: Uint8Array): Promise<void> {
     this.#confirm()
     const body = readBody(bytes)
-    if (body.kind === 'refused') {
+    if (body.kind === 'rejected') {
       this.#send([body.json])
       if (body.json === PARSE_ERROR) this.#close('malformed')
       return
@@ -184,7 +184,7 @@ export class SocketSession {
    */
   async #handle({ batch, items }: Calls, bytes: Uint8Array): Promise<void> {
     const started = items.map(async (item): Promise<LocalResponse> => {
-      if (item.kind === 'refused') return { json: item.json, newId: undefined }
+      if (item.kind === 'rejected') return { json: item.json, newId: undefined }
       return isSubscriptionCall(item.call) ? this.#subscriptions.handle(item.call) : undefined
     })
     const burst = this.#currentBurst()

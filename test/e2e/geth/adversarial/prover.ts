@@ -63,7 +63,7 @@ export function createProver(genesisText: string): Prover {
         trie: snapshot.trieRows(),
       })
       snapshot.release()
-      if (executed.kind === 'refused') assert.fail(`${what}: ${executed.reason}`)
+      if (executed.kind === 'rejected') assert.fail(`${what}: ${executed.reason}`)
       const { receipts, delta, deltaHash } = executed
       assert.equal(executionDifference(block, executed), undefined, what)
       const frame: Frame = {

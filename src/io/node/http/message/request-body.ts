@@ -11,10 +11,10 @@ export interface BodyReader {
   /** Consumes the body's bytes, starting at `from`. @returns the offset of the remaining bytes */
   take(bytes: Buffer, from: number): number
   /**
-   * `more`: incomplete. `whole`: `body` is complete. A number: the HTTP status with which to reject the
+   * `more`: incomplete. `complete`: `body` is set. A number: the HTTP status with which to reject the
    * request.
    */
-  readonly state: 'more' | 'whole' | number
+  readonly state: 'more' | 'complete' | number
   readonly body: Uint8Array
   /** The body bytes received so far. */
   readonly length: number
@@ -44,10 +44,10 @@ export function createSizedBody(length: number): BodyReader {
       store.publishTo(reader)
       if (store.length < length) return end
     }
-    reader.state = 'whole'
+    reader.state = 'complete'
     return end
   })
-  if (length === 0) reader.state = 'whole'
+  if (length === 0) reader.state = 'complete'
   return reader
 }
 
@@ -105,7 +105,7 @@ export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }
   const endLine = (): void => {
     if (expected === 'size') return beginChunk(SIZE_LINE.exec(line)?.[1])
     if (line === '') {
-      if (expected === 'trailer') state = 'whole'
+      if (expected === 'trailer') state = 'complete'
       else expected = 'size'
     } else if (expected !== 'trailer' || !TRAILER_LINE.test(line)) state = 400
   }

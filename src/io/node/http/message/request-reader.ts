@@ -124,7 +124,7 @@ export class RequestReader {
     this.#advance(reader.take(this.#unparsed, 0))
     if (reader.state === 'more') return undefined
     if (reader.state === 413) return tooLarge(head, this.#limits.bodyBytesMax)
-    if (reader.state !== 'whole') return new Rejection(reader.state, 'malformed chunked body')
+    if (reader.state !== 'complete') return new Rejection(reader.state, 'malformed chunked body')
     this.#body = undefined
     return reader.body
   }

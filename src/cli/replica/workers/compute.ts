@@ -46,7 +46,7 @@ const neverSet = new Int32Array(new SharedArrayBuffer(4))
 const data = workerData as ComputerThreadData
 const { options, queue } = data
 
-await runThread('computer', async ({ scope }) => {
+await runThread('compute', async ({ scope }) => {
   // After the start, for which the whole replica waits. Only root could raise a priority that is lower already.
   setImmediate(() => setPriority(Math.max(PRIORITY, getPriority())))
   installCommittedCore()

@@ -32,7 +32,7 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 
 const { options, sharedStatus, meterPort } = workerData as ApplierThreadData
 
-await runThread('copier', async ({ scope, onOrder }) => {
+await runThread('state-sync', async ({ scope, onOrder }) => {
   installCommittedCore()
   const copy = openCopy(options, 'writer', scope)
   const meter = createThreadMeter(meterPort, 'state_sync', scope)

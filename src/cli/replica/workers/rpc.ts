@@ -74,7 +74,7 @@ const DRAIN_TIMEOUT_MS = 10_000
 const data = workerData as AnswererThreadData
 const { options, memory, applier, link } = data
 
-await runThread('answerer', async ({ scope, onOrder, say, end }) => {
+await runThread('rpc', async ({ scope, onOrder, say, end }) => {
   installCommittedCore()
   const log = loggerFor(options.id, options)
   const meter = createThreadMeter(data.meterPort, 'rpc', scope)
