@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { slotAt } from '#chain/delta/delta-builder.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'

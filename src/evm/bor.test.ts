@@ -3,7 +3,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { borConfig } from '#chain/testing/other-configs.ts'
 import type { Log } from '#chain/transaction/receipt.ts'

@@ -2,7 +2,7 @@
  * Differential test of the fast interpreter loop (`crates/evm/src/fast_path.rs`) against plain revm, which
  * runs when steps are traced.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createEvm } from '#wasm/evm.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { fillFees } from './fill-fees.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { createWorld } from './testing/world.ts'

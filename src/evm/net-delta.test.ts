@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { SigningKey } from 'ethers'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { accountAt, slotAt } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'

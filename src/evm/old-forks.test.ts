@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { accountAt, makeDelta, slotAt } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { stateRoot } from '#chain/block/roots.ts'

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'

@@ -39,7 +39,7 @@ import { FilterCache } from './filters/filter-cache.ts'
 import { createFilterRecords } from './filters/records.ts'
 import { createServedHeads } from './filters/served-heads.ts'
 import { GatewayGroup } from './group/gateway-group.ts'
-import type { FrontSettings } from './group/options.ts'
+import type { GroupSettings } from './group/options.ts'
 import { FreshnessChecker } from './group/freshness.ts'
 import { readHash } from './group/read-hash.ts'
 import { createHead, type HeadDeps } from '#gateway/head/head.ts'
@@ -66,7 +66,7 @@ const POOLED_CHUNKS_MAX = 512
 const NONCE_BYTES = 4
 
 export interface GroupConfig {
-  readonly settings: Omit<FrontSettings, 'id' | 'secret'>
+  readonly settings: Omit<GroupSettings, 'id' | 'secret'>
   readonly control: GroupStore
 }
 
@@ -266,7 +266,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   scope.defer(() => head.close())
   const gate = createGate(options, {
     isShort,
-    rejected(reason) {
+    onRejected(reason) {
       metrics.requestsRejected.add(1, { reason })
       if (isShort()) cache.clear()
       failures.count()

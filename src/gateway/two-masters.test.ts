@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createDirectory } from '#link/directory.ts'

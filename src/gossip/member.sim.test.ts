@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import type { Frame } from '#gossip/codec/frames.ts'
 import { aggregate, holders, snapshotHolders } from './membership/query-results.ts'
 import { directoryOf, snapshotServers, stateServers } from './membership/discovery.ts'
@@ -12,7 +12,7 @@ import { inspectGossip } from './inspect.ts'
 import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
 import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
 
-installCommittedCore()
+installCommittedWasm()
 
 /** Returns the distinct health values that the observers report for the targets. */
 function verdicts(observers: readonly TestMember[], targets: readonly TestMember[]): string {

@@ -1,9 +1,7 @@
-/**
- * Options of every process that can be a member. With neither of them, a process has no part in the overlay.
- */
+/** Gossip options, common to all roles. A process that sets neither does not take part in gossip. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
-export const overlayOptions = {
+export const gossipOptions = {
   join: {
     flag: 'join',
     type: 'list',
@@ -22,4 +20,4 @@ export const overlayOptions = {
   },
 } as const satisfies OptionTable
 
-export type OverlayOptions = OptionValues<typeof overlayOptions>
+export type GossipOptions = OptionValues<typeof gossipOptions>

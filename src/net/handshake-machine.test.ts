@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
 import { utf8 } from '#lib/bytes.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import {
   type ServiceRequest,
   type Caller,

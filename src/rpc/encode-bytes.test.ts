@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import { anyTransaction } from '#chain/testing/any-transaction.ts'

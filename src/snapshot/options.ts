@@ -1,8 +1,8 @@
 /** Options of processes that use snapshots. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
-/** As a place of a replica: the members of the overlay that give snapshots. */
-export const OVERLAY = 'gossip'
+/** The snapshot location with which a replica fetches snapshots from gossip members. */
+export const GOSSIP_LOCATION = 'gossip'
 
 export const repositoryOptions = {
   snapshots: {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
@@ -106,7 +106,7 @@ function dumpSnapshot(snapshot: Snapshot, last: number): unknown {
     return {
       ...{
         hash,
-        place: context,
+        logContext: context,
         logs,
         hashes: snapshot.transactionHashes(number),
         first: transactionHash?.(0),

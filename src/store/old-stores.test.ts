@@ -4,7 +4,7 @@
  * so a release that changes a layout has to migrate the store in place. Run with `UPDATE=1` once, in the
  * release that introduces a schema, to write its file.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { code, returning } from '#evm/testing/bytecode.ts'
 import { address, createWorld } from '#evm/testing/world.ts'

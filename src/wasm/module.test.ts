@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { fromHex, toHex, utf8 } from '#lib/bytes.ts'
 import { keccak256, sha256 } from './keccak.ts'
 import { recoverAddress } from './recover.ts'

@@ -43,7 +43,7 @@ function timeUs(work: () => unknown): number {
 
 async function workOf(project: string) {
   const load = <T>(path: string) => import(join(project, path)) as Promise<T>
-  await load('test/support/core.ts')
+  await load('test/support/wasm.ts')
   const recorded = await load<typeof import('#test/conformance/runner/recorded-block.ts')>(
     'test/conformance/runner/recorded-block.ts',
   )

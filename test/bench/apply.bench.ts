@@ -4,7 +4,7 @@
  * --beside DIR it is the applier of another checkout. --trie 1 adds a store with a state trie. --horizon N keeps N blocks.
  */
 import { join, resolve } from 'node:path'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
@@ -117,7 +117,7 @@ function tidyInSteps(applier: BenchReplica, meters: Meters, server: string): voi
 
 async function codeOf(checkout: string): Promise<typeof OWN> {
   const load = (file: string) => import(join(resolve(checkout), 'test', file))
-  await load('support/core.ts')
+  await load('support/wasm.ts')
   return { ...(await load('bench/m1/preload.ts')), ...(await load('bench/m1/replica.ts')) }
 }
 

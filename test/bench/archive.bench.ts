@@ -4,7 +4,7 @@
  * also shows whether memory and time per block grow. Flags: --slots, --blocks. A run takes minutes; SIGSTOP
  * and SIGCONT pause and resume it.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { readFileSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
 import { createZstd } from '#io/node/compress/zstd.ts'

@@ -6,7 +6,7 @@
  * covers all threads of this process. Flags: --slots, --blocks, --trie (1 for stores with a state trie),
  * --feed embedded|kafka, --reader 0 to disable the read-ahead thread.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'

@@ -10,7 +10,7 @@ import { DEVNET_CHAIN_ID, Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { callData, fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { startCluster } from '#test/support/cluster.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 

@@ -3,7 +3,7 @@
  * compares the index of logs with the scan of blooms. The figures are CPU time per returned log, and per
  * block of the range if nothing matches. Flag: --blocks.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { fromUtf8, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'

@@ -3,7 +3,7 @@
  * real processes, and the answer passes from the replica through the gateway. The same logs, asked for block by block, must have the same
  * bytes. Flags: --mb (of the answer), --log-kb (data of a log), --mb-per-second (that the client reads).
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { createHash } from 'node:crypto'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { type IncomingMessage, request } from 'node:http'

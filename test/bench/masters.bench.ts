@@ -4,7 +4,7 @@
  * twice that time. And it reports the delay of a block when the leading master is killed just before it. It
  * runs on the embedded feed and on a Kafka broker. Flags: --feed, --blocks, --kills, --transactions.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -6,7 +6,7 @@
  * embedded feed and on a Kafka broker. Flags: --blocks, --transactions, --feed embedded or kafka, and
  * --masters and --replicas for a single cluster size.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

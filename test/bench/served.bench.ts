@@ -6,7 +6,7 @@
  * one value or several with commas; --blocks N; --keep FILE stores the results in a file and skips rows that
  * the file already has, so that a table can be measured in several runs.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { execFileSync } from 'node:child_process'
 import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'

@@ -3,7 +3,7 @@
  * from the M1 benchmark workload, in memory cgroups of decreasing size. No process may be OOM-killed, every
  * replica must become ready, and none may take several times as long as without a limit.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

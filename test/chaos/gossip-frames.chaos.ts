@@ -3,7 +3,7 @@
  * (gossip/testing/fuzz.ts).
  */
 import { setImmediate } from 'node:timers/promises'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { fuzzMember } from '#gossip/testing/fuzz.ts'
 import { wholeFlag } from '#tools/flags.ts'
@@ -18,7 +18,7 @@ export const scenario: ChaosScenario = {
   summary: 'authenticated peers send a gossip member random and hostile frames',
   flags: ['frames', 'seed'],
   async run({ quick, flags, log }) {
-    installCommittedCore()
+    installCommittedWasm()
     const frames = wholeFlag(flags, 'frames', quick ? 500_000 : 10_000_000)
     // Capturing stack traces for rejected frames would take a third of the run time.
     using stack = new DisposableStack()

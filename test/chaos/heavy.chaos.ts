@@ -3,7 +3,7 @@
  * arrive: long fee histories, wide log ranges, proofs of 1,024 slots and calls of 50 Mgas. Every response
  * must be correct, no replica may be evicted as dead, and no light read may fail.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -55,7 +55,7 @@ export const scenario: ChaosScenario = {
       cluster,
       stack,
       log,
-      locationArgs: ['--snapshots', s3.place, '--s3-endpoint', s3.endpoint],
+      locationArgs: ['--snapshots', s3.location, '--s3-endpoint', s3.endpoint],
     }
     const kills = await snapshotAndTrim(context)
     const counts = {

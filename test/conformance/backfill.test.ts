@@ -78,7 +78,7 @@ function attached() {
       {
         blocks = Number.POSITIVE_INFINITY,
         lies = [untampered],
-        hasRoom = true,
+        hasSpace = true,
         members = undefined as BackfillDeps['members'],
       } = {},
     ) {
@@ -92,7 +92,7 @@ function attached() {
         clients: lies.map(client),
         members,
         sharedStatus,
-        hasFreeSpace: () => hasRoom,
+        hasFreeSpace: () => hasSpace,
       }
       const running = runBackfill(
         { blocks, loadPercent: 10 },
@@ -137,7 +137,7 @@ test(
   skip,
   async () => {
     const { store, sharedStatus, clock, start, run } = attached()
-    assert.equal((await run(3_000, { hasRoom: false })).oldest, BASE + 1)
+    assert.equal((await run(3_000, { hasSpace: false })).oldest, BASE + 1)
     assert.deepEqual(await run(1_505), { oldest: 40, seconds: 4 })
     const { chainFrom, backfilledFrom, syncProgress } = linkStatus({
       store,

@@ -17,7 +17,7 @@ import { type RpcHandler, createRpcHandler } from '#replica/rpc/batch/rpc-handle
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 
 export interface ExecutedChain {
   /** The key-value database behind the store. */

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
 import type { RecordLog, TrimmableLog } from '#io/record-log/record-log.ts'
-import './core.ts'
+import './wasm.ts'
 import { DroverProcess } from './drover-process.ts'
 import { freePort } from './free-port.ts'
 

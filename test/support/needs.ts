@@ -48,7 +48,7 @@ export function anvilPath(): string | undefined {
   }
 }
 
-const there: Record<Program, () => boolean> = {
+const isInstalled: Record<Program, () => boolean> = {
   geth: () => existsSync(GETH),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
   s3: () => existsSync(VERSITYGW),
@@ -96,7 +96,7 @@ type Program =
  */
 export function needs(...wanted: readonly Need[]): { skip?: string } {
   const required = (process.env['DROVER_TEST_REQUIRE'] ?? '').split(',')
-  const missing = wanted.filter((need) => !(isSuite(need) ? existsSync(testData(need)) : there[need]()))
+  const missing = wanted.filter((need) => !(isSuite(need) ? existsSync(testData(need)) : isInstalled[need]()))
   const must = missing.filter((need) => required.includes(isSuite(need) ? 'data' : need))
   if (must.length > 0) throw new Error(remedies(must))
   return missing.length > 0 ? { skip: remedies(missing) } : {}

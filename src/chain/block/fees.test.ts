@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { faultCode } from '#lib/fault.ts'
 import { blobBaseFee, fakeExponential, nextBaseFee, nextExcessBlobGas } from './fees.ts'
 import type { Header } from '#chain/header/header.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { firstDifference } from './delta-difference.ts'
 

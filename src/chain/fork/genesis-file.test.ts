@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { toHex } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import { parseGenesis } from './genesis-file.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import type { Header } from './header.ts'
 import { headerDifference } from './header-rules.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'

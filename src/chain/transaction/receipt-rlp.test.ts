@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { concatBytes, equalBytes, toHex, utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'

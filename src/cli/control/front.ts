@@ -4,16 +4,16 @@ import { checkOverlayAddress } from '#cli/gossip/join.ts'
 import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { isLocal } from '#io/net/transport.ts'
 import type { OptionValues } from '#lib/options.ts'
-import type { frontOptions } from '#gateway/group/options.ts'
+import type { gatewayGroupOptions } from '#gateway/group/options.ts'
 import type { GroupConfig } from '#gateway/gateway.ts'
 import { hostOf } from '#gossip/membership/discovery.ts'
-import type { OverlayOptions } from '#gossip/options.ts'
+import type { GossipOptions } from '#gossip/options.ts'
 import type { ControlSettings } from './open.ts'
 import { frontIn, wrong } from './options.ts'
 
 /** Undefined for a gateway that is alone. @throws Fault options/*, handshake/secret-required */
 export async function sharingFor(
-  values: OptionValues<typeof frontOptions> & OverlayOptions & Partial<ControlSettings>,
+  values: OptionValues<typeof gatewayGroupOptions> & GossipOptions & Partial<ControlSettings>,
   { log, scope, secret }: Runtime,
 ): Promise<GroupConfig | undefined> {
   if (values.control === undefined) {

@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
 import * as v from 'valibot'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
 import { readPem, type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { type ControlClient, openControlClient } from '#control/client/client.ts'
@@ -40,7 +40,7 @@ export function openControl(settings: ControlSettings, log: Logger): Control | C
   const tls = etcdTlsIn(settings, scheme)
   if (scheme !== undefined)
     return openEtcdControl({ ...options, namespace }, { ...deps, gateway: createEtcdGateway(tls) })
-  installCommittedCore() // hashes of the handshake
+  installCommittedWasm() // hashes of the handshake
   const call = { role: 'operator', name: `${hostname()}/${process.pid}`, secret: secretIn(settings) } as const
   const kept = cacheOf<KnownMembers>(
     {

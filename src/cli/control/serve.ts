@@ -12,7 +12,7 @@ import { memoryLimits, memoryOptions } from '#io/memory-guard.ts'
 import { controlMemberLimits } from '#control/server/limits.ts'
 import { memberOptions } from '#control/server/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
-import { overlayOptions } from '#gossip/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 
 export const runtimeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
 
@@ -34,7 +34,7 @@ export const controlServeCommand = defineCommand({
     'join',
     'secret-file',
   ],
-  options: { ...memberOptions, ...overlayOptions, ...memoryOptions, ...runtimeOptions },
+  options: { ...memberOptions, ...gossipOptions, ...memoryOptions, ...runtimeOptions },
   limits: {
     ...controlLimits,
     ...controlMemberLimits,

@@ -4,14 +4,14 @@ import { loggerFor } from '#cli/shared/logging.ts'
 import { switchFeed } from '#gateway/group/store.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { frontOptions } from '#gateway/group/options.ts'
+import { gatewayGroupOptions } from '#gateway/group/options.ts'
 import { clientOptions, say } from './client-command.ts'
 import { frontIn, wrong } from './options.ts'
 
 const options = {
   generation: { flag: 'generation', type: 'integer', min: 1, value: 'n', help: 'Generation to serve' },
   cluster: { flag: 'cluster', type: 'text', value: 'id', help: 'Cluster to serve' },
-  group: { ...frontOptions.group, help: 'Gateway group to switch' },
+  group: { ...gatewayGroupOptions.group, help: 'Gateway group to switch' },
   timeoutMs: {
     flag: 'timeout',
     type: 'duration',

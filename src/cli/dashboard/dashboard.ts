@@ -10,7 +10,7 @@ import { startDashboard } from '#dashboard/dashboard.ts'
 import { dashboardLimits } from '#dashboard/limits.ts'
 import { dashboardOptions } from '#dashboard/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
-import { overlayOptions } from '#gossip/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 import { accessIn, accessOptions } from './access.ts'
 import { clusterAccess, clusterIn } from './cluster.ts'
 import { readWebFiles } from './web-files.ts'
@@ -38,7 +38,7 @@ export const dashboardCommand = defineCommand({
     'dashboard-token-file',
     'secret-file',
   ],
-  options: { ...dashboardOptions, ...accessOptions, ...overlayOptions, ...clusterAccess },
+  options: { ...dashboardOptions, ...accessOptions, ...gossipOptions, ...clusterAccess },
   limits: { ...httpLimits, ...dashboardLimits, ...gossipLimits },
   async run({ values }) {
     const { token, certificate } = accessIn(values)

@@ -1,8 +1,8 @@
 /** `drover status`: prints the cluster's health once, as a live view (`--watch`), or as gossip sees it (`--members`). */
-import { fetchMasterPlaces, mastersOptions } from '#cli/feed/master-place.ts'
+import { fetchMasterPositions, mastersOptions } from '#cli/feed/master-place.ts'
 import { memberQueryOptions, printMembers } from '#cli/gossip/members.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { secretIn } from '#cli/shared/secret.ts'
 import { snapshotLines } from '#cli/snapshot/standing.ts'
 import { statusFromGateway } from '#dashboard/model/view-model.ts'
@@ -56,14 +56,14 @@ export const statusCommand = defineCommand({
     if (values.watch && (values.members || values.json))
       throw new Fault('options/invalid', '--watch cannot be combined with --members or --json')
     if (values.watch) return watchCluster(values)
-    installCommittedCore() // the handshake needs its hash functions
+    installCommittedWasm() // the handshake needs its hash functions
     return values.members ? printMembers(values) : printStatus(values)
   },
 })
 
 async function printStatus(values: OptionValues<typeof options>): Promise<void> {
   const status = await fetchStatus(values.gatewayUrl)
-  const places = values.masters && (await fetchMasterPlaces(values.masters, secretIn(values)))
+  const places = values.masters && (await fetchMasterPositions(values.masters, secretIn(values)))
   const snapshots = values.snapshots.length > 0 ? await snapshotLines(values) : undefined
   const nextForks = await fetchNextForks(values.gatewayUrl)
   process.stdout.write(

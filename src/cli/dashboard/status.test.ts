@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
-import { fetchMasterPlaces, type MasterPlace } from '#cli/feed/master-place.ts'
+import { fetchMasterPositions, type MasterPlace } from '#cli/feed/master-place.ts'
 import { renderMasters, renderStatus } from './status.ts'
 
 const kept = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPlace => ({
@@ -97,7 +97,10 @@ test('a master that has not read the feed to its end says nothing of its checkpo
 async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
   try {
     await once(server, 'listening')
-    return await fetchMasterPlaces([`http://127.0.0.1:${(server.address() as AddressInfo).port}`], undefined)
+    return await fetchMasterPositions(
+      [`http://127.0.0.1:${(server.address() as AddressInfo).port}`],
+      undefined,
+    )
   } finally {
     server.closeAllConnections()
     server.close()

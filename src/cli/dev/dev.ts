@@ -19,7 +19,7 @@ import { type Child, superviseChild } from './supervisor.ts'
 import { type Endpoints, readyLine } from './ready-line.ts'
 import { startRoles } from './roles.ts'
 import { startTraffic } from './traffic.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
@@ -28,7 +28,7 @@ import { lockHolderPid, lockDirectory } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
-import { copyOptions } from '#replica/state-sync/options.ts'
+import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { isDevNodeVersion as isDevClient } from '#master/source/dev-node.ts'
 import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
@@ -119,8 +119,8 @@ const options = {
     help: 'Print only one line of JSON, with the URLs of the gateways, replicas and dashboard, once they all respond',
   },
   ...backfillOptions,
-  syncDutyCyclePercent: copyOptions.syncDutyCyclePercent,
-  freeDiskBytesMin: copyOptions.freeDiskBytesMin,
+  syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
+  freeDiskBytesMin: stateSyncOptions.freeDiskBytesMin,
   ...logOptions,
   logLevel: { ...logOptions.logLevel, default: 'warn' },
 } as const satisfies OptionTable
@@ -211,7 +211,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   parseBackfillBlocks(values) // refuses a wrong value before a role does
   if (values.genesisPath !== undefined) {
     // Also checked here, so that an invalid file gives one clear error instead of one from each role.
-    installCommittedCore()
+    installCommittedWasm()
     readGenesis(values.genesisPath)
   }
   if (values.clientUrl !== undefined) await requireClient(values.clientUrl)

@@ -2,7 +2,7 @@
  * `drover feed upgrade` lets the masters of a feed write the newest schema of this release. A process that cannot read the new records ends,
  * so the command refuses while a gateway knows such a process.
  */
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
@@ -39,7 +39,7 @@ export const feedRaiseCommand = defineCommand({
   examples: ['drover feed upgrade --feed 127.0.0.1:8650 --gateway http://127.0.0.1:8545'],
   options: { ...options, ...feedOptions },
   async run({ values }) {
-    installCommittedCore() // hashes of the handshake
+    installCommittedWasm() // hashes of the handshake
     const schema = RECORD_VERSIONS_WRITTEN.to
     const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
     try {

@@ -1,6 +1,6 @@
 /** `drover feed verify` checks a feed from its first record to its last; `drover feed copy` puts one onto another, embedded or Kafka. */
 import { describeBlock } from '#chain/block/block-ref.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -15,7 +15,7 @@ import { defineCommand } from '#cli/shared/command.ts'
 import { feedAddress, feedChainId, oneFeedOptions } from './address.ts'
 import { readAll } from './read-all.ts'
 
-const copyOptions = {
+const stateSyncOptions = {
   from: {
     ...feedAddress,
     flag: 'from',
@@ -33,7 +33,7 @@ export const feedVerifyCommand = defineCommand({
   examples: ['drover feed verify --feed 127.0.0.1:8650'],
   options: { ...oneFeedOptions, ...feedOptions },
   async run({ values }) {
-    installCommittedCore()
+    installCommittedWasm()
     const open = feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })
     const log = await open()
     const check = createCheck()
@@ -59,9 +59,9 @@ export const feedCopyCommand = defineCommand({
   examples: [
     'drover feed copy --from 127.0.0.1:8650 --chain-id 1 \\\n    --to kafka://127.0.0.1:9092/mainnet',
   ],
-  options: { ...copyOptions, ...feedOptions },
+  options: { ...stateSyncOptions, ...feedOptions },
   async run({ values }) {
-    installCommittedCore() // hashes of the handshake
+    installCommittedWasm() // hashes of the handshake
     // One after the other: loading Kafka's client blocks this thread, and a handshake under way would time out.
     const from = await feedOpener(values.from, values, {
       chainId: chainIn({ feed: values.from, chainId: values.chainId }),

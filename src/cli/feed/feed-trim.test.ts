@@ -3,7 +3,7 @@ import test from 'node:test'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
 import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { whyNotTrim, whyOtherFeed } from './feed-trim.ts'
-import { fetchMasterPlaces, type MasterPlace } from './master-place.ts'
+import { fetchMasterPositions, type MasterPlace } from './master-place.ts'
 
 const replica = (id: string, position: number | null): ReplicaSummary => ({
   ...{ address: id, id, phase: position === null ? 'unreachable' : 'ready', position },
@@ -77,7 +77,7 @@ test('a retired master stops no trim, and the others stay protected', () => {
 })
 
 test('a master that is away is named, with what can be done', async () => {
-  const away = await fetchMasterPlaces(['http://127.0.0.1:1'], undefined)
+  const away = await fetchMasterPositions(['http://127.0.0.1:1'], undefined)
   assert.match(
     whyMasters(10, master('m1', 200, ['m1', 'm2']), ...away),
     /127\.0\.0\.1:1 does not say where it stands.*--ignore-masters/,

@@ -1,5 +1,5 @@
 /** `drover feed trim` drops the oldest records of a feed by hand, and refuses if a known member still needs them. */
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions, generationIn, neededTrimSecret } from '#cli/shared/feed.ts'
 import { secretIn, trimSecretOptions } from '#cli/shared/secret.ts'
 import { Fault } from '#lib/fault.ts'
@@ -10,7 +10,7 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { oneFeedOptions } from './address.ts'
-import { fetchMasterPlaces, type MasterPlace, mastersOptions, unheardMasters } from './master-place.ts'
+import { fetchMasterPositions, type MasterPlace, mastersOptions, unheardMasters } from './master-place.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 
 const options = {
@@ -65,10 +65,13 @@ export const feedTrimCommand = defineCommand({
   async run({ values }) {
     const { before } = values
     const trimSecret = neededTrimSecret(values)
-    installCommittedCore() // hashes of the handshake
+    installCommittedWasm() // hashes of the handshake
     const known = {
       statuses: await Promise.all((values.gateways ?? []).map(fetchStatus)),
-      masters: await fetchMasterPlaces(values.ignoreMasters ? [] : (values.masters ?? []), secretIn(values)),
+      masters: await fetchMasterPositions(
+        values.ignoreMasters ? [] : (values.masters ?? []),
+        secretIn(values),
+      ),
     }
     const no = whyNotTrim(before, known, values)
     if (no !== undefined) throw new Fault('feed/trim', no, { before })

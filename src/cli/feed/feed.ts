@@ -1,6 +1,6 @@
 /** `drover feed serve` hosts the embedded feed; `drover feed inspect` shows the records of a feed. */
 import { describeBlock } from '#chain/block/block-ref.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
@@ -25,7 +25,7 @@ import { createFeedHostEndpoints } from '#feed/server/endpoints.ts'
 import { checkRetention, runRetention } from '#feed/server/retention.ts'
 import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { gossipLimits } from '#gossip/limits.ts'
-import { overlayOptions } from '#gossip/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
 import { oneFeedOptions } from './address.ts'
@@ -53,7 +53,7 @@ export const feedServeCommand = defineCommand({
   ],
   options: {
     ...feedHostOptions,
-    ...overlayOptions,
+    ...gossipOptions,
     ...secretOptions,
     ...trimSecretOptions,
     ...tlsOptions,
@@ -142,7 +142,7 @@ export const feedInspectCommand = defineCommand({
     rejectFlagsWithout('--summary', values.summary, { options: { quick: inspectOptions.quick }, origins })
     if (values.summary && [origins.from, origins.limit, origins.follow].includes('flag'))
       throw new Fault('options/invalid', '--summary cannot be combined with --from, --limit or --follow')
-    installCommittedCore() // hashes of the handshake
+    installCommittedWasm() // hashes of the handshake
     const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
     if (values.summary) {
       process.stdout.write(await summarizeFeed(log, values))

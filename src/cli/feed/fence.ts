@@ -1,6 +1,6 @@
 /** `drover fence`: shuts a master out. Another master checks the fence against the feed and appends it. */
 import { defineCommand } from '#cli/shared/command.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
 import { secretIn, secretOptions } from '#cli/shared/secret.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -38,7 +38,7 @@ export const fenceCommand = defineCommand({
     const [master, ...more] = operands
     if (master === undefined || more.length > 0)
       throw new Fault('options/invalid', 'name one master by its id: drover fence MASTER --from N')
-    installCommittedCore() // hashes of the proof
+    installCommittedWasm() // hashes of the proof
     const { from, masterUrl } = values
     const secret = secretIn(values)
     const { status, text } = await send({ master, from }, masterUrl, secret)

@@ -44,7 +44,7 @@ const NO_CLIENT = 'file'
 const KEPT_NOTHING = 0
 
 /** The place of each master, in the order of the addresses. */
-export function fetchMasterPlaces(
+export function fetchMasterPositions(
   urls: readonly string[],
   secret: string | undefined,
 ): Promise<readonly MasterPlace[]> {

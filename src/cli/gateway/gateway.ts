@@ -21,7 +21,7 @@ import { memoryLimits, startMemoryGuard } from '#io/memory-guard.ts'
 import { openScope } from '#lib/scope.ts'
 import { traceLimits } from '#telemetry/tracing/tracer.ts'
 import { type Gateway, startGateway } from '#gateway/gateway.ts'
-import { frontOptions } from '#gateway/group/options.ts'
+import { gatewayGroupOptions } from '#gateway/group/options.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { gatewayOptions } from '#gateway/options.ts'
 import { accessLimits } from '#gateway/auth/limits.ts'
@@ -29,7 +29,7 @@ import { routeOptions } from '#gateway/forward/options.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
 import { unlistedReplicas } from '#gossip/membership/discovery.ts'
 import { gossipLimits } from '#gossip/limits.ts'
-import { overlayOptions } from '#gossip/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { edgeOptions } from './options.ts'
 import { outsideFor } from './outside.ts'
@@ -68,8 +68,8 @@ export const gatewayCommand = defineCommand({
   options: {
     ...{ ...gatewayOptions, ...routeOptions, ...edgeOptions },
     ...{ ...traceOptions, ...secretOptions, ...tlsOptions, ...logOptions },
-    ...overlayOptions,
-    ...frontOptions,
+    ...gossipOptions,
+    ...gatewayGroupOptions,
   },
   limits: {
     ...{ ...httpLimits, ...webSocketLimits, ...rpcLimits, ...gatewayLimits, ...memoryLimits, ...traceLimits },

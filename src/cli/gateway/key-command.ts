@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { clientCommand, say } from '#cli/control/client-command.ts'
 import { numberIn } from '#cli/control/options.ts'
 import { columns } from '#cli/shared/options/shown.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import {
   ANONYMOUS,
   addApiKey,
@@ -72,7 +72,7 @@ export const apiKeyCommand = clientCommand({
     const terms = termsIn(values)
     checkMethods(terms)
     if (verb === 'add' && name !== ANONYMOUS) {
-      installCommittedCore()
+      installCommittedWasm()
       const key = randomBytes(KEY_BYTES).toString('hex')
       await addApiKey(control, name, { digest: hashApiKey(key), ...terms })
       return say([key])

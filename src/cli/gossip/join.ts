@@ -7,7 +7,7 @@ import { parseSocketAddress } from '#io/node/net/transport.ts'
 import { isLocal } from '#io/net/transport.ts'
 import { hostOf } from '#gossip/membership/discovery.ts'
 import { type Member, type MemberSettings, startMember } from '#gossip/member.ts'
-import type { OverlayOptions } from '#gossip/options.ts'
+import type { GossipOptions } from '#gossip/options.ts'
 import type { MemberRecord } from '#gossip/codec/facts.ts'
 import { type Notes, openNotes } from './notes.ts'
 
@@ -22,7 +22,7 @@ export interface Join {
 
 /** Checks the options now. Undefined without them. @throws Fault options/gossip, handshake/secret-required */
 export function joinerFor(
-  { join: contacts, gossipListen, dataPath }: OverlayOptions & { readonly dataPath?: string },
+  { join: contacts, gossipListen, dataPath }: GossipOptions & { readonly dataPath?: string },
   runtime: Runtime,
 ): Join | undefined {
   if (gossipListen === undefined && contacts.length === 0) return undefined

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { openDirectory } from '#cli/shared/members.ts'
 import { silent } from '#io/logger.ts'
@@ -16,7 +16,7 @@ import { type Join, joinerFor } from './join.ts'
 import { masterMember } from './master.ts'
 import { joinAsReplica } from './replica.ts'
 
-installCommittedCore()
+installCommittedWasm()
 
 /** A master beside its feed host on one machine, a replica with the state on a second, and this process on a third. */
 async function cluster(folder: { dataPath?: string } = {}) {

@@ -11,14 +11,14 @@ import { createDisk } from '#io/node/disk/disk.ts'
 import { createProblemLog } from '#io/logger.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
 import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
-import type { CopyOptions } from '#replica/state-sync/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import { discoverChain, linksOf, snapshotServers, stateServers } from '#gossip/membership/discovery.ts'
 import type { Member } from '#gossip/member.ts'
-import type { OverlayOptions } from '#gossip/options.ts'
+import type { GossipOptions } from '#gossip/options.ts'
 import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
 import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
-import { type BaseOptions, OVERLAY } from '#snapshot/options.ts'
+import { type BaseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import type { HealthReport } from '#gossip/codec/facts.ts'
 import { tellFound } from './found.ts'
@@ -38,7 +38,7 @@ const LEVEL_MS = 3_000
 const JOIN_POINT_GIVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
-type Given = ReplicaOptions & CopyOptions & BackfillOptions & BaseOptions & OverlayOptions
+type Given = ReplicaOptions & StateSyncOptions & BackfillOptions & BaseOptions & GossipOptions
 type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 
 export interface Joined {
@@ -110,7 +110,7 @@ async function takesSnapshots(
   { clock, scope }: Runtime,
 ): Promise<boolean> {
   const { snapshots, stateFrom, stateSync, skipStateSync, horizon } = given
-  const isAsked = snapshots.includes(OVERLAY)
+  const isAsked = snapshots.includes(GOSSIP_LOCATION)
   const isOpen = snapshots.length + stateFrom.length === 0 && !stateSync && !skipStateSync
   if (!isAsked && (!isOpen || horizon.kind === 'all' || servingOf(given).holds === 'index')) return false
   while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(LOOK_EVERY_MS, scope.signal)

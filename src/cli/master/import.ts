@@ -1,7 +1,7 @@
 /** `drover import`: imports a chain file into a store, and also into a feed if one is given. */
 import { availableParallelism } from 'node:os'
 import { MessageChannel } from 'node:worker_threads'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
 import { clusterIn, feedOpener, feedOptions, generationIn } from '#cli/shared/feed.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
@@ -95,7 +95,7 @@ export const importCommand = defineCommand({
         'options/missing',
         'drover import takes one chain file: drover import chain.rlp --genesis genesis.json',
       )
-    installCommittedCore()
+    installCommittedWasm()
     const genesis = readGenesis(values.genesisPath)
     const log = loggerFor(values.id, values)
     await runTask('import', async (scope, stop) => {

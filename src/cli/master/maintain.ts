@@ -1,6 +1,6 @@
 /** `drover maintain`: runs a command that stalls an execution client, while another one serves and no other is stalled. */
 import { columns } from '#cli/shared/options/shown.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
 import { secretIn, secretOptions } from '#cli/shared/secret.ts'
 import { spawn } from 'node:child_process'
@@ -92,7 +92,7 @@ export const maintainCommand = defineCommand({
   ],
   options: { ...options, ...secretOptions },
   async run({ values, operands }) {
-    installCommittedCore() // hashes of the proof
+    installCommittedWasm() // hashes of the proof
     const master = openMaster(values.masterUrl, secretIn(values))
     if (values.status) {
       process.stdout.write(renderStatus(await master.status()))

@@ -40,7 +40,7 @@ import { executeSource } from '#master/source/execute.ts'
 import { statelessSource } from '#master/source/stateless.ts'
 import { createReplicaStateFetcher } from '#master/source/proofs/replica-state.ts'
 import { gossipLimits } from '#gossip/limits.ts'
-import { overlayOptions } from '#gossip/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { masterSnapshotOptions, restoreMaster, restoreMastersClient } from '#cli/snapshot/support/master.ts'
 import { kindOfPlace } from '#cli/snapshot/support/places.ts'
@@ -71,7 +71,7 @@ export const masterCommand = defineCommand({
   options: {
     ...masterOptions,
     ...masterSnapshotOptions,
-    ...overlayOptions,
+    ...gossipOptions,
     ...feedOptions,
     ...logOptions,
   },

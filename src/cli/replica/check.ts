@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Header } from '#chain/header/header.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { openOwnChunks } from '#cli/snapshot/support/places.ts'
 import { createSteps } from '#cli/snapshot/support/steps.ts'
@@ -41,7 +41,7 @@ export const checkCommand = defineCommand({
   examples: ['drover check --datadir ./r1'],
   options,
   async run({ values }) {
-    installCommittedCore()
+    installCommittedWasm()
     const path = join(values.dataPath, 'store')
     if (!existsSync(path))
       throw new Fault(

@@ -1,6 +1,6 @@
 /** `drover export`: the blocks of a store as a chain file. */
 import { basename, dirname, join } from 'node:path'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { Fault } from '#lib/fault.ts'
@@ -42,7 +42,7 @@ export const exportCommand = defineCommand({
         'options/missing',
         'drover export takes one file to write: drover export chain.rlp --datadir ./r1',
       )
-    installCommittedCore()
+    installCommittedWasm()
     const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'reader', durable: false })
     const file = await createDisk(dirname(path)).open(basename(path))
     try {

@@ -30,13 +30,13 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { parseBackfillBlocks, type BackfillOptions, backfillOptions } from '#replica/sync/backfill/options.ts'
 import { type ReplicaOptions, replicaOptions, servingOf } from '#replica/rpc/options.ts'
-import { type CopyOptions, copyOptions } from '#replica/state-sync/options.ts'
+import { type StateSyncOptions, stateSyncOptions } from '#replica/state-sync/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
-import { overlayOptions } from '#gossip/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/snapshot/support/places.ts'
-import { baseOptions, OVERLAY } from '#snapshot/options.ts'
+import { baseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 
 /** Mostly for the sync of the store, without which a reboot loses it. */
@@ -70,8 +70,8 @@ export const replicaCommand = defineCommand({
   ],
   options: {
     ...replicaOptions,
-    ...overlayOptions,
-    ...copyOptions,
+    ...gossipOptions,
+    ...stateSyncOptions,
     ...baseOptions,
     ...backfillOptions,
     ...traceOptions,
@@ -101,7 +101,8 @@ export const replicaCommand = defineCommand({
     if (whole === undefined) configIn(values)
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const address of values.masters) checkLinkAddress(address, '--masters')
-    for (const place of values.snapshots) if (place !== OVERLAY || join === undefined) kindOfPlace(place)
+    for (const place of values.snapshots)
+      if (place !== GOSSIP_LOCATION || join === undefined) kindOfPlace(place)
     requireSecretUnlessLocal(values.link, runtime.secret, 'link')
     const start = async () => {
       const claim = await claimPort(values.host, values.port)
@@ -149,7 +150,7 @@ export const replicaCommand = defineCommand({
 })
 
 /** @throws Fault options/invalid where an option needs a part that the replica does not hold */
-function checkPart(values: ReplicaOptions & CopyOptions & BackfillOptions): void {
+function checkPart(values: ReplicaOptions & StateSyncOptions & BackfillOptions): void {
   const { holds } = servingOf(values)
   const given = {
     all: {},
@@ -165,7 +166,7 @@ function checkPart(values: ReplicaOptions & CopyOptions & BackfillOptions): void
 }
 
 /** Checked here too, so that a wrong file or feed is one clear line and not a thread's failure. @throws Fault options/* */
-function checked<V extends ReplicaOptions & CopyOptions & BackfillOptions & FeedSettings>(
+function checked<V extends ReplicaOptions & StateSyncOptions & BackfillOptions & FeedSettings>(
   values: V,
 ): V & { readonly feed: string } {
   const { feed } = values

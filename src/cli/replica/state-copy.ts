@@ -7,7 +7,7 @@ import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { Scope } from '#lib/scope.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import type { CopyOptions } from '#replica/state-sync/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#replica/state-sync/snap/enode.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 
@@ -23,7 +23,7 @@ export function wantsCopier({
   stateSyncEnode,
   stateFrom,
   masters,
-}: CopyOptions & ReplicaOptions): boolean {
+}: StateSyncOptions & ReplicaOptions): boolean {
   if (stateSyncEnode !== undefined && !stateSync)
     throw new Fault('options/invalid', '--state-sync-enode needs --state-sync')
   if (stateSyncEnode !== undefined) parseEnode(stateSyncEnode)

@@ -14,10 +14,10 @@ import { initiateHandshake } from '#net/handshake.ts'
 import { type ServiceName, PORT_OF } from '#net/handshake-machine.ts'
 import { listenForServices } from '#net/listen.ts'
 import { checkAddresses } from './check-addresses.ts'
-import { installCommittedCore } from './core.ts'
+import { installCommittedWasm } from './core.ts'
 import { httpServerFor } from './http.ts'
 
-installCommittedCore()
+installCommittedWasm()
 const versions = { from: 1, to: 1 }
 const deps = { transport: createTransport(), clock: createClock(), random: createRandom(), take() {} }
 const KINDS = Object.keys(PORTS) as PortKind[]

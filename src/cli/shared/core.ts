@@ -14,7 +14,7 @@ import type { DescriptorTable } from '#io/node/process/descriptors.ts'
 
 const CRATES = '../../../crates'
 
-export function installCommittedCore(): void {
+export function installCommittedWasm(): void {
   installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATES}/evm/drover_evm.wasm`, import.meta.url))))
   installNativeCode(loadAddon() ?? loadSecp256k1())
 }

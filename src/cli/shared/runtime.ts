@@ -6,7 +6,7 @@
  * `runService` (service.ts) runs the role in the home's scope. A new role is a folder in `src/roles` and a
  * command that gives it parts of its home. A service that every process needs has its place here too.
  */
-import { installCommittedCore, loadAddon } from './core.ts'
+import { installCommittedWasm, loadAddon } from './core.ts'
 import { httpServerFor, type HttpSettings } from './http.ts'
 import { loggerFor, type LogSettings } from './logging.ts'
 import { secretIn, type SecretSettings } from './secret.ts'
@@ -49,7 +49,7 @@ export function createRuntime(
   name: string,
   settings: LogSettings & HttpSettings & SecretSettings & TlsSettings & { readonly dataPath?: string },
 ): Runtime {
-  installCommittedCore()
+  installCommittedWasm()
   const scope = openScope(name)
   const server = httpServerFor(settings)
   const clock = createClock()

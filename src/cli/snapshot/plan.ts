@@ -2,7 +2,7 @@
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { columns } from '#cli/shared/options/shown.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { openRepository } from '#cli/snapshot/support/places.ts'
 import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
@@ -138,7 +138,7 @@ export const planCommand = defineCommand({
 })
 
 async function measure(values: OptionValues<typeof options>): Promise<Partial<PlanInputs>> {
-  installCommittedCore()
+  installCommittedWasm()
   await using scope = openScope('plan')
   const { gatewayUrl, feed } = values
   const status = gatewayUrl === undefined ? undefined : await fetchStatus(gatewayUrl)

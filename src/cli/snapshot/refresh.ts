@@ -15,7 +15,7 @@ import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import type { Control } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { frontOptions } from '#gateway/group/options.ts'
+import { gatewayGroupOptions } from '#gateway/group/options.ts'
 
 const options = {
   newFeed: {
@@ -54,7 +54,7 @@ const options = {
     value: 'n',
     help: 'Master quorum of the new generation (default: that of the served generation, or 1)',
   },
-  group: { ...frontOptions.group, help: 'Gateway group to switch' },
+  group: { ...gatewayGroupOptions.group, help: 'Gateway group to switch' },
   timeoutMs: {
     flag: 'timeout',
     type: 'duration',

@@ -1,6 +1,6 @@
 /** The lines of `drover status` about snapshots: whether new members can join, and for how long. */
 import type { FeedSettings } from '#cli/shared/feed.ts'
-import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places.ts'
+import { openRepository, type LocationSettings } from '#cli/snapshot/support/places.ts'
 import { timeText } from '#cli/snapshot/support/steps.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
@@ -26,7 +26,7 @@ export async function lastTrial({ first }: Repository): Promise<Trial | undefine
 }
 
 export async function snapshotLines(
-  values: PlaceSettings & FeedSettings & { readonly feed: string | undefined },
+  values: LocationSettings & FeedSettings & { readonly feed: string | undefined },
 ): Promise<string[]> {
   await using scope = openScope('status')
   const repository = await openRepository(values, scope.signal)

@@ -1,12 +1,12 @@
 /** What the commands of `drover snapshot` share: options, the repository, the feed, and schedules. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { FEED_FORMS } from '#cli/feed/address.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { loggerFor, logOptions, type LogSettings } from '#cli/shared/logging.ts'
 import { createRoundMetrics, serveMetrics } from '#cli/snapshot/support/metrics.ts'
-import { openOnePlace, type PlaceSettings } from '#cli/snapshot/support/places.ts'
+import { openOnePlace, type LocationSettings } from '#cli/snapshot/support/places.ts'
 import { createSteps } from '#cli/snapshot/support/steps.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -53,13 +53,13 @@ export interface Task {
   readonly log: Logger
 }
 
-type Settings = PlaceSettings &
+type Settings = LocationSettings &
   Partial<MetricsOptions> &
   LogSettings & { readonly everyMs?: number | undefined; readonly loadPercent?: number }
 
 /** Runs one round, or with `--interval` one after another until it is told to stop. */
 export function runRounds(values: Settings, round: (task: Task) => Promise<void>): Promise<void> {
-  installCommittedCore()
+  installCommittedWasm()
   const { everyMs, loadPercent = 100 } = values
   const deps = {
     compress: createZstd(),

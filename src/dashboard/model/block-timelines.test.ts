@@ -93,7 +93,7 @@ test('repeated reports of an unknown head by 200 replicas are deduplicated, and 
   const before = process.cpuUsage()
   for (let atMs = 100; atMs <= 30_000; atMs += 100)
     for (let n = 0; n < 200; n++) timelines.applied('a1', `r${n}`, atMs)
-  assert.ok(process.cpuUsage(before).user < 1_000_000, 'within a second of processor time')
+  assert.ok(process.cpuUsage(before).user < 1_000_000, 'within a second of CPU time')
   grow(timelines, 'a0', 'a1')
   assert.deepEqual(Object.values(timelines.list()[0]?.applied ?? {}), Array(200).fill(100))
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { HttpRequest } from '#io/net/http.ts'

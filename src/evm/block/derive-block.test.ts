@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Difference } from '#chain/block/verify-block.ts'
 import type { Witness } from '#chain/block/witness.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { address, createWorld, type World } from '#evm/testing/world.ts'
 import { bigintFrom, toHex } from '#lib/bytes.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { type CallContext, type CallInput, createCallRunner } from './call.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'

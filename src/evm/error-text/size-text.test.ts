@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { createCallRunner } from '#evm/call/call.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { readSizeTable } from '#evm/testing/size-table.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { ChainConfig, Fork } from '#chain/fork/rules.ts'
 import { NO_ROWS, stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { stateRoot } from '#chain/block/roots.ts'
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import { NO_ROWS, stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'

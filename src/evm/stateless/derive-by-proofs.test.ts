@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { KeySet, type StateKeys } from '#chain/proof/state-keys.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { dropInstances } from '#wasm/evm.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'

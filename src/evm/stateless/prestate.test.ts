@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { dropInstances } from '#wasm/evm.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { sealBlock } from '#evm/testing/witness.ts'

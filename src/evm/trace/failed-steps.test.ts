@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Fork } from '#chain/fork/rules.ts'
 import { createEvm } from '#wasm/evm.ts'
 import { environmentOf } from '#evm/environment.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { createEvm } from '#wasm/evm.ts'
 import type { EvmEnvironment, EvmLog, EvmOutcome } from '#wasm/evm-values.ts'
 import type { EnteredFrame, ExitedFrame, RunWatcher } from '#wasm/run-watcher.ts'

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { zstdDecompressSync } from 'node:zlib'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import {
   DeltaSectionSchema,

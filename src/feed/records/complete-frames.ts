@@ -25,7 +25,7 @@ export interface ProducerIncarnation {
 
 /** The whole state, as plain data. */
 export interface CompleteFramesState {
-  readonly lives: readonly (readonly [string, Readonly<ProducerIncarnation>])[]
+  readonly incarnations: readonly (readonly [string, Readonly<ProducerIncarnation>])[]
   readonly whole: readonly {
     readonly hash: BlockHash
     readonly number: number
@@ -45,7 +45,8 @@ export class CompleteFrames {
 
   /** @param state the state of an earlier instance; undefined at the beginning of a feed */
   constructor(state?: CompleteFramesState) {
-    for (const [producer, current] of state?.lives ?? []) this.#incarnations.set(producer, { ...current })
+    for (const [producer, current] of state?.incarnations ?? [])
+      this.#incarnations.set(producer, { ...current })
     for (const { hash, number, deltas } of state?.whole ?? [])
       this.#complete.set(hash, { number, deltas: new Set(deltas) })
     this.#settledNumber = state?.settledNumber ?? 0
@@ -53,7 +54,7 @@ export class CompleteFrames {
 
   state(): CompleteFramesState {
     return {
-      lives: [...this.#incarnations].map(([producer, current]) => [producer, { ...current }]),
+      incarnations: [...this.#incarnations].map(([producer, current]) => [producer, { ...current }]),
       whole: [...this.#complete].map(([hash, { number, deltas }]) => ({ hash, number, deltas: [...deltas] })),
       settledNumber: this.#settledNumber,
     }

@@ -13,7 +13,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { recordLogContract } from '#io/record-log/record-log.contract.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { startFeedHost } from './host.ts'
 import { openSegmentedLog, type SegmentedLog } from '#io/record-log/segmented-log.ts'
 

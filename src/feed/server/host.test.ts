@@ -14,7 +14,7 @@ import type { Connection, Transport } from '#io/net/transport.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { QUEUED_BYTES_MAX, READ_BYTES_MAX, startFeedHost } from './host.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 

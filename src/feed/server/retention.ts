@@ -44,7 +44,7 @@ export function checkRetention(options: RetentionOptions & { readonly acceptHist
   if (retainBytes !== undefined && retainBytes < SEGMENTS_MIN * segmentBytesMax)
     throw new Fault(
       'options/retention',
-      `--retention-size ${retainBytes} is less than two segments of ${segmentBytesMax} bytes, and a segment is dropped whole: raise it, or lower --segment-size`,
+      `--retention-size ${retainBytes} is less than two segments of ${segmentBytesMax} bytes, and only complete segments are dropped: raise it, or lower --segment-size`,
     )
 }
 

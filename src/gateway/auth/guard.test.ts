@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { KeyPolicy } from '#control/client/api-keys.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { createTestSocket } from '#rpc/subscriptions/testing/test-socket.ts'

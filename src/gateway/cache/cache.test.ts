@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'

@@ -19,7 +19,7 @@ import {
   type HeadRecord,
 } from './codec.ts'
 import { HEAD_SWITCH_VERSIONS } from '#net/versions.ts'
-import type { FrontSettings } from './options.ts'
+import type { GroupSettings } from './options.ts'
 
 /** Send queue to another gateway; further messages are dropped. */
 const PEER_QUEUE_BYTES_MAX = 64 * 1024
@@ -46,13 +46,13 @@ interface Outbound {
 }
 
 export class GroupConnections {
-  readonly #settings: FrontSettings
+  readonly #settings: GroupSettings
   readonly #deps: GroupConnectionsDeps & ConnectionEvents
   readonly #scope: Scope
   readonly #inbound = new Map<string, Connection>()
   #outbound: Outbound | undefined
 
-  constructor(settings: FrontSettings, deps: GroupConnectionsDeps & ConnectionEvents, scope: Scope) {
+  constructor(settings: GroupSettings, deps: GroupConnectionsDeps & ConnectionEvents, scope: Scope) {
     this.#settings = settings
     this.#deps = deps
     this.#scope = scope

@@ -14,7 +14,7 @@ import { sameHead } from '#chain/block/decided-head.ts'
 import { switchesOf } from '#gateway/head/leases/messages.ts'
 import type { FromGateway } from './codec.ts'
 import type { GroupConnections } from './connections.ts'
-import { type FrontSettings, timesOf } from './options.ts'
+import { type GroupSettings, timesOf } from './options.ts'
 import { FeedSwitcher, type FeedSwitcherDeps } from './feed-switcher.ts'
 
 export interface CoordinatorTermDeps extends FeedSwitcherDeps {
@@ -30,7 +30,7 @@ export class CoordinatorTerm {
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
   #isOutranked = false
 
-  constructor(term: Term, settings: FrontSettings, deps: CoordinatorTermDeps) {
+  constructor(term: Term, settings: GroupSettings, deps: CoordinatorTermDeps) {
     this.state = createCoordinator(term, settings.leaseDurationMs, deps.clock.nowMs())
     this.#deps = deps
     this.#switcher = new FeedSwitcher(this.state, settings, deps)

@@ -15,7 +15,7 @@ import { type Objection, objectionByNumbers, objectionTo } from '#gateway/head/l
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { ServableFeed } from './codec.ts'
 import { type Feeds, parseFeedName } from './feeds.ts'
-import type { FrontSettings } from './options.ts'
+import type { GroupSettings } from './options.ts'
 
 /**
  * A feed that is always slightly late never reaches a moving head, so the head pauses for a feed within this
@@ -53,7 +53,7 @@ export class FeedSwitcher {
   /** True if the feed that should be served is reachable only by other gateways. */
   lacksFeed = false
   readonly #state: Coordinator
-  readonly #settings: FrontSettings
+  readonly #settings: GroupSettings
   readonly #deps: FeedSwitcherDeps
   /** A comparison in progress, or the switch that it has approved. */
   #attempt: 'comparing' | Switch | undefined
@@ -68,7 +68,7 @@ export class FeedSwitcher {
   /** A block number that another feed had at `sinceMs`, and that the served feed has not reached yet. */
   #behind: { readonly number: number; readonly sinceMs: number } | undefined
 
-  constructor(state: Coordinator, settings: FrontSettings, deps: FeedSwitcherDeps) {
+  constructor(state: Coordinator, settings: GroupSettings, deps: FeedSwitcherDeps) {
     this.#state = state
     this.#settings = settings
     this.#deps = deps

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { sessionDeps, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
 import { utf8 } from '#lib/bytes.ts'

@@ -29,7 +29,7 @@ import { LeaderElection } from './leader-election.ts'
 import { type FeedSummary, Feeds } from './feeds.ts'
 import { CoordinatorTerm } from './coordinator-term.ts'
 import { type ConnectionEvents, GroupConnections, type GroupConnectionsDeps } from './connections.ts'
-import { type FrontSettings, timesOf } from './options.ts'
+import { type GroupSettings, timesOf } from './options.ts'
 import { ReadLease } from './read-lease.ts'
 import type { FeedSwitcherDeps } from './feed-switcher.ts'
 
@@ -60,7 +60,7 @@ type MarkedHead = GroupHead & { readonly isOwn?: true }
  */
 export class GatewayGroup implements Head {
   readonly wait: WaitQueue['wait']
-  readonly #settings: FrontSettings
+  readonly #settings: GroupSettings
   readonly #times: ReturnType<typeof timesOf>
   readonly #deps: GatewayGroupDeps
   readonly #waits: WaitQueue
@@ -82,7 +82,7 @@ export class GatewayGroup implements Head {
   #failure: Fault | undefined
 
   /** Joins the group, and leaves it when the scope is closed. */
-  constructor(given: FrontSettings, deps: GatewayGroupDeps, scope: Scope) {
+  constructor(given: GroupSettings, deps: GatewayGroupDeps, scope: Scope) {
     // Each incarnation gets a new id, because a restarted gateway cannot report on the leases of its previous
     // run.
     const incarnation = toHex(deps.random.bytes(INCARNATION_ID_BYTES)).slice(2)

@@ -15,7 +15,7 @@ import { withClockDrift } from '#gateway/head/leases/coordinator.ts'
 import { type GroupHead, latest } from '#gateway/head/leases/messages.ts'
 import type { HeadRecord } from './codec.ts'
 import type { CoordinatorTerm } from './coordinator-term.ts'
-import { type FrontSettings, timesOf } from './options.ts'
+import { type GroupSettings, timesOf } from './options.ts'
 
 /**
  * Placeholder for the members of a deleted record. It never reports, so the coordinator waits until their
@@ -41,7 +41,7 @@ export class LeaderElection {
   /** The newest head record that was read or written. */
   record: HeadRecord | undefined
   lead: CoordinatorTerm | undefined
-  readonly #settings: FrontSettings
+  readonly #settings: GroupSettings
   readonly #deps: LeaderElectionDeps
   #seen = { revision: -1, sinceMs: 0 }
   #termMax = 0
@@ -49,7 +49,7 @@ export class LeaderElection {
   #campaignFromMs = -Infinity
   #hasLeft = false
 
-  constructor(settings: FrontSettings, deps: LeaderElectionDeps) {
+  constructor(settings: GroupSettings, deps: LeaderElectionDeps) {
     this.#settings = settings
     this.#deps = deps
   }

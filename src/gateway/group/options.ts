@@ -1,7 +1,7 @@
 /** Options of gateways that share one head. They have an effect only with `--control`. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
-export const frontOptions = {
+export const gatewayGroupOptions = {
   group: {
     flag: 'group',
     type: 'text',
@@ -52,27 +52,27 @@ export const frontOptions = {
   },
 } as const satisfies OptionTable
 
-export interface FrontSettings extends OptionValues<typeof frontOptions> {
+export interface GroupSettings extends OptionValues<typeof gatewayGroupOptions> {
   readonly groupListen: string
   /** The gateway's id. */
   readonly id: string
   readonly secret: string | undefined
 }
 
-/** All other times follow from the length of a grant. A coordinator is replaced before the grants that it gave run out. */
+/** Derives all timings from the lease duration, so that a coordinator is replaced before its leases expire. */
 export function timesOf(leaseDurationMs: number) {
   return {
     tickMs: leaseDurationMs / 20,
-    /** Age of a grant at which the next is asked for. */
+    /** Age at which a lease is renewed. */
     renewMs: leaseDurationMs / 4,
-    /** A coordinator that leaves a request unanswered for this long is doubted. */
+    /** A coordinator that does not respond within this time is suspected of having failed. */
     silenceMs: leaseDurationMs / 8,
     /**
      * One read of the head record gives authority for this long. Gateways of all releases must agree on this
      * share.
      */
     authorityMs: 0.3 * leaseDurationMs,
-    /** The slowest change of coordinator is over by then. */
+    /** Upper bound on the duration of a coordinator failover. */
     recoveryMs: 2 * leaseDurationMs,
   }
 }

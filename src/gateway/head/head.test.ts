@@ -46,7 +46,7 @@ function createManualClock() {
   return {
     clock,
     /** Advances time without running the event loop. */
-    standStill: (untilMs: number) => (nowMs = untilMs),
+    stallUntil: (untilMs: number) => (nowMs = untilMs),
     fireDue() {
       const due = timers.filter(({ atMs }) => atMs <= nowMs)
       timers = timers.filter(({ atMs }) => atMs > nowMs)
@@ -57,18 +57,18 @@ function createManualClock() {
 
 test('a gateway that was paused does not evict a replica whose status is still unread in its socket', () => {
   for (const first of ['a timer', 'a status'] as const) {
-    const { clock, standStill, fireDue } = createManualClock()
+    const { clock, stallUntil, fireDue } = createManualClock()
     const { head, report, givenUp } = rig(clock)
     const replicas = ['r1', 'r2', 'r3']
     for (const replica of replicas) report(replica, 5)
     head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
-    standStill(90)
+    stallUntil(90)
     for (const replica of replicas) report(replica, 5)
-    standStill(500)
+    stallUntil(500)
     if (first === 'a timer') fireDue()
     for (const replica of replicas) for (let i = 0; i < 4; i++) report(replica, 5)
     fireDue()
-    standStill(502)
+    stallUntil(502)
     fireDue()
     assert.deepEqual(givenUp, [], `${first} first`)
     assert.deepEqual(head.holders(), replicas)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Hex } from '#lib/bytes.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createPrng } from '#lib/prng.ts'

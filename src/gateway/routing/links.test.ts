@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createDirectory } from '#link/directory.ts'

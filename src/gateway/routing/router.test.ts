@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { mock, test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import type { Link } from '#link/client.ts'
@@ -70,10 +70,10 @@ async function rig(
       onStatus(link, status) {
         if (status.kind !== 'status' || (options.hasTwoFeeds && link.member.generation === 1)) return
         const { applied, head: named, phase } = status
-        const said = { kind: 'status', applied, head: named, routable: phase === 'ready' } as const
+        const report = { kind: 'status', applied, head: named, routable: phase === 'ready' } as const
         // A master reads the same feed and confirms each head.
-        head.take({ ...said, id: 'master', group: 'master', role: 'master' })
-        head.take({ ...said, id: link.address, group: link.group, role: 'replica' })
+        head.take({ ...report, id: 'master', group: 'master', role: 'master' })
+        head.take({ ...report, id: link.address, group: link.group, role: 'replica' })
       },
       onFeedEnd: (nonce, next) => head.take({ kind: 'feedEnd', nonce, next }),
       onLost: ({ address: id }) => head.take({ kind: 'lost', id }),

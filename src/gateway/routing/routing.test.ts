@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { mock, test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { openHarness, PROVIDER_KEY, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { refOf } from '#chain/block/frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault, faultCode } from '#lib/fault.ts'

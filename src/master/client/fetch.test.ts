@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { Fault } from '#lib/fault.ts'
 import { headerJson } from '#rpc/encode/encode.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'

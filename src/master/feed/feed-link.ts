@@ -143,7 +143,7 @@ export async function openFeedLink(
   const reopenUntilDone = async (signal: AbortSignal): Promise<void> => {
     for (let pauseMs = REOPEN_MS_MIN; ; pauseMs = Math.min(2 * pauseMs, REOPEN_MS_MAX)) {
       try {
-        // An unreachable feed may not answer for a long time. A shutdown must not wait for it.
+        // An unreachable feed may not respond for a long time. A shutdown must not wait for it.
         await orAborted(reopen(signal), signal)
         return signal.throwIfAborted()
       } catch (error) {

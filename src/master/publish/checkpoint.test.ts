@@ -1,5 +1,5 @@
 /** Resuming from a checkpoint at any position gives the same state as reading the whole feed. */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
@@ -96,7 +96,7 @@ function known({ readBack }: Reader): unknown {
     ]),
     others: BLOCKS.map((name) => readBack.needs(refNamed(name), hashOf('other'))),
     leases: [leases.open(), leases.statuses(), leases.whyNot('a', 1)],
-    places: ['0', ...BLOCKS].map((name) => index.above(refNamed(name), 10)),
+    positions: ['0', ...BLOCKS].map((name) => index.above(refNamed(name), 10)),
     canonical: [0, 1, 2, 3, 4, 5].map((number) => index.hashAt(number)),
     clients: [...readBack.clients()],
   }

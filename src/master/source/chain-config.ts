@@ -91,7 +91,7 @@ function createReader({ config, base, takes }: Start) {
   const reported = (...entries: unknown[]) =>
     reportedForks(entries, withForks(config, activated), base.timestamp)
   return (own: JsonObject | undefined, report: JsonObject | undefined): ClientRules => {
-    if (own) checkEip170(own) // beside a genesis file, nothing else would look at these keys
+    if (own) checkEip170(own) // with a genesis file, nothing else validates these keys
     activated.push(...reported(report?.['current']))
     const forks = own
       ? forksAfter(own, base)

@@ -1,4 +1,4 @@
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -281,12 +281,12 @@ test('fetch picks up a fork that an upgraded client schedules, even an unsupport
   const upgraded = { ...CONFIG, cancunTime: 1_900_000_000 }
   config = upgraded
   assert.deepEqual(await reportedConfig(), upgraded)
-  config = { ...upgraded, unheardOfTime: 2_000_000_000 }
+  config = { ...upgraded, unknownForkTime: 2_000_000_000 }
   assert.deepEqual(await reportedConfig(), config)
-  assert.deepEqual(chain.rules().now().config.unknownForks, [{ key: 'unheardOfTime', at: 2_000_000_000 }])
+  assert.deepEqual(chain.rules().now().config.unknownForks, [{ key: 'unknownForkTime', at: 2_000_000_000 }])
   assert.deepEqual(JSON.parse((await chain.newFeed()).startBlock?.chainConfig ?? ''), CONFIG)
-  config = { ...upgraded, unheardOfBlock: 9 }
-  await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unheardOfBlock 9/ })
+  config = { ...upgraded, unknownForkBlock: 9 }
+  await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unknownForkBlock 9/ })
 })
 
 test("the executor opens at the end of the cluster's chain, and reopens where other masters have advanced it", async () => {

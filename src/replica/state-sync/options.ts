@@ -1,7 +1,7 @@
-/** Options of a replica that fills in the state from before its feed. */
+/** State sync options: how a replica obtains the state from before its feed. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
-export const copyOptions = {
+export const stateSyncOptions = {
   stateSync: {
     flag: 'state-sync',
     type: 'switch',
@@ -59,4 +59,4 @@ export const copyOptions = {
   },
 } as const satisfies OptionTable
 
-export type CopyOptions = OptionValues<typeof copyOptions>
+export type StateSyncOptions = OptionValues<typeof stateSyncOptions>

@@ -18,7 +18,7 @@ import type { Store } from '#store/store.ts'
 import { type StateRequester, createStateRequester } from '#link/codec/state-sync.ts'
 import { createBackfillClient } from './serve/backfill.ts'
 import { memberSource } from './member-source.ts'
-import type { CopyOptions } from './options.ts'
+import type { StateSyncOptions } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode, dialCandidates } from './snap/enode.ts'
 import { dialSnap } from './snap/peer.ts'
@@ -32,7 +32,7 @@ interface Caller {
 
 export interface SourceOptions
   extends Caller,
-    Pick<CopyOptions, 'stateSync' | 'stateFrom' | 'stateSyncEnode' | 'syncDutyCyclePercent'> {
+    Pick<StateSyncOptions, 'stateSync' | 'stateFrom' | 'stateSyncEnode' | 'syncDutyCyclePercent'> {
   readonly masters: readonly string[]
 }
 
@@ -139,7 +139,7 @@ function roundRobin(
  * Fault state-sync/no-source if none has one.
  */
 export function createJoinPointFetcher(
-  options: Caller & Pick<CopyOptions, 'stateFrom'>,
+  options: Caller & Pick<StateSyncOptions, 'stateFrom'>,
   deps: CallDeps & { readonly copier: Exchange },
 ): FetchJoinPoint {
   return (feedFirst, signal) => {
@@ -164,7 +164,7 @@ export function createJoinPointFetcher(
  * @returns undefined with `--state-sync`, because such a replica backfills from the execution client
  */
 export function createBackfillFetcher(
-  options: Caller & Pick<CopyOptions, 'stateFrom' | 'stateSync'>,
+  options: Caller & Pick<StateSyncOptions, 'stateFrom' | 'stateSync'>,
   deps: CallDeps,
   signal: AbortSignal,
 ): ReturnType<typeof createBackfillClient> | undefined {

@@ -13,7 +13,7 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { type StateSyncerDeps, runStateSyncer } from './syncer.ts'
 import { createStateServer } from './serve/state-server.ts'
-import type { CopyOptions } from './options.ts'
+import type { StateSyncOptions } from './options.ts'
 import { type SourceOptions, type SourceDeps, createSources } from './sources.ts'
 import { notReady } from './store-reads.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
@@ -39,7 +39,7 @@ export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store
  * @returns the handler for state requests from other members
  */
 export function startStateSync(
-  options: SourceOptions & Pick<CopyOptions, 'joinEveryMs'> & { readonly prove: string },
+  options: SourceOptions & Pick<StateSyncOptions, 'joinEveryMs'> & { readonly prove: string },
   deps: StateSyncDeps,
   scope: Scope,
 ): Exchange {

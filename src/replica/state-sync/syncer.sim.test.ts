@@ -3,7 +3,7 @@
  * must be either missing or correct. `npm run sim -- --mutants` plants a bug for each rule of state sync, and
  * these tests must catch it. SEEDS=100 runs more seeds.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { refOf } from '#chain/block/frame.ts'

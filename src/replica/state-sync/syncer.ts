@@ -25,7 +25,7 @@ import { codeHashIn } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { createJoinPointUpdater } from './serve/join-points.ts'
 import { CODES_MAX, SYNC_BACKOFF_MAX_MS } from './limits.ts'
-import type { CopyOptions } from './options.ts'
+import type { StateSyncOptions } from './options.ts'
 import { createProgress, type Progress } from './progress.ts'
 import type { OpenSource, Source } from './source.ts'
 import { notReady, requireApplied } from './store-reads.ts'
@@ -55,7 +55,7 @@ export interface StateSyncerDeps {
 
 /** Runs state sync, and then keeps a join point up to date. Throws the signal's reason when it is aborted. */
 export async function runStateSyncer(
-  { joinEveryMs }: Pick<CopyOptions, 'joinEveryMs'>,
+  { joinEveryMs }: Pick<StateSyncOptions, 'joinEveryMs'>,
   deps: StateSyncerDeps,
   signal: AbortSignal,
 ): Promise<never> {

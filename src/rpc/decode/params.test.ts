@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { bigintFrom, fromHex, toHex } from '#lib/bytes.ts'
 import { callObject } from './call-object.ts'
 import { RpcFailure } from '#rpc/errors.ts'

@@ -35,13 +35,13 @@ function rig(...heads: readonly string[]) {
   const scope = openScope('test')
   const clock = createVirtualClock()
   const asked: string[] = []
-  const cluster = { isAway: false }
+  const cluster = { isUnreachable: false }
   const events = createChainEvents(
     {
       ...{ clock, log: silent, metrics: createEventMetrics(createMeterRegistry()) },
       async request(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
-        if (cluster.isAway) return undefined
+        if (cluster.isUnreachable) return undefined
         asked.push(`${method} ${params[0]}`)
         const json = JSON.stringify({
           hash: params[0],
@@ -135,14 +135,14 @@ test('ChainEvents retries a read until a member responds, and closes the consume
   serve(1)
   open('a')
   learn(2, 3)
-  cluster.isAway = true
+  cluster.isUnreachable = true
   serve(2)
   await clock.advance(BLOCK_READ_TIMEOUT_MS / 2)
   assert.deepEqual(received('a'), [])
-  cluster.isAway = false
+  cluster.isUnreachable = false
   await clock.advance(2_000)
   assert.equal(received('a')?.length, 1)
-  cluster.isAway = true
+  cluster.isUnreachable = true
   serve(3)
   await clock.advance(2 * BLOCK_READ_TIMEOUT_MS)
   assert.equal(received('a')?.at(-1), 'unreadable')

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SWITCHED } from '#gateway/group/store.ts'
-import type { FrontSettings } from '#gateway/group/options.ts'
+import type { GroupSettings } from '#gateway/group/options.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from '#test/sim/runner/in-process.ts'
@@ -14,7 +14,7 @@ const STEP_MS = LEASE_MS / 4
  * Starts a gateway group that serves the first of two feeds. The gateway that starts first is the
  * coordinator.
  */
-async function setup(settings: Partial<FrontSettings> = {}, coordinatorSettings = settings) {
+async function setup(settings: Partial<GroupSettings> = {}, coordinatorSettings = settings) {
   const world = createWorld(1, 'short')
   const harness = new GroupHarness(world)
   const [coordinator, second, third] = harness.gateways as [HarnessGateway, HarnessGateway, HarnessGateway]

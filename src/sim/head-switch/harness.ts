@@ -9,7 +9,7 @@ import { openScope } from '#lib/scope.ts'
 import { sameHead } from '#chain/block/decided-head.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import { GatewayGroup } from '#gateway/group/gateway-group.ts'
-import type { FrontSettings } from '#gateway/group/options.ts'
+import type { GroupSettings } from '#gateway/group/options.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { aborted } from '#lib/abort.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
@@ -29,7 +29,7 @@ export interface HarnessGateway {
   readonly process: SimProcess
   group: GatewayGroup | undefined
   /** Settings that apply at the gateway's next start. */
-  settings: Partial<FrontSettings>
+  settings: Partial<GroupSettings>
   /** True while the gateway's replicas do not read their feeds. */
   isLagging: boolean
   /** Feeds whose replicas the gateway is not connected to. */

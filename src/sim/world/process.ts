@@ -127,6 +127,7 @@ export class SimProcess {
     const cleanups: (() => void)[] = []
     let alive = true
     let timers = 0
+    // The name seeds the generator: changing it changes the run of every seed.
     const random = this.#random.child(`life ${++this.#incarnations}`)
     const incarnation: Incarnation & { end(): void; abort(): void } = {
       name: this.name,

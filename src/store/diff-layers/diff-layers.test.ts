@@ -3,7 +3,7 @@
  * the full state of every block. `SCRIPTS=3000` runs more scripts, and `npm run sim -- --mutants --only
  * store:` injects a bug for each rule.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { type Frame, refOf } from '#chain/block/frame.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import { stateRoot } from '#chain/block/roots.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'

@@ -2,7 +2,7 @@
  * Child process of `npm run test:chaos -- gossip`: runs the production gossip member on real sockets, without
  * any other role, and executes commands that the parent sends over IPC.
  */
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { createPrng } from '#lib/prng.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -119,7 +119,7 @@ function reportViews(): void {
   })
 }
 
-installCommittedCore()
+installCommittedWasm()
 process.on('disconnect', () => process.exit())
 process.on('message', ({ id, name, args }: { id: number; name: keyof Commands; args: never[] }) => {
   void Promise.resolve((commands[name] as (...args: never[]) => unknown)(...args)).then((result) =>

@@ -1,6 +1,6 @@
 /** Executes recorded blocks and compares the results with their headers. */
 import { dirname, join } from 'node:path'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { receiptsRootAndBloom } from '#chain/block/roots.ts'
 import { blockDifference, type Difference, executionDifference } from '#chain/block/verify-block.ts'
 import { isActive } from '#chain/fork/rules.ts'

@@ -18,7 +18,7 @@ import { createTracer } from '#replica/rpc/tracers/create-tracer.ts'
 import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { ownJsonBytes } from '#rpc/encode/json-bytes.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { firstDifference } from './compare.ts'
 import type { Counts, Verdict } from './run.ts'
 

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'

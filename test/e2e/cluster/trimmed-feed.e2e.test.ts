@@ -9,7 +9,7 @@ import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { fetchMasterPlaces } from '#cli/feed/master-place.ts'
+import { fetchMasterPositions } from '#cli/feed/master-place.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
@@ -101,7 +101,7 @@ test('a cluster survives feed retention and killed masters', {
     }
     await t.test('a manual trim stops at the checkpoints of all masters', async () => {
       await waitFor('each master to know the other', WAIT_MS, async () => {
-        const checkpoints = await fetchMasterPlaces(operators, undefined)
+        const checkpoints = await fetchMasterPositions(operators, undefined)
         return (
           checkpoints.every((checkpoint) => checkpoint.kind === 'kept' && checkpoint.seen.length === 2) ||
           undefined

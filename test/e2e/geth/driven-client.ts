@@ -98,7 +98,7 @@ export class DrivenClient {
     const state = {
       ...{
         isRunning: this.node.isRunning,
-        told: this.#deliveredIndex,
+        delivered: this.#deliveredIndex,
         due: this.#due?.index,
         known: this.#known.size,
       },

@@ -44,7 +44,7 @@ for (const { fork, gasScale } of [
   }, async (t) => {
     Wallet.gasScale = gasScale
     const scenario = createScenario()
-    const requester = new Wallet('asker')
+    const requester = new Wallet('requester')
     const net = await Devnet.start({ alloc: { ...scenario.alloc, ...fund(requester) }, fork })
     const masters: RunningMaster[] = []
     try {

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { presetConfig } from '#chain/fork/presets.ts'

@@ -3,7 +3,7 @@
  * edge-case transactions, the deltas proven with `eth_getProof` alone must equal those from executing all
  * blocks since genesis.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import test from 'node:test'

@@ -2,7 +2,7 @@
  * Tests a master's client layer against a real anvil: chain identification, fetching blocks by hash, and the
  * chain walker. The executor is a fake that does not verify blocks.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

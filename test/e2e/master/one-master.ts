@@ -2,7 +2,7 @@
  * Runs a master in this process. Client and chain are real, and the rest is in memory, so a test can stop the
  * master at any append.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { createClock } from '#io/node/clock/clock.ts'

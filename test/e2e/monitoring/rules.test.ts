@@ -152,7 +152,7 @@ test(
       ...{ record: `panel:${i}`, expr: expr.replaceAll('$__rate_interval', '1m') },
     }))
     assert.ok(rules.length > 90)
-    promtool({ 'board.yml': { groups: [{ name: 'board', rules }] } }, 'check', 'rules', 'board.yml')
+    promtool({ 'panels.yml': { groups: [{ name: 'panels', rules }] } }, 'check', 'rules', 'panels.yml')
   },
 )
 

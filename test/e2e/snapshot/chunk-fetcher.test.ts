@@ -14,7 +14,7 @@ import { openStore } from '#store/open-store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 const CHUNKS = 20

@@ -64,8 +64,8 @@ test('any changed byte of a chunk or manifest fails its hash check, and a lookup
 
 test('a local layer on top of snapshots equals a flat store', async () => {
   for (let seed = 1; seed <= 6; seed++) {
-    const { folds, sweeps } = await walkLayeredStore(seed, 1_000)
-    assert.ok(folds > 3 && sweeps > 3, `seed ${seed} rebases and sweeps`)
+    const { rebases, sweeps } = await walkLayeredStore(seed, 1_000)
+    assert.ok(rebases > 3 && sweeps > 3, `seed ${seed} rebases and sweeps`)
   }
 })
 

@@ -15,7 +15,7 @@ import { inSnapshot } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 test('a replica holds history for a snapshot up to a limit, and releases the hold of a killed command', async () => {

@@ -20,7 +20,7 @@ import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 const ADDRESSES = [1, 2, 3, 4].map((n) => makeAddress(n))
@@ -54,7 +54,7 @@ export async function walkLayeredStore(seed: number, operations: number): Promis
 }
 
 class Walk {
-  readonly counts = { reads: 0, folds: 0, layered: 0, sweeps: 0 }
+  readonly counts = { reads: 0, rebases: 0, layered: 0, sweeps: 0 }
   readonly #prng: Prng
   readonly #location = memoryRepository(300)
   readonly #chunks = this.#location.chunks()
@@ -144,7 +144,7 @@ class Walk {
     )
     if (next === undefined) return
     this.#top.commit((writer) => writer.setBaseSnapshot(next))
-    this.counts.folds++
+    this.counts.rebases++
     if (next.layers.length > 1) this.counts.layered++
     this.read()
   }

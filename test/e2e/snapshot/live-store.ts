@@ -16,7 +16,7 @@ import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 export const step = async (): Promise<void> => {}

@@ -25,5 +25,5 @@ export async function startS3(dir: string) {
   const stop = (): void => void server.kill('SIGKILL')
   process.once('exit', stop)
   await waitFor('the S3 server', 60_000, () => fetch(`http://${address}`))
-  return { place: 's3://bucket/snapshots', endpoint: `http://${address}`, stop }
+  return { location: 's3://bucket/snapshots', endpoint: `http://${address}`, stop }
 }

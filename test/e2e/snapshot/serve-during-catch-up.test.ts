@@ -26,7 +26,7 @@ import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 const ALICE = makeAddress(0xa11ce)

@@ -5,14 +5,14 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
-import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places.ts'
+import { openRepository, type LocationSettings } from '#cli/snapshot/support/places.ts'
 import { openDirectoryStorage } from '#snapshot/storage/directory.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import { startS3 } from './s3-server.ts'
 
 function folderFor(t: TestContext): string {
-  const dir = mkdtempSync(join(tmpdir(), 'drover-places-'))
+  const dir = mkdtempSync(join(tmpdir(), 'drover-locations-'))
   t.after(() => rmSync(dir, { recursive: true }))
   return dir
 }
@@ -20,7 +20,7 @@ function folderFor(t: TestContext): string {
 async function assertStoresObjects(
   t: TestContext,
   location: string,
-  more: Partial<PlaceSettings> = {},
+  more: Partial<LocationSettings> = {},
 ): Promise<void> {
   const repository = await openRepository(
     { ...NO_SECURITY, snapshots: [location], s3Endpoint: undefined, ...more },
@@ -59,7 +59,7 @@ test('a peer is read-only', async (t) => {
 })
 
 test('S3 stores objects', needs('s3'), async (t) => {
-  const { place: location, endpoint, stop } = await startS3(folderFor(t))
+  const { location, endpoint, stop } = await startS3(folderFor(t))
   t.after(stop)
   await assertStoresObjects(t, location, { s3Endpoint: endpoint })
   await assert.rejects(assertStoresObjects(t, 's3://no-such-bucket', { s3Endpoint: endpoint }), {

@@ -28,7 +28,7 @@ import { killAfter, Killed } from '#store/testing/kill-after.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { liveStore, lock, step } from './live-store.ts'
 import { memoryRepository } from './memory-objects.ts'
 

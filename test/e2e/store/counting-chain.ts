@@ -2,7 +2,7 @@
  * A test chain in which every block writes its number to all slots, which makes a partly applied block easy
  * to detect.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'

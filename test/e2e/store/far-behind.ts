@@ -2,7 +2,7 @@
  * Fixtures for catch-up tests: a feed of 120 finalized blocks that is identical in every process, and a
  * replica on LMDB that applies a few blocks per batch.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { type Logger, silent } from '#io/logger.ts'

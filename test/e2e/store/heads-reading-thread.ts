@@ -2,7 +2,7 @@
  * Worker thread that opens snapshots until it is stopped, and reports each head. It fails if a servable head
  * is not one of `ends`.
  */
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { parentPort, workerData } from 'node:worker_threads'
 import { openLmdb } from '#store/lmdb/key-value.ts'

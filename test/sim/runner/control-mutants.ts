@@ -31,7 +31,7 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['a vote is not synced', 'effects', 'mustSync = hasVoted || ', 'mustSync = '],
     ['a restart forgets the vote', 'state', 'vote: hardState.vote', 'vote: NO_MEMBER'],
     ['a vote leaves before its sync', 'state', "['voteReply', ", '['],
-    ['an append is answered before its sync', 'state', "'appended', 'mismatch'", "'mismatch'"],
+    ['an append is acknowledged before its sync', 'state', "'appended', 'mismatch'", "'mismatch'"],
     [
       'a trial vote counts as a vote',
       'leader-election',
@@ -82,7 +82,7 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
       '(leader.progress.get(id)?.next ?? 1) - 1',
     ],
     [
-      'a leader waits for ever for the answer to a lost append',
+      'a leader waits forever for the response to a lost append',
       'replication',
       "body.cause === 'read'",
       'true',
@@ -134,7 +134,7 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['a watch stays silent', 'store/history', 'key.startsWith(prefix)', 'false'],
     ['a watch misses deletions', 'store/store', 'this.history.add(', 'if (value !== null) this.history.add('],
     ['a lease ends early', 'member/writes', 'Number(row.value) * DRIFT', 'Number(row.value) / 2'],
-    ['a deposed leader answers with the results of another', 'member/driver', 'this.writes.abandon()', ''],
+    ['a deposed leader responds with the results of another', 'member/driver', 'this.writes.abandon()', ''],
     [
       'a read does not wait for its index',
       'member/reads',
@@ -144,7 +144,7 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['a stale read has any age', 'member/reads', ' < read.staleMs', ' < Infinity'],
     ['a client misses its own write', 'member/reads', ' || store.revision < atLeast', ''],
     [
-      'a member answers before its journal is synced',
+      'a member responds before its journal is synced',
       'member/persistence',
       'await dataDir.journal.write({ hardState: this.#hardState, isRestart, entries })',
       'dataDir.journal.write({ hardState: this.#hardState, isRestart, entries }).catch(() => {})',

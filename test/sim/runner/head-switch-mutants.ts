@@ -53,7 +53,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     [
       'a grant of an earlier round counts',
       'holder.round) < 0)',
-      "holder.round) < 0 && message.kind !== 'grant')",
+      "holder.round) < 0 && message.kind !== 'lease')",
     ],
     ['a grant that is over is reported as valid', 'valid: bind(holder, nowMs)', 'valid: bind(holder, -1)'],
     ['a report leaves out the latest head', 'high: holder.head', 'high: undefined'],

@@ -192,7 +192,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'lagging',
   },
   {
-    name: 'a replica answers at a head that it does not have',
+    name: 'a replica responds at a head that it does not have',
     file: 'src/replica/rpc/view/rpc-context.ts',
     find: 'if (sameBlock(snapshot.heads.head, head)) return true',
     replace: 'if (snapshot.heads.head.number > 0) return true',
@@ -200,7 +200,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'latest is the newest block of the store, not of the answer',
+    name: "latest is the store's newest block instead of the request's head",
     file: 'src/replica/rpc/view/rpc-context.ts',
     find: `    case 'latest':
       return head.head.number`,
@@ -210,7 +210,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'mixed',
   },
   {
-    name: 'the host answers an append before it is synced',
+    name: 'the feed host acknowledges an append before it is synced',
     file: 'src/io/record-log/segmented-log.ts',
     find: `    await segment.file.write(segment.end, parts)
     await segment.file.sync().catch((error: unknown) => this.#break(segment, error))`,
@@ -247,7 +247,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a client that lost its state drags the cluster back',
     file: 'src/feed/fork-choice/head-selection.ts',
-    find: 'if (!state.goesBack || id !== state.leader) return false',
+    find: 'if (!state.allowRewind || id !== state.leader) return false',
     replace: 'if (id !== state.leader) return false',
     caughtBy: ['P3', 'bug'],
     scenario: 'reorgs',
@@ -329,7 +329,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     test: ['src/gateway/head/machine/claims.test.ts', 'every order of reports'],
   },
   {
-    name: 'a replica that names wrong heads is asked on',
+    name: 'a replica that reports wrong heads stays in routing',
     file: 'src/gateway/head/machine/claims.ts',
     find: `if (group === undefined || group.agreementsNeeded > 0) return false
   const claim = group.claims.get(head.position)`,
@@ -339,7 +339,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'faulty-replicas',
   },
   {
-    name: 'requests stay with a replica that stands still',
+    name: 'requests stay with a stalled replica',
     file: 'src/gateway/head/feed-view.ts',
     find: 'if (silent.size > 0) abandonSilent()',
     replace: 'if (silent.size < 0) abandonSilent()',
@@ -363,7 +363,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'network',
   },
   {
-    name: 'a feed is not reopened after a refused append',
+    name: 'a feed is not reopened after a rejected append',
     file: 'src/master/feed/feed-link.ts',
     find: 'await unused?.close().catch((error: unknown) => {',
     replace: 'await Promise.resolve().catch((error: unknown) => {',
@@ -419,7 +419,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'interrupted-reorgs',
   },
   {
-    name: "an answer thread receives the reply to another thread's question",
+    name: "an RPC thread receives the response to another thread's request",
     file: 'src/replica/rpc/server/rpc-thread-mux.ts',
     find: 'caller.box.post({ ...update, nonce: caller.nonce })',
     replace: 'caller.box.post(update)',
@@ -436,7 +436,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'crashes',
   },
   {
-    name: 'a transaction that a client knows already is refused',
+    name: 'a transaction that the execution client already knows is rejected',
     file: 'src/gateway/transactions/submit.ts',
     find: "const isKnown = typeof message === 'string' && ALREADY_KNOWN.test(message)",
     replace: "const isKnown = typeof message !== 'string' && ALREADY_KNOWN.test('')",
@@ -452,7 +452,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'maintenance',
   },
   {
-    name: 'beats still report serving during maintenance',
+    name: 'heartbeats still report serving during maintenance',
     file: 'src/master/loops.ts',
     find: "session.maintaining && session.phase !== 'draining'",
     replace: "session.maintaining && session.phase === 'syncing'",
@@ -468,7 +468,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'maintenance',
   },
   {
-    name: 'a lease does not end with the next serving beat',
+    name: 'a lease does not end with the next serving heartbeat',
     file: 'src/feed/fork-choice/leases.ts',
     find: "return body.phase !== 'serving'",
     replace: "return body.phase !== 'draining'",
@@ -601,7 +601,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'attached',
   },
   {
-    name: "a call for a client is not pinned to the answer's block",
+    name: "a call for a client is not pinned to the request's block",
     file: 'src/replica/rpc/call/forwarded-request.ts',
     find: 'return hash === undefined ? quantityText(number) : { blockHash: hash }',
     replace: "return hash === undefined ? quantityText(number) : 'latest'",
@@ -673,7 +673,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'subscribers are not told that logs are gone',
+    name: 'subscribers are not notified of removed logs',
     file: 'src/rpc/subscriptions/machine/served-move.ts',
     find: 'removed.toReversed()',
     replace: 'removed.slice(0, 0)',

@@ -1,4 +1,4 @@
-/** Deliberate bugs in taking snapshots and folding into them (docs/decisions/0030). */
+/** Deliberate bugs in creating snapshots and rebasing onto them (docs/decisions/0030). */
 import type { TestedMutant } from './mutants.ts'
 
 const SWEEP = {

@@ -22,7 +22,7 @@ export const storeMutants: readonly TestedMutant[] = [
     test: WHOLE,
   },
   {
-    name: 'store: rule 3: the tables are taken for whole during a merge',
+    name: 'store: rule 3: the tables are treated as complete during a merge',
     file: 'src/store/flat-state.ts',
     find: 'status.diffLayers.merge?.to ?? mergedTo(status)',
     replace: 'mergedTo(status)',
@@ -127,7 +127,7 @@ export const storeMutants: readonly TestedMutant[] = [
     test: WHOLE,
   },
   {
-    name: 'store: the base is asked for a key that a later block changed',
+    name: 'store: the base is read for a key that a later block changed',
     file: 'src/store/flat-state.ts',
     find: 'valueBeforeLayers(diffLayers, probe.tagged)',
     replace: 'undefined',

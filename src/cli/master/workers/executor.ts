@@ -1,7 +1,7 @@
 /** Entry file of a master's executor thread. It executes and proves blocks on the master's own store, or without one. */
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -32,7 +32,7 @@ const MAINTAIN_EVERY_MS = 60_000
 const { options, follower, meterPort, durable = true } = workerData as ExecutorThreadData
 
 await runThread('executor', async ({ scope }) => {
-  installCommittedCore()
+  installCommittedWasm()
   // An open message port would keep the thread alive.
   scope.defer(() => follower.close())
   const mailbox = createMailbox<ExecutorReply, ExecutorRequest>(follower)

@@ -3,7 +3,7 @@ import { type MessagePort, workerData } from 'node:worker_threads'
 import type { Fork } from '#chain/fork/rules.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
@@ -21,7 +21,7 @@ export interface SendersFound {
 const { port } = workerData as { readonly port: MessagePort }
 
 await runThread('senders', async ({ scope }) => {
-  installCommittedCore()
+  installCommittedWasm()
   scope.defer(() => port.close())
   const mailbox = createMailbox<SendersFound, SendersAsked>(port)
   mailbox.onMessage(({ id, raw, fork }) => mailbox.post({ id, senders: recoverAll(raw, fork) }))

@@ -1,7 +1,7 @@
 /** Entry file of a replica's applier thread, the only writer of its store. */
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
 import { takeAnswerers } from '#cli/replica/answerer-ports.ts'
 import { readerStarter } from '#cli/replica/reader-thread.ts'
@@ -31,7 +31,7 @@ import {
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
-import type { CopyOptions } from '#replica/state-sync/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
 import type { BackfillOptions } from '#replica/sync/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
@@ -44,7 +44,7 @@ import type { BaseOptions } from '#snapshot/options.ts'
 
 export interface ApplierThreadData {
   readonly options: ReplicaOptions &
-    CopyOptions &
+    StateSyncOptions &
     BaseOptions &
     BackfillOptions &
     LogSettings &
@@ -61,7 +61,7 @@ const MAINTAIN_EVERY_MS = 60_000
 const { options, sharedStatus, meterPort, memory, copier } = workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onOrder }) => {
-  installCommittedCore()
+  installCommittedWasm()
   scope.defer(() => copier?.close())
   const log = loggerFor(options.id, options)
   const genesis = options.genesisPath === undefined ? undefined : readGenesis(options.genesisPath)

@@ -4,7 +4,7 @@
  */
 import { getPriority, setPriority } from 'node:os'
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { configIn } from '#cli/shared/genesis-path.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { traceSpools } from '#cli/replica/trace-spools.ts'
@@ -49,7 +49,7 @@ const { options, queue } = data
 await runThread('compute', async ({ scope }) => {
   // After the start, for which the whole replica waits. Only root could raise a priority that is lower already.
   setImmediate(() => setPriority(Math.max(PRIORITY, getPriority())))
-  installCommittedCore()
+  installCommittedWasm()
   // Open message ports would keep the thread alive.
   scope.defer(() => {
     queue.close()

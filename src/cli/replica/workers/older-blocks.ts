@@ -10,7 +10,7 @@ import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/backfill.ts'
 import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
-import type { CopyOptions } from '#replica/state-sync/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type DiscoveredPeers, createBackfillFetcher } from '#replica/state-sync/sources.ts'
 
 /** Answers of masters are collected in these. */
@@ -18,7 +18,7 @@ const CHUNK_BYTES = 65_536
 const CHUNKS_MAX = 64
 
 export function startOlderBlocks(
-  options: ReplicaOptions & BackfillOptions & CopyOptions & FeedSettings,
+  options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings,
   deps: Omit<BackfillDeps, 'clients' | 'hasFreeSpace'> & {
     readonly found: (() => DiscoveredPeers) | undefined
   },

@@ -1,6 +1,6 @@
 /** Entry file of a thread that reads the feed ahead of a replica's applier. */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
@@ -18,7 +18,7 @@ export interface ReaderThreadData {
 const { options, chainId, stretch, box } = workerData as ReaderThreadData
 
 await runThread('reader', async ({ scope }) => {
-  installCommittedCore()
+  installCommittedWasm()
   scope.defer(() => box.close())
   scope.spawn('read ahead', async (signal) => {
     const feed = await feedOpener(options.feed, options, { chainId, mayCreate: false, role: 'replica' })()

@@ -2,7 +2,7 @@
  * Entry file of a replica's answer thread. It serves HTTP and the gateways' link from snapshots of the store.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedCore, loadAddon } from '#cli/shared/core.ts'
+import { installCommittedWasm, loadAddon } from '#cli/shared/core.ts'
 import { configIn } from '#cli/shared/genesis-path.ts'
 import { httpServerFor } from '#cli/shared/http.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
@@ -75,7 +75,7 @@ const data = workerData as AnswererThreadData
 const { options, memory, applier, link } = data
 
 await runThread('rpc', async ({ scope, onOrder, say, end }) => {
-  installCommittedCore()
+  installCommittedWasm()
   const log = loggerFor(options.id, options)
   const meter = createThreadMeter(data.meterPort, 'rpc', scope)
   // Open message ports would keep the thread alive.

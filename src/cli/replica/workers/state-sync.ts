@@ -2,7 +2,7 @@
 import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
 import { hearFound } from '#cli/gossip/found.ts'
 import { secretIn } from '#cli/shared/secret.ts'
@@ -33,7 +33,7 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 const { options, sharedStatus, meterPort } = workerData as ApplierThreadData
 
 await runThread('state-sync', async ({ scope, onOrder }) => {
-  installCommittedCore()
+  installCommittedWasm()
   const copy = openCopy(options, 'writer', scope)
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
   let store: Store | undefined

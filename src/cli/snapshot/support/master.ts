@@ -26,7 +26,7 @@ import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { restoreClient, runShell } from './client-files.ts'
-import { openOwnChunks, openRepository, type PlaceSettings } from './places.ts'
+import { openOwnChunks, openRepository, type LocationSettings } from './places.ts'
 import { createSteps } from './steps.ts'
 
 /** A master reads no older blocks in its store than the feed's machine remembers. */
@@ -59,7 +59,7 @@ export const clientOptions = {
 
 export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
 
-type Settings = MasterOptions & PlaceSettings & OptionValues<typeof clientOptions>
+type Settings = MasterOptions & LocationSettings & OptionValues<typeof clientOptions>
 
 /** @throws Fault snapshot/*, options/missing */
 export async function restoreMastersClient(options: Settings, { log, scope }: Runtime): Promise<void> {

@@ -16,7 +16,7 @@ import { openDirectoryStorage, openDirectoryFiles } from '#snapshot/storage/dire
 import { createRandom } from '#io/node/random/random.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ObjectStore } from '#io/storage/object-store.ts'
-import { type BaseOptions, OVERLAY, type RepositoryOptions } from '#snapshot/options.ts'
+import { type BaseOptions, GOSSIP_LOCATION, type RepositoryOptions } from '#snapshot/options.ts'
 import { peerObjects } from '#snapshot/repository/peer.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
 import { openLookups, type ReadKey } from '#store/chunks/lookup.ts'
@@ -29,12 +29,12 @@ const WANTED_AGAIN_MS = 1_000
 /** A folder of snapshots may share its disk with a store. */
 export const FREE_BYTES_MIN = 64 << 20
 
-export type PlaceSettings = RepositoryOptions & SecretSettings & TlsSettings
+export type LocationSettings = RepositoryOptions & SecretSettings & TlsSettings
 type Owner = { readonly dataPath: string }
 
 /** Not for the place `gossip`. @throws Fault options/* */
 export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
-  if (place === OVERLAY)
+  if (place === GOSSIP_LOCATION)
     throw new Fault(
       'options/invalid',
       '--snapshots gossip is for a replica with --join. For a folder of that name, write ./gossip',
@@ -51,12 +51,12 @@ export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
 }
 
 /** Its connections end with the signal. @throws Fault options/* */
-export async function openRepository(settings: PlaceSettings, signal: AbortSignal): Promise<Repository> {
+export async function openRepository(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
   const places = await Promise.all(settings.snapshots.map((place) => openPlace(place, settings, signal)))
   return new Repository(places, { sha256, checksum })
 }
 
-type Opening = PlaceSettings & { readonly taker?: string }
+type Opening = LocationSettings & { readonly taker?: string }
 
 export async function openPlace(place: string, settings: Opening, signal: AbortSignal): Promise<ObjectStore> {
   const kind = kindOfPlace(place)
@@ -76,7 +76,7 @@ export function openPeer(place: string, settings: Opening, signal: AbortSignal):
 export const processName = (): string => `${hostname()}/${process.pid}`
 
 /** For a command that changes or judges a repository. @throws Fault options/* */
-export function openOnePlace(settings: PlaceSettings, signal: AbortSignal): Promise<Repository> {
+export function openOnePlace(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
   const [place, other] = settings.snapshots
   if (place === undefined || other !== undefined)
     throw new Fault(
@@ -137,7 +137,7 @@ export function openChunkReads(
 ): (id: string) => ReadKey {
   const folders = [
     ownChunksPath(owner),
-    ...owner.snapshots.filter((place) => place !== OVERLAY && kindOfPlace(place) === 'folder'),
+    ...owner.snapshots.filter((place) => place !== GOSSIP_LOCATION && kindOfPlace(place) === 'folder'),
   ]
   const locations = folders.map((folder) => openDirectoryFiles(folder, 'for a while'))
   for (const place of locations) scope.defer(place.close)

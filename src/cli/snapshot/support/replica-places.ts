@@ -7,9 +7,9 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ObjectStore } from '#io/storage/object-store.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
-import { OVERLAY } from '#snapshot/options.ts'
+import { GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
-import { openPeer, openPlace, type PlaceSettings, processName } from './places.ts'
+import { openPeer, openPlace, type LocationSettings, processName } from './places.ts'
 
 const SLOT_PAUSE_MS = 1_000
 const TELL_WAIT_EVERY_MS = 60_000
@@ -26,14 +26,14 @@ export interface PlaceDeps {
  * @throws Fault options/*
  */
 export async function openReplicaRepository(
-  settings: PlaceSettings & { readonly id: string; readonly pausesMax: number },
+  settings: LocationSettings & { readonly id: string; readonly pausesMax: number },
   { found, clock, log }: PlaceDeps,
   signal: AbortSignal,
 ): Promise<Repository> {
   const [random, own] = [createRandom(), { ...settings, taker: `${processName()} ${settings.id}` }]
   const given = await Promise.all(
-    (usesOverlayUnasked(settings, found) ? [OVERLAY] : settings.snapshots).map(async (place) =>
-      place === OVERLAY ? undefined : openPlace(place, own, signal),
+    (usesOverlayUnasked(settings, found) ? [GOSSIP_LOCATION] : settings.snapshots).map(async (place) =>
+      place === GOSSIP_LOCATION ? undefined : openPlace(place, own, signal),
     ),
   )
   const open = (link: string): ObjectStore => asMember(openPeer(`peer:${link}`, own, signal), log)
@@ -57,7 +57,7 @@ export async function openReplicaRepository(
 }
 
 /** True if no option names a place, and the replica looks in the overlay by itself. */
-export function usesOverlayUnasked({ snapshots }: PlaceSettings, found: PlaceDeps['found']): boolean {
+export function usesOverlayUnasked({ snapshots }: LocationSettings, found: PlaceDeps['found']): boolean {
   return snapshots.length === 0 && found?.().snapshots !== undefined
 }
 
@@ -74,7 +74,7 @@ function asMember(peer: ObjectStore, log: Logger): ObjectStore {
 const refuse = (): Promise<never> =>
   Promise.reject(new Fault('snapshot/storage', 'no member of the overlay gives a snapshot now'))
 const NO_MEMBER: ObjectStore = {
-  address: OVERLAY,
+  address: GOSSIP_LOCATION,
   list: async () => [],
   get: refuse,
   put: refuse,

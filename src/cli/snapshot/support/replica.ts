@@ -6,7 +6,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
-import type { CopyOptions } from '#replica/state-sync/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
 import { objectReadHandlers } from '#snapshot/repository/peer.ts'
 import { type RebaseDeps, runRebaseLoop } from '#snapshot/restore/rebase.ts'
@@ -22,7 +22,7 @@ import {
   openChunkReads,
   openOwnChunks,
   ownChunksPath,
-  type PlaceSettings,
+  type LocationSettings,
   tellWanted,
   usesSnapshots,
 } from './places.ts'
@@ -33,7 +33,7 @@ import { createSteps } from './steps.ts'
 const BUSY_RETRIES_MAX = 40
 const LOOK_EVERY_MS = 50
 
-type Settings = ReplicaOptions & CopyOptions & BaseOptions & PlaceSettings
+type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettings
 
 interface Deps extends PlaceDeps {
   readonly sharedStatus: SharedStatus

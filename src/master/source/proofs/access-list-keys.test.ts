@@ -1,4 +1,4 @@
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeRlp } from '#chain/codec/rlp.ts'

@@ -1,4 +1,4 @@
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bigintTo, fromHex, toHex, utf8 } from '#lib/bytes.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'

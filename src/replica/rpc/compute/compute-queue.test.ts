@@ -43,9 +43,9 @@ function world() {
   const queue = createComputeQueue({ callTimeMaxMs: CALL_TIME_MS }, { clock, log: silent, meter })
   const rpcThread = () => {
     const [ours, theirs] = pair<ComputeReply, ComputeRequest>()
-    return { remove: queue.addRpcThread(ours), aside: createOffload(theirs) }
+    return { remove: queue.addRpcThread(ours), offload: createOffload(theirs) }
   }
-  const computer = () => {
+  const worker = () => {
     const [ours, theirs] = pair<ComputeJob, ComputeJobResult>()
     const orders: ComputeJob[] = []
     theirs.onMessage((order) => orders.push(order))
@@ -65,17 +65,17 @@ function world() {
     one.remove = queue.addWorker({ box: ours, cancelled, kill: () => one.killed++ })
     return one
   }
-  return { clock, meter, rpcThread, computer }
+  return { clock, meter, rpcThread, worker }
 }
 
 const neverAborted = new AbortController()
 
 test('the compute queue runs calls in FIFO order, one at a time per worker', async () => {
-  const { rpcThread, computer } = world()
-  const [a, b, c] = [rpcThread(), rpcThread(), computer()]
-  const first = a.aside(call(1), HEAD, neverAborted)
-  const second = b.aside(call(2), HEAD, neverAborted)
-  const third = a.aside(call(3), HEAD, neverAborted)
+  const { rpcThread, worker } = world()
+  const [a, b, c] = [rpcThread(), rpcThread(), worker()]
+  const first = a.offload(call(1), HEAD, neverAborted)
+  const second = b.offload(call(2), HEAD, neverAborted)
+  const third = a.offload(call(3), HEAD, neverAborted)
   assert.deepEqual(c.ids(), ['1'])
   assert.deepEqual(c.orders[0]?.head, HEAD)
   for (const json of ['one', 'two', 'three']) c.finish(json)
@@ -88,42 +88,42 @@ test('the compute queue runs calls in FIFO order, one at a time per worker', asy
 })
 
 test('a full compute queue rejects immediately, and accepts again once it has capacity', async () => {
-  const { rpcThread, computer } = world()
-  const [a, c] = [rpcThread(), computer()]
+  const { rpcThread, worker } = world()
+  const [a, c] = [rpcThread(), worker()]
   const max = replicaRpcLimits.computeQueueMax.value * 0.8 // one caller's share
-  const taken = Array.from({ length: max + 1 }, (_, i) => a.aside(call(i), HEAD, neverAborted))
-  assert.deepEqual(await a.aside(call(999), HEAD, neverAborted), { kind: 'full' })
+  const taken = Array.from({ length: max + 1 }, (_, i) => a.offload(call(i), HEAD, neverAborted))
+  assert.deepEqual(await a.offload(call(999), HEAD, neverAborted), { kind: 'full' })
   c.finish()
-  const late = a.aside(call(1_000), HEAD, neverAborted)
+  const late = a.offload(call(1_000), HEAD, neverAborted)
   for (let i = 0; i < max + 1; i++) c.finish()
   for (const one of [...taken, late]) assert.equal((await one).kind, 'responded')
 })
 
 test('a caller that floods the queue leaves another caller a slot and every second turn', () => {
-  const { rpcThread, computer } = world()
-  const [a, c] = [rpcThread(), computer()]
+  const { rpcThread, worker } = world()
+  const [a, c] = [rpcThread(), worker()]
   const { signal } = neverAborted
-  for (let i = 1; i <= 200; i++) void a.aside(call(i), HEAD, { signal, client: 1 })
-  for (const id of [901, 902]) void a.aside(call(id), HEAD, { signal, client: 2 })
+  for (let i = 1; i <= 200; i++) void a.offload(call(i), HEAD, { signal, client: 1 })
+  for (const id of [901, 902]) void a.offload(call(id), HEAD, { signal, client: 2 })
   for (let i = 0; i < 5; i++) c.finish()
   assert.deepEqual(c.ids(), ['1', '2', '901', '3', '902', '4'])
 })
 
 test('methods are scheduled round-robin, so a flood of one does not starve the others', () => {
-  const { rpcThread, computer } = world()
-  const [a, c] = [rpcThread(), computer()]
-  for (let i = 1; i <= 4; i++) void a.aside(call(i), HEAD, neverAborted)
-  for (const id of [5, 6]) void a.aside(call(id, 'eth_feeHistory'), HEAD, neverAborted)
-  void a.aside(call(7, 'eth_getLogs'), HEAD, neverAborted)
+  const { rpcThread, worker } = world()
+  const [a, c] = [rpcThread(), worker()]
+  for (let i = 1; i <= 4; i++) void a.offload(call(i), HEAD, neverAborted)
+  for (const id of [5, 6]) void a.offload(call(id, 'eth_feeHistory'), HEAD, neverAborted)
+  void a.offload(call(7, 'eth_getLogs'), HEAD, neverAborted)
   for (let i = 1; i < 7; i++) c.finish()
   assert.deepEqual(c.ids(), ['1', '5', '7', '2', '6', '3', '4'])
 })
 
 test('a call may queue for longer than the call timeout, up to a limit', async () => {
-  const { clock, rpcThread, computer } = world()
-  const [a, c] = [rpcThread(), computer()]
-  const running = a.aside(call(1), HEAD, neverAborted)
-  const waiting = a.aside(call(2), HEAD, neverAborted)
+  const { clock, rpcThread, worker } = world()
+  const [a, c] = [rpcThread(), worker()]
+  const running = a.offload(call(1), HEAD, neverAborted)
+  const waiting = a.offload(call(2), HEAD, neverAborted)
   await clock.advance(CALL_TIME_MS + 1)
   assert.equal(await Promise.race([waiting, Promise.resolve('it waits')]), 'it waits')
   await clock.advance(replicaRpcLimits.computeQueueTimeoutMs.value)
@@ -134,11 +134,11 @@ test('a call may queue for longer than the call timeout, up to a limit', async (
 })
 
 test('an aborted call is dequeued, or cancelled if it is running', async () => {
-  const { rpcThread, computer } = world()
-  const [a, c] = [rpcThread(), computer()]
+  const { rpcThread, worker } = world()
+  const [a, c] = [rpcThread(), worker()]
   const [one, two] = [new AbortController(), new AbortController()]
-  const running = a.aside(call(1), HEAD, one)
-  const waiting = a.aside(call(2), HEAD, two)
+  const running = a.offload(call(1), HEAD, one)
+  const waiting = a.offload(call(2), HEAD, two)
   two.abort()
   one.abort()
   assert.ok(c.cancelled.is(c.orders[0]?.job as number))
@@ -148,11 +148,11 @@ test('an aborted call is dequeued, or cancelled if it is running', async () => {
 })
 
 test('removing an RPC thread cancels its calls and no others', async () => {
-  const { rpcThread, computer } = world()
-  const [a, b, c] = [rpcThread(), rpcThread(), computer()]
-  void a.aside(call(1), HEAD, neverAborted)
-  void a.aside(call(2), HEAD, neverAborted)
-  const other = b.aside(call(3), HEAD, neverAborted)
+  const { rpcThread, worker } = world()
+  const [a, b, c] = [rpcThread(), rpcThread(), worker()]
+  void a.offload(call(1), HEAD, neverAborted)
+  void a.offload(call(2), HEAD, neverAborted)
+  const other = b.offload(call(3), HEAD, neverAborted)
   a.remove()
   assert.ok(c.cancelled.is(c.orders[0]?.job as number))
   c.finish()
@@ -162,41 +162,41 @@ test('removing an RPC thread cancels its calls and no others', async () => {
 })
 
 test('a call whose worker exits is retried once, then fails', async () => {
-  const { rpcThread, computer } = world()
+  const { rpcThread, worker } = world()
   const a = rpcThread()
-  const lost = computer()
-  const once = a.aside(call(1), HEAD, neverAborted)
+  const lost = worker()
+  const once = a.offload(call(1), HEAD, neverAborted)
   lost.remove()
-  const second = computer()
+  const second = worker()
   assert.deepEqual(second.ids(), ['1'])
   second.finish()
   assert.equal((await once).kind, 'responded')
-  const twice = a.aside(call(2), HEAD, neverAborted)
+  const twice = a.offload(call(2), HEAD, neverAborted)
   second.remove()
-  const third = computer()
+  const third = worker()
   third.remove()
   assert.deepEqual(await twice, { kind: 'failed' })
 })
 
 test('an unresponsive compute worker is killed', async () => {
-  const { clock, rpcThread, computer } = world()
-  const [a, c] = [rpcThread(), computer()]
-  const stuck = a.aside(call(1), HEAD, neverAborted)
+  const { clock, rpcThread, worker } = world()
+  const [a, c] = [rpcThread(), worker()]
+  const stuck = a.offload(call(1), HEAD, neverAborted)
   await clock.advance(CALL_TIME_MS + OVERRUN_MAX_MS - 1)
   assert.equal(c.killed, 0)
   await clock.advance(2)
   assert.equal(c.killed, 1)
   c.remove()
-  const next = computer()
+  const next = worker()
   next.finish()
   assert.equal((await stuck).kind, 'responded')
 })
 
 test('a full queue still accepts the next page of a started response', async () => {
-  const { rpcThread, computer } = world()
-  const [a, c] = [rpcThread(), computer()]
-  for (let i = 0; i < replicaRpcLimits.computeQueueMax.value; i++) void a.aside(call(i), HEAD, neverAborted)
-  const page = a.aside({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, neverAborted)
+  const { rpcThread, worker } = world()
+  const [a, c] = [rpcThread(), worker()]
+  for (let i = 0; i < replicaRpcLimits.computeQueueMax.value; i++) void a.offload(call(i), HEAD, neverAborted)
+  const page = a.offload({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, neverAborted)
   c.finish()
   c.finish()
   assert.equal((await page).kind, 'responded')

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'

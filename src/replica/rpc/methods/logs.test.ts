@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { equalBytes, fromUtf8, toHex } from '#lib/bytes.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { TouchedAccount } from '#wasm/run-watcher.ts'
 import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { fullWitness } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock, type World } from '#evm/testing/world.ts'

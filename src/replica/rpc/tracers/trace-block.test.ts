@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
 import { unpaced } from '#lib/pace.ts'

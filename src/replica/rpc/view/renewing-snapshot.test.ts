@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { refOf } from '#chain/block/frame.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { bigintFrom, fromHex } from '#lib/bytes.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { configAtFork } from '#chain/fork/reported-rules.ts'
 import type { AnnouncedFork } from '#chain/fork/rules.ts'

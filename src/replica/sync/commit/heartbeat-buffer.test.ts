@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { AnnouncedFork } from '#chain/fork/rules.ts'
 import { silent } from '#io/logger.ts'

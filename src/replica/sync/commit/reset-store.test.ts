@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { refOf } from '#chain/block/frame.ts'
 import { Fault, faultCode } from '#lib/fault.ts'

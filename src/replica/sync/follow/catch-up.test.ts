@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
 import type { Part } from '#chain/part.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { Fault } from '#lib/fault.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { silent } from '#io/logger.ts'

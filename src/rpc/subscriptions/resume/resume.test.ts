@@ -54,7 +54,7 @@ function changeOf(from: Chain, to: Chain): HeadChange {
 function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
   const parents = new Map(chains.flatMap((chain) => chain.map(({ hash }, i) => [hash, chain[i - 1]?.hash])))
   const clock = createVirtualClock()
-  const replicas = { isAway: false, reads: 0 }
+  const replicas = { isUnreachable: false, reads: 0 }
   const events = createChainEvents(
     {
       ...{
@@ -64,7 +64,7 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
       },
       async request(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
-        if (replicas.isAway) return undefined
+        if (replicas.isUnreachable) return undefined
         replicas.reads++
         const [hash] = params
         const logs = [0, 1].map((i) => ({
@@ -359,11 +359,11 @@ function afterHeads(count: number, scope: Scope) {
 test('resume does not report a cursor as unknown while no replica responds', async () => {
   const scope = openScope('test')
   const { gateway, resume } = afterHeads(3, scope)
-  gateway.replicas.isAway = true
+  gateway.replicas.isUnreachable = true
   const outcome = resume()
   await gateway.clock.advance(2 * BLOCK_READ_TIMEOUT_MS)
   assert.equal(await outcome, 'later')
-  gateway.replicas.isAway = false
+  gateway.replicas.isUnreachable = false
   assert.equal(await resume(), 'resumed')
   await scope.close()
 })

@@ -51,7 +51,10 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
     },
     scope,
   )
-  const gate = createGate({ callerRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, rejected() {} })
+  const gate = createGate(
+    { callerRequestsMax, bodyBytesMax: 1_000 },
+    { isShort: () => false, onRejected() {} },
+  )
   const deps = { handle: response, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
   const shared = sessionDeps(deps)
   let ended = 0

@@ -2,7 +2,7 @@
  * Manages the subscriptions of one WebSocket. The response with a subscription's id must precede its first
  * notification, so notifications are held back until that response has been sent.
  */
-import { type Deps, sizeOf, toHex, utf8 } from '#lib/bytes.ts'
+import { type ByteParts, sizeOf, toHex, utf8 } from '#lib/bytes.ts'
 import type { Random } from '#io/random.ts'
 import type { SubscriptionFilter } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { splitCursorOption } from '#rpc/decode/cursor-option.ts'
@@ -53,7 +53,7 @@ export interface SocketSubscriptions {
    * Marks the response with these new subscription ids as sent, and returns the notifications that were held
    * back for them.
    */
-  release(newIds: readonly string[]): readonly Deps[]
+  release(newIds: readonly string[]): readonly ByteParts[]
   closeAll(): void
 }
 
@@ -80,7 +80,7 @@ export interface SocketSubscriptionsDeps {
   readonly canStart?: (() => Promise<boolean>) | undefined
   readonly random: Random
   readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
-  readonly send: (notification: Deps) => void
+  readonly send: (notification: ByteParts) => void
   readonly onLost: Consumer['onLost']
   /** Used by `traceChain`, whose notifications are as large as responses. */
   readonly traces: Omit<TraceChainDeps, 'signal'> & TraceReader
@@ -99,7 +99,7 @@ export function createSocketSubscriptions({
   /** The function that ends each subscription, by id. */
   const open = new Map<string, () => void>()
   /** Notifications of subscriptions whose ids have not been sent to the caller yet. */
-  const held = new Map<string, Deps[]>()
+  const held = new Map<string, ByteParts[]>()
   let heldBytes = 0
   /** Ids of the `traceChain` subscriptions that have not yet sent their last block. */
   const tracing = new Set<string>()
@@ -108,7 +108,7 @@ export function createSocketSubscriptions({
    * others.
    */
   const replays = new Map<string, 'running' | 'overflowed'>()
-  const hold = (id: string, notification: Deps, waiting: Deps[]): void => {
+  const hold = (id: string, notification: ByteParts, waiting: ByteParts[]): void => {
     if (replays.get(id) === 'overflowed') return
     waiting.push(notification)
     heldBytes += sizeOf(notification)
@@ -119,7 +119,7 @@ export function createSocketSubscriptions({
     takeHeld(id)
     held.set(id, [])
   }
-  const takeHeld = (id: string): readonly Deps[] => {
+  const takeHeld = (id: string): readonly ByteParts[] => {
     const waiting = held.get(id) ?? []
     held.delete(id)
     heldBytes -= waiting.reduce((sum, notification) => sum + sizeOf(notification), 0)

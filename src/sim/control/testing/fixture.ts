@@ -3,14 +3,14 @@
  * test's own code.
  */
 import type { TestContext } from 'node:test'
-import { installCommittedCore } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/core.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { checksum } from '#sim/storage/checksum.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'
 import { pump } from '#sim/testing/pump.ts'
 import { createWorld } from '#sim/world/world.ts'
 
-installCommittedCore()
+installCommittedWasm()
 
 export function createSimFixture(t: TestContext, seed = 1) {
   const world = createWorld(seed, 'short')

@@ -17,7 +17,7 @@ import { createZstd } from '#io/node/compress/zstd.ts'
 import { openStore } from '#store/open-store.ts'
 import type { StateProofs } from '#store/trie/proofs.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 
 export interface Prover {
   /**

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fetchMasterPlaces } from '#cli/feed/master-place.ts'
+import { fetchMasterPositions } from '#cli/feed/master-place.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { createPrng } from '#lib/prng.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -176,7 +176,7 @@ async function fillGap(context: Context): Promise<string> {
   await rig.network.quiet()
   await waitForSync(context)
   await waitFor("the master's next checkpoint, which the trimmed feed has", WAIT_MS, async () => {
-    const [checkpoint] = await fetchMasterPlaces([pool.master.url], undefined)
+    const [checkpoint] = await fetchMasterPositions([pool.master.url], undefined)
     return (checkpoint?.kind === 'kept' && checkpoint.needsFrom >= context.trimmedTo) || undefined
   })
   await pool.master.process.kill('SIGKILL')

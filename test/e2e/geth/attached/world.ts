@@ -4,7 +4,7 @@
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import type { Alloc, Hex } from '#test/e2e/geth/devnet.ts'
 import { contract } from '#test/e2e/geth/wallet.ts'
 

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import test from 'node:test'
-import '#test/support/core.ts'
+import '#test/support/wasm.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
@@ -74,7 +74,7 @@ test(
       assert.equal(truth?.level, setup.level === 'agreed' ? 'receipts' : setup.level)
       for (const { lie, cells } of rows) {
         const found = await follow(net, setup, lie)
-        const harmless = found.told === 0 ? 'not requested' : 'ignored'
+        const harmless = found.falsified === 0 ? 'not requested' : 'ignored'
         cells.push(found.stop ?? (found.frame?.frameDigest === truth?.frameDigest ? harmless : '**served**'))
       }
     }
@@ -120,9 +120,9 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
     return await waitFor(`the end of ${setup.level} by ${setup.source}`, 60_000, async () => {
       const { head, isDisputed, frame } = await judged()
       const falsified = proxies[0]?.falsified()
-      if (head === FALSIFIED_BLOCK) return { told: falsified, frame }
-      if (isDisputed) return { told: falsified, stop: 'disputed' }
-      return isRefused && head === FALSIFIED_BLOCK - 1 ? { told: falsified, stop: 'rejected' } : undefined
+      if (head === FALSIFIED_BLOCK) return { falsified, frame }
+      if (isDisputed) return { falsified, stop: 'disputed' }
+      return isRefused && head === FALSIFIED_BLOCK - 1 ? { falsified, stop: 'rejected' } : undefined
     })
   } finally {
     abort.abort()
