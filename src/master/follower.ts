@@ -17,27 +17,27 @@ import type { Phase } from '#feed/records/records.ts'
 import { createClientCareTracker } from './session/client-care-status.ts'
 import { aborted } from '#lib/abort.ts'
 import { createNotify } from './notify.ts'
-import { createBlockTime } from './block-time.ts'
+import { type BlockTime, createBlockTime } from './block-time.ts'
 import { createMasterConditions } from './metrics.ts'
 import { watchHealth } from './session/health.ts'
 import { runEngineCatchUp } from './client-care/engine-catch-up.ts'
-import { createFrameReader } from './feed/feed-frames.ts'
+import { createFrameReader, type FrameReader } from './feed/feed-frames.ts'
 import { saveCheckpoints, resumeFromCheckpoint } from './publish/checkpoint.ts'
 import {
   createStatusTracker,
   type StatusTracker,
   type MasterStatusSource,
 } from './forwarding/status-tracker.ts'
-import { openFeedLink } from './feed/feed-link.ts'
+import { FeedLink } from './feed/feed-link.ts'
 import { controlFlushes } from './client-care/flush-control.ts'
 import { joinFeed } from './publish/join.ts'
 import { sendHeartbeats, buildHeartbeat, followHeads, pollClient } from './loops.ts'
 import { retryOnDiskFull } from './execute/disk-full-retry.ts'
-import { createMaintenance, type Maintenance, type MaintenanceFeed } from './maintenance/maintenance.ts'
+import { Maintenance, type MaintenanceFeed } from './maintenance/maintenance.ts'
 import { peerClients } from './client-care/peering.ts'
 import { crossGaps } from './publish/cross-gap.ts'
-import { createPublisher } from './publish/publisher.ts'
-import { createReadBack } from './feed/read-back.ts'
+import { Publisher } from './publish/publisher.ts'
+import { ReadBack } from './feed/read-back.ts'
 import {
   type FollowerDeps,
   type FollowerOptions,
@@ -47,7 +47,7 @@ import {
 } from './session/session.ts'
 import { isDevNodeVersion } from './source/dev-node.ts'
 import { AnnouncedHeads } from './announced-heads.ts'
-import { createChainWalker } from './client/chain-walker.ts'
+import { ChainWalker } from './client/chain-walker.ts'
 import { type PublishFence, createFencePublisher } from './disputes/fence-endpoint.ts'
 import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enforce.ts'
 import { watchAgreement } from './disputes/watch.ts'
@@ -99,7 +99,7 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
     session.headChanged.notify()
   }
   let maintenanceFeed: MaintenanceFeed | undefined
-  const maintenance = createMaintenance(session, () => maintenanceFeed)
+  const maintenance = new Maintenance(session, () => maintenanceFeed)
   let fencing: PublishFence | undefined
   const opened = (found: MaintenanceFeed, fence: PublishFence): void => {
     fencing = fence
@@ -131,46 +131,34 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
   }
 }
 
-async function follow(
-  session: Session,
-  {
-    maintenance,
-    opened,
-    statusSource,
-    announced,
-  }: {
-    readonly maintenance: Maintenance
-    readonly opened: (maintenanceFeed: MaintenanceFeed, fencing: PublishFence) => void
-    readonly statusSource: StatusTracker
-    readonly announced: AnnouncedHeads
-  },
-  scope: Scope,
-  signal: AbortSignal,
-): Promise<void> {
+/** The components that exist before the master has joined its feed. */
+interface FollowDeps {
+  readonly maintenance: Maintenance
+  readonly opened: (maintenanceFeed: MaintenanceFeed, fencing: PublishFence) => void
+  readonly statusSource: StatusTracker
+  readonly announced: AnnouncedHeads
+}
+
+/** The components through which a master reads and writes the feed that it has joined. */
+interface JoinedFeed {
+  readonly link: FeedLink
+  readonly readBack: ReadBack
+  readonly publisher: Publisher
+  readonly blockTime: BlockTime
+}
+
+async function follow(session: Session, given: FollowDeps, scope: Scope, signal: AbortSignal): Promise<void> {
+  const { maintenance, statusSource, announced } = given
   const { options, deps } = session
   await session.headChanged.wait(signal)
   const chain = await retryForever(session, () => deps.source.identify(deps.client), signal)
   session.source = chain.source
   session.isDevNode = isDevNodeVersion(chain.version)
-  const readBack = createReadBack(options.id, deps.random, {
-    onAlarm: ({ code, ...facts }) =>
-      deps.log.error('fork choice found conflicting records on the feed', {
-        alarm: code,
-        details: JSON.stringify(facts),
-      }),
-    onLease: (effect) => maintenance.apply(effect),
-  })
-  const work = createNotify()
-  const onRecord = (record: LogRecord): void => {
-    session.lastRecordAtMs = deps.clock.nowMs()
-    readBack.apply(record)
-    work.notify()
-    statusSource.changed()
-  }
+  const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
   const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack })
   const openLog = (): Promise<RecordLog> => deps.openLog(chain.chainId)
-  const link = await openFeedLink(
+  const link = await FeedLink.open(
     onRecord,
     { ...deps, openLog, conditions: session.conditions },
     signal,
@@ -186,7 +174,7 @@ async function follow(
     },
   })
   const blockTime = createBlockTime()
-  const publisher = createPublisher({
+  const publisher = new Publisher({
     ...{ ...deps, link, readBack, work },
     ...{ blockTimeMs: blockTime.ms, partBytesMax: options.partBytesMax, clientId: options.clientId },
     receivedAtMs: ({ hash }) => (hash === session.clientHead?.hash ? session.clientHeadAtMs : undefined),
@@ -196,26 +184,13 @@ async function follow(
   session.clientHead = localHead
   session.rules = chain.rules()
   statusSource.join(identity, readBack)
-  session.clusterHead = () => readBack.heads()?.head.number
-  session.heartbeatNow = () => publisher.heartbeat(buildHeartbeat(session, chain.version))
-  session.flushBeforeExit = () => publisher.flushed()
-  opened(
-    { append: publisher.append, leases: readBack.leases },
-    createFencePublisher(options.id, { readBack, publisher }),
-  )
-  scope.spawn('follow feed', (until) => link.follow(until))
-  if (folder !== undefined)
-    scope.spawn('keep checkpoints', (until) =>
-      saveCheckpoints(link.identity, { ...deps, folder, readBack }, until),
-    )
-  scope.spawn('publish', (until) => publisher.run(until))
-  scope.spawn('heartbeat', (until) => sendHeartbeats(session, publisher, blockTime, chain.version, until))
+  const joinedFeed = { link, readBack, publisher, blockTime }
+  startPublishing(session, { ...joinedFeed, clientVersion: chain.version, opened: given.opened }, scope)
 
-  const frames = createFrameReader(link.read)
   const feed = {
     ...{ ...deps, ...joined },
     index: readBack.index,
-    frames: createFrameReader(link.read),
+    frames: frameReaderOf(link),
     finalizedNumber: () => readBack.heads()?.floor.number ?? 0,
   }
   const canonical = await rewindToTrusted(localHead, feed)
@@ -226,27 +201,17 @@ async function follow(
     client: chain.version,
     head: describeBlock(start),
   })
-  const walker = createChainWalker(start, {
+  const walker = new ChainWalker(start, {
     ...deps,
     announced,
-    onFrame: publisher.frame,
-    onHead: publisher.head,
+    onFrame: (frame, role) => publisher.frame(frame, role),
+    onHead: (head) => publisher.head(head),
     ceiling: () => executionCeiling(readBack),
     fetch: chain.fetch,
     execute: (fetched) => chain.execute(fetched, deps.executor),
     fromFeed: (own, upTo, until) => chain.applyFromFeed(own, upTo, feed, until),
   })
-  scope.spawn('poll', (until) => pollClient(session, publisher, blockTime, until))
-  scope.spawn('watch forks', (until) => watchForks(session, until))
-  scope.spawn('peer clients', (until) => peerClients(session, readBack.clients, until))
-  scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { readBack, frames, blockTime }, until))
-  scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))
-  const watched = {
-    readBack,
-    frames: createFrameReader(link.read),
-    localHeadNumber: () => walker.head().number,
-  }
-  scope.spawn('watch agreement', (until) => watchAgreement(session, watched, until))
+  startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
   const fencedWalker = enforceFences(walker, publisher, feed)
   await followHeads(
     session,
@@ -254,6 +219,77 @@ async function follow(
     blockTime,
     signal,
   )
+}
+
+/** Creates the master's view of the feed. `onRecord` applies a record to it, and notifies `work`. */
+function createFeedReader(session: Session, { maintenance, statusSource }: FollowDeps) {
+  const { options, deps } = session
+  const readBack = new ReadBack(options.id, deps.random, {
+    onAlarm: ({ code, ...facts }) =>
+      deps.log.error('fork choice found conflicting records on the feed', {
+        alarm: code,
+        details: JSON.stringify(facts),
+      }),
+    onLease: (effect) => maintenance.apply(effect),
+  })
+  const work = createNotify()
+  const onRecord = (record: LogRecord): void => {
+    session.lastRecordAtMs = deps.clock.nowMs()
+    readBack.apply(record)
+    work.notify()
+    statusSource.changed()
+  }
+  return { readBack, work, onRecord }
+}
+
+/** Starts to tail the feed and to publish on it. From here on, the master accepts leases and fences. */
+function startPublishing(
+  session: Session,
+  feed: JoinedFeed & Pick<FollowDeps, 'opened'> & { readonly clientVersion: string },
+  scope: Scope,
+): void {
+  const { options, deps } = session
+  const { link, readBack, publisher, blockTime, clientVersion, opened } = feed
+  const { folder } = deps
+  session.clusterHead = () => readBack.heads()?.head.number
+  session.heartbeatNow = () => publisher.heartbeat(buildHeartbeat(session, clientVersion))
+  session.flushBeforeExit = () => publisher.flushed()
+  opened(
+    { append: (body) => publisher.append(body), leases: readBack.leases },
+    createFencePublisher(options.id, { readBack, publisher }),
+  )
+  scope.spawn('follow feed', (until) => link.follow(until))
+  if (folder !== undefined)
+    scope.spawn('keep checkpoints', (until) =>
+      saveCheckpoints(link.identity, { ...deps, folder, readBack }, until),
+    )
+  scope.spawn('publish', (until) => publisher.run(until))
+  scope.spawn('heartbeat', (until) => sendHeartbeats(session, publisher, blockTime, clientVersion, until))
+}
+
+/** Starts the tasks that run beside block execution: polling, client care, and watching the other masters. */
+function startBackgroundTasks(
+  session: Session,
+  feed: JoinedFeed & { readonly maintenance: Maintenance; readonly walker: ChainWalker },
+  scope: Scope,
+): void {
+  const { link, readBack, publisher, blockTime, maintenance, walker } = feed
+  const frames = frameReaderOf(link)
+  scope.spawn('poll', (until) => pollClient(session, publisher, blockTime, until))
+  scope.spawn('watch forks', (until) => watchForks(session, until))
+  scope.spawn('peer clients', (until) => peerClients(session, () => readBack.clients(), until))
+  scope.spawn('engine catch-up', (until) => runEngineCatchUp(session, { readBack, frames, blockTime }, until))
+  scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))
+  const watched = {
+    readBack,
+    frames: frameReaderOf(link),
+    localHeadNumber: () => walker.head().number,
+  }
+  scope.spawn('watch agreement', (until) => watchAgreement(session, watched, until))
+}
+
+function frameReaderOf(link: FeedLink): FrameReader {
+  return createFrameReader((from, options) => link.read(from, options))
 }
 
 /**

@@ -16,7 +16,7 @@ import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { Publisher } from './publish/publisher.ts'
 import { isTransientClientError, type Session, setPhase } from './session/session.ts'
 import { isBeyondRevertDepth } from './source/dev-node.ts'
-import type { ChainWalker } from './client/chain-walker.ts'
+import type { Walker } from './client/chain-walker.ts'
 import { lastSupportedBlock } from './session/next-fork.ts'
 
 /**
@@ -33,7 +33,7 @@ const POLL_INTERVAL_MIN_MS = 100
  */
 export async function followHeads(
   session: Session,
-  walker: Pick<ChainWalker, 'advance'>,
+  walker: Pick<Walker, 'advance'>,
   blockTime: BlockTime,
   signal: AbortSignal,
 ): Promise<void> {

@@ -13,7 +13,7 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import { headerJson } from '#rpc/encode/encode.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import type { ExecutionClient } from './client.ts'
-import { createChainWalker } from './chain-walker.ts'
+import { ChainWalker } from './chain-walker.ts'
 
 const refAt = (number: number): BlockRef => ({
   number,
@@ -26,7 +26,7 @@ test('ChainWalker waits for a crashed client whose head fell below the retained 
     request: async (_: 'hashAt', { number }: { number: number }) =>
       number < 500 ? undefined : refAt(number).hash,
   } as unknown as ExecutorClient
-  const walk = createChainWalker(refAt(790), {
+  const walk = new ChainWalker(refAt(790), {
     clock: createVirtualClock(),
     client: { call: () => assert.fail('no branch is followed') } as unknown as ExecutionClient,
     executor,
@@ -46,7 +46,7 @@ test('ChainWalker waits for a crashed client whose head fell below the retained 
 test('ChainWalker logs a missing parent block once', async () => {
   const missing: unknown[] = []
   const nothing = () => assert.fail('nothing is executed or named')
-  const walk = createChainWalker(refAt(7), {
+  const walk = new ChainWalker(refAt(7), {
     clock: createVirtualClock(),
     client: { call: async () => null } as unknown as ExecutionClient,
     executor: { request: nothing, close: nothing },
@@ -66,7 +66,7 @@ test('ChainWalker reports a foreign chain when a branch from below the retained 
   const nothing = () => assert.fail('nothing is executed or named')
   const other = (number: unknown) => ({ number, hash: refAt(1e6 + Number(number)).hash })
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 500 ? undefined : refAt(number).hash)
-  const walk = createChainWalker(refAt(502), {
+  const walk = new ChainWalker(refAt(502), {
     clock: createVirtualClock(),
     client: {
       request: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
@@ -87,7 +87,7 @@ test('ChainWalker rejects a nearby head whose branch forks below the retained ch
   const call = async (_: string, [hash]: unknown[]) =>
     headers.map(headerJson).find((one) => one['hash'] === hash)
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 4 ? undefined : refAt(number).hash)
-  const walk = createChainWalker(refAt(4), {
+  const walk = new ChainWalker(refAt(4), {
     clock: createVirtualClock(),
     client: { call } as unknown as ExecutionClient,
     executor: { request: hashAt } as unknown as ExecutorClient,
@@ -103,7 +103,7 @@ test('ChainWalker rejects a nearby head whose branch forks below the retained ch
 test('ChainWalker does not mistake temporary errors of a client that is far ahead for a foreign chain', async () => {
   const nothing = () => assert.fail('nothing is executed or named')
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => refAt(number).hash
-  const walk = createChainWalker(refAt(502), {
+  const walk = new ChainWalker(refAt(502), {
     clock: createVirtualClock(),
     client: {
       request: async () => ({ error: { code: -32005, message: 'rate limit' } }),
@@ -125,7 +125,7 @@ test('ChainWalker publishes announced heads on the way, but none below the old h
   const announced = new AnnouncedHeads()
   for (const { number, hash } of headers) if (number !== 5) announced.add(hash)
   const named: number[] = []
-  const walk = createChainWalker(refAt(3), {
+  const walk = new ChainWalker(refAt(3), {
     clock: createVirtualClock(),
     client: {
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
@@ -156,7 +156,7 @@ test('ChainWalker retries a rejected block after a delay, not for each new head'
   const own = new Map([[first.number, first.hash]])
   const outcomes: unknown[] = [{ rejection: {} }, 'gap']
   let executions = 0
-  const walk = createChainWalker(first, {
+  const walk = new ChainWalker(first, {
     client: {
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
     } as unknown as ExecutionClient,
@@ -198,7 +198,7 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
       return first
     }
     let takings = 0
-    const walk = createChainWalker(first, {
+    const walk = new ChainWalker(first, {
       client: {
         call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
       } as unknown as ExecutionClient,

@@ -10,7 +10,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import { type Logger, createProblemLog } from '#io/logger.ts'
+import { type Logger, type ProblemLog, createProblemLog } from '#io/logger.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchHeader, fetchRef } from './fetch.ts'
 import type {
@@ -83,88 +83,283 @@ export interface ChainWalkerDeps {
   readonly onHead: (head: BlockRef) => Promise<void>
 }
 
-export interface ChainWalker {
-  head(): BlockRef
+/** The methods that a wrapper of the walker provides. */
+export type Walker = Pick<ChainWalker, 'advance' | 'head' | 'restart'>
+
+/** Owns the master's local head, and moves it by executing the branches that lead to the client's heads. */
+export class ChainWalker {
+  readonly #deps: ChainWalkerDeps
+  readonly #finder: BranchFinder
+  /** The time at which each rejected block may be retried. */
+  readonly #rejected = new Map<BlockHash, number>()
+  #own: BlockRef
+  /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
+  #blocksSinceHead = 0
+  /** Since when the client has failed to serve what the child of `above` needs. */
+  #failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
+
+  constructor(start: BlockRef, deps: ChainWalkerDeps) {
+    this.#deps = deps
+    this.#finder = new BranchFinder(() => this.#own, deps)
+    this.#own = start
+  }
+
+  head(): BlockRef {
+    return this.#own
+  }
+
+  /** Resets the local head after the executor was reopened at this block. */
+  restart(at: BlockRef): void {
+    this.#own = at
+    this.#blocksSinceHead = 0
+  }
+
   /**
    * Advances the local chain to `target`.
    *
    * @throws Fault master/foreign-chain, replica/reorg-too-deep, and the errors of ExecutionClient.call
    */
-  advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult>
-  /** Resets the local head after the executor was reopened at this block. */
-  restart(at: BlockRef): void
+  async advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult> {
+    let hasPublishedHead = false
+    // Only once: the feed may be on another branch, which the next round undoes.
+    let hasUsedFeed = false
+    const take = async () => !hasUsedFeed && (hasUsedFeed = await this.#applyFromFeed(target, signal))
+    if (await this.#finder.isBelowRetained(target)) return 'left'
+    while (!(await this.#finder.isLocal(target))) {
+      if (target.number > this.#own.number + FROM_FEED_BLOCKS) await this.#applyFromFeed(target, signal)
+      if (await this.#finder.isLocal(target)) break
+      if (await this.#isAtCeiling()) return 'held'
+      const far = target.number > this.#own.number + FAR_BEHIND_BLOCKS
+      const branch = far ? await this.#finder.byNumbers(target) : await this.#finder.byParents(target)
+      const outcome = typeof branch === 'string' ? branch : await this.#executeOrApply(branch, take, signal)
+      if (outcome === 'appliedFromFeed') continue
+      if (outcome !== 'reached') return outcome
+      hasPublishedHead = true
+      if (far) this.#deps.log.info('catching up', { head: this.#own.number, target: target.number })
+    }
+    this.#finder.onHeadReached()
+    // If the target is an ancestor (the client lost its newest blocks), the master keeps its state. Fork
+    // choice decides whether this head counts.
+    if (!hasPublishedHead) await this.#deps.onHead(target)
+    return 'reached'
+  }
+
+  /**
+   * Executes a branch, and falls back to the feed at a gap. A restarted client may lack even recent states,
+   * while other masters have published those blocks. geth does not report such a gap but keeps failing, so
+   * persistent errors count as a gap too. A single error is no reason to trust another master.
+   */
+  async #executeOrApply(
+    branch: Branch,
+    take: () => Promise<boolean>,
+    signal: AbortSignal,
+  ): Promise<AdvanceResult | 'appliedFromFeed'> {
+    try {
+      const outcome = await this.#executeValidPrefix(branch, signal)
+      return outcome === 'gap' && (await take()) ? 'appliedFromFeed' : outcome
+    } catch (error) {
+      if (faultCode(error) !== 'master/client-error' || signal.aborted) throw error
+      if (this.#failing?.above !== this.#own.hash)
+        this.#failing = { above: this.#own.hash, sinceMs: this.#deps.clock.nowMs() }
+      if (this.#deps.clock.nowMs() - this.#failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take()))
+        return 'appliedFromFeed'
+      throw error
+    }
+  }
+
+  /**
+   * Executes a branch. If it fails partway, its valid blocks still get a head event so that replicas apply
+   * them.
+   */
+  async #executeValidPrefix(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
+    const publishLocalHead = async (): Promise<void> => {
+      if (this.#blocksSinceHead === 0) return
+      this.#blocksSinceHead = 0
+      await this.#deps.onHead(this.#own)
+    }
+    const before = this.#own.number
+    try {
+      const outcome = await this.#executeUnlessRejected(branch, signal)
+      if (outcome !== 'left') await publishLocalHead()
+      return outcome
+    } catch (error) {
+      // The error may be transient, so a partly applied reorg must not lower the head.
+      if (error instanceof Fault && !signal.aborted && this.#own.number > before) await publishLocalHead()
+      throw error
+    }
+  }
+
+  /**
+   * A rejected block is never skipped as a gap. Only an operator may decide that, by restarting the master.
+   */
+  async #executeUnlessRejected(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
+    const suspect = branch.hashes.find((hash) => this.#rejected.has(hash))
+    if (suspect === undefined) return this.#execute(branch, signal)
+    if (this.#deps.clock.nowMs() < (this.#rejected.get(suspect) as number)) return 'rejected'
+    const outcome = await this.#execute(branch, signal)
+    return outcome === 'gap' && this.#rejected.has(suspect) ? this.#reject(suspect) : outcome
+  }
+
+  async #execute(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
+    const before = this.#own.number
+    await this.#undoTo(branch.ancestor)
+    const last = branch.hashes.at(-1)
+    for await (const fetched of fetchAhead(this.#deps.fetch, branch.hashes)) {
+      signal.throwIfAborted()
+      if (this.#own.number >= this.#ceiling()) return 'held'
+      if (fetched === 'gap') return 'gap'
+      if (fetched?.block.header.parentHash !== this.#own.hash) return 'left'
+      const outcome = await this.#deps.execute(fetched)
+      if (outcome === 'gap') return 'gap'
+      if ('rejection' in outcome) return this.#reject(fetched.block.header.hash)
+      this.#own = outcome.frame.block
+      this.#rejected.delete(this.#own.hash)
+      // A partly applied reorg must not lower the head.
+      const wasHead = this.#deps.announced?.consume(this.#own.hash) === true && this.#own.number >= before
+      const isHead = ++this.#blocksSinceHead === HEAD_EVENT_EVERY_BLOCKS || this.#own.hash === last || wasHead
+      if (isHead) this.#blocksSinceHead = 0
+      await this.#deps.onFrame(outcome.frame, isHead ? 'head' : 'passed')
+    }
+    return 'reached'
+  }
+
+  async #undoTo(ancestor: BlockRef): Promise<void> {
+    const { log, metrics, executor } = this.#deps
+    if (sameBlock(ancestor, this.#own)) return
+    log.info('chain reorg on execution client', {
+      from: describeBlock(this.#own),
+      ancestor: describeBlock(ancestor),
+    })
+    metrics.reorgs.add(1)
+    this.#own = await executor.request('undoTo', { number: ancestor.number })
+  }
+
+  #reject(hash: BlockHash): 'rejected' {
+    if (this.#rejected.size >= REJECTED_BLOCKS_MAX) this.#rejected.clear()
+    this.#rejected.set(hash, this.#deps.clock.nowMs() + REJECTED_RETRY_MS)
+    return 'rejected'
+  }
+
+  /**
+   * Applies blocks from the feed and returns whether there were any. It stops below the target, because a
+   * master that cannot execute the head must not serve.
+   */
+  async #applyFromFeed(target: BlockRef, signal: AbortSignal): Promise<boolean> {
+    const before = this.#own
+    this.#own = (await this.#deps.fromFeed?.(this.#own, target.number - 1, signal)) ?? this.#own
+    return this.#own.number > before.number
+  }
+
+  #ceiling(): number {
+    return this.#deps.ceiling?.() ?? Number.POSITIVE_INFINITY
+  }
+
+  /**
+   * Avoids a pointless walk at the ceiling. If the client is on another branch, there may be lower blocks to
+   * execute.
+   */
+  async #isAtCeiling(): Promise<boolean> {
+    return (
+      this.#own.number >= this.#ceiling() &&
+      (await fetchRef(this.#deps.client, this.#own.number))?.hash === this.#own.hash
+    )
+  }
 }
 
-export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): ChainWalker {
-  const { client, executor, clock, log, metrics, ceiling = () => Number.POSITIVE_INFINITY } = deps
-  const missingBlock = createProblemLog(log, {
-    message:
-      'execution client is missing a block between its head and the local chain; retrying at the next poll',
-    resolved: "execution client's head connects to the local chain again",
-  })
-  const deepFork = createProblemLog(log, {
-    message:
-      "execution client's branch forks below the oldest block that this master can undo; waiting for another head",
-    resolved: 'execution client is back on a branch that this master can follow',
-  })
-  /** The time at which each rejected block may be retried. */
-  const rejected = new Map<BlockHash, number>()
-  let own = start
-  /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
-  let blocksSinceHead = 0
-  /** Since when the client has failed to serve what the child of `above` needs. */
-  let failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
+type BranchSearchResult = Branch | 'left' | 'rejected'
+
+interface Branch {
+  readonly ancestor: BlockRef
+  readonly hashes: readonly BlockHash[]
+}
+
+/** Finds the branch that connects the local chain to a block of the execution client. */
+class BranchFinder {
+  readonly #head: () => BlockRef
+  readonly #deps: Pick<ChainWalkerDeps, 'client' | 'executor'>
+  readonly #missingBlock: ProblemLog
+  readonly #deepFork: ProblemLog
+
+  /** @param head returns the local head */
+  constructor(head: () => BlockRef, deps: Pick<ChainWalkerDeps, 'client' | 'executor' | 'log'>) {
+    this.#head = head
+    this.#deps = deps
+    this.#missingBlock = createProblemLog(deps.log, {
+      message:
+        'execution client is missing a block between its head and the local chain; retrying at the next poll',
+      resolved: "execution client's head connects to the local chain again",
+    })
+    this.#deepFork = createProblemLog(deps.log, {
+      message:
+        "execution client's branch forks below the oldest block that this master can undo; waiting for another head",
+      resolved: 'execution client is back on a branch that this master can follow',
+    })
+  }
+
+  async isLocal(ref: BlockRef): Promise<boolean> {
+    return (
+      ref.number <= this.#head().number &&
+      (await this.#deps.executor.request('hashAt', { number: ref.number })) === ref.hash
+    )
+  }
 
   /**
    * Returns whether a block is below the retained chain. A crashed client may rewind thousands of blocks
    * before it catches up again, and a stateless executor does not remember that many.
    */
-  const isBelowRetained = async ({ number }: BlockRef): Promise<boolean> =>
-    number <= own.number && (await executor.request('hashAt', { number })) === undefined
-
-  const isLocal = async (ref: BlockRef): Promise<boolean> =>
-    ref.number <= own.number && (await executor.request('hashAt', { number: ref.number })) === ref.hash
+  async isBelowRetained({ number }: BlockRef): Promise<boolean> {
+    return (
+      number <= this.#head().number && (await this.#deps.executor.request('hashAt', { number })) === undefined
+    )
+  }
 
   /**
    * Follows parent hashes from `target`. Returns the common ancestor and the hashes above it, oldest first.
    */
-  const byParents = async (target: BlockRef): Promise<BranchSearchResult> => {
+  async byParents(target: BlockRef): Promise<BranchSearchResult> {
     const hashes: BlockHash[] = []
     let cursor = target
-    while (!(await isLocal(cursor))) {
+    while (!(await this.isLocal(cursor))) {
       // A restarted client may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
-      if (await isBelowRetained(cursor)) {
-        deepFork.report({ head: describeBlock(target), own: describeBlock(own) })
+      if (await this.isBelowRetained(cursor)) {
+        this.#deepFork.report({ head: describeBlock(target), own: describeBlock(this.#head()) })
         return 'rejected'
       }
-      if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
-      const header = await fetchHeader(client, cursor.hash)
+      if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, this.#head())
+      const header = await fetchHeader(this.#deps.client, cursor.hash)
       if (header === undefined) {
-        missingBlock.report({
+        this.#missingBlock.report({
           head: describeBlock(target),
           missing: describeBlock(cursor),
-          own: describeBlock(own),
+          own: describeBlock(this.#head()),
         })
         return 'left'
       }
       hashes.push(cursor.hash)
       cursor = { number: header.number - 1, hash: header.parentHash }
     }
-    missingBlock.resolved()
+    this.#missingBlock.resolved()
     return { ancestor: cursor, hashes: hashes.reverse() }
   }
 
-  const byNumbers = async (target: BlockRef): Promise<BranchSearchResult> => {
-    let ancestor = own.number
+  /** Finds the common ancestor by number, and returns it with the next window of hashes above it. */
+  async byNumbers(target: BlockRef): Promise<BranchSearchResult> {
+    const { client, executor } = this.#deps
+    let ancestor = this.#head().number
     for (;;) {
       const theirs = await fetchRef(client, ancestor)
       // An error or a missing block is no evidence of another branch.
       if (theirs === undefined) {
-        missingBlock.report({ head: describeBlock(target), missing: ancestor, own: describeBlock(own) })
+        this.#missingBlock.report({
+          head: describeBlock(target),
+          missing: ancestor,
+          own: describeBlock(this.#head()),
+        })
         return 'left'
       }
-      if (await isLocal(theirs)) break
-      if (ancestor === 0 || own.number - ancestor >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
+      if (await this.isLocal(theirs)) break
+      if (ancestor === 0 || this.#head().number - ancestor >= WALK_BLOCKS_MAX)
+        throw foreignChain(target, this.#head())
       ancestor--
     }
     const hash = await executor.request('hashAt', { number: ancestor })
@@ -175,155 +370,10 @@ export function createChainWalker(start: BlockRef, deps: ChainWalkerDeps): Chain
     return { ancestor: { number: ancestor, hash }, hashes }
   }
 
-  const undoTo = async (ancestor: BlockRef): Promise<void> => {
-    if (sameBlock(ancestor, own)) return
-    log.info('chain reorg on execution client', {
-      from: describeBlock(own),
-      ancestor: describeBlock(ancestor),
-    })
-    metrics.reorgs.add(1)
-    own = await executor.request('undoTo', { number: ancestor.number })
+  /** Logs that a fork below the retained chain is over, if one was reported. */
+  onHeadReached(): void {
+    this.#deepFork.resolved()
   }
-
-  const reject = (hash: BlockHash): 'rejected' => {
-    if (rejected.size >= REJECTED_BLOCKS_MAX) rejected.clear()
-    rejected.set(hash, clock.nowMs() + REJECTED_RETRY_MS)
-    return 'rejected'
-  }
-
-  /**
-   * A rejected block is never skipped as a gap. Only an operator may decide that, by restarting the master.
-   */
-  const executeUnlessRejected = async (branch: Branch, signal: AbortSignal): Promise<AdvanceResult> => {
-    const suspect = branch.hashes.find((hash) => rejected.has(hash))
-    if (suspect === undefined) return execute(branch, signal)
-    if (clock.nowMs() < (rejected.get(suspect) as number)) return 'rejected'
-    const outcome = await execute(branch, signal)
-    return outcome === 'gap' && rejected.has(suspect) ? reject(suspect) : outcome
-  }
-
-  const execute = async (branch: Branch, signal: AbortSignal): Promise<AdvanceResult> => {
-    const before = own.number
-    await undoTo(branch.ancestor)
-    const last = branch.hashes.at(-1)
-    for await (const fetched of fetchAhead(deps.fetch, branch.hashes)) {
-      signal.throwIfAborted()
-      if (own.number >= ceiling()) return 'held'
-      if (fetched === 'gap') return 'gap'
-      if (fetched?.block.header.parentHash !== own.hash) return 'left'
-      const outcome = await deps.execute(fetched)
-      if (outcome === 'gap') return 'gap'
-      if ('rejection' in outcome) return reject(fetched.block.header.hash)
-      own = outcome.frame.block
-      rejected.delete(own.hash)
-      // A partly applied reorg must not lower the head.
-      const wasHead = deps.announced?.consume(own.hash) === true && own.number >= before
-      const isHead = ++blocksSinceHead === HEAD_EVENT_EVERY_BLOCKS || own.hash === last || wasHead
-      if (isHead) blocksSinceHead = 0
-      await deps.onFrame(outcome.frame, isHead ? 'head' : 'passed')
-    }
-    return 'reached'
-  }
-
-  /**
-   * Executes a branch. If it fails partway, its valid blocks still get a head event so that replicas apply
-   * them.
-   */
-  const executeValidPrefix = async (branch: Branch, signal: AbortSignal): Promise<AdvanceResult> => {
-    const publishLocalHead = async (): Promise<void> => {
-      if (blocksSinceHead === 0) return
-      blocksSinceHead = 0
-      await deps.onHead(own)
-    }
-    const before = own.number
-    try {
-      const outcome = await executeUnlessRejected(branch, signal)
-      if (outcome !== 'left') await publishLocalHead()
-      return outcome
-    } catch (error) {
-      // The error may be transient, so a partly applied reorg must not lower the head.
-      if (error instanceof Fault && !signal.aborted && own.number > before) await publishLocalHead()
-      throw error
-    }
-  }
-
-  /**
-   * Applies blocks from the feed and returns whether there were any. It stops below the target, because a
-   * master that cannot execute the head must not serve.
-   */
-  const applyFromFeed = async (target: BlockRef, signal: AbortSignal): Promise<boolean> => {
-    const before = own
-    own = (await deps.fromFeed?.(own, target.number - 1, signal)) ?? own
-    return own.number > before.number
-  }
-
-  /**
-   * Executes a branch, and falls back to the feed at a gap. A restarted client may lack even recent states,
-   * while other masters have published those blocks. geth does not report such a gap but keeps failing, so
-   * persistent errors count as a gap too. A single error is no reason to trust another master.
-   */
-  const executeOrApply = async (
-    branch: Branch,
-    take: () => Promise<boolean>,
-    signal: AbortSignal,
-  ): Promise<AdvanceResult | 'appliedFromFeed'> => {
-    try {
-      const outcome = await executeValidPrefix(branch, signal)
-      return outcome === 'gap' && (await take()) ? 'appliedFromFeed' : outcome
-    } catch (error) {
-      if (faultCode(error) !== 'master/client-error' || signal.aborted) throw error
-      if (failing?.above !== own.hash) failing = { above: own.hash, sinceMs: clock.nowMs() }
-      if (clock.nowMs() - failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take()))
-        return 'appliedFromFeed'
-      throw error
-    }
-  }
-
-  /**
-   * Avoids a pointless walk at the ceiling. If the client is on another branch, there may be lower blocks to
-   * execute.
-   */
-  const isAtCeiling = async (): Promise<boolean> =>
-    own.number >= ceiling() && (await fetchRef(client, own.number))?.hash === own.hash
-
-  return {
-    head: () => own,
-    restart(at) {
-      own = at
-      blocksSinceHead = 0
-    },
-    async advance(target, signal) {
-      let named = false
-      // Only once: the feed may be on another branch, which the next round undoes.
-      let hasUsedFeed = false
-      const take = async () => !hasUsedFeed && (hasUsedFeed = await applyFromFeed(target, signal))
-      if (await isBelowRetained(target)) return 'left'
-      while (!(await isLocal(target))) {
-        if (target.number > own.number + FROM_FEED_BLOCKS) await applyFromFeed(target, signal)
-        if (await isLocal(target)) break
-        if (await isAtCeiling()) return 'held'
-        const far = target.number > own.number + FAR_BEHIND_BLOCKS
-        const branch = far ? await byNumbers(target) : await byParents(target)
-        const outcome = typeof branch === 'string' ? branch : await executeOrApply(branch, take, signal)
-        if (outcome === 'appliedFromFeed') continue
-        if (outcome !== 'reached') return outcome
-        named = true
-        if (far) log.info('catching up', { head: own.number, target: target.number })
-      }
-      deepFork.resolved()
-      // If the target is an ancestor (the client lost its newest blocks), the master keeps its state. Fork
-      // choice decides whether this head counts.
-      if (!named) await deps.onHead(target)
-      return 'reached'
-    },
-  }
-}
-
-type BranchSearchResult = Branch | 'left' | 'rejected'
-
-interface Branch {
-  readonly ancestor: BlockRef
-  readonly hashes: readonly BlockHash[]
 }
 
 /** Yields blocks in order, prefetching the next few while the caller executes the current one. */

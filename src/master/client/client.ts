@@ -75,32 +75,58 @@ const HEADS_ADDRESS = /^(wss?:\/\/|ipc:.)/
  * @throws Fault master/client-url if a URL has an unsupported scheme
  */
 export function createExecutionClient(options: ClientOptions, deps: ExecutionClientDeps): ExecutionClient {
-  const overHttp = /^https?:/.test(options.url)
-  const headsUrl = options.headsUrl ?? options.url.replace(/^http/, 'ws')
-  const [shown, shownHeads] = [redactUrl(options.url), redactUrl(headsUrl)]
-  if (!ADDRESS.test(options.url) || !HEADS_ADDRESS.test(headsUrl))
-    throw new Fault(
-      'master/client-url',
-      `invalid execution client URL ${shown}: use ipc:PATH, ws://… or http://… for calls, and ipc:PATH or ws://… for heads`,
-      { client: shown, heads: shownHeads },
-    )
-  let socket: WebSocketConnection | undefined
-  /** Set from the moment an oversized response closes the connection until the next attempt to connect ends. */
-  let oversized: unknown
-  /** True while heads are polled and the last poll succeeded. */
-  let polled = false
-  const calls = createCallTracker(options.timeoutMs, deps.clock, async (text, id) => {
-    if (overHttp) calls.receive(await post(deps.http, options, text), id)
-    else if (socket === undefined) throw lost(shown, oversized)
-    else socket.send(text)
-  })
-  const isSocket = options.url.startsWith('ipc:')
-  const request = async (method: string, params: readonly unknown[]): Promise<RpcOutcome> => {
-    if (isSocket) assertIpcMethod(method)
-    return calls.request(method, params)
+  const client = new ReconnectingClient(options, deps)
+  // A plain object, because wrappers copy the methods that they do not change.
+  return {
+    call: (method, params) => client.call(method, params),
+    request: (method, params) => client.request(method, params),
+    connected: () => client.connected(),
+    disconnectReason: () => client.disconnectReason(),
+    run: (onHead, signal) => client.run(onHead, signal),
   }
-  const call = async (method: string, params: readonly unknown[]): Promise<unknown> => {
-    const outcome = await request(method, params)
+}
+
+class ReconnectingClient implements ExecutionClient {
+  readonly #options: ClientOptions
+  readonly #deps: ExecutionClientDeps
+  readonly #overHttp: boolean
+  readonly #overIpc: boolean
+  readonly #headsUrl: string
+  /** The URLs for calls and for heads, with credentials redacted. */
+  readonly #redactedUrl: string
+  readonly #redactedHeadsUrl: string
+  #socket: WebSocketConnection | undefined
+  /** Set from the moment an oversized response closes the connection until the next attempt to connect ends. */
+  #oversized: unknown
+  /** True while heads are polled and the last poll succeeded. */
+  #polled = false
+  readonly #calls: CallTracker
+  #redialAtMs = Number.NEGATIVE_INFINITY
+  #disconnectReason: string | undefined
+
+  constructor(options: ClientOptions, deps: ExecutionClientDeps) {
+    this.#options = options
+    this.#deps = deps
+    this.#overHttp = /^https?:/.test(options.url)
+    this.#overIpc = options.url.startsWith('ipc:')
+    this.#headsUrl = options.headsUrl ?? options.url.replace(/^http/, 'ws')
+    this.#redactedUrl = redactUrl(options.url)
+    this.#redactedHeadsUrl = redactUrl(this.#headsUrl)
+    if (!ADDRESS.test(options.url) || !HEADS_ADDRESS.test(this.#headsUrl))
+      throw new Fault(
+        'master/client-url',
+        `invalid execution client URL ${this.#redactedUrl}: use ipc:PATH, ws://… or http://… for calls, and ipc:PATH or ws://… for heads`,
+        { client: this.#redactedUrl, heads: this.#redactedHeadsUrl },
+      )
+    this.#calls = createCallTracker(options.timeoutMs, deps.clock, async (text, id) => {
+      if (this.#overHttp) this.#calls.receive(await post(deps.http, options, text), id)
+      else if (this.#socket === undefined) throw lost(this.#redactedUrl, this.#oversized)
+      else this.#socket.send(text)
+    })
+  }
+
+  async call(method: string, params: readonly unknown[]): Promise<unknown> {
+    const outcome = await this.request(method, params)
     if ('result' in outcome) return outcome.result
     const { code, message } = outcome.error
     throw new Fault('master/client-error', `the execution client rejected ${method}: ${message}`, {
@@ -108,80 +134,92 @@ export function createExecutionClient(options: ClientOptions, deps: ExecutionCli
       code,
     })
   }
+
+  async request(method: string, params: readonly unknown[]): Promise<RpcOutcome> {
+    if (this.#overIpc) assertIpcMethod(method)
+    return this.#calls.request(method, params)
+  }
+
+  connected(): boolean {
+    return this.#socket !== undefined || this.#polled
+  }
+
+  disconnectReason(): string | undefined {
+    return this.connected() ? undefined : this.#disconnectReason
+  }
+
+  run(onHead: OnHead, signal: AbortSignal): Promise<void> {
+    const mayPoll = this.#overHttp && this.#options.headsUrl === undefined
+    const connect = (): Promise<void> =>
+      mayPoll ? this.#subscribeOrPoll(onHead, signal) : this.#subscribeHeads(onHead, signal)
+    return keepConnected(connect, (why) => this.#onLost(why), this.#deps, signal)
+  }
+
   /** Subscribes to heads over WebSocket or IPC. Runs until the connection ends. */
-  const subscribeHeads = async (onHead: OnHead, signal: AbortSignal): Promise<void> => {
-    const connection = await deps.webSocket
-      .connect(headsUrl, {
+  async #subscribeHeads(onHead: OnHead, signal: AbortSignal): Promise<void> {
+    const connection = await this.#deps.webSocket
+      .connect(this.#headsUrl, {
         timeoutMs: limits.CONNECT_TIMEOUT_MS,
         messageBytesMax: limits.RESPONSE_BYTES_MAX,
       })
-      .finally(() => (oversized = undefined))
+      .finally(() => (this.#oversized = undefined))
     try {
       if (signal.aborted) return
-      socket = connection
-      polled = false
-      deps.log.info('connected to the execution client', { client: shownHeads })
-      await listen(connection, overHttp ? headCalls(connection, options, deps) : calls, {
-        url: shownHeads,
-        onHead,
-        signal,
-      })
+      this.#socket = connection
+      this.#polled = false
+      this.#deps.log.info('connected to the execution client', { client: this.#redactedHeadsUrl })
+      const calls = this.#overHttp ? headCalls(connection, this.#options, this.#deps) : this.#calls
+      await listen(connection, calls, { url: this.#redactedHeadsUrl, onHead, signal })
     } catch (error) {
       if (isResponseTooLarge(error)) {
-        oversized = (error as Fault).cause
-        const fields = { client: shownHeads, limitBytes: limits.RESPONSE_BYTES_MAX }
-        deps.log.warn('execution client response is over the size limit; reconnecting', fields)
+        this.#oversized = (error as Fault).cause
+        const fields = { client: this.#redactedHeadsUrl, limitBytes: limits.RESPONSE_BYTES_MAX }
+        this.#deps.log.warn('execution client response is over the size limit; reconnecting', fields)
       }
       throw error
     } finally {
-      socket = undefined
-      if (!overHttp) calls.failAll(lost(shown, oversized))
+      this.#socket = undefined
+      if (!this.#overHttp) this.#calls.failAll(lost(this.#redactedUrl, this.#oversized))
       connection.close()
     }
   }
-  let redialAtMs = Number.NEGATIVE_INFINITY
+
   /** Subscribes to heads if possible. Otherwise polls, and retries the WebSocket periodically. */
-  const subscribeOrPoll = async (onHead: OnHead, signal: AbortSignal): Promise<void> => {
+  async #subscribeOrPoll(onHead: OnHead, signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#deps
     const subscribeError =
-      deps.clock.nowMs() < redialAtMs
+      clock.nowMs() < this.#redialAtMs
         ? undefined
-        : await trySubscribe((onHeads) => subscribeHeads(onHeads, signal), onHead)
+        : await trySubscribe((onHeads) => this.#subscribeHeads(onHeads, signal), onHead)
     let hasResponded = false
-    const onAnswer = (): void => {
+    const onResponse = (): void => {
       if (subscribeError !== undefined && !hasResponded) {
-        redialAtMs = deps.clock.nowMs() + limits.DIAL_AGAIN_MS
-        if (!polled)
-          deps.log.info('execution client has no WebSocket subscription; polling for heads', {
-            client: shown,
+        this.#redialAtMs = clock.nowMs() + limits.DIAL_AGAIN_MS
+        if (!this.#polled)
+          log.info('execution client has no WebSocket subscription; polling for heads', {
+            client: this.#redactedUrl,
             reason: subscribeError,
           })
       }
       hasResponded = true
-      polled = true
+      this.#polled = true
     }
     try {
-      const goOn = (): boolean => deps.clock.nowMs() < redialAtMs
-      await pollHeads({ call, onResponse: onAnswer, onHead, shouldContinue: goOn }, deps.clock, signal)
+      const call: ExecutionClient['call'] = (method, params) => this.call(method, params)
+      const shouldContinue = (): boolean => clock.nowMs() < this.#redialAtMs
+      await pollHeads({ call, onResponse, onHead, shouldContinue }, clock, signal)
     } catch (error) {
-      polled = false
+      this.#polled = false
       throw error
     }
   }
-  const connected = (): boolean => socket !== undefined || polled
-  let disconnectReason: string | undefined
-  const onLost = (why: string): void => {
-    disconnectReason = why
-    deps.log.debug('no connection to the execution client', { client: shownHeads, reason: why })
-  }
-  return {
-    request,
-    call,
-    connected,
-    disconnectReason: () => (connected() ? undefined : disconnectReason),
-    run: (onHead, signal) =>
-      overHttp && options.headsUrl === undefined
-        ? keepConnected(() => subscribeOrPoll(onHead, signal), onLost, deps, signal)
-        : keepConnected(() => subscribeHeads(onHead, signal), onLost, deps, signal),
+
+  #onLost(why: string): void {
+    this.#disconnectReason = why
+    this.#deps.log.debug('no connection to the execution client', {
+      client: this.#redactedHeadsUrl,
+      reason: why,
+    })
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { KEPT_BLOCKS } from '#feed/fork-choice/tree.ts'
-import type { ChainWalker } from '#master/client/chain-walker.ts'
+import type { Walker } from '#master/client/chain-walker.ts'
 import { rewindToCanonical, type FromFeedDeps } from '#master/feed/from-feed.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { Publisher } from '#master/publish/publisher.ts'
@@ -23,14 +23,11 @@ export function executionCeiling(readBack: ReadBack): number {
 }
 
 /** Wraps a chain walker so that it pauses during a dispute, and first rewinds if a fence requires it. */
-export function enforceFences(
-  walk: ChainWalker,
-  publisher: Pick<Publisher, 'restart'>,
-  deps: Deps,
-): ChainWalker {
+export function enforceFences(walk: Walker, publisher: Pick<Publisher, 'restart'>, deps: Deps): Walker {
   const { readBack } = deps
   return {
-    ...walk,
+    head: () => walk.head(),
+    restart: (at) => walk.restart(at),
     async advance(target, signal) {
       if (readBack.trust().dispute() !== undefined) return 'held'
       if (readBack.redo() !== undefined) {

@@ -6,7 +6,7 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { History } from '#feed/fork-choice/testing/history.ts'
-import { createReadBack } from '#master/feed/read-back.ts'
+import { ReadBack } from '#master/feed/read-back.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import type { Session } from '#master/session/session.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
@@ -15,7 +15,7 @@ import { watchAgreement } from './watch.ts'
 
 test('watchAgreement reports missing votes, and reports a dispute even without its frames', async () => {
   const [clock, history, abort] = [createVirtualClock(), new History(), new AbortController()]
-  const readBack = createReadBack('m1', createPrng(1), { onAlarm() {}, onLease() {} })
+  const readBack = new ReadBack('m1', createPrng(1), { onAlarm() {}, onLease() {} })
   const conditions = createMasterConditions({
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),

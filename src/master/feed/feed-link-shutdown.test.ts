@@ -6,9 +6,9 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { type FeedLinkDeps, openFeedLink } from './feed-link.ts'
+import { type FeedLinkDeps, FeedLink } from './feed-link.ts'
 
-for (const step of ['openFeedLink', 'recover'])
+for (const step of ['FeedLink.open', 'recover'])
   test(`${step} ends on abort while the feed is unreachable, and closes a log that opens later`, async () => {
     const clock = createVirtualClock()
     const stop = new AbortController()
@@ -28,7 +28,7 @@ for (const step of ['openFeedLink', 'recover'])
       metrics: createMasterMetrics(createMeterRegistry()),
       conditions: new Map(),
     } as unknown as FeedLinkDeps
-    const opening = openFeedLink(() => {}, deps, stop.signal)
+    const opening = FeedLink.open(() => {}, deps, stop.signal)
     const waiting = step === 'recover' ? (await opening).recover(stop.signal) : opening
     let outcome: unknown = 'pending'
     waiting.catch((error: unknown) => {

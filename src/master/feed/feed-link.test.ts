@@ -7,7 +7,7 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { openFeedLink } from './feed-link.ts'
+import { FeedLink } from './feed-link.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 
 const { signal } = new AbortController()
@@ -16,7 +16,7 @@ const metrics = createMasterMetrics(createMeterRegistry())
 const conditions = createMasterConditions({ log: silent, metrics })
 
 function link(log: ReturnType<typeof createMemoryRecordLog>, taken: number[] = []) {
-  return openFeedLink(
+  return FeedLink.open(
     ({ position }) => void taken.push(position),
     {
       openLog: async () => log,
@@ -28,7 +28,7 @@ function link(log: ReturnType<typeof createMemoryRecordLog>, taken: number[] = [
   )
 }
 
-test('openFeedLink rejects a feed whose first record is gone, instead of founding a new cluster on it', async () => {
+test('FeedLink.open rejects a feed whose first record is gone, instead of founding a new cluster on it', async () => {
   const log = createMemoryRecordLog()
   await log.append([utf8('generation'), utf8('frame')])
   await log.trim(1)
@@ -53,7 +53,7 @@ test('FeedLink rejects appends while reconnecting, until it has read the newer r
   let openings = 0
   const clock = createVirtualClock()
   const taken: number[] = []
-  const opened = await openFeedLink(
+  const opened = await FeedLink.open(
     ({ position }) => void taken.push(position),
     {
       openLog: async () => {
@@ -87,7 +87,7 @@ test('FeedLink does not append to a truncated feed, and fails if other records r
   const logs = [whole]
   const clock = createVirtualClock()
   const taken: number[] = []
-  const opened = await openFeedLink(
+  const opened = await FeedLink.open(
     ({ position }) => void taken.push(position),
     {
       openLog: async () => logs.pop() ?? restored,

@@ -20,43 +20,6 @@ const READ_BYTES_MAX = 8 * 1024 * 1024
 const REOPEN_MS_MIN = 100
 const REOPEN_MS_MAX = 5_000
 
-export interface FeedLink {
-  /** Identity of the log that was opened first. Every reopened log must have the same one. */
-  readonly identity: string
-  /**
-   * Appends records in order and returns the last position. After a failure the outcome is unknown until
-   * `recover`.
-   *
-   * @throws Fault feed/lost while reconnecting, and the errors of the record log
-   */
-  append(records: readonly Uint8Array[]): Promise<number>
-  /** Returns the next position to read. All earlier records have been delivered. */
-  position(): number
-  /** Returns the time at which the current connection caught up with the end of the feed. */
-  openSinceMs(): number
-  /**
-   * Resolves once every record that is on the feed now has been delivered.
-   *
-   * @throws the same errors as `append`
-   */
-  readToEnd(): Promise<void>
-  /**
-   * Reads records starting at `from`, whether or not they were already delivered.
-   *
-   * @throws the errors of the record log
-   */
-  read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
-  /**
-   * Reconnects and reads to the end, retrying forever with backoff.
-   *
-   * @throws Fault feed/replaced, feed/too-old, the errors of `onRecord`, and the signal's reason
-   */
-  recover(signal: AbortSignal): Promise<void>
-  /** Delivers new records until the signal is aborted, reconnecting as needed. */
-  follow(signal: AbortSignal): Promise<void>
-  close(): Promise<void>
-}
-
 export interface FeedLinkDeps {
   readonly openLog: () => Promise<RecordLog>
   readonly clock: Clock
@@ -71,154 +34,221 @@ export type ChooseStartPosition = (log: RecordLog, identity: string) => Promise<
 
 const fromFirstRecord: ChooseStartPosition = () => Promise.resolve(0)
 
-/**
- * Opens the feed and reads it to the end, retrying until that succeeds. `onRecord` receives each record once
- * and in order, from the chosen start position.
- *
- * @throws Fault feed/too-old if the feed has dropped the record at that position, the errors of `onRecord`,
- *   and the signal's reason
- */
-export async function openFeedLink(
-  onRecord: (record: LogRecord) => void,
-  deps: FeedLinkDeps,
-  signal: AbortSignal,
-  chooseStart: ChooseStartPosition = fromFirstRecord,
-): Promise<FeedLink> {
-  let current: RecordLog | undefined
-  let identity: string | undefined
-  let next = 0
-  let last: LogRecord | undefined
-  let openSinceMs = 0
-  let recovering: Promise<void> | undefined
+/** A connection to the feed that reconnects, and delivers each record once. */
+export class FeedLink {
+  readonly #onRecord: (record: LogRecord) => void
+  readonly #deps: FeedLinkDeps
+  readonly #chooseStart: ChooseStartPosition
+  #current: RecordLog | undefined
+  #identity: string | undefined
+  #next = 0
+  #last: LogRecord | undefined
+  #openSinceMs = 0
+  #recovering: Promise<void> | undefined
 
-  /** Delivers records, skipping duplicates: two readers may overlap after a recovery. */
-  const deliverNew = (records: readonly LogRecord[]): void => {
-    for (const record of records) {
-      if (record.position < next) continue
-      next = record.position + 1
-      last = record
-      onRecord(record)
+  /**
+   * Opens the feed and reads it to the end, retrying until that succeeds. `onRecord` receives each record once
+   * and in order, from the chosen start position.
+   *
+   * @throws Fault feed/too-old if the feed has dropped the record at that position, the errors of `onRecord`,
+   *   and the signal's reason
+   */
+  static async open(
+    onRecord: (record: LogRecord) => void,
+    deps: FeedLinkDeps,
+    signal: AbortSignal,
+    chooseStart: ChooseStartPosition = fromFirstRecord,
+  ): Promise<FeedLink> {
+    const link = new FeedLink(onRecord, deps, chooseStart)
+    try {
+      await link.#reopenUntilDone(signal)
+    } catch (error) {
+      await link.#discard(link.#current)
+      throw error
+    }
+    deps.conditions.set('feed/unreachable', false)
+    return link
+  }
+
+  private constructor(
+    onRecord: (record: LogRecord) => void,
+    deps: FeedLinkDeps,
+    chooseStart: ChooseStartPosition,
+  ) {
+    this.#onRecord = onRecord
+    this.#deps = deps
+    this.#chooseStart = chooseStart
+  }
+
+  /** Identity of the log that was opened first. Every reopened log must have the same one. */
+  get identity(): string {
+    assert(this.#identity !== undefined, 'an opened feed has an identity')
+    return this.#identity
+  }
+
+  /**
+   * Appends records in order and returns the last position. After a failure the outcome is unknown until
+   * `recover`.
+   *
+   * @throws Fault feed/lost while reconnecting, and the errors of the record log
+   */
+  async append(records: readonly Uint8Array[]): Promise<number> {
+    // The records to append were chosen before the recovery read the newest ones.
+    this.#rejectWhileRecovering()
+    try {
+      const positions = await this.#log().append(records)
+      this.#deps.conditions.set('feed/unreachable', false)
+      return positions.at(-1) ?? this.#next
+    } catch (error) {
+      // A host that rejects appends still accepts connections, so the condition lasts until an append
+      // succeeds.
+      if (isTransient(error))
+        this.#deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
+      throw error
     }
   }
-  const log = (): RecordLog => {
-    assert(current !== undefined, 'the feed was opened once')
-    return current
+
+  /** Returns the next position to read. All earlier records have been delivered. */
+  position(): number {
+    return this.#next
   }
-  const readToEnd = async (): Promise<void> => {
-    const bounds = await log().bounds()
-    if (bounds.first > next)
+
+  /** Returns the time at which the current connection caught up with the end of the feed. */
+  openSinceMs(): number {
+    return this.#openSinceMs
+  }
+
+  /**
+   * Resolves once every record that is on the feed now has been delivered.
+   *
+   * @throws the same errors as `append`
+   */
+  async readToEnd(): Promise<void> {
+    this.#rejectWhileRecovering() // the new log may not be checked yet
+    await this.#deliverToEnd()
+  }
+
+  /**
+   * Reads records starting at `from`, whether or not they were already delivered.
+   *
+   * @throws the errors of the record log
+   */
+  read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
+    return this.#log().read(from, options)
+  }
+
+  /**
+   * Reconnects and reads to the end, retrying forever with backoff.
+   *
+   * @throws Fault feed/replaced, feed/too-old, the errors of `onRecord`, and the signal's reason
+   */
+  recover(signal: AbortSignal): Promise<void> {
+    if (this.#recovering === undefined) this.#deps.metrics.feedReconnects.add(1)
+    this.#recovering ??= this.#reopenAfterDelay(signal).finally(() => {
+      this.#recovering = undefined
+    })
+    return this.#recovering
+  }
+
+  /** Delivers new records until the signal is aborted, reconnecting as needed. */
+  async follow(signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      const followed = this.#log()
+      try {
+        for await (const records of followed.tail(this.#next, signal)) this.#deliverNew(records)
+      } catch (error) {
+        if (signal.aborted) return
+        if (!isTransient(error)) throw error
+        if (followed === this.#current || this.#recovering !== undefined) await this.recover(signal)
+      }
+    }
+  }
+
+  close(): Promise<void> {
+    return this.#log().close()
+  }
+
+  /** Delivers records, skipping duplicates: two readers may overlap after a recovery. */
+  #deliverNew(records: readonly LogRecord[]): void {
+    for (const record of records) {
+      if (record.position < this.#next) continue
+      this.#next = record.position + 1
+      this.#last = record
+      this.#onRecord(record)
+    }
+  }
+
+  #log(): RecordLog {
+    assert(this.#current !== undefined, 'the feed was opened once')
+    return this.#current
+  }
+
+  async #deliverToEnd(): Promise<void> {
+    const bounds = await this.#log().bounds()
+    if (bounds.first > this.#next)
       throw new Fault(
         'feed/too-old',
-        `the feed starts at position ${bounds.first}, but this master needs it from ${next}, so the cluster's history is lost: copy the data directory of a healthy master, or start with --snapshots`,
-        { from: next, first: bounds.first },
+        `the feed starts at position ${bounds.first}, but this master needs it from ${this.#next}, so the cluster's history is lost: copy the data directory of a healthy master, or start with --snapshots`,
+        { from: this.#next, first: bounds.first },
       )
-    while (next < bounds.next) deliverNew(await log().read(next, { maxBytes: READ_BYTES_MAX }))
+    while (this.#next < bounds.next)
+      this.#deliverNew(await this.#log().read(this.#next, { maxBytes: READ_BYTES_MAX }))
   }
-  const discard = async (unused: RecordLog | undefined): Promise<void> => {
+
+  async #discard(unused: RecordLog | undefined): Promise<void> {
     await unused?.close().catch((error: unknown) => {
-      deps.log.debug('cannot close lost feed connection', { reason: messageOf(error) })
+      this.#deps.log.debug('cannot close lost feed connection', { reason: messageOf(error) })
     })
   }
-  const reopen = async (signal: AbortSignal): Promise<void> => {
-    await discard(current)
-    const opened = await deps.openLog()
-    if (signal.aborted) return discard(opened) // the caller has left, so nobody else would close it
-    current = opened
-    const found = await current.identity()
-    if (identity === undefined) next = await chooseStart(current, found)
-    identity ??= found
-    if (found !== identity)
+
+  async #reopen(signal: AbortSignal): Promise<void> {
+    await this.#discard(this.#current)
+    const opened = await this.#deps.openLog()
+    if (signal.aborted) return this.#discard(opened) // the caller has left, so nobody else would close it
+    this.#current = opened
+    const found = await this.#current.identity()
+    if (this.#identity === undefined) this.#next = await this.#chooseStart(this.#current, found)
+    this.#identity ??= found
+    if (found !== this.#identity)
       throw new Fault(
         'feed/replaced',
         'a different feed is now at this address: check --feed and --generation, and if they are correct, restart with an empty data directory',
         {
-          identity,
+          identity: this.#identity,
           found,
         },
       )
-    if (last !== undefined) await verifyLastRecord(last, current)
-    await readToEnd()
-    openSinceMs = deps.clock.nowMs()
+    if (this.#last !== undefined) await verifyLastRecord(this.#last, this.#current)
+    await this.#deliverToEnd()
+    this.#openSinceMs = this.#deps.clock.nowMs()
   }
-  const reopenUntilDone = async (signal: AbortSignal): Promise<void> => {
+
+  async #reopenUntilDone(signal: AbortSignal): Promise<void> {
     for (let pauseMs = REOPEN_MS_MIN; ; pauseMs = Math.min(2 * pauseMs, REOPEN_MS_MAX)) {
       try {
         // An unreachable feed may not respond for a long time. A shutdown must not wait for it.
-        await orAborted(reopen(signal), signal)
+        await orAborted(this.#reopen(signal), signal)
         return signal.throwIfAborted()
       } catch (error) {
         if (!isTransient(error)) throw error
-        deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
+        this.#deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
       }
-      await deps.clock.sleep(pauseMs * (0.75 + deps.random.unit() / 2), signal)
+      await this.#deps.clock.sleep(pauseMs * (0.75 + this.#deps.random.unit() / 2), signal)
     }
   }
+
   /**
    * Waits before reopening, because a host may accept connections but reject appends, for example when its
    * disk is full.
    */
-  const reopenAfterDelay = async (signal: AbortSignal): Promise<void> => {
-    const sinceMs = deps.clock.nowMs() - openSinceMs
-    if (sinceMs < REOPEN_MS_MIN) await deps.clock.sleep(REOPEN_MS_MIN - sinceMs, signal)
-    await reopenUntilDone(signal)
-  }
-  const recover = (signal: AbortSignal): Promise<void> => {
-    if (recovering === undefined) deps.metrics.feedReconnects.add(1)
-    recovering ??= reopenAfterDelay(signal).finally(() => {
-      recovering = undefined
-    })
-    return recovering
+  async #reopenAfterDelay(signal: AbortSignal): Promise<void> {
+    const sinceMs = this.#deps.clock.nowMs() - this.#openSinceMs
+    if (sinceMs < REOPEN_MS_MIN) await this.#deps.clock.sleep(REOPEN_MS_MIN - sinceMs, signal)
+    await this.#reopenUntilDone(signal)
   }
 
-  const rejectWhileRecovering = (): void => {
-    if (recovering !== undefined) throw new Fault('feed/lost', 'reconnecting to the feed')
-  }
-
-  try {
-    await reopenUntilDone(signal)
-  } catch (error) {
-    await discard(current)
-    throw error
-  }
-  deps.conditions.set('feed/unreachable', false)
-  assert(identity !== undefined, 'an opened feed has an identity')
-  return {
-    identity,
-    async append(records) {
-      // The records to append were chosen before the recovery read the newest ones.
-      rejectWhileRecovering()
-      try {
-        const positions = await log().append(records)
-        deps.conditions.set('feed/unreachable', false)
-        return positions.at(-1) ?? next
-      } catch (error) {
-        // A host that rejects appends still accepts connections, so the condition lasts until an append
-        // succeeds.
-        if (isTransient(error)) deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
-        throw error
-      }
-    },
-    position: () => next,
-    openSinceMs: () => openSinceMs,
-    async readToEnd() {
-      rejectWhileRecovering() // the new log may not be checked yet
-      await readToEnd()
-    },
-    read: (from, options) => log().read(from, options),
-    recover,
-    async follow(signal) {
-      while (!signal.aborted) {
-        const followed = log()
-        try {
-          for await (const records of followed.tail(next, signal)) deliverNew(records)
-        } catch (error) {
-          if (signal.aborted) return
-          if (!isTransient(error)) throw error
-          if (followed === current || recovering !== undefined) await recover(signal)
-        }
-      }
-    },
-    close: () => log().close(),
+  #rejectWhileRecovering(): void {
+    if (this.#recovering !== undefined) throw new Fault('feed/lost', 'reconnecting to the feed')
   }
 }
 

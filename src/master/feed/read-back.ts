@@ -69,263 +69,354 @@ export interface Redo {
 
 export type Base = Pick<Generation, 'base' | 'baseHeader' | 'startBlock'>
 
-export interface ReadBack {
+export interface ReadBackCallbacks {
+  /** Receives fork choice alarms. */
+  readonly onAlarm: (alarm: Alarm) => void
+  /** Receives changes to maintenance leases. */
+  readonly onLease: (effect: LeaseEffect) => void
+}
+
+/** One master's view of the feed. It starts empty. */
+export class ReadBack {
+  readonly #id: string
+  readonly #callbacks: ReadBackCallbacks
+  #machine = createFeedMachine()
+  #frames = new CompleteFrames()
+  #leases = new Leases()
+  #index = new FeedIndex()
+  #clients = new Map<string, Heartbeat['client']>()
+  #newest: LogRecord | undefined
+  readonly #decided: (Heads & { readonly position: number })[] = []
+  readonly #incarnation: bigint
+  #founded: { cluster: string; body: Generation; bytes: Uint8Array } | undefined
+  #rebased: { readonly body: Rebase; readonly bytes: Uint8Array } | undefined
+  #epoch: number | undefined
+  #sequence = 0
+  #progress = 0
+  #redo: Redo | undefined
+  readonly leases: LeaseView = {
+    open: () => this.#leases.open(),
+    statuses: () => this.#leases.clientStatuses(this.#headNumber()),
+    requiredClients: () => this.#machine.agree(),
+    whyNot: (client, others) => this.#leases.rejectionReason(this.#id, client, others, this.#headNumber()),
+  }
+
+  constructor(id: string, random: Random, callbacks: ReadBackCallbacks) {
+    this.#id = id
+    this.#callbacks = callbacks
+    this.#incarnation = bigintFrom(random.bytes(8))
+  }
+
   /** Returns the state for a checkpoint, or undefined until the feed has a generation. */
-  state(): ReadBackState | undefined
+  state(): ReadBackState | undefined {
+    return (
+      this.#founded && {
+        generation: toHex(this.#founded.bytes),
+        rebase: this.#rebased && toHex(this.#rebased.bytes),
+        machine: fromUtf8(this.#machine.encode()),
+        canonical: this.#machine.canonical(),
+        frames: this.#frames.state(),
+        leases: this.#leases.state(),
+        index: this.#index.state(CHECKPOINT_BLOCKS_MAX),
+        clients: [...this.#clients],
+        redo: this.#redo,
+      }
+    )
+  }
+
   /** Restores a checkpoint, as if all its records had been applied. Call it before the first `apply`. */
-  restore(state: ReadBackState): void
+  restore(state: ReadBackState): void {
+    assert(this.#newest === undefined, 'a checkpoint is restored before any record is applied')
+    const bytes = fromHex(state.generation)
+    const { cluster, body } = decodeRecord(bytes)
+    assert(body.kind === 'generation', 'a feed is founded by its generation')
+    this.#founded = { cluster, body, bytes }
+    if (state.rebase !== undefined) this.#rebased = rebaseIn(fromHex(state.rebase))
+    this.#machine = restoreFeedMachine(utf8(state.machine), state.canonical)
+    this.#frames = new CompleteFrames(state.frames)
+    this.#leases = new Leases(state.leases)
+    this.#index = new FeedIndex(state.index)
+    this.#clients = new Map(state.clients)
+    this.#redo = state.redo
+  }
+
   /** Returns the last record that was applied. */
-  last(): LogRecord | undefined
+  last(): LogRecord | undefined {
+    return this.#newest
+  }
+
   /**
    * Applies the next record of the feed.
    *
    * @throws Fault master/duplicate-id, master/fenced, and the errors of decodeRecord
    */
-  apply(record: LogRecord): void
+  apply(logRecord: LogRecord): void {
+    const { position, bytes } = logRecord
+    this.#newest = logRecord
+    const record = decodeRecord(bytes)
+    if (record.body.kind === 'generation')
+      this.#founded ??= { cluster: record.cluster, body: record.body, bytes }
+    if (record.cluster !== this.#founded?.cluster) return
+    const effects = this.#machine.step(position, record)
+    for (const effect of effects) this.#applyEffect(effect, bytes)
+    this.#recordHeads(position, record, effects)
+    // A schema raise comes from an operator.
+    if (record.body.kind !== 'schemaRaise') this.#applyMasterRecord(position, record)
+  }
+
   /**
    * Claims the next epoch of this master's id. Call it once the feed has been read to its end.
    *
    * @throws Fault master/fenced
    */
-  claimEpoch(): void
+  claimEpoch(): void {
+    assert(this.#epoch === undefined, 'a process claims only one epoch')
+    if (this.#machine.isFenced(this.#id)) throw fenced(this.#id)
+    this.#epoch = (this.#frames.incarnationOf(this.#id)?.epoch ?? 0) + 1
+  }
+
   /** Returns the first generation record and the cluster that it founded. */
-  generation(): { readonly cluster: string; readonly body: Generation } | undefined
+  generation(): { readonly cluster: string; readonly body: Generation } | undefined {
+    return this.#founded
+  }
+
   /** Returns the parent block of the feed's first frame, or of the first frame after the latest gap. */
-  base(): Base
+  base(): Base {
+    const base = this.#rebased?.body ?? this.#founded?.body
+    assert(base !== undefined, 'a feed has a base from its generation on')
+    return base
+  }
+
   /**
    * Returns a counter that rises while other masters fill a gap, or undefined if there is no other master. It
    * counts head changes, and frames from masters that are not serving yet. Frames from serving masters do not
    * count, because they may wait forever for this master's vote.
    */
-  peerProgress(): number | undefined
+  peerProgress(): number | undefined {
+    return this.#clients.size > (this.#clients.has(this.#id) ? 1 : 0) ? this.#progress : undefined
+  }
+
   /** Returns whether a rebase from this master would be accepted now. */
-  mayRebase(): boolean
+  mayRebase(): boolean {
+    return this.#machine.mayRebase(this.#id)
+  }
+
   /**
    * Returns whether another master has proposed a new base and this master's rebase would count as a vote.
    * Only applies when masters must agree.
    */
-  isRebaseVoteNeeded(): boolean
+  isRebaseVoteNeeded(): boolean {
+    return (
+      this.#machine.proposals().some(({ producer }) => producer !== this.#id) &&
+      this.#machine.mayRebase(this.#id)
+    )
+  }
+
   /** Returns the base that this master has proposed, while it still lacks votes. */
-  proposedBase(): BlockHash | undefined
+  proposedBase(): BlockHash | undefined {
+    return this.#machine.proposals().find(({ producer }) => producer === this.#id)?.base
+  }
+
   /** Returns the bases that any master has proposed. */
-  proposedBases(): readonly BlockHash[]
+  proposedBases(): readonly BlockHash[] {
+    return this.#machine.proposals().map(({ base }) => base)
+  }
+
   /** Returns the feed's record schema, or undefined until it has a generation. */
-  schema(): number | undefined
+  schema(): number | undefined {
+    return this.#machine.schema()
+  }
+
   /**
    * Wraps `body` in a record from this master, with the feed's schema and the next sequence number. Pass
    * `cluster` only for the generation record.
    */
-  envelope(body: RecordBody, cluster?: string): FeedRecord
+  envelope(body: RecordBody, cluster = this.#founded?.cluster): FeedRecord {
+    assert(
+      this.#epoch !== undefined && cluster !== undefined,
+      'nothing is published before the feed has been read',
+    )
+    const schema = this.#machine.schema() ?? RECORD_VERSIONS_WRITTEN.to
+    return {
+      schema,
+      cluster,
+      producer: this.#id,
+      epoch: this.#epoch,
+      incarnation: this.#incarnation,
+      sequence: ++this.#sequence,
+      body,
+    }
+  }
+
   /** Resets the sequence number after a failed append, to follow this master's last record on the feed. */
-  resumeSequence(): void
+  resumeSequence(): void {
+    const own = this.#frames.incarnationOf(this.#id)
+    this.#sequence = own !== undefined && own.epoch === this.#epoch ? own.sequence : 0
+  }
+
   /**
    * Returns this master's publishing rank, where 0 publishes first. Undefined until the feed has a record
    * from it.
    */
-  rank(): number | undefined
+  rank(): number | undefined {
+    return this.#machine.rank(this.#id)
+  }
+
   /** Returns the master that publishes first. */
-  leader(): string | undefined
+  leader(): string | undefined {
+    return this.#machine.first(this.#id)
+  }
+
   /** Returns the heads according to fork choice, or undefined until the feed has a generation. */
-  heads(): FeedHeads | undefined
+  heads(): FeedHeads | undefined {
+    return this.#machine.heads()
+  }
+
   /**
    * Returns the retained part of the canonical chain in ascending order. Voided blocks are omitted, so each
    * block has a complete frame on the feed.
    */
-  canonical(): readonly BlockRef[]
+  canonical(): readonly BlockRef[] {
+    return this.#machine
+      .canonical()
+      .filter(({ number }) => number < (this.#machine.voidFrom() ?? Number.POSITIVE_INFINITY))
+  }
+
   /** Returns the number of the start block, or undefined if the feed starts at genesis. */
-  startBlockNumber(): number | undefined
-  trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'validateFence'>
+  startBlockNumber(): number | undefined {
+    return this.#machine.startBlockNumber()
+  }
+
+  trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'validateFence'> {
+    return this.#machine
+  }
+
   /**
    * Returns the blocks to derive again after a fence, if any. Checkpoints keep this until it is passed to
    * `completeRedo`, because the store may hold voided frames until then.
    */
-  redo(): Redo | undefined
-  completeRedo(done: Redo): void
+  redo(): Redo | undefined {
+    return this.#redo
+  }
+
+  completeRedo(done: Redo): void {
+    if (this.#redo === done) this.#redo = undefined
+  }
+
   /**
    * Returns the newest head decisions with their feed positions, in order. Empty after a restart, until the
    * next decision.
    */
-  decided(): readonly (Heads & { readonly position: number })[]
+  decided(): readonly (Heads & { readonly position: number })[] {
+    return this.#decided
+  }
+
   /** The feed positions of the canonical frames. */
-  readonly index: FeedIndex
+  get index(): FeedIndex {
+    return this.#index
+  }
+
   /** Returns whether the feed lacks a complete frame of this block and delta, and would still accept one. */
-  needs(block: BlockRef, deltaHash: Hex): boolean
-  hasCompleteFrame(hash: BlockHash): boolean
+  needs(block: BlockRef, deltaHash: Hex): boolean {
+    return this.#frames.needs(block, deltaHash)
+  }
+
+  hasCompleteFrame(hash: BlockHash): boolean {
+    return this.#frames.has(hash)
+  }
+
   /** Returns the number up to which every canonical block has a complete frame. */
-  settledNumber(): number
-  readonly leases: LeaseView
+  settledNumber(): number {
+    return this.#frames.settledNumber()
+  }
+
   /** Returns each master's client and its enode, from that master's latest heartbeat. */
-  clients(): ReadonlyMap<string, Heartbeat['client']>
-}
+  clients(): ReadonlyMap<string, Heartbeat['client']> {
+    return this.#clients
+  }
 
-/**
- * Creates an empty view of the feed for the master `id`. `onAlarm` receives fork choice alarms, and `onLease`
- * receives changes to maintenance leases.
- */
-export function createReadBack(
-  id: string,
-  random: Random,
-  callbacks: { readonly onAlarm: (alarm: Alarm) => void; readonly onLease: (effect: LeaseEffect) => void },
-): ReadBack {
-  let machine = createFeedMachine()
-  let frames = new CompleteFrames()
-  let leases = new Leases()
-  let index = new FeedIndex()
-  let clients = new Map<string, Heartbeat['client']>()
-  let newest: LogRecord | undefined
-  const decided: (Heads & { readonly position: number })[] = []
-  const incarnation = bigintFrom(random.bytes(8))
-  let founded: { cluster: string; body: Generation; bytes: Uint8Array } | undefined
-  let rebased: { readonly body: Rebase; readonly bytes: Uint8Array } | undefined
-  let epoch: number | undefined
-  let sequence = 0
-  let progress = 0
-  let redo: Redo | undefined
-  const isFilling = (master: string): boolean => master !== id && !machine.isServing(master)
-  const canonical = (): readonly BlockRef[] =>
-    machine.canonical().filter(({ number }) => number < (machine.voidFrom() ?? Number.POSITIVE_INFINITY))
-  const withoutVoid = (heads: Heads): Heads =>
-    machine.voidFrom() === undefined ? heads : { ...heads, head: canonical().at(-1) as BlockRef }
-  const headNumber = (): number => machine.heads()?.head.number ?? 0
+  /** Applies an effect of fork choice. `bytes` is the record that caused it. */
+  #applyEffect(effect: FeedEffect, bytes: Uint8Array): void {
+    switch (effect.kind) {
+      case 'alarm':
+        this.#callbacks.onAlarm(effect.alarm)
+        break
+      case 'headMoved':
+        this.#progress++
+        break
+      case 'frameComplete':
+        if (this.#isFilling(effect.frame.producer)) this.#progress++
+        break
+      case 'fenced':
+        this.#frames.keepOnly(this.canonical())
+        this.#clients.delete(effect.master)
+        this.#redo = { from: Math.min(effect.from, this.#redo?.from ?? effect.from) }
+        break
+      case 'rebased':
+        this.#redo = undefined
+        this.#rebased = { body: effect.rebase, bytes }
+        this.#frames.restart()
+        break
+    }
+  }
 
-  const isOurs = (record: FeedRecord): boolean =>
-    record.producer === id && record.epoch === epoch && record.incarnation === incarnation
+  /** Adds the heads after a record to the feed index and, if the record moved them, to the recent decisions. */
+  #recordHeads(position: number, record: FeedRecord, effects: readonly FeedEffect[]): void {
+    const heads = this.#machine.heads()
+    if (heads === undefined) return
+    const isDecision = effects.some(({ kind }) => DECISIONS.includes(kind))
+    if (isDecision && this.#decided.push({ position, ...heads }) > DECISIONS_KEPT) this.#decided.shift()
+    this.#index.add(position, record, effects, this.#withoutVoid(heads), this.#frames.settledNumber())
+  }
+
+  /** Updates the frames, leases and clients from a master's record, unless that master is fenced. */
+  #applyMasterRecord(position: number, record: FeedRecord): void {
+    if (this.#epoch !== undefined && this.#machine.isFenced(this.#id)) throw fenced(this.#id)
+    if (this.#machine.isFenced(record.producer)) return
+    if (!this.#frames.step(record)) return
+    if (this.#isFromDuplicate(record)) throw duplicateId(record)
+    const heads = this.#machine.heads()
+    if (heads === undefined) return
+    this.#frames.setHeads(heads)
+    for (const effect of this.#leases.step(position, record, heads.head.number))
+      this.#callbacks.onLease(effect)
+    if (record.body.kind === 'heartbeat') this.#trackClient(record.producer, record.body.client)
+  }
+
+  #isFilling(master: string): boolean {
+    return master !== this.#id && !this.#machine.isServing(master)
+  }
+
+  #withoutVoid(heads: Heads): Heads {
+    return this.#machine.voidFrom() === undefined
+      ? heads
+      : { ...heads, head: this.canonical().at(-1) as BlockRef }
+  }
+
+  #headNumber(): number {
+    return this.#machine.heads()?.head.number ?? 0
+  }
+
+  /** Returns whether another process wrote the record under this master's id, in this epoch or a later one. */
+  #isFromDuplicate({ producer, epoch, incarnation }: FeedRecord): boolean {
+    if (producer !== this.#id || this.#epoch === undefined) return false
+    return epoch > this.#epoch || (epoch === this.#epoch && incarnation !== this.#incarnation)
+  }
 
   /** Records a master's client. Above the limit, the master with the oldest heartbeat is evicted. */
-  const trackClient = (master: string, client: Heartbeat['client']): void => {
-    clients.delete(master)
-    clients.set(master, client)
-    if (clients.size > CLIENTS_MAX) clients.delete(clients.keys().next().value as string)
+  #trackClient(master: string, client: Heartbeat['client']): void {
+    this.#clients.delete(master)
+    this.#clients.set(master, client)
+    if (this.#clients.size > CLIENTS_MAX) this.#clients.delete(this.#clients.keys().next().value as string)
   }
+}
 
-  return {
-    state: () =>
-      founded && {
-        generation: toHex(founded.bytes),
-        rebase: rebased && toHex(rebased.bytes),
-        machine: fromUtf8(machine.encode()),
-        canonical: machine.canonical(),
-        frames: frames.state(),
-        leases: leases.state(),
-        index: index.state(CHECKPOINT_BLOCKS_MAX),
-        clients: [...clients],
-        redo,
-      },
-    restore(state) {
-      assert(newest === undefined, 'a checkpoint is restored before any record is applied')
-      const bytes = fromHex(state.generation)
-      const { cluster, body } = decodeRecord(bytes)
-      assert(body.kind === 'generation', 'a feed is founded by its generation')
-      founded = { cluster, body, bytes }
-      if (state.rebase !== undefined) rebased = rebaseIn(fromHex(state.rebase))
-      machine = restoreFeedMachine(utf8(state.machine), state.canonical)
-      frames = new CompleteFrames(state.frames)
-      leases = new Leases(state.leases)
-      index = new FeedIndex(state.index)
-      clients = new Map(state.clients)
-      redo = state.redo
-    },
-    last: () => newest,
-    apply(logRecord) {
-      const { position, bytes } = logRecord
-      newest = logRecord
-      const record = decodeRecord(bytes)
-      if (record.body.kind === 'generation') founded ??= { cluster: record.cluster, body: record.body, bytes }
-      if (record.cluster !== founded?.cluster) return
-      const effects = machine.step(position, record)
-      for (const effect of effects) {
-        if (effect.kind === 'alarm') callbacks.onAlarm(effect.alarm)
-        if (
-          effect.kind === 'headMoved' ||
-          (effect.kind === 'frameComplete' && isFilling(effect.frame.producer))
-        )
-          progress++
-        if (effect.kind === 'fenced') {
-          frames.keepOnly(canonical())
-          clients.delete(effect.master)
-          redo = { from: Math.min(effect.from, redo?.from ?? effect.from) }
-        }
-        if (effect.kind !== 'rebased') continue
-        redo = undefined
-        rebased = { body: effect.rebase, bytes }
-        frames.restart()
-      }
-      const now = machine.heads()
-      const isDecision = effects.some(({ kind }) => DECISIONS.includes(kind))
-      if (now !== undefined && isDecision && decided.push({ position, ...now }) > DECISIONS_KEPT)
-        decided.shift()
-      if (now !== undefined) index.add(position, record, effects, withoutVoid(now), frames.settledNumber())
-      if (record.body.kind === 'schemaRaise') return // from an operator, not a master
-      if (epoch !== undefined && machine.isFenced(id)) throw fenced(id)
-      if (machine.isFenced(record.producer)) return
-      if (!frames.step(record)) return
-      if (record.producer === id && epoch !== undefined && record.epoch >= epoch && !isOurs(record))
-        throw new Fault(
-          'master/duplicate-id',
-          `another master is running with the id ${id}, so this one is exiting: give each master its own --id`,
-          { id, epoch: record.epoch, incarnation: String(record.incarnation) },
-        )
-      const heads = machine.heads()
-      if (heads === undefined) return
-      frames.setHeads(heads)
-      for (const effect of leases.step(position, record, heads.head.number)) callbacks.onLease(effect)
-      if (record.body.kind === 'heartbeat') trackClient(record.producer, record.body.client)
-    },
-    claimEpoch() {
-      assert(epoch === undefined, 'a process claims only one epoch')
-      if (machine.isFenced(id)) throw fenced(id)
-      epoch = (frames.incarnationOf(id)?.epoch ?? 0) + 1
-    },
-    generation: () => founded,
-    base() {
-      const base = rebased?.body ?? founded?.body
-      assert(base !== undefined, 'a feed has a base from its generation on')
-      return base
-    },
-    peerProgress: () => (clients.size > (clients.has(id) ? 1 : 0) ? progress : undefined),
-    mayRebase: () => machine.mayRebase(id),
-    isRebaseVoteNeeded: () =>
-      machine.proposals().some(({ producer }) => producer !== id) && machine.mayRebase(id),
-    proposedBases: () => machine.proposals().map(({ base }) => base),
-    proposedBase: () => machine.proposals().find(({ producer }) => producer === id)?.base,
-    schema: () => machine.schema(),
-    envelope(body, cluster = founded?.cluster) {
-      assert(
-        epoch !== undefined && cluster !== undefined,
-        'nothing is published before the feed has been read',
-      )
-      const schema = machine.schema() ?? RECORD_VERSIONS_WRITTEN.to
-      return { schema, cluster, producer: id, epoch, incarnation, sequence: ++sequence, body }
-    },
-    resumeSequence() {
-      const own = frames.incarnationOf(id)
-      sequence = own !== undefined && own.epoch === epoch ? own.sequence : 0
-    },
-    rank: () => machine.rank(id),
-    leader: () => machine.first(id),
-    heads: () => machine.heads(),
-    canonical,
-    startBlockNumber: () => machine.startBlockNumber(),
-    trust: () => machine,
-    redo: () => redo,
-    completeRedo(done) {
-      if (redo === done) redo = undefined
-    },
-    decided: () => decided,
-    get index() {
-      return index
-    },
-    needs: (block, deltaHash) => frames.needs(block, deltaHash),
-    hasCompleteFrame: (hash) => frames.has(hash),
-    settledNumber: () => frames.settledNumber(),
-    clients: () => clients,
-    leases: {
-      open: () => leases.open(),
-      statuses: () => leases.clientStatuses(headNumber()),
-      requiredClients: () => machine.agree(),
-      whyNot: (client, others) => leases.rejectionReason(id, client, others, headNumber()),
-    },
-  }
+function duplicateId({ producer: id, epoch, incarnation }: FeedRecord): Fault {
+  return new Fault(
+    'master/duplicate-id',
+    `another master is running with the id ${id}, so this one is exiting: give each master its own --id`,
+    { id, epoch, incarnation: String(incarnation) },
+  )
 }
 
 function fenced(id: string): Fault {

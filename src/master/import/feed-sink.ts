@@ -13,12 +13,12 @@ import type { Scope } from '#lib/scope.ts'
 import type { Phase } from '#feed/records/records.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { createNotify } from '#master/notify.ts'
-import { openFeedLink } from '#master/feed/feed-link.ts'
+import { FeedLink } from '#master/feed/feed-link.ts'
 import { joinFeed } from '#master/publish/join.ts'
 import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import { createMasterConditions, type MasterMetrics } from '#master/metrics.ts'
-import { createPublisher } from '#master/publish/publisher.ts'
-import { createReadBack } from '#master/feed/read-back.ts'
+import { Publisher } from '#master/publish/publisher.ts'
+import { ReadBack } from '#master/feed/read-back.ts'
 import { feedFromGenesis } from '#master/source/execute.ts'
 import { rewindUnpublished } from '#master/source/rewind-unpublished.ts'
 
@@ -68,7 +68,7 @@ export async function openFeedSink(
   scope: Scope,
 ): Promise<{ sink: FeedSink; start: BlockRef }> {
   const { executor, genesis, clock } = deps
-  const readBack = createReadBack(options.id, deps.random, {
+  const readBack = new ReadBack(options.id, deps.random, {
     onAlarm: ({ code, ...facts }) =>
       deps.log.error('fork choice found conflicting records on the feed', {
         alarm: code,
@@ -81,7 +81,7 @@ export async function openFeedSink(
     readBack.apply(record)
     work.notify()
   }
-  const link = await openFeedLink(
+  const link = await FeedLink.open(
     onRecord,
     { ...deps, conditions: createMasterConditions(deps) },
     scope.signal,
@@ -97,7 +97,7 @@ export async function openFeedSink(
       `the feed was created with --master-quorum ${agree}, so blocks from a file alone can never become its head: import into a new feed`,
       { agree },
     )
-  const publisher = createPublisher({ ...deps, link, readBack, work })
+  const publisher = new Publisher({ ...deps, link, readBack, work })
   const start = await rewindUnpublished(
     await executor.request('open', { identity, baseHeader: genesis.header.rlp }),
     executor,

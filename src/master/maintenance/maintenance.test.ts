@@ -8,7 +8,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { OpenLease } from '#feed/fork-choice/leases.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import type { Session } from '#master/session/session.ts'
-import { createMaintenance, type MaintenanceFeed } from './maintenance.ts'
+import { Maintenance, type MaintenanceFeed } from './maintenance.ts'
 import { handleMaintenanceRequest } from './maintenance-endpoint.ts'
 
 /** Creates a master whose feed grants every lease. */
@@ -36,7 +36,7 @@ function master() {
       return true
     },
   }
-  const maintenance = createMaintenance(session, () => lines)
+  const maintenance = new Maintenance(session, () => lines)
   const post = async (command: object) => {
     const { signal } = new AbortController()
     const request = { method: 'POST', target: '/maintenance', remote: '192.0.2.1', signal }

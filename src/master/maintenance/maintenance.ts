@@ -10,7 +10,7 @@
 import type { Source } from '#chain/block/frame.ts'
 import { bigintFrom } from '#lib/bytes.ts'
 import type { Timer } from '#io/clock.ts'
-import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
+import type { LeaseEffect, OpenLease } from '#feed/fork-choice/leases.ts'
 import { formatLeaseId, type RecordBody } from '#feed/records/records.ts'
 import type { ClientCareStatus } from '#master/session/client-care-status.ts'
 import { aborted } from '#lib/abort.ts'
@@ -58,37 +58,6 @@ export interface MaintenanceStatus {
   readonly conditions: readonly string[]
 }
 
-export interface Maintenance {
-  /** Returns why this master's client should not receive calls, or undefined if it is ready. */
-  whyNotReady(): string | undefined
-  /**
-   * Requests a lease and resolves with the feed's decision. If the signal is aborted first, a lease that is
-   * granted later is ended immediately.
-   */
-  begin(request: MaintenanceRequest, signal: AbortSignal): Promise<MaintenanceDecision>
-  /**
-   * Marks the work as done. The lease ends once the client is seen to work again. Returns false if no lease
-   * is held.
-   *
-   * @param lease end only this lease. It may have ended already, and another caller may hold a new one.
-   */
-  end(lease?: bigint): boolean
-  /** Force-releases any master's lease on behalf of an operator. Resolves with false if it is not open. */
-  release(lease: bigint): Promise<boolean>
-  /**
-   * Returns the maintenance status.
-   *
-   * @param lease the lease that the caller works under. The call keeps it alive, even if it was granted
-   *   before this master restarted.
-   */
-  status(lease?: bigint): MaintenanceStatus
-  /**
-   * Applies a lease effect. Effects arrive in feed order, and are ignored until the master has joined its
-   * feed.
-   */
-  apply(effect: LeaseEffect): void
-}
-
 export interface MaintenanceFeed {
   /** Appends a record. Resolves with true once it is on the feed, or with false if too many are queued. */
   readonly append: (body: RecordBody) => Promise<boolean>
@@ -106,181 +75,251 @@ const QUEUE_FULL: MaintenanceDecision = {
 const LEASE_BYTES = 8
 const CONFIRM_TIMEOUT_MS = masterLimits.maintenanceKeepAliveMs.value
 
-/**
- * Creates the master's lease manager.
- *
- * @param getFeed returns undefined while there is no connection to the feed
- */
-export function createMaintenance(session: Session, getFeed: () => MaintenanceFeed | undefined): Maintenance {
-  const { options, deps } = session
-  const { log, metrics, clock, random } = deps
-  const pendingDecisions = new Map<bigint, (decision: MaintenanceDecision) => void>()
-  const alone = new Set<bigint>()
-  const alarms = new Map<bigint, Timer>()
-  const overdue = new Set<bigint>()
-  const updateOverdueCondition = (): void => session.conditions.set('maintenance/overdue', overdue.size > 0)
-  let held: bigint | undefined
-  let confirmedAtMs: number | undefined
-  let confirmTimer: Timer | undefined
+/** Requests, holds and ends this master's maintenance lease. */
+export class Maintenance {
+  readonly #session: Session
+  readonly #getFeed: () => MaintenanceFeed | undefined
+  readonly #pendingDecisions = new Map<bigint, (decision: MaintenanceDecision) => void>()
+  readonly #alarms: LeaseAlarms
+  #held: bigint | undefined
+  #confirmedAtMs: number | undefined
+  #confirmTimer: Timer | undefined
+
+  /** @param getFeed returns undefined while there is no connection to the feed */
+  constructor(session: Session, getFeed: () => MaintenanceFeed | undefined) {
+    this.#session = session
+    this.#getFeed = getFeed
+    this.#alarms = new LeaseAlarms(session)
+  }
+
+  /** Returns why this master's client should not receive calls, or undefined if it is ready. */
+  whyNotReady(): string | undefined {
+    return whyNotReady(this.#session)
+  }
+
+  /**
+   * Requests a lease and resolves with the feed's decision. If the signal is aborted first, a lease that is
+   * granted later is ended immediately.
+   */
+  async begin(request: MaintenanceRequest, signal: AbortSignal): Promise<MaintenanceDecision> {
+    const feed = this.#getFeed()
+    if (feed === undefined) return NOT_READY
+    if (this.#session.maintaining)
+      return { kind: 'rejected', why: 'this master is under maintenance already' }
+    // A leader loses its rank by requesting a lease, so do not request one that would be denied.
+    const others = request.others ?? feed.leases.requiredClients()
+    const why = request.override ? undefined : feed.leases.whyNot(this.#session.options.clientId, others)
+    if (why !== undefined) return { kind: 'rejected', why }
+    this.#session.maintaining = true
+    this.#session.heartbeatNow()
+    const requesting = this.#requestLease(
+      bigintFrom(this.#session.deps.random.bytes(LEASE_BYTES)),
+      { ...request, others },
+      feed,
+    ).then((decision) => this.#settle(decision))
+    const decision = await Promise.race([requesting, aborted(signal).then(() => undefined)])
+    if (decision !== undefined) return decision
+    void requesting.then(({ kind }) => {
+      if (kind === 'granted') this.#serveAgain()
+    })
+    return { kind: 'rejected', why: 'the caller stopped waiting' }
+  }
+
+  /**
+   * Marks the work as done. The lease ends once the client is seen to work again. Returns false if no lease
+   * is held.
+   *
+   * @param lease end only this lease. It may have ended already, and another caller may hold a new one.
+   */
+  end(lease = this.#held): boolean {
+    if (this.#held === undefined || lease !== this.#held) return false
+    this.#serveAgain()
+    return true
+  }
+
+  /** Force-releases any master's lease on behalf of an operator. Resolves with false if it is not open. */
+  async release(lease: bigint): Promise<boolean> {
+    const feed = this.#getFeed()
+    if (feed?.leases.open().some(({ id }) => id === lease) !== true) return false
+    return feed.append({ kind: 'maintenanceRelease', lease })
+  }
+
+  /**
+   * Returns the maintenance status.
+   *
+   * @param lease the lease that the caller works under. The call keeps it alive, even if it was granted
+   *   before this master restarted.
+   */
+  status(lease?: bigint): MaintenanceStatus {
+    if (lease === this.#held) this.#confirmedAtMs = this.#session.deps.clock.nowMs()
+    const feed = this.#getFeed()
+    return {
+      master: this.#session.options.id,
+      ready: feed !== undefined,
+      source: this.#session.source ?? null,
+      open: (feed?.leases.open() ?? []).map(({ id, holder, client, reason }) => ({
+        ...{ lease: formatLeaseId(id), holder, client, reason },
+        tooFewClients: this.#alarms.hasTooFewClients(id),
+      })),
+      masters: (feed?.leases.statuses() ?? []).map(({ master, client, why }) => ({
+        master,
+        client,
+        reason: why ?? null,
+      })),
+      clientCare: this.#session.clientCare.all(),
+      conditions: this.#session.conditions.all(),
+    }
+  }
+
+  /**
+   * Applies a lease effect. Effects arrive in feed order, and are ignored until the master has joined its
+   * feed.
+   */
+  apply(effect: LeaseEffect): void {
+    const { log, metrics } = this.#session.deps
+    if (this.#getFeed() === undefined) return // from before this master started
+    switch (effect.kind) {
+      case 'granted': {
+        const { id, holder, client, reason } = effect.lease
+        log.info('maintenance started', { lease: formatLeaseId(id), holder, client, reason })
+        this.#alarms.watch(effect.lease)
+        if (holder === this.#session.options.id && !this.#pendingDecisions.has(id)) this.#resume(id)
+        this.#decide(id, { kind: 'granted', lease: id })
+        break
+      }
+      case 'rejected':
+        log.info('maintenance request denied', { holder: effect.holder, reason: effect.why })
+        this.#decide(effect.id, { kind: 'rejected', why: effect.why })
+        break
+      case 'ended': {
+        const { id, holder } = effect.lease
+        log.info('maintenance ended', { lease: formatLeaseId(id), holder, by: effect.by })
+        this.#alarms.clear(id)
+        if (this.#held === id) this.#serveAgain() // released by an operator
+        break
+      }
+      case 'tooFewClients':
+        this.#alarms.raiseTooFewClients(effect.lease, effect.serving)
+        break
+    }
+    metrics.maintenanceLeases.set(this.#getFeed()?.leases.open().length ?? 0)
+  }
+
+  async #requestLease(
+    lease: bigint,
+    { reason, others, alarmAfterMs, override }: MaintenanceRequest & { readonly others: number },
+    feed: MaintenanceFeed,
+  ): Promise<MaintenanceDecision> {
+    const { promise, resolve } = Promise.withResolvers<MaintenanceDecision>()
+    this.#pendingDecisions.set(lease, resolve)
+    const client = this.#session.options.clientId
+    const body = { kind: 'maintenanceLease', lease, client, reason, others, alarmAfterMs, override } as const
+    if (await feed.append(body)) return promise
+    this.#pendingDecisions.delete(lease)
+    return QUEUE_FULL
+  }
+
+  /** Passes the feed's decision to the request that waits for it, if that came from this process. */
+  #decide(lease: bigint, decision: MaintenanceDecision): void {
+    this.#pendingDecisions.get(lease)?.(decision)
+    this.#pendingDecisions.delete(lease)
+  }
+
+  #settle(decision: MaintenanceDecision): MaintenanceDecision {
+    if (decision.kind === 'granted') this.#hold(decision.lease, 'confirmed')
+    else {
+      this.#session.maintaining = false
+      this.#session.heartbeatNow()
+    }
+    return decision
+  }
+
+  #resume(lease: bigint): void {
+    this.#session.maintaining = true
+    this.#session.heartbeatNow()
+    this.#hold(lease, 'ended')
+  }
 
   /**
    * Holds a lease until it ends or is not confirmed in time. The operator's tool must confirm a new lease
    * once, because the response that granted it may be lost. After a master restart it must confirm the lease
    * periodically. Without a confirmation, the lease ends as soon as the client serves.
    */
-  const hold = (lease: bigint, until: 'confirmed' | 'ended'): void => {
-    held = lease
-    confirmedAtMs = undefined
+  #hold(lease: bigint, until: 'confirmed' | 'ended'): void {
+    const { clock } = this.#session.deps
+    this.#held = lease
+    this.#confirmedAtMs = undefined
     const sinceMs = clock.nowMs()
     const check = (): void => {
-      if (held !== lease || (until === 'confirmed' && confirmedAtMs !== undefined)) return
-      const leftMs = (confirmedAtMs ?? sinceMs) + CONFIRM_TIMEOUT_MS - clock.nowMs()
-      if (leftMs > 0) confirmTimer = clock.after(leftMs, check)
-      else serveAgain()
+      if (this.#held !== lease || (until === 'confirmed' && this.#confirmedAtMs !== undefined)) return
+      const leftMs = (this.#confirmedAtMs ?? sinceMs) + CONFIRM_TIMEOUT_MS - clock.nowMs()
+      if (leftMs > 0) this.#confirmTimer = clock.after(leftMs, check)
+      else this.#serveAgain()
     }
     check()
   }
-  const resume = (lease: bigint): void => {
-    session.maintaining = true
-    session.heartbeatNow()
-    hold(lease, 'ended')
-  }
 
-  const serveAgain = (): void => {
-    session.maintaining = false
-    held = undefined
-    confirmTimer?.cancel()
+  #serveAgain(): void {
+    this.#session.maintaining = false
+    this.#held = undefined
+    this.#confirmTimer?.cancel()
     // The client may have stalled, so it must respond before heartbeats report `serving`.
-    delete session.processedHead
-    setPhase(session, 'syncing')
-    session.heartbeatNow()
-    session.headChanged.notify()
+    delete this.#session.processedHead
+    setPhase(this.#session, 'syncing')
+    this.#session.heartbeatNow()
+    this.#session.headChanged.notify()
   }
-  const requestLease = async (
-    lease: bigint,
-    { reason, others, alarmAfterMs, override }: MaintenanceRequest & { readonly others: number },
-    feed: MaintenanceFeed,
-  ) => {
-    const { promise, resolve } = Promise.withResolvers<MaintenanceDecision>()
-    pendingDecisions.set(lease, resolve)
-    const client = options.clientId
-    const body = { kind: 'maintenanceLease', lease, client, reason, others, alarmAfterMs, override } as const
-    if (await feed.append(body)) return promise
-    pendingDecisions.delete(lease)
-    return QUEUE_FULL
-  }
-  const settle = (decision: MaintenanceDecision): MaintenanceDecision => {
-    if (decision.kind === 'granted') hold(decision.lease, 'confirmed')
-    else {
-      session.maintaining = false
-      session.heartbeatNow()
-    }
-    return decision
+}
+
+/** Alerts the operator to any master's lease that is overdue, or that leaves too few clients serving. */
+class LeaseAlarms {
+  readonly #session: Session
+  readonly #timers = new Map<bigint, Timer>()
+  readonly #overdue = new Set<bigint>()
+  readonly #tooFewClients = new Set<bigint>()
+
+  constructor(session: Session) {
+    this.#session = session
   }
 
-  return {
-    whyNotReady: () => whyNotReady(session),
-    async begin(request, signal) {
-      const feed = getFeed()
-      if (feed === undefined) return NOT_READY
-      if (session.maintaining) return { kind: 'rejected', why: 'this master is under maintenance already' }
-      // A leader loses its rank by requesting a lease, so do not request one that would be denied.
-      const others = request.others ?? feed.leases.requiredClients()
-      const why = request.override ? undefined : feed.leases.whyNot(options.clientId, others)
-      if (why !== undefined) return { kind: 'rejected', why }
-      session.maintaining = true
-      session.heartbeatNow()
-      const requesting = requestLease(
-        bigintFrom(random.bytes(LEASE_BYTES)),
-        { ...request, others },
-        feed,
-      ).then(settle)
-      const decision = await Promise.race([requesting, aborted(signal).then(() => undefined)])
-      if (decision !== undefined) return decision
-      void requesting.then(({ kind }) => {
-        if (kind === 'granted') serveAgain()
-      })
-      return { kind: 'rejected', why: 'the caller stopped waiting' }
-    },
-    end(lease = held) {
-      if (held === undefined || lease !== held) return false
-      serveAgain()
-      return true
-    },
-    async release(lease) {
-      const feed = getFeed()
-      if (feed?.leases.open().some(({ id }) => id === lease) !== true) return false
-      return feed.append({ kind: 'maintenanceRelease', lease })
-    },
-    status(lease) {
-      if (lease === held) confirmedAtMs = clock.nowMs()
-      const feed = getFeed()
-      return {
-        master: options.id,
-        ready: feed !== undefined,
-        source: session.source ?? null,
-        open: (feed?.leases.open() ?? []).map(({ id, holder, client, reason }) => ({
-          ...{ lease: formatLeaseId(id), holder, client, reason },
-          tooFewClients: alone.has(id),
-        })),
-        masters: (feed?.leases.statuses() ?? []).map(({ master, client, why }) => ({
-          master,
-          client,
-          reason: why ?? null,
-        })),
-        clientCare: session.clientCare.all(),
-        conditions: session.conditions.all(),
-      }
-    },
-    apply(effect) {
-      if (getFeed() === undefined) return // from before this master started
-      switch (effect.kind) {
-        case 'granted': {
-          const { id, holder, client, reason, alarmAfterMs } = effect.lease
-          log.info('maintenance started', { lease: formatLeaseId(id), holder, client, reason })
-          const alarm = (): void => {
-            log.error('maintenance is taking longer than announced', {
-              lease: formatLeaseId(id),
-              holder,
-              reason,
-            })
-            metrics.maintenanceAlarms.add(1, { reason: 'overdue' })
-            overdue.add(id)
-            updateOverdueCondition()
-          }
-          alarms.set(id, clock.after(alarmAfterMs, alarm))
-          if (holder === options.id && !pendingDecisions.has(id)) resume(id)
-          pendingDecisions.get(id)?.({ kind: 'granted', lease: id })
-          pendingDecisions.delete(id)
-          break
-        }
-        case 'rejected':
-          log.info('maintenance request denied', { holder: effect.holder, reason: effect.why })
-          pendingDecisions.get(effect.id)?.({ kind: 'rejected', why: effect.why })
-          pendingDecisions.delete(effect.id)
-          break
-        case 'ended': {
-          const { id, holder } = effect.lease
-          log.info('maintenance ended', { lease: formatLeaseId(id), holder, by: effect.by })
-          alarms.get(id)?.cancel()
-          alarms.delete(id)
-          alone.delete(id)
-          overdue.delete(id)
-          updateOverdueCondition()
-          if (held === id) serveAgain() // released by an operator
-          break
-        }
-        case 'tooFewClients': {
-          const { id, holder, others } = effect.lease
-          alone.add(id)
-          log.error('too few execution clients are serving while one is under maintenance', {
-            ...{ lease: formatLeaseId(id), holder, serving: effect.serving, wanted: others },
-          })
-          metrics.maintenanceAlarms.add(1, { reason: 'too_few_clients' })
-          break
-        }
-      }
-      metrics.maintenanceLeases.set(getFeed()?.leases.open().length ?? 0)
-    },
+  /** Raises an alarm if the lease stays open for longer than it announced. */
+  watch({ id, holder, reason, alarmAfterMs }: OpenLease): void {
+    const { log, metrics, clock } = this.#session.deps
+    const alarm = (): void => {
+      log.error('maintenance is taking longer than announced', { lease: formatLeaseId(id), holder, reason })
+      metrics.maintenanceAlarms.add(1, { reason: 'overdue' })
+      this.#overdue.add(id)
+      this.#updateCondition()
+    }
+    this.#timers.set(id, clock.after(alarmAfterMs, alarm))
+  }
+
+  /** Reports that only `serving` other clients are left, fewer than the lease requires. */
+  raiseTooFewClients({ id, holder, others }: OpenLease, serving: number): void {
+    const { log, metrics } = this.#session.deps
+    this.#tooFewClients.add(id)
+    log.error('too few execution clients are serving while one is under maintenance', {
+      lease: formatLeaseId(id),
+      holder,
+      serving,
+      wanted: others,
+    })
+    metrics.maintenanceAlarms.add(1, { reason: 'too_few_clients' })
+  }
+
+  hasTooFewClients(lease: bigint): boolean {
+    return this.#tooFewClients.has(lease)
+  }
+
+  clear(lease: bigint): void {
+    this.#timers.get(lease)?.cancel()
+    this.#timers.delete(lease)
+    this.#tooFewClients.delete(lease)
+    this.#overdue.delete(lease)
+    this.#updateCondition()
+  }
+
+  #updateCondition(): void {
+    this.#session.conditions.set('maintenance/overdue', this.#overdue.size > 0)
   }
 }

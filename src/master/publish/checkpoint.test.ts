@@ -14,7 +14,7 @@ import { hashOf, History, refNamed } from '#feed/fork-choice/testing/history.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { decodeCheckpoint, encodeCheckpoint, saveCheckpoints, resumeFromCheckpoint } from './checkpoint.ts'
-import { createReadBack, type ReadBack } from '#master/feed/read-back.ts'
+import { ReadBack } from '#master/feed/read-back.ts'
 
 const MASTERS = ['m1', 'm2', 'm3']
 const EDGES = '1<0 2<1 3<2 4<3 2b<1 3b<2b 4b<3b 5b<4b 3c<2 4c<3c 8<7 9<8'.split(' ')
@@ -73,7 +73,7 @@ interface Reader {
 
 function reader(): Reader {
   const events: unknown[] = []
-  const readBack = createReadBack('m2', createPrng(1), {
+  const readBack = new ReadBack('m2', createPrng(1), {
     onAlarm: (alarm) => void events.push(alarm),
     onLease: (effect) => void events.push(effect),
   })

@@ -7,8 +7,8 @@ import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Generation, RecordBody } from '#feed/records/records.ts'
 import { History, refNamed } from '#feed/fork-choice/testing/history.ts'
-import type { AdvanceResult, ChainWalker } from '#master/client/chain-walker.ts'
-import { createReadBack } from '#master/feed/read-back.ts'
+import type { AdvanceResult, Walker } from '#master/client/chain-walker.ts'
+import { ReadBack } from '#master/feed/read-back.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
 
@@ -20,7 +20,7 @@ const master = (...commands: readonly string[]) =>
 
 function masterAfter(...commands: readonly string[]) {
   const history = new History()
-  const readBack = createReadBack('m2', createPrng(1), { onAlarm: () => {}, onLease: () => {} })
+  const readBack = new ReadBack('m2', createPrng(1), { onAlarm: () => {}, onLease: () => {} })
   const read = (command: string): void => {
     for (const record of history.command(command))
       readBack.apply({ position: history.records.indexOf(record), bytes: encodeRecord(record) })
@@ -31,7 +31,7 @@ function masterAfter(...commands: readonly string[]) {
   const done: string[] = []
   const offered: string[] = []
   let own: BlockRef = refNamed('14')
-  const walk: ChainWalker = {
+  const walk: Walker = {
     head: () => own,
     restart: (at) => (own = at),
     advance: async (target): Promise<AdvanceResult> => (target.number - own.number > 128 ? 'gap' : 'reached'),

@@ -10,7 +10,7 @@ import { assert } from '#lib/assert.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
 import { orAborted } from '#lib/abort.ts'
-import type { ChainWalker } from '#master/client/chain-walker.ts'
+import type { Walker } from '#master/client/chain-walker.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { ChainSource, OpenFeed } from '#master/source/source.ts'
@@ -29,10 +29,10 @@ export interface CrossGapDeps extends OpenFeed {
  * `peerWaitMs`.
  */
 export function crossGaps(
-  walk: ChainWalker,
+  walk: Walker,
   deps: CrossGapDeps,
   peerWaitMs: number = masterLimits.gapFillTimeoutMs.value,
-): Pick<ChainWalker, 'advance'> {
+): Pick<Walker, 'advance'> {
   const { chain, executor, publisher, readBack, clock, log } = deps
   let { hash: openedAt } = readBack.base().base
   /** The feed's head when a gap below it was last encountered. */

@@ -25,36 +25,6 @@ const AWAITED_MAX = 64
 /** Maintenance requests waiting for the feed; more are rejected. */
 const MAINTENANCE_QUEUE_MAX = 16
 
-export interface Publisher {
-  /**
-   * Queues an executed block, with a head event in the same append if `role` is `head`. Resolves when there
-   * is capacity for the next one.
-   */
-  frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void>
-  /**
-   * Queues a head event for a frame that was queued earlier. Resolves when there is capacity for the next
-   * one.
-   */
-  head(head: BlockRef): Promise<void>
-  /** Sets the client's safe and finalized blocks. A change is published together with the last head. */
-  setFinality(safe: BlockRef | undefined, finalized: BlockRef | undefined): void
-  heartbeat(heartbeat: Heartbeat): void
-  /**
-   * Appends a record such as an operator's request. Resolves with true once it is on the feed, or immediately
-   * with false if too many are queued.
-   */
-  append(body: RecordBody): Promise<boolean>
-  /**
-   * Drops the queued frames and head events after a rebase or a fence. Blocks that are still needed are
-   * verified again.
-   */
-  restart(): void
-  /** Publishes until the signal is aborted. */
-  run(signal: AbortSignal): Promise<void>
-  /** Resolves when nothing is left to publish. */
-  flushed(): Promise<void>
-}
-
 export interface PublisherDeps {
   readonly link: FeedLink
   readonly readBack: ReadBack
@@ -75,140 +45,182 @@ export interface PublisherDeps {
   readonly receivedAtMs?: (head: BlockRef) => number | undefined
 }
 
-export function createPublisher(deps: PublisherDeps): Publisher {
-  const { link, readBack, work, clock, metrics } = deps
-  let publishing = new PublishQueue<EncodedFrame>()
-  const capacity = createWaiters()
-  const readBacks = createReadBackWatch(deps)
-  let waitingHeartbeat: Heartbeat | undefined
+/** Queues a master's records, and appends them while `run` is running. */
+export class Publisher {
+  readonly #deps: PublisherDeps
+  #queue = new PublishQueue<EncodedFrame>()
+  readonly #capacity = createWaiters()
+  readonly #readBacks: ReturnType<typeof createReadBackWatch>
+  #waitingHeartbeat: Heartbeat | undefined
   /**
    * Records queued by `append`. They are resent if the outcome is unknown; readers count only the first copy.
    */
-  let queuedRecords: readonly { readonly body: RecordBody; readonly onAppended: () => void }[] = []
-  let timer: Timer | undefined
+  #queuedRecords: readonly { readonly body: RecordBody; readonly onAppended: () => void }[] = []
+  #timer: Timer | undefined
 
-  const situation = (): PublishContext => {
-    const rank = readBack.rank()
-    metrics.rank.set(rank ?? -1)
-    return {
-      nowMs: clock.nowMs(),
-      ...{ rank, graceMs: readBacks.graceMs(deps.blockTimeMs?.()), openSinceMs: link.openSinceMs() },
-      needs: readBack.needs,
+  constructor(deps: PublisherDeps) {
+    this.#deps = deps
+    this.#readBacks = createReadBackWatch(deps)
+  }
+
+  /**
+   * Queues an executed block, with a head event in the same append if `role` is `head`. Resolves when there
+   * is capacity for the next one.
+   */
+  async frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void> {
+    const { clock, readBack, metrics, work } = this.#deps
+    this.#queue.addFrame(frame, clock.nowMs())
+    if (readBack.needs(frame.block, frame.deltaHash) && readBack.rank() !== 0) metrics.framesDeferred.add(1)
+    if (role === 'head') this.#queue.addHead(frame.block)
+    work.notify()
+    await this.#capacity.until(() => !this.#queue.isFull())
+  }
+
+  /**
+   * Queues a head event for a frame that was queued earlier. Resolves when there is capacity for the next
+   * one.
+   */
+  async head(head: BlockRef): Promise<void> {
+    this.#queue.addHead(head)
+    this.#deps.work.notify()
+    await this.#capacity.until(() => !this.#queue.isFull())
+  }
+
+  /** Sets the client's safe and finalized blocks. A change is published together with the last head. */
+  setFinality(safe: BlockRef | undefined, finalized: BlockRef | undefined): void {
+    this.#queue.setFinality(safe, finalized)
+    this.#deps.work.notify()
+  }
+
+  heartbeat(heartbeat: Heartbeat): void {
+    const { readBack, link, work } = this.#deps
+    const startBlockNumber = readBack.startBlockNumber()
+    this.#waitingHeartbeat =
+      startBlockNumber === undefined ? heartbeat : { ...heartbeat, startBlockNumber, readTo: link.position() }
+    work.notify()
+  }
+
+  /**
+   * Appends a record such as an operator's request. Resolves with true once it is on the feed, or immediately
+   * with false if too many are queued.
+   */
+  append(body: RecordBody): Promise<boolean> {
+    const { promise, resolve } = Promise.withResolvers<boolean>()
+    if (this.#queuedRecords.length >= MAINTENANCE_QUEUE_MAX) return Promise.resolve(false)
+    this.#queuedRecords = [...this.#queuedRecords, { body, onAppended: () => resolve(true) }]
+    this.#deps.work.notify()
+    return promise
+  }
+
+  /**
+   * Drops the queued frames and head events after a rebase or a fence. Blocks that are still needed are
+   * verified again.
+   */
+  restart(): void {
+    this.#queue = new PublishQueue()
+    this.#capacity.wake()
+  }
+
+  /** Publishes until the signal is aborted. */
+  async run(signal: AbortSignal): Promise<void> {
+    try {
+      while (!signal.aborted) {
+        await this.#deps.work.wait(signal)
+        await this.#publishAll(signal)
+      }
+    } finally {
+      this.#timer?.cancel()
+      this.#capacity.close()
     }
   }
-  const toRecord = (body: RecordBody): FeedRecord => {
-    const receivedAtMs = body.kind === 'headEvent' ? deps.receivedAtMs?.(body.head) : undefined
-    const isVote = (body.kind === 'headEvent' || body.kind === 'rebase') && readBack.trust().agree() > 1
-    const annotated = {
-      ...body,
-      ...(receivedAtMs !== undefined && { receivedAtMs }),
-      ...(isVote && { client: deps.clientId }),
-    } as RecordBody
-    return { ...readBack.envelope(annotated), writtenAtMs: Math.floor(clock.wallMs()) }
+
+  /** Resolves when nothing is left to publish. */
+  flushed(): Promise<void> {
+    return this.#capacity.until(() => this.#queue.isEmpty() && this.#waitingHeartbeat === undefined)
   }
+
+  async #publishAll(signal: AbortSignal): Promise<void> {
+    for (let more = true; more && !signal.aborted; ) {
+      try {
+        more = (await orAborted(this.#publishSome(), signal)) === true
+      } catch (error) {
+        if (signal.aborted) return
+        if (!isTransient(error)) throw error
+        this.#deps.log.debug('lost feed connection while publishing; missing records will be resent', {
+          reason: messageOf(error),
+        })
+        await this.#deps.link.recover(signal)
+        this.#deps.readBack.resumeSequence()
+        this.#queue.lost()
+        this.#readBacks.lost()
+      }
+    }
+  }
+
   /**
    * Appends everything that may be published now, with the newest heartbeat. Returns false if there was
    * nothing to append.
    */
-  const publishSome = async (): Promise<boolean> => {
-    readBacks.look()
-    timer?.cancel()
-    const at = situation()
-    metrics.framesSuppressed.add(publishing.dropPublished(at))
-    capacity.wake()
-    const next = publishing.next(at)
+  async #publishSome(): Promise<boolean> {
+    const { metrics, link, clock, work } = this.#deps
+    this.#readBacks.look()
+    this.#timer?.cancel()
+    const at = this.#publishContext()
+    metrics.framesSuppressed.add(this.#queue.dropPublished(at))
+    this.#capacity.wake()
+    const next = this.#queue.next(at)
     if (next.kind === 'catchUp') {
       await link.readToEnd()
-      publishing.caughtUp(at.nowMs)
+      this.#queue.caughtUp(at.nowMs)
       return true
     }
-    const heartbeat = waitingHeartbeat
+    const heartbeat = this.#waitingHeartbeat
     const bodies: RecordBody[] =
-      next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, deps.partBytesMax)) : []
-    const sending = queuedRecords
+      next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, this.#deps.partBytesMax)) : []
+    const sending = this.#queuedRecords
     bodies.push(...sending.map(({ body }) => body))
     if (heartbeat !== undefined) bodies.push(heartbeat)
     if (bodies.length === 0) {
       if (next.kind === 'wait' && next.untilMs < Number.POSITIVE_INFINITY)
-        timer = clock.after(next.untilMs - at.nowMs, work.notify)
+        this.#timer = clock.after(next.untilMs - at.nowMs, work.notify)
       return false
     }
-    const last = await link.append(bodies.map((body) => encodeRecord(toRecord(body))))
-    readBacks.appended(last, at.nowMs)
-    publishing.appended()
-    if (waitingHeartbeat === heartbeat) waitingHeartbeat = undefined
-    queuedRecords = queuedRecords.slice(sending.length)
+    const last = await link.append(bodies.map((body) => encodeRecord(this.#toRecord(body))))
+    this.#readBacks.appended(last, at.nowMs)
+    this.#queue.appended()
+    if (this.#waitingHeartbeat === heartbeat) this.#waitingHeartbeat = undefined
+    this.#queuedRecords = this.#queuedRecords.slice(sending.length)
     for (const { onAppended } of sending) onAppended()
     count(bodies, metrics)
-    capacity.wake()
+    this.#capacity.wake()
     return true
   }
-  const publishAll = async (signal: AbortSignal): Promise<void> => {
-    for (let more = true; more && !signal.aborted; ) {
-      try {
-        more = (await orAborted(publishSome(), signal)) === true
-      } catch (error) {
-        if (signal.aborted) return
-        if (!isTransient(error)) throw error
-        deps.log.debug('lost feed connection while publishing; missing records will be resent', {
-          reason: messageOf(error),
-        })
-        await link.recover(signal)
-        readBack.resumeSequence()
-        publishing.lost()
-        readBacks.lost()
-      }
+
+  #publishContext(): PublishContext {
+    const { readBack, metrics, clock, link } = this.#deps
+    const rank = readBack.rank()
+    metrics.rank.set(rank ?? -1)
+    return {
+      nowMs: clock.nowMs(),
+      ...{
+        rank,
+        graceMs: this.#readBacks.graceMs(this.#deps.blockTimeMs?.()),
+        openSinceMs: link.openSinceMs(),
+      },
+      needs: (block, deltaHash) => readBack.needs(block, deltaHash),
     }
   }
 
-  return {
-    async frame(frame, role) {
-      publishing.addFrame(frame, clock.nowMs())
-      if (readBack.needs(frame.block, frame.deltaHash) && readBack.rank() !== 0) metrics.framesDeferred.add(1)
-      if (role === 'head') publishing.addHead(frame.block)
-      work.notify()
-      await capacity.until(() => !publishing.isFull())
-    },
-    async head(head) {
-      publishing.addHead(head)
-      work.notify()
-      await capacity.until(() => !publishing.isFull())
-    },
-    setFinality(safe, finalized) {
-      publishing.setFinality(safe, finalized)
-      work.notify()
-    },
-    heartbeat(heartbeat) {
-      const startBlockNumber = readBack.startBlockNumber()
-      waitingHeartbeat =
-        startBlockNumber === undefined
-          ? heartbeat
-          : { ...heartbeat, startBlockNumber, readTo: link.position() }
-      work.notify()
-    },
-    append(body) {
-      const { promise, resolve } = Promise.withResolvers<boolean>()
-      if (queuedRecords.length >= MAINTENANCE_QUEUE_MAX) return Promise.resolve(false)
-      queuedRecords = [...queuedRecords, { body, onAppended: () => resolve(true) }]
-      work.notify()
-      return promise
-    },
-    restart() {
-      publishing = new PublishQueue()
-      capacity.wake()
-    },
-    flushed: () => capacity.until(() => publishing.isEmpty() && waitingHeartbeat === undefined),
-    async run(signal) {
-      try {
-        while (!signal.aborted) {
-          await work.wait(signal)
-          await publishAll(signal)
-        }
-      } finally {
-        timer?.cancel()
-        capacity.close()
-      }
-    },
+  #toRecord(body: RecordBody): FeedRecord {
+    const { readBack, clock } = this.#deps
+    const receivedAtMs = body.kind === 'headEvent' ? this.#deps.receivedAtMs?.(body.head) : undefined
+    const isVote = (body.kind === 'headEvent' || body.kind === 'rebase') && readBack.trust().agree() > 1
+    const annotated = {
+      ...body,
+      ...(receivedAtMs !== undefined && { receivedAtMs }),
+      ...(isVote && { client: this.#deps.clientId }),
+    } as RecordBody
+    return { ...readBack.envelope(annotated), writtenAtMs: Math.floor(clock.wallMs()) }
   }
 }
 

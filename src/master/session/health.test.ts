@@ -5,7 +5,7 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Session } from './session.ts'
-import { createMaintenance } from '#master/maintenance/maintenance.ts'
+import { Maintenance } from '#master/maintenance/maintenance.ts'
 import { handleReadyRequest } from '#master/maintenance/maintenance-endpoint.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import { watchHealth } from './health.ts'
@@ -37,7 +37,7 @@ function master() {
     },
   } as unknown as Session
   void watchHealth(session, stop.signal)
-  const maintenance = createMaintenance(session, () => undefined)
+  const maintenance = new Maintenance(session, () => undefined)
   const ready = (): string => {
     const response = handleReadyRequest(maintenance)
     return `${response.status} ${response.body as string}`

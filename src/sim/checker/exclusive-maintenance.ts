@@ -3,7 +3,7 @@
  * once, and every maintenance window ends. Mutual exclusion is checked only from the permissions that
  * operators received and from their actions, not from the leases on the feed.
  */
-import { createReadBack } from '#master/feed/read-back.ts'
+import { ReadBack } from '#master/feed/read-back.ts'
 import type { FeedMonitor } from '#sim/cluster/feed-monitor.ts'
 import type { World } from '#sim/world/world.ts'
 
@@ -46,7 +46,7 @@ export function createMaintenanceMonitor(world: World, feed: FeedMonitor): Maint
     count: () => count,
     pendingWork() {
       if (open.size > 0) return `the execution client of ${[...open].join(', ')} is under maintenance`
-      const reader = createReadBack('reader', NOT_RANDOM, { onAlarm() {}, onLease() {} })
+      const reader = new ReadBack('reader', NOT_RANDOM, { onAlarm() {}, onLease() {} })
       for (const record of feed.records()) reader.apply(record)
       const [lease] = reader.leases.open()
       return lease && `a lease of ${lease.holder} is open on the feed`

@@ -9,7 +9,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { formatLeaseId } from '#feed/records/records.ts'
 import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
-import { createReadBack } from '#master/feed/read-back.ts'
+import { ReadBack } from '#master/feed/read-back.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
@@ -92,7 +92,7 @@ export interface LeaseHistory {
 export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
   const effects: LeaseEffect[] = []
   const timeline: string[] = []
-  const reader = createReadBack('judge', createRandom(), {
+  const reader = new ReadBack('judge', createRandom(), {
     onAlarm: () => {},
     onLease: (effect) => effects.push(effect),
   })

@@ -24,7 +24,7 @@ import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
 import { identify } from '#master/client/identify.ts'
 import { type ExecutorClient, executeComplete } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { createChainWalker } from '#master/client/chain-walker.ts'
+import { ChainWalker } from '#master/client/chain-walker.ts'
 import { needs } from '#test/support/needs.ts'
 import { Anvil } from '#test/support/anvil.ts'
 
@@ -95,7 +95,7 @@ async function walkOn(client: ExecutionClient, refusedNumber?: number) {
   const { executorClient, hashes } = fakeExecutor(refOf(baseHeader), refusedNumber)
   const frames: number[] = []
   const heads: number[] = []
-  const walk = createChainWalker(refOf(baseHeader), {
+  const walk = new ChainWalker(refOf(baseHeader), {
     client,
     executor: executorClient,
     async fetch(hash) {

@@ -112,7 +112,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'trust: a master takes void frames for published',
     file: 'src/master/feed/read-back.ts',
-    find: 'frames.keepOnly(canonical())',
+    find: 'this.#frames.keepOnly(this.canonical())',
     replace: '',
     caughtBy: ['live'],
     scenario: 'dishonest-master',
@@ -307,8 +307,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: "a block of another branch is taken for the master's own",
     file: 'src/master/client/chain-walker.ts',
-    find: "ref.number <= own.number && (await executor.request('hashAt', { number: ref.number })) === ref.hash",
-    replace: 'ref.number <= own.number',
+    find: "(await this.#deps.executor.request('hashAt', { number: ref.number })) === ref.hash",
+    replace: 'true',
     caughtBy: ['live', 'bug', 'P3'],
     scenario: 'reorgs',
   },
@@ -462,7 +462,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a restarted master forgets its open lease',
     file: 'src/master/maintenance/maintenance.ts',
-    find: 'if (holder === options.id && !pendingDecisions.has(id)) resume(id)',
+    find: 'if (holder === this.#session.options.id && !this.#pendingDecisions.has(id)) this.#resume(id)',
     replace: '',
     caughtBy: ['P6'],
     scenario: 'maintenance',

@@ -9,7 +9,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
-import { createReadBack } from '#master/feed/read-back.ts'
+import { ReadBack } from '#master/feed/read-back.ts'
 import type { MasterOptions } from '#master/options.ts'
 import {
   type Checkpoint,
@@ -124,7 +124,7 @@ export async function readAsMaster(
   { from, end }: { readonly from: Checkpoint | undefined; readonly end: number },
   { feed, step }: { readonly feed: RecordLog; readonly step: ProgressCallback },
 ): Promise<Uint8Array> {
-  const readBack = createReadBack('', createRandom(), { onAlarm() {}, onLease() {} })
+  const readBack = new ReadBack('', createRandom(), { onAlarm() {}, onLease() {} })
   if (from !== undefined) readBack.restore(from.state)
   const first = from === undefined ? 0 : from.position + 1
   for await (const record of recordsBetween(feed, first, end)) {
