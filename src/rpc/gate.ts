@@ -61,6 +61,9 @@ export interface MessageGate {
 
 export type GateReason = 'memory' | 'caller_limit' | 'body_limit'
 
+/** Counts a rejection, and returns its error. */
+type Reject = (reason: GateReason, message: string) => RpcError
+
 interface Usage {
   requests: number
   /** Total length of the caller's large bodies. */
@@ -102,72 +105,14 @@ export function createGate(
       'options/invalid',
       `--trusted-proxies is "${trustedProxies.join()}", but must be a list of IP addresses and CIDR networks, such as 127.0.0.1,10.0.0.0/8`,
     )
-  const clients = new Map<string, Usage>()
-  /** The caller that finished last. It stays in the map because it often sends the next request. */
-  let idle = ''
-  /** The bytes counted for each large body in flight. */
-  const counted = new Map<Head, number>()
-  let bytes = 0
-  const reject = (reason: GateReason, message: string): RpcError => {
+  const reject: Reject = (reason, message) => {
     parts.onRejected(reason)
     return { code: CODE.limit, message }
   }
-  /** Raises a body's counted size from `before` to `length`, if the limits allow it. */
-  const reserveBytes = (client: Usage, length: number, before = 0): RpcError | undefined => {
-    const more = largeBytes(length) - before
-    if (more <= 0) return undefined
-    if (client.bytes > before && client.bytes + more > CLIENT_BODIES_BYTES_MAX)
-      return reject('body_limit', 'too many large bodies of one client, try again')
-    if (bytes + more > LARGE_BODIES_BYTES_MAX) return reject('body_limit', 'too many large bodies, try again')
-    client.bytes += more
-    bytes += more
-    return undefined
-  }
-  const enter = (name: string, length: number): RpcError | undefined => {
-    if (parts.isShort()) return reject('memory', 'short of memory, try again')
-    const known = clients.get(name)
-    const client = known ?? { requests: 0, bytes: 0 }
-    if (client.requests >= options.callerRequestsMax)
-      return reject(
-        'caller_limit',
-        `too many requests of one client (max ${options.callerRequestsMax}), try again`,
-      )
-    const rejection = reserveBytes(client, length)
-    if (rejection !== undefined) return rejection
-    client.requests++
-    if (known === undefined) clients.set(name, client)
-    return undefined
-  }
-  const left = (name: string, length: number): void => {
-    const client = clients.get(name)
-    if (client === undefined) return
-    bytes -= length
-    client.bytes -= length
-    if (--client.requests > 0 || name === idle) return
-    if (clients.get(idle)?.requests === 0) clients.delete(idle)
-    idle = name
-  }
-  /** Bytes counted for each caller's subscriptions. */
-  const subscribed = new Map<string, number>()
-  let subscribedBytes = 0
-  const subscribe = (name: string, callBytes: number): RpcError | undefined => {
-    const bytes = SUBSCRIPTION_BYTES + callBytes
-    const own = (subscribed.get(name) ?? 0) + bytes
-    if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
-      return reject('caller_limit', 'too many subscriptions of one client, or too long criteria')
-    if (subscribedBytes + bytes > SUBSCRIPTIONS_BYTES_MAX)
-      return reject('caller_limit', 'too many subscriptions, try again')
-    subscribed.set(name, own)
-    subscribedBytes += bytes
-    return undefined
-  }
-  const ended = (name: string, callBytes: number): void => {
-    const bytes = SUBSCRIPTION_BYTES + callBytes
-    const own = (subscribed.get(name) ?? 0) - bytes
-    subscribedBytes -= bytes
-    if (own > 0) subscribed.set(name, own)
-    else subscribed.delete(name)
-  }
+  const requests = new RequestQuota(options.callerRequestsMax, { isShort: parts.isShort, reject })
+  const subscriptions = new SubscriptionQuota(reject)
+  /** The bytes counted for each large body in flight. */
+  const counted = new Map<Head, number>()
   const asResponse = (error: RpcError | undefined): RpcHttpResponse<string> | undefined =>
     error && json(503, errorText('null', error), RETRY_AFTER)
   return {
@@ -177,16 +122,16 @@ export function createGate(
       const declared = head.headers['content-length'] ?? ''
       const length =
         declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
-      const rejection = enter(nameOf(head), length)
+      const rejection = requests.enter(nameOf(head), length)
       if (rejection === undefined && largeBytes(length) > 0) counted.set(head, length)
       return asResponse(rejection)
     },
     grown(head, bodyBytes) {
       if (head.method !== 'POST') return undefined
-      const client = clients.get(nameOf(head))
+      const client = requests.usageOf(nameOf(head))
       const before = counted.get(head) ?? 0
       if (client === undefined) return undefined
-      const rejection = reserveBytes(client, bodyBytes, before)
+      const rejection = requests.reserveBytes(client, bodyBytes, before)
       if (rejection === undefined) counted.set(head, Math.max(before, largeBytes(bodyBytes)))
       return asResponse(rejection)
     },
@@ -194,19 +139,110 @@ export function createGate(
       if (head.method !== 'POST') return
       const length = counted.size === 0 ? undefined : counted.get(head)
       if (length !== undefined) counted.delete(head)
-      left(nameOf(head), length ?? 0)
+      requests.left(nameOf(head), length ?? 0)
     },
     clientOf: (head) => toCallerKey(nameOf(head)),
     messagesOf(head) {
       const name = nameOf(head)
       return {
         client: toCallerKey(name),
-        enter: (length) => enter(name, length),
-        left: (length) => left(name, largeBytes(length)),
-        subscribe: (callBytes) => subscribe(name, callBytes),
-        ended: (callBytes) => ended(name, callBytes),
+        enter: (length) => requests.enter(name, length),
+        left: (length) => requests.left(name, largeBytes(length)),
+        subscribe: (callBytes) => subscriptions.add(name, callBytes),
+        ended: (callBytes) => subscriptions.remove(name, callBytes),
       }
     },
+  }
+}
+
+/** Counts the requests and large bodies in flight, by caller and in total. */
+class RequestQuota {
+  readonly #callerRequestsMax: number
+  readonly #isShort: () => boolean
+  readonly #reject: Reject
+  readonly #callers = new Map<string, Usage>()
+  /** The caller that finished last. It stays in the map because it often sends the next request. */
+  #idle = ''
+  #bytes = 0
+
+  constructor(callerRequestsMax: number, deps: { readonly isShort: () => boolean; readonly reject: Reject }) {
+    this.#callerRequestsMax = callerRequestsMax
+    this.#isShort = deps.isShort
+    this.#reject = deps.reject
+  }
+
+  enter(name: string, length: number): RpcError | undefined {
+    if (this.#isShort()) return this.#reject('memory', 'short of memory, try again')
+    const known = this.#callers.get(name)
+    const usage = known ?? { requests: 0, bytes: 0 }
+    if (usage.requests >= this.#callerRequestsMax)
+      return this.#reject(
+        'caller_limit',
+        `too many requests of one client (max ${this.#callerRequestsMax}), try again`,
+      )
+    const rejection = this.reserveBytes(usage, length)
+    if (rejection !== undefined) return rejection
+    usage.requests++
+    if (known === undefined) this.#callers.set(name, usage)
+    return undefined
+  }
+
+  usageOf(name: string): Usage | undefined {
+    return this.#callers.get(name)
+  }
+
+  /** Raises a body's counted size from `before` to `length`, if the limits allow it. */
+  reserveBytes(usage: Usage, length: number, before = 0): RpcError | undefined {
+    const more = largeBytes(length) - before
+    if (more <= 0) return undefined
+    if (usage.bytes > before && usage.bytes + more > CLIENT_BODIES_BYTES_MAX)
+      return this.#reject('body_limit', 'too many large bodies of one client, try again')
+    if (this.#bytes + more > LARGE_BODIES_BYTES_MAX)
+      return this.#reject('body_limit', 'too many large bodies, try again')
+    usage.bytes += more
+    this.#bytes += more
+    return undefined
+  }
+
+  left(name: string, length: number): void {
+    const usage = this.#callers.get(name)
+    if (usage === undefined) return
+    this.#bytes -= length
+    usage.bytes -= length
+    if (--usage.requests > 0 || name === this.#idle) return
+    if (this.#callers.get(this.#idle)?.requests === 0) this.#callers.delete(this.#idle)
+    this.#idle = name
+  }
+}
+
+/** Counts the memory of open subscriptions, by caller and in total. */
+class SubscriptionQuota {
+  readonly #reject: Reject
+  readonly #bytesByCaller = new Map<string, number>()
+  #bytes = 0
+
+  constructor(reject: Reject) {
+    this.#reject = reject
+  }
+
+  add(name: string, callBytes: number): RpcError | undefined {
+    const bytes = SUBSCRIPTION_BYTES + callBytes
+    const own = (this.#bytesByCaller.get(name) ?? 0) + bytes
+    if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
+      return this.#reject('caller_limit', 'too many subscriptions of one client, or too long criteria')
+    if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX)
+      return this.#reject('caller_limit', 'too many subscriptions, try again')
+    this.#bytesByCaller.set(name, own)
+    this.#bytes += bytes
+    return undefined
+  }
+
+  remove(name: string, callBytes: number): void {
+    const bytes = SUBSCRIPTION_BYTES + callBytes
+    const own = (this.#bytesByCaller.get(name) ?? 0) - bytes
+    this.#bytes -= bytes
+    if (own > 0) this.#bytesByCaller.set(name, own)
+    else this.#bytesByCaller.delete(name)
   }
 }
 

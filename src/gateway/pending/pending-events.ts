@@ -2,7 +2,7 @@
  * `newPendingTransactions` subscriptions. Hashes are sent as they arrive. Full transactions are fetched
  * first, in order and with bounded concurrency; in a flood, the excess is dropped and counted.
  */
-import { createBroadcast, type OwnerQueue } from '#rpc/subscriptions/broadcast.ts'
+import { Broadcast, type OwnerQueue } from '#rpc/subscriptions/broadcast.ts'
 import type { PendingEvents, PendingReader } from '#rpc/subscriptions/pending-events.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
@@ -32,7 +32,7 @@ export function createPendingEvents(deps: {
   let isLookingUp = false
   let unsubscribe = (): void => {}
 
-  const broadcast = createBroadcast<Reader, undefined>(clock, {
+  const broadcast = new Broadcast<Reader, undefined>(clock, {
     queueOf: ({ line }) => line,
     deliver: ({ notify }, result) => notify(result),
     onOverflow: ({ onLost }) => onLost('behind'),

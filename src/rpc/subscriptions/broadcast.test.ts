@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { TOTAL_QUEUED_MAX, type Broadcast, createBroadcast } from './broadcast.ts'
+import { TOTAL_QUEUED_MAX, Broadcast } from './broadcast.ts'
 import { subscriptionLimits } from './limits.ts'
 
 /** The owner of a consumer is the first letter of its id. */
@@ -12,7 +12,7 @@ function rig() {
   const order: string[] = []
   const dropped = new Set<string>()
   const owners: Record<string, object> = {}
-  const made: Broadcast<string, number> = createBroadcast(clock, {
+  const made: Broadcast<string, number> = new Broadcast(clock, {
     queueOf: ([owner = '']) => (dropped.has(owner) ? undefined : made.queueOf((owners[owner] ??= {}))),
     deliver(id, result) {
       order.push(id)
@@ -20,7 +20,7 @@ function rig() {
     },
     onOverflow: ([owner]) => void dropped.add(owner as string),
   })
-  return { clock, delivered, order, dropped, broadcast: made.publish }
+  return { clock, delivered, order, dropped, broadcast: made.publish.bind(made) }
 }
 const idsOf = (owner: string, count: number) => Array.from({ length: count }, (_, i) => `${owner}${i}`)
 
@@ -86,7 +86,7 @@ test('Broadcast skips no owner when a consumer publishes during delivery', async
   const clock = createVirtualClock()
   const delivered = new Set<number>()
   const owners = Array.from({ length: 1_000 }, () => ({}))
-  const made: Broadcast<number, undefined> = createBroadcast(clock, {
+  const made: Broadcast<number, undefined> = new Broadcast(clock, {
     queueOf: (id) => made.queueOf(owners[id] as object),
     deliver(id, result) {
       delivered.add(id)

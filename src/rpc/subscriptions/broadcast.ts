@@ -29,15 +29,6 @@ const LONG_QUEUE = 2_048
 /** Notifications queued for all WebSockets. Above it, events wait before they are fanned out. */
 export const TOTAL_QUEUED_MAX = 2 ** 21
 
-export interface Broadcast<Id, At> {
-  /**
-   * Returns an owner's queue. Its consumers should retain it, because a lookup per notification would miss
-   * the CPU cache.
-   */
-  readonly queueOf: (owner: object) => OwnerQueue<Id, At>
-  readonly publish: (ids: readonly Id[], result: Uint8Array, at: At) => void
-}
-
 export interface BroadcastEvents<Id, At> {
   /** Returns the queue of a consumer, or undefined if the consumer is closed. */
   readonly queueOf: (id: Id) => OwnerQueue<Id, At> | undefined
@@ -70,109 +61,127 @@ interface Notification<Id, At> {
   next: Notification<Id, At> | undefined
 }
 
-/**
- * Creates a broadcast that delivers published events through `deliver`, fairly among owners and within a
- * budget per turn.
- */
-export function createBroadcast<Id, At>(
-  clock: Clock,
-  { queueOf, deliver, onOverflow }: BroadcastEvents<Id, At>,
-): Broadcast<Id, At> {
+/** Delivers published events to their consumers, fairly among owners and within a budget per turn. */
+export class Broadcast<Id, At> {
+  readonly #clock: Clock
+  readonly #events: BroadcastEvents<Id, At>
   /** Events that are not yet in the queues of all their consumers. */
-  const backlog: PendingEvent<Id, At>[] = []
-  const queues = new WeakMap<object, OwnerQueue<Id, At>>()
+  readonly #backlog: PendingEvent<Id, At>[] = []
+  readonly #queues = new WeakMap<object, OwnerQueue<Id, At>>()
   /** Round-robin list of queues. The one that has waited longest is first. */
-  const due: OwnerQueue<Id, At>[] = []
+  readonly #due: OwnerQueue<Id, At>[] = []
   /**
    * Number of queues in `due` that the running `send` has served. A consumer may re-enter `send` during
    * delivery.
    */
-  let served = 0
-  let perTurn = FIRST_TURN_MAX
-  let budget = perTurn
-  let enqueueBudget = ENQUEUED_PER_TURN_MAX
-  let isScheduled = false
-  let totalQueued = 0
+  #served = 0
+  #perTurn = FIRST_TURN_MAX
+  #budget = FIRST_TURN_MAX
+  #enqueueBudget = ENQUEUED_PER_TURN_MAX
+  #isScheduled = false
+  #totalQueued = 0
 
-  const enqueue = (id: Id, event: PendingEvent<Id, At>): void => {
-    const ownerQueue = queueOf(id)
+  constructor(clock: Clock, events: BroadcastEvents<Id, At>) {
+    this.#clock = clock
+    this.#events = events
+  }
+
+  /**
+   * Returns an owner's queue. Its consumers should retain it, because a lookup per notification would miss
+   * the CPU cache.
+   */
+  queueOf(owner: object): OwnerQueue<Id, At> {
+    const ownerQueue = this.#queues.get(owner) ?? {
+      first: undefined,
+      last: undefined,
+      length: 0,
+      isDue: false,
+    }
+    this.#queues.set(owner, ownerQueue)
+    return ownerQueue
+  }
+
+  publish(ids: readonly Id[], result: Uint8Array, at: At): void {
+    this.#backlog.push({ ids, result, at, enqueued: 0 })
+    this.#send()
+  }
+
+  #send(): void {
+    this.#fanOut()
+    // Not `shift`, which moves the whole of a long array each time.
+    while (this.#budget > 0 && this.#served < this.#due.length)
+      this.#deliverShare(this.#due[this.#served++] as OwnerQueue<Id, At>)
+    if (this.#served > 0) this.#due.splice(0, this.#served)
+    this.#served = 0
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#clock.after(0, () => this.#nextTurn())
+  }
+
+  #nextTurn(): void {
+    this.#isScheduled = false
+    this.#shedLoad()
+    const isDone = this.#backlog.length === 0 && this.#due.length === 0
+    this.#budget = this.#perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * this.#perTurn, PER_TURN_MAX)
+    this.#enqueueBudget = ENQUEUED_PER_TURN_MAX
+    if (!isDone) this.#send()
+  }
+
+  #fanOut(): void {
+    for (
+      let event = this.#backlog[0];
+      event && this.#enqueueBudget > 0 && this.#totalQueued < TOTAL_QUEUED_MAX;
+      event = this.#backlog[0], this.#enqueueBudget--
+    )
+      if (event.enqueued < event.ids.length) this.#enqueue(event.ids[event.enqueued++] as Id, event)
+      else this.#backlog.shift()
+  }
+
+  #enqueue(id: Id, event: PendingEvent<Id, At>): void {
+    const ownerQueue = this.#events.queueOf(id)
     if (ownerQueue === undefined) return
     const last = { id, event, next: undefined }
     if (ownerQueue.last === undefined) ownerQueue.first = last
     else ownerQueue.last.next = last
     ownerQueue.last = last
-    if (!ownerQueue.isDue) due.push(ownerQueue)
+    if (!ownerQueue.isDue) this.#due.push(ownerQueue)
     ownerQueue.isDue = true
-    totalQueued++
-    if (++ownerQueue.length > QUEUE_LENGTH_MAX) dropQueue(ownerQueue)
+    this.#totalQueued++
+    if (++ownerQueue.length > QUEUE_LENGTH_MAX) this.#dropQueue(ownerQueue)
   }
-  /**
-   * Drops the longest queue if the total limit is reached. Runs once per turn, because it scans all queues.
-   */
-  const shedLoad = (): void => {
-    if (totalQueued < TOTAL_QUEUED_MAX - PER_TURN_MAX) return
-    const longest = due.reduce((a, b) => (b.length > a.length ? b : a))
-    if (longest.length > LONG_QUEUE || backlog.length > DEFERRED_EVENTS_MAX) dropQueue(longest)
-  }
-  const dropQueue = (ownerQueue: OwnerQueue<Id, At>): void => {
-    const { first } = ownerQueue
-    totalQueued -= ownerQueue.length
-    ownerQueue.first = ownerQueue.last = undefined
-    ownerQueue.length = 0
-    // Find a consumer that is still open: some may be closed while others are waiting.
-    for (let one = first; one !== undefined; one = one.next)
-      if (queueOf(one.id) !== undefined) return onOverflow(one.id)
-  }
-  const fanOut = (): void => {
-    for (
-      let event = backlog[0];
-      event && enqueueBudget > 0 && totalQueued < TOTAL_QUEUED_MAX;
-      event = backlog[0], enqueueBudget--
-    )
-      if (event.enqueued < event.ids.length) enqueue(event.ids[event.enqueued++] as Id, event)
-      else backlog.shift()
-  }
-  const deliverShare = (ownerQueue: OwnerQueue<Id, At>): void => {
+
+  #deliverShare(ownerQueue: OwnerQueue<Id, At>): void {
     for (
       let delivered = 0;
-      ownerQueue.first !== undefined && delivered < SHARE_MAX && budget > 0;
-      delivered++, budget--
+      ownerQueue.first !== undefined && delivered < SHARE_MAX && this.#budget > 0;
+      delivered++, this.#budget--
     ) {
       const { id, event, next } = ownerQueue.first
       ownerQueue.first = next
       if (--ownerQueue.length === 0) ownerQueue.last = undefined
-      totalQueued--
-      if (queueOf(id) !== undefined) deliver(id, event.result, event.at)
+      this.#totalQueued--
+      if (this.#events.queueOf(id) !== undefined) this.#events.deliver(id, event.result, event.at)
     }
-    if (ownerQueue.length > 0) due.push(ownerQueue)
+    if (ownerQueue.length > 0) this.#due.push(ownerQueue)
     else ownerQueue.isDue = false
   }
-  const send = (): void => {
-    fanOut()
-    // Not `shift`, which moves the whole of a long array each time.
-    while (budget > 0 && served < due.length) deliverShare(due[served++] as OwnerQueue<Id, At>)
-    if (served > 0) due.splice(0, served)
-    served = 0
-    if (isScheduled) return
-    isScheduled = true
-    clock.after(0, () => {
-      isScheduled = false
-      shedLoad()
-      const isDone = backlog.length === 0 && due.length === 0
-      budget = perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * perTurn, PER_TURN_MAX)
-      enqueueBudget = ENQUEUED_PER_TURN_MAX
-      if (!isDone) send()
-    })
+
+  /**
+   * Drops the longest queue if the total limit is reached. Runs once per turn, because it scans all queues.
+   */
+  #shedLoad(): void {
+    if (this.#totalQueued < TOTAL_QUEUED_MAX - PER_TURN_MAX) return
+    const longest = this.#due.reduce((a, b) => (b.length > a.length ? b : a))
+    if (longest.length > LONG_QUEUE || this.#backlog.length > DEFERRED_EVENTS_MAX) this.#dropQueue(longest)
   }
-  return {
-    queueOf(owner) {
-      const ownerQueue = queues.get(owner) ?? { first: undefined, last: undefined, length: 0, isDue: false }
-      queues.set(owner, ownerQueue)
-      return ownerQueue
-    },
-    publish(ids, result, at) {
-      backlog.push({ ids, result, at, enqueued: 0 })
-      send()
-    },
+
+  #dropQueue(ownerQueue: OwnerQueue<Id, At>): void {
+    const { first } = ownerQueue
+    this.#totalQueued -= ownerQueue.length
+    ownerQueue.first = ownerQueue.last = undefined
+    ownerQueue.length = 0
+    // Find a consumer that is still open: some may be closed while others are waiting.
+    for (let one = first; one !== undefined; one = one.next)
+      if (this.#events.queueOf(one.id) !== undefined) return this.#events.onOverflow(one.id)
   }
 }

@@ -17,11 +17,12 @@ import type { Scope } from '#lib/scope.ts'
 import type { ServedMove, ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import {
   createSubscriptions,
+  type SubscriptionEffect,
   type SubscriptionFilter,
   type LossReason,
   type SubscriptionInput,
 } from '#rpc/subscriptions/machine/subscriptions.ts'
-import { createBroadcast, type OwnerQueue } from './broadcast.ts'
+import { Broadcast, type OwnerQueue } from './broadcast.ts'
 import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
 import { subscriptionLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
@@ -29,7 +30,7 @@ import type { EventMetrics } from './metrics.ts'
 import { type BodyRequester, type BlockReader, createBlockReader } from './read-block.ts'
 import { replay } from './resume/replay.ts'
 import { shareReads } from './resume/shared-reads.ts'
-import { createHeadPaths } from './head-paths.ts'
+import { createHeadPaths, type HeadPaths } from './head-paths.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
 /** Blocks without an event after which a subscription receives a fresh cursor. */
@@ -106,164 +107,207 @@ type Input =
  * Creates the event system of a gateway or replica. It reads headers and receipts through `request`, and runs
  * until `scope` closes.
  */
-export function createChainEvents(
-  { request, clock, log, metrics }: ChainEventsDeps,
-  scope: Scope,
-): ChainEvents {
-  const blocks = createBlockReader(request, clock, scope.signal)
-  const missedBlocks = shareReads(blocks, clock)
-  const paths = createHeadPaths(blocks)
-  const consumers = new Map<string, Entry>()
-  let last: ServedPosition | undefined
-  let finalizedBlock: BlockRef | undefined
-  let inbox: Input[] = []
-  let isFinding = false
-  let renewedAtNumber = Number.NEGATIVE_INFINITY
-  const resuming = new FairShareQuota(RESUMING_MAX)
+export function createChainEvents(deps: ChainEventsDeps, scope: Scope): ChainEvents {
+  const events = new EventSystem(deps, scope)
+  // A plain object, because wrappers copy the methods that they do not change.
+  return {
+    addMove: (move) => events.addMove(move),
+    served: (head) => events.served(head),
+    finalized: () => events.finalized(),
+    findMove: (from, to) => events.findMove(from, to),
+    open: (id, filter, consumer) => events.open(id, filter, consumer),
+    resume: (id, filter, consumer, cursor) => events.resume(id, filter, consumer, cursor),
+    close: (id) => events.close(id),
+  }
+}
 
+class EventSystem implements ChainEvents {
+  readonly #deps: ChainEventsDeps
+  readonly #scope: Scope
+  readonly #blocks: BlockReader
+  readonly #missedBlocks: Pick<BlockReader, 'part'>
+  readonly #paths: HeadPaths
+  readonly #consumers = new Map<string, Entry>()
+  #last: ServedPosition | undefined
+  #finalizedBlock: BlockRef | undefined
+  #inbox: Input[] = []
+  #isFinding = false
+  #renewedAtNumber = Number.NEGATIVE_INFINITY
+  readonly #resuming = new FairShareQuota(RESUMING_MAX)
   /** Caches the entries for a list of ids, because the logs of a block share such lists. */
-  const entriesOf = new WeakMap<readonly string[], readonly (Entry | undefined)[]>()
-  const broadcast = createBroadcast<Entry | undefined, Cursor>(clock, {
-    queueOf: (entry) => entry?.queue,
-    deliver: (entry, result, at) => entry?.notify(result, at),
-    onOverflow(entry) {
-      const { id, onLost } = entry as Entry
-      close(id)
-      onLost('behind')
-    },
-  })
-  const dispatch = createMachine(
-    createSubscriptions(),
-    { blocks, scope },
-    {
-      notify({ ids, result, event, logIndex = 0 }) {
-        metrics.notifications.add(ids.length)
-        const entries = entriesOf.get(ids) ?? ids.map((id) => consumers.get(id))
-        entriesOf.set(ids, entries)
-        broadcast.publish(entries, utf8(result), { ...event, logIndex })
+  readonly #entriesOf = new WeakMap<readonly string[], readonly (Entry | undefined)[]>()
+  readonly #broadcast: Broadcast<Entry | undefined, Cursor>
+  readonly #dispatch: (input: SubscriptionInput) => void
+
+  constructor(deps: ChainEventsDeps, scope: Scope) {
+    this.#deps = deps
+    this.#scope = scope
+    this.#blocks = createBlockReader(deps.request, deps.clock, scope.signal)
+    this.#missedBlocks = shareReads(this.#blocks, deps.clock)
+    this.#paths = createHeadPaths(this.#blocks)
+    this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
+      queueOf: (entry) => entry?.queue,
+      deliver: (entry, result, at) => entry?.notify(result, at),
+      onOverflow: (entry) => {
+        const { id, onLost } = entry as Entry
+        this.close(id)
+        onLost('behind')
       },
-      lose({ ids, why }) {
-        log.warn('closing subscriptions that would miss events', {
-          subscriptions: ids.length,
-          reason: why,
+    })
+    this.#dispatch = createMachine(
+      createSubscriptions(),
+      { blocks: this.#blocks, scope },
+      {
+        notify: (effect) => this.#notify(effect),
+        lose: (effect) => this.#lose(effect),
+        idle: () => this.#renewCursors(),
+      },
+    )
+    scope.defer(() => {
+      this.#inbox = []
+    })
+  }
+
+  /** Registers a consumer, and resolves with the last head that precedes its events. */
+  #register(id: string, filter: SubscriptionFilter, consumer: Consumer): Promise<ServedPosition | undefined> {
+    const { promise, resolve } = Promise.withResolvers<ServedPosition | undefined>()
+    const { notify, onLost, wantsCursors = false, owner = consumer } = consumer
+    this.#consumers.set(id, { id, notify, onLost, wantsCursors, queue: this.#broadcast.queueOf(owner) })
+    this.#deps.metrics.subscriptions.set(this.#consumers.size)
+    const onStart = (at: ServedPosition | undefined): void => {
+      if (at !== undefined && wantsCursors && this.#consumers.has(id)) notify(NO_EVENT, cursorAt(at))
+      resolve(at)
+    }
+    this.#inbox.push({ kind: 'opened', id, filter, onStart })
+    this.#processInbox()
+    return promise
+  }
+
+  #remove(id: string): boolean {
+    const entry = this.#consumers.get(id)
+    if (entry !== undefined) entry.queue = undefined
+    const isOpen = this.#consumers.delete(id)
+    this.#deps.metrics.subscriptions.set(this.#consumers.size)
+    return isOpen
+  }
+
+  #processInbox(): void {
+    while (!this.#isFinding) {
+      const next = this.#inbox.shift()
+      if (next === undefined) return
+      if ('kind' in next) {
+        this.#dispatch(next)
+        if (next.kind === 'opened') next.onStart?.(this.#last)
+        continue
+      }
+      const from = this.#last
+      this.#last = next
+      if (from === undefined) this.#renewCursors()
+      if (from === undefined || this.#consumers.size === 0) continue
+      const known = this.#paths.findCached(from, next)
+      if (known !== undefined) this.#dispatch({ kind: 'moved', ...known })
+      else {
+        this.#isFinding = true
+        this.#scope.spawn('find the path between two heads', async () => {
+          const found = await this.#paths.find(from, next)
+          this.#dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
+          this.#isFinding = false
+          this.#processInbox()
         })
-        for (const id of ids) {
-          const consumer = consumers.get(id)
-          remove(id)
-          consumer?.onLost(why)
-        }
-      },
-      idle: () => renewCursors(),
-    },
-  )
+      }
+    }
+  }
+
+  addMove(move: HeadMove): void {
+    this.#paths.addMove(move)
+  }
+
+  served({ position, head, finalized }: HeadContext): void {
+    this.#finalizedBlock = finalized
+    this.#inbox.push({ position, head })
+    this.#processInbox()
+  }
+
+  finalized(): BlockRef | undefined {
+    return this.#finalizedBlock
+  }
+
+  findMove(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined> {
+    return this.#paths.find(from, to)
+  }
+
+  open(id: string, filter: SubscriptionFilter, consumer: Consumer): void {
+    void this.#register(id, filter, consumer)
+  }
+
+  async resume(
+    id: string,
+    filter: SubscriptionFilter,
+    consumer: Consumer,
+    cursor: Cursor,
+  ): Promise<'resumed' | 'later' | 'unknown'> {
+    if (!this.#resuming.admits(consumer.client)) return 'later'
+    this.#resuming.acquire(consumer.client)
+    /** Live events that arrived during the replay. */
+    let held: Parameters<Consumer['notify']>[] | undefined = []
+    const notify: Consumer['notify'] = (...event) => {
+      if (held === undefined) consumer.notify(...event)
+      else held.push(event)
+    }
+    const now = await this.#register(id, filter, { ...consumer, notify })
+    const isEarly = now === undefined || now.position < cursor.to.position
+    const missed = { filter, cursor, until: now ?? cursor.to }
+    const timeouts = this.#blocks.timeouts()
+    // If the consumer is closed during the replay, stop at the next block and release its quota.
+    const part: BlockReader['part'] = async (...of) =>
+      this.#consumers.has(id) ? this.#missedBlocks.part(...of) : undefined
+    const isReplayed =
+      !isEarly &&
+      (await replay(missed, consumer.notify, { blocks: { part }, paths: this.#paths, scope: this.#scope }))
+    this.#resuming.release(consumer.client)
+    if (!isReplayed) {
+      this.close(id)
+      return isEarly || this.#blocks.timeouts() > timeouts ? 'later' : 'unknown'
+    }
+    for (const event of held) consumer.notify(...event)
+    held = undefined
+    return 'resumed'
+  }
+
+  close(id: string): void {
+    if (!this.#remove(id)) return
+    this.#inbox.push({ kind: 'closed', id })
+    this.#processInbox()
+  }
+
+  #notify({ ids, result, event, logIndex = 0 }: SubscriptionEffect & { readonly kind: 'notify' }): void {
+    this.#deps.metrics.notifications.add(ids.length)
+    const entries = this.#entriesOf.get(ids) ?? ids.map((id) => this.#consumers.get(id))
+    this.#entriesOf.set(ids, entries)
+    this.#broadcast.publish(entries, utf8(result), { ...event, logIndex })
+  }
+
+  #lose({ ids, why }: SubscriptionEffect & { readonly kind: 'lose' }): void {
+    this.#deps.log.warn('closing subscriptions that would miss events', {
+      subscriptions: ids.length,
+      reason: why,
+    })
+    for (const id of ids) {
+      const consumer = this.#consumers.get(id)
+      this.#remove(id)
+      consumer?.onLost(why)
+    }
+  }
+
   /**
    * Sends fresh cursors, but only while no event is waiting for its block: a cursor must not overtake an
    * event.
    */
-  const renewCursors = (): void => {
-    if (last === undefined || isFinding || inbox.length > 0) return
-    if (last.head.number < renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
-    renewedAtNumber = last.head.number
-    const recipients = [...consumers.values()].filter(({ wantsCursors }) => wantsCursors)
-    if (recipients.length > 0) broadcast.publish(recipients, NO_EVENT, cursorAt(last))
-  }
-  const remove = (id: string): boolean => {
-    const entry = consumers.get(id)
-    if (entry !== undefined) entry.queue = undefined
-    const isOpen = consumers.delete(id)
-    metrics.subscriptions.set(consumers.size)
-    return isOpen
-  }
-
-  const processInbox = (): void => {
-    while (!isFinding) {
-      const next = inbox.shift()
-      if (next === undefined) return
-      if ('kind' in next) {
-        dispatch(next)
-        if (next.kind === 'opened') next.onStart?.(last)
-        continue
-      }
-      const from = last
-      last = next
-      if (from === undefined) renewCursors()
-      if (from === undefined || consumers.size === 0) continue
-      const known = paths.findCached(from, next)
-      if (known !== undefined) dispatch({ kind: 'moved', ...known })
-      else {
-        isFinding = true
-        scope.spawn('find the path between two heads', async () => {
-          const found = await paths.find(from, next)
-          dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
-          isFinding = false
-          processInbox()
-        })
-      }
-    }
-  }
-  const open = (
-    id: string,
-    filter: SubscriptionFilter,
-    consumer: Consumer,
-  ): Promise<ServedPosition | undefined> => {
-    const { promise, resolve } = Promise.withResolvers<ServedPosition | undefined>()
-    const { notify, onLost, wantsCursors = false, owner = consumer } = consumer
-    consumers.set(id, { id, notify, onLost, wantsCursors, queue: broadcast.queueOf(owner) })
-    metrics.subscriptions.set(consumers.size)
-    const onStart = (at: ServedPosition | undefined): void => {
-      if (at !== undefined && wantsCursors && consumers.has(id)) notify(NO_EVENT, cursorAt(at))
-      resolve(at)
-    }
-    inbox.push({ kind: 'opened', id, filter, onStart })
-    processInbox()
-    return promise
-  }
-  const close = (id: string): void => {
-    if (!remove(id)) return
-    inbox.push({ kind: 'closed', id })
-    processInbox()
-  }
-
-  scope.defer(() => {
-    inbox = []
-  })
-  return {
-    findMove: paths.find,
-    close,
-    addMove: paths.addMove,
-    finalized: () => finalizedBlock,
-    served({ position, head, finalized }) {
-      finalizedBlock = finalized
-      inbox.push({ position, head })
-      processInbox()
-    },
-    open: (...of) => void open(...of),
-    async resume(id, filter, consumer, cursor) {
-      if (!resuming.admits(consumer.client)) return 'later'
-      resuming.acquire(consumer.client)
-      /** Live events that arrived during the replay. */
-      let held: Parameters<Consumer['notify']>[] | undefined = []
-      const notify: Consumer['notify'] = (...event) => {
-        if (held === undefined) consumer.notify(...event)
-        else held.push(event)
-      }
-      const now = await open(id, filter, { ...consumer, notify })
-      const isEarly = now === undefined || now.position < cursor.to.position
-      const missed = { filter, cursor, until: now ?? cursor.to }
-      const timeouts = blocks.timeouts()
-      // If the consumer is closed during the replay, stop at the next block and release its quota.
-      const part: BlockReader['part'] = async (...of) =>
-        consumers.has(id) ? missedBlocks.part(...of) : undefined
-      const isReplayed =
-        !isEarly && (await replay(missed, consumer.notify, { blocks: { part }, paths, scope }))
-      resuming.release(consumer.client)
-      if (!isReplayed) {
-        close(id)
-        return isEarly || blocks.timeouts() > timeouts ? 'later' : 'unknown'
-      }
-      for (const event of held) consumer.notify(...event)
-      held = undefined
-      return 'resumed'
-    },
+  #renewCursors(): void {
+    if (this.#last === undefined || this.#isFinding || this.#inbox.length > 0) return
+    if (this.#last.head.number < this.#renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
+    this.#renewedAtNumber = this.#last.head.number
+    const recipients = [...this.#consumers.values()].filter(({ wantsCursors }) => wantsCursors)
+    if (recipients.length > 0) this.#broadcast.publish(recipients, NO_EVENT, cursorAt(this.#last))
   }
 }

@@ -28,12 +28,7 @@ import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import type { CloseReason, EventMetrics } from '#rpc/subscriptions/metrics.ts'
 import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
-import {
-  createSocketSubscriptions,
-  isSubscriptionCall,
-  type SocketSubscriptions,
-  type SubscriptionResponse,
-} from './socket-subscriptions.ts'
+import { SocketSubscriptions, isSubscriptionCall, type SubscriptionResponse } from './socket-subscriptions.ts'
 
 /** Incomplete large responses across all WebSockets; more are rejected with -32005. */
 const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
@@ -121,7 +116,7 @@ export class SocketSession {
     this.#socket = socket
     this.#gate = gate
     this.#deps = deps
-    this.#subscriptions = createSocketSubscriptions({
+    this.#subscriptions = new SocketSubscriptions({
       ...deps,
       gate,
       send: this.#notify.bind(this),

@@ -4,7 +4,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { cursorText } from '#rpc/subscriptions/resume/cursor.ts'
-import { createSocketSubscriptions, HELD_BYTES_MAX } from './socket-subscriptions.ts'
+import { SocketSubscriptions, HELD_BYTES_MAX } from './socket-subscriptions.ts'
 
 test('a replay that exceeds the shared buffer gets a retryable error, and its connection stays open', async () => {
   const block = { number: 1, hash: `0x${'1'.repeat(64)}` } as BlockRef
@@ -19,7 +19,7 @@ test('a replay that exceeds the shared buffer gets a retryable error, and its co
     close() {},
     finalized: () => block,
   }
-  const subscriptions = createSocketSubscriptions({
+  const subscriptions = new SocketSubscriptions({
     ...{ events: events as ChainEvents, random: createPrng(1), traces: {} as never },
     ...{ send: () => assert.fail('it is held'), onLost: assert.fail },
     gate: { client: 'a' as never, subscribe: () => undefined, ended() {} },

@@ -43,20 +43,6 @@ export function isSubscriptionCall({ method }: Pick<Call, 'method'>): boolean {
   return method.endsWith('_subscribe') || method.endsWith('_unsubscribe')
 }
 
-export interface SocketSubscriptions {
-  /**
-   * Handles a call for which `isSubscriptionCall` is true. A subscription starts immediately, but its
-   * response may be delayed.
-   */
-  handle(call: Call): Promise<SubscriptionResponse>
-  /**
-   * Marks the response with these new subscription ids as sent, and returns the notifications that were held
-   * back for them.
-   */
-  release(newIds: readonly string[]): readonly ByteParts[]
-  closeAll(): void
-}
-
 export interface SubscriptionResponse {
   /** The response object, or undefined if the call was a notification. */
   readonly json: string | undefined
@@ -69,6 +55,9 @@ interface SubscriptionResult {
   readonly result: string
   readonly newId: string | undefined
 }
+
+/** Also accepts pending transactions, which have no cursor. */
+type SocketConsumer = Consumer & { notify(result: Uint8Array): void }
 
 export interface SocketSubscriptionsDeps {
   readonly events: ChainEvents
@@ -86,47 +75,50 @@ export interface SocketSubscriptionsDeps {
   readonly traces: Omit<TraceChainDeps, 'signal'> & TraceReader
 }
 
-export function createSocketSubscriptions({
-  events,
-  pending,
-  canStart,
-  random,
-  gate,
-  send,
-  onLost,
-  traces,
-}: SocketSubscriptionsDeps): SocketSubscriptions {
+/** The open subscriptions of one WebSocket. */
+export class SocketSubscriptions {
+  readonly #deps: SocketSubscriptionsDeps
   /** The function that ends each subscription, by id. */
-  const open = new Map<string, () => void>()
-  /** Notifications of subscriptions whose ids have not been sent to the caller yet. */
-  const held = new Map<string, ByteParts[]>()
-  let heldBytes = 0
+  readonly #open = new Map<string, () => void>()
+  readonly #held: HeldNotifications
   /** Ids of the `traceChain` subscriptions that have not yet sent their last block. */
-  const tracing = new Set<string>()
-  /**
-   * Subscriptions that are resuming. One is `overflowed` if its replay did not fit into the buffer with the
-   * others.
-   */
-  const replays = new Map<string, 'running' | 'overflowed'>()
-  const hold = (id: string, notification: ByteParts, waiting: ByteParts[]): void => {
-    if (replays.get(id) === 'overflowed') return
-    waiting.push(notification)
-    heldBytes += sizeOf(notification)
-    if (heldBytes <= HELD_BYTES_MAX) return
-    if (!replays.has(id)) return onLost('behind')
-    // Closing the connection would not help: the caller would resume all its subscriptions together again.
-    replays.set(id, 'overflowed')
-    takeHeld(id)
-    held.set(id, [])
-  }
-  const takeHeld = (id: string): readonly ByteParts[] => {
-    const waiting = held.get(id) ?? []
-    held.delete(id)
-    heldBytes -= waiting.reduce((sum, notification) => sum + sizeOf(notification), 0)
-    return waiting
+  readonly #tracing = new Set<string>()
+
+  constructor(deps: SocketSubscriptionsDeps) {
+    this.#deps = deps
+    this.#held = new HeldNotifications(() => deps.onLost('behind'))
   }
 
-  const subscribe = async ({ method, params: given, requestText }: Call): Promise<SubscriptionResult> => {
+  /**
+   * Handles a call for which `isSubscriptionCall` is true. A subscription starts immediately, but its
+   * response may be delayed.
+   */
+  async handle(call: Call): Promise<SubscriptionResponse> {
+    try {
+      const isNew = call.method.endsWith('_subscribe')
+      const { result, newId } = isNew ? await this.#subscribe(call) : this.#unsubscribe(call)
+      return { json: call.notification ? undefined : resultText(call.idText, result), newId }
+    } catch (error) {
+      if (!(error instanceof RpcFailure)) throw error
+      const json = call.notification ? undefined : errorText(call.idText, error.error)
+      return { json, newId: undefined }
+    }
+  }
+
+  /**
+   * Marks the response with these new subscription ids as sent, and returns the notifications that were held
+   * back for them.
+   */
+  release(newIds: readonly string[]): readonly ByteParts[] {
+    return newIds.flatMap((id) => this.#held.take(id))
+  }
+
+  closeAll(): void {
+    for (const id of [...this.#open.keys()]) this.#end(id)
+  }
+
+  async #subscribe({ method, params: given, requestText }: Call): Promise<SubscriptionResult> {
+    const { pending, canStart, gate, random, events } = this.#deps
     const { params, cursor } = splitCursorOption(given)
     const request = decodeSubscribe(method, params)
     const resumeAfter = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
@@ -137,74 +129,79 @@ export function createSocketSubscriptions({
       )
     if (canStart !== undefined && request.kind !== 'newPendingTransactions' && !(await canStart()))
       throw failed('limit', 'gateway cannot confirm the current head, try again')
-    if (open.size >= SUBSCRIPTIONS_MAX)
-      throw failed('limit', `too many subscriptions on this connection (max ${SUBSCRIPTIONS_MAX})`)
-    if (request.kind === 'traceChain' && tracing.size >= TRACE_CHAINS_MAX)
-      throw failed(
-        'limit',
-        'a traceChain subscription is already running on this connection: wait for it to finish, or unsubscribe',
-      )
+    this.#checkLimits(request)
     const callBytes = requestText.length // retaining the text itself would keep its whole message in memory
     const rejection = gate.subscribe(callBytes)
     if (rejection !== undefined) throw new RpcFailure(rejection)
     const id = randomId(random)
-    held.set(id, [])
-    if (request.kind === 'traceChain') return traceChain(id, request, callBytes)
-    // A copy this short lives on V8's heap, which halves its memory use.
-    const own = utf8(`${id}","result":`).slice()
-    let mayBeHeld = true
-    const notify = (result: Uint8Array, at?: Cursor): void => {
-      const after = cursor === undefined || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
-      const notification =
-        result === NO_EVENT ? [startOf('drover_cursor', id), after] : [START, own, result, after]
-      const waiting = mayBeHeld ? held.get(id) : undefined
-      mayBeHeld = waiting !== undefined
-      if (waiting === undefined) send(notification)
-      else hold(id, notification, waiting)
-    }
-    const consumer = { notify, onLost, owner: open, client: gate.client, wantsCursors: cursor !== undefined }
-    const stop = resumeAfter !== undefined ? () => events.close(id) : start(id, request, consumer)
-    open.set(id, () => {
+    this.#held.begin(id)
+    if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
+    const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined })
+    const stop = resumeAfter !== undefined ? () => events.close(id) : this.#start(id, request, consumer)
+    this.#open.set(id, () => {
       stop()
       gate.ended(callBytes)
     })
-    if (resumeAfter !== undefined) await resume(id, request as ChainSubscription, consumer, resumeAfter)
+    if (resumeAfter !== undefined) await this.#resume(id, request as ChainSubscription, consumer, resumeAfter)
     // Wait, so that the caller is notified of the next transaction that it sends.
     if (request.kind === 'newPendingTransactions') await pending?.whenActive()
     return { result: JSON.stringify(id), newId: id }
   }
-  const traceChain = async (
-    id: string,
-    request: TraceChainRequest,
-    callBytes: number,
-  ): Promise<SubscriptionResult> => {
+
+  #checkLimits(request: SubscriptionRequest | TraceChainRequest): void {
+    if (this.#open.size >= SUBSCRIPTIONS_MAX)
+      throw failed('limit', `too many subscriptions on this connection (max ${SUBSCRIPTIONS_MAX})`)
+    if (request.kind === 'traceChain' && this.#tracing.size >= TRACE_CHAINS_MAX)
+      throw failed(
+        'limit',
+        'a traceChain subscription is already running on this connection: wait for it to finish, or unsubscribe',
+      )
+  }
+
+  /** Creates the consumer that turns a subscription's events into notifications, and sends or holds them. */
+  #createConsumer(id: string, { wantsCursors }: { readonly wantsCursors: boolean }): SocketConsumer {
+    const { gate, send, onLost } = this.#deps
+    // A copy this short lives on V8's heap, which halves its memory use.
+    const own = utf8(`${id}","result":`).slice()
+    let mayBeHeld = true
+    const notify = (result: Uint8Array, at?: Cursor): void => {
+      const after = !wantsCursors || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
+      const notification =
+        result === NO_EVENT ? [startOf('drover_cursor', id), after] : [START, own, result, after]
+      mayBeHeld &&= this.#held.has(id)
+      if (mayBeHeld) this.#held.add(id, notification)
+      else send(notification)
+    }
+    return { notify, onLost, owner: this.#open, client: gate.client, wantsCursors }
+  }
+
+  async #traceChain(id: string, request: TraceChainRequest, callBytes: number): Promise<SubscriptionResult> {
+    const { gate, traces, onLost } = this.#deps
     const ended = new AbortController()
-    tracing.add(id)
-    open.set(id, () => {
+    this.#tracing.add(id)
+    this.#open.set(id, () => {
       ended.abort()
-      tracing.delete(id)
+      this.#tracing.delete(id)
       gate.ended(callBytes)
     })
     const sendAll = await openTraceChain(request, { ...traces, signal: ended.signal }).catch(
       (error: unknown) => {
-        end(id)
+        this.#end(id)
         throw error
       },
     )
     sendAll({
-      isReady: () => !held.has(id) && traces.isReady(),
+      isReady: () => !this.#held.has(id) && traces.isReady(),
       notify: (result) => traces.notify([startOf('debug_subscription', id), ',"result":', ...result, END]),
     }).then(
-      () => tracing.delete(id),
+      () => this.#tracing.delete(id),
       () => ended.signal.aborted || onLost('unreadable'),
     )
     return { result: JSON.stringify(id), newId: id }
   }
-  const start = (
-    id: string,
-    request: SubscriptionRequest,
-    consumer: Consumer & { notify(result: Uint8Array): void },
-  ): (() => void) => {
+
+  #start(id: string, request: SubscriptionRequest, consumer: SocketConsumer): () => void {
+    const { pending, events } = this.#deps
     // Accepted but never notified, as on a geth that is driven by the Engine API.
     if (request.kind === 'syncing') return () => {}
     if (request.kind === 'newPendingTransactions')
@@ -212,48 +209,83 @@ export function createSocketSubscriptions({
     events.open(id, filterOf(request), consumer)
     return () => events.close(id)
   }
-  const resume = async (
-    id: string,
-    request: ChainSubscription,
-    consumer: Consumer,
-    cursor: Cursor,
-  ): Promise<void> => {
-    replays.set(id, 'running')
-    const outcome = await events.resume(id, filterOf(request), consumer, cursor)
-    const isOverflowed = replays.get(id) === 'overflowed'
-    replays.delete(id)
+
+  async #resume(id: string, request: ChainSubscription, consumer: Consumer, cursor: Cursor): Promise<void> {
+    this.#held.beginReplay(id)
+    const outcome = await this.#deps.events.resume(id, filterOf(request), consumer, cursor)
+    const isOverflowed = this.#held.endReplay(id) === 'overflowed'
     if (outcome === 'resumed' && !isOverflowed) return
-    end(id)
-    const finalized = events.finalized()
+    this.#end(id)
+    const finalized = this.#deps.events.finalized()
     if (outcome === 'later' || isOverflowed || finalized === undefined)
       throw failed('limit', 'this cursor cannot be served now, try again')
     throw unknownCursor(finalized)
   }
-  const end = (id: string): boolean => {
-    open.get(id)?.()
-    takeHeld(id)
-    return open.delete(id)
+
+  #end(id: string): boolean {
+    this.#open.get(id)?.()
+    this.#held.take(id)
+    return this.#open.delete(id)
   }
-  const unsubscribe = ({ params }: Call): SubscriptionResult => {
-    if (!end(decodeUnsubscribe(params))) throw failed('server', 'subscription not found')
+
+  #unsubscribe({ params }: Call): SubscriptionResult {
+    if (!this.#end(decodeUnsubscribe(params))) throw failed('server', 'subscription not found')
     return { result: 'true', newId: undefined }
   }
-  return {
-    async handle(call) {
-      try {
-        const isNew = call.method.endsWith('_subscribe')
-        const { result, newId } = isNew ? await subscribe(call) : unsubscribe(call)
-        return { json: call.notification ? undefined : resultText(call.idText, result), newId }
-      } catch (error) {
-        if (!(error instanceof RpcFailure)) throw error
-        const json = call.notification ? undefined : errorText(call.idText, error.error)
-        return { json, newId: undefined }
-      }
-    },
-    release: (newIds) => newIds.flatMap(takeHeld),
-    closeAll() {
-      for (const id of [...open.keys()]) end(id)
-    },
+}
+
+/** Buffers the notifications of subscriptions whose ids have not been sent to the caller yet. */
+class HeldNotifications {
+  readonly #onOverflow: () => void
+  readonly #byId = new Map<string, ByteParts[]>()
+  #bytes = 0
+  /**
+   * Subscriptions that are resuming. One is `overflowed` if its replay did not fit into the buffer with the
+   * others.
+   */
+  readonly #replays = new Map<string, 'running' | 'overflowed'>()
+
+  /** @param onOverflow called when a notification that is not part of a replay exceeds HELD_BYTES_MAX */
+  constructor(onOverflow: () => void) {
+    this.#onOverflow = onOverflow
+  }
+
+  /** Starts holding a subscription's notifications, until `take` is called. */
+  begin(id: string): void {
+    this.#byId.set(id, [])
+  }
+
+  has(id: string): boolean {
+    return this.#byId.has(id)
+  }
+
+  add(id: string, notification: ByteParts): void {
+    if (this.#replays.get(id) === 'overflowed') return
+    this.#byId.get(id)?.push(notification)
+    this.#bytes += sizeOf(notification)
+    if (this.#bytes <= HELD_BYTES_MAX) return
+    if (!this.#replays.has(id)) return this.#onOverflow()
+    // Closing the connection would not help: the caller would resume all its subscriptions together again.
+    this.#replays.set(id, 'overflowed')
+    this.take(id)
+    this.begin(id)
+  }
+
+  take(id: string): readonly ByteParts[] {
+    const waiting = this.#byId.get(id) ?? []
+    this.#byId.delete(id)
+    this.#bytes -= waiting.reduce((sum, notification) => sum + sizeOf(notification), 0)
+    return waiting
+  }
+
+  beginReplay(id: string): void {
+    this.#replays.set(id, 'running')
+  }
+
+  endReplay(id: string): 'complete' | 'overflowed' {
+    const isOverflowed = this.#replays.get(id) === 'overflowed'
+    this.#replays.delete(id)
+    return isOverflowed ? 'overflowed' : 'complete'
   }
 }
 
