@@ -25,6 +25,7 @@ import type { Scope } from '#lib/scope.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { createGate } from '#rpc/gate.ts'
+import type { Link, Status } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createAdmission } from './routing/admission.ts'
 import { createForwarder } from './forward/forward.ts'
@@ -42,9 +43,10 @@ import { GatewayGroup } from './group/gateway-group.ts'
 import type { GroupSettings } from './group/options.ts'
 import { FreshnessChecker } from './group/freshness.ts'
 import { readHash } from './group/read-hash.ts'
-import { createHead, type HeadDeps } from '#gateway/head/head.ts'
+import { createHead, type Head, type HeadDeps } from '#gateway/head/head.ts'
+import type { FeedInput } from '#gateway/head/feed-view.ts'
 import { createRpcHandler } from './rpc-handler.ts'
-import { feedOf, type Identity, type Links, openLinks } from './routing/links.ts'
+import { feedOf, type Identity, Links } from './routing/links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
 import { createRate } from '#gateway/status/rate.ts'
@@ -126,19 +128,60 @@ export interface GatewaySettings
  * Starts a gateway that connects to the members of the directory and serves requests until `scope` is closed.
  * It opens no HTTP port: attach the returned handlers to a server.
  */
-export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope: Scope): Gateway {
-  const { clock, log } = deps
-  const metrics = createGatewayMetrics(deps.meter)
+export function startGateway(options: GatewaySettings, given: GatewayDeps, scope: Scope): Gateway {
+  const deps = { ...given, ...createMonitoring(given, () => status()) }
+  // The served head and the links notify the components that are built on top of them.
+  const cluster: ClusterView = connectCluster(options, { ...deps, listeners: () => components }, scope)
+  const reads = startReads(options, { ...deps, ...cluster }, scope)
+  const forwarding = startForwarding(options, { ...deps, ...cluster, router: reads.router }, scope)
+  const components: Components = { ...deps, ...cluster, ...reads, ...forwarding }
+  scope.defer(() => cluster.head.close())
+  const traffic = createTraffic(options, deps)
+  const status = (): GatewayStatus => statusOf(components, traffic)
+  const isReady = (): boolean => cluster.head.isReady()
+  return {
+    ...createHandlers(options, components, { ...traffic, status, isReady }),
+    isReady,
+    status,
+    metrics: deps.metrics,
+    takeUsageSamples: () => traffic.topics.take(),
+    pushStatus: deps.push.add,
+  }
+}
+
+type MonitoredDeps = GatewayDeps & ReturnType<typeof createMonitoring>
+type Reads = ReturnType<typeof startReads>
+type Forwarding = ReturnType<typeof startForwarding>
+type Traffic = ReturnType<typeof createTraffic>
+type Components = MonitoredDeps & ClusterView & Reads & Forwarding
+
+interface ClusterView {
+  readonly head: Head
+  /** The same object as `head`, or undefined for a standalone gateway. */
+  readonly gatewayGroup: GatewayGroup | undefined
+  readonly links: Links
+}
+
+/** Creates the metrics, conditions and status records that the other components update. */
+function createMonitoring({ meter, clock, log, memory }: GatewayDeps, status: () => GatewayStatus) {
+  const metrics = createGatewayMetrics(meter)
   const times = createStatusTimestamps(clock)
-  const push = createStatusPush(() => gateway.status(), clock)
+  const push = createStatusPush(status, clock)
   const conditions = createConditions(GATEWAY_CONDITIONS, {
     log,
     gauge: metrics.condition,
     changed: push.changed,
   })
-  const shown = createPublicCondition()
-  const isShort = (wantedBytes?: number): boolean => deps.memory?.isShort(wantedBytes) === true
+  const isShort = (wantedBytes?: number): boolean => memory?.isShort(wantedBytes) === true
+  return { metrics, times, push, conditions, publicCondition: createPublicCondition(), isShort }
+}
 
+/** `listeners` is first called when a member or the gateway group sends something. */
+type ClusterDeps = MonitoredDeps & { readonly listeners: () => Reads & Forwarding }
+
+/** Connects to the members, and derives the served head from their statuses. */
+function connectCluster(options: GatewaySettings, deps: ClusterDeps, scope: Scope): ClusterView {
+  const { clock, log, metrics, conditions, sharing, listeners } = deps
   const nonce = deps.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
   const headDeps: HeadDeps = {
     clock,
@@ -147,10 +190,11 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     conditions,
     requestFeedEnd: (address, asked) => links.get(address)?.requestFeedEnd(asked),
     giveUp: (address) => links.get(address)?.abortRequests(),
-    learn: (move) => events.addMove(move),
+    learn: (move) => listeners().events.addMove(move),
     moved(decided) {
-      times.headMoved(decided.head)
-      push.changed()
+      const { events, heads, filterCache, transactions } = listeners()
+      deps.times.headMoved(decided.head)
+      deps.push.changed()
       events.served(decided)
       heads.served(decided)
       filterCache.sweep()
@@ -158,54 +202,51 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     },
   }
   const gatewayGroup =
-    deps.sharing &&
+    sharing &&
     new GatewayGroup(
-      { ...deps.sharing.settings, id: options.id, secret: options.secret },
+      { ...sharing.settings, id: options.id, secret: options.secret },
       {
         ...deps,
         ...headDeps,
-        control: deps.sharing.control,
+        control: sharing.control,
         hashAt: (address, at, number) => readHash(links.get(address), at, number),
       },
       scope,
     )
   const head = gatewayGroup ?? createHead(nonce, headDeps)
-  const links: Links = openLinks(
-    { gateway: options.id, secret: options.secret, feeds: gatewayGroup ? 'several' : 'one' },
+  const links: Links = openLinks(options, { ...deps, head }, scope)
+  return { head, gatewayGroup, links }
+}
+
+/** Opens the links, and passes what members report to the served head and to the listeners. */
+function openLinks(
+  options: GatewaySettings,
+  deps: ClusterDeps & { readonly head: Head },
+  scope: Scope,
+): Links {
+  const { head, times, publicCondition, listeners } = deps
+  const links: Links = new Links(
+    { gateway: options.id, secret: options.secret, feeds: deps.sharing ? 'several' : 'one' },
     {
       ...deps,
       chunks: createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX),
       onStatus(link, status) {
+        const { devNodeOverride, pending } = listeners()
         times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
         devNodeOverride.onStatus(link, status)
-        if (status.kind === 'status') shown.update(link.address, status.conditions)
+        if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
         if (status.kind === 'masterStatus') pending.linked(link)
-        // A master that has just started has not decided any head yet.
-        if (status.head === undefined) return
-        head.take(
-          {
-            kind: 'status',
-            id: link.address,
-            group: link.group,
-            role: link.member.role,
-            servesProven: link.member.headOptions['serve'] === 'verified',
-            holds: link.member.holds,
-            applied: status.applied,
-            passed: status.passed,
-            head: status.head,
-            routable: status.phase === 'ready',
-          },
-          feedOf(link.member),
-        )
+        const input = headInputOf(link, status)
+        if (input !== undefined) head.take(input, feedOf(link.member))
       },
       onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
-      onPending: (link, transactions) => pending.receive(link, transactions),
-      onFeedEnd: (asked, next, { member }) =>
-        head.take({ kind: 'feedEnd', nonce: asked, next }, feedOf(member)),
+      onPending: (link, transactions) => listeners().pending.receive(link, transactions),
+      onFeedEnd: (nonce, next, { member }) => head.take({ kind: 'feedEnd', nonce, next }, feedOf(member)),
       onLost(link) {
+        const { devNodeOverride, pending } = listeners()
         const { address, group, member } = link
         devNodeOverride.lost(link)
-        shown.update(address, [])
+        publicCondition.update(address, [])
         pending.lost(link)
         head.take({ kind: 'lost', id: address }, feedOf(member))
         if (!links.all(member.role).some((link) => link.group === group)) times.memberLeft(group)
@@ -213,17 +254,49 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     },
     scope,
   )
+  return links
+}
+
+/** Returns undefined for a master that has just started and has not decided any head yet. */
+function headInputOf({ address, group, member }: Link, status: Status): FeedInput | undefined {
+  if (status.head === undefined) return undefined
+  return {
+    kind: 'status',
+    id: address,
+    group,
+    role: member.role,
+    servesProven: member.headOptions['serve'] === 'verified',
+    holds: member.holds,
+    applied: status.applied,
+    passed: status.passed,
+    head: status.head,
+    routable: status.phase === 'ready',
+  }
+}
+
+/** Starts the routing of reads to replicas, and the event sources of subscriptions and filters. */
+function startReads(options: GatewaySettings, deps: MonitoredDeps & ClusterView, scope: Scope) {
+  const { head, links, clock, log, metrics } = deps
   const pending = createPending({ clock, metrics })
   const filterCache = new FilterCache({ pending, clock })
   const heads = createServedHeads()
   const router = createRouter({ head, links, clock, metrics, log })
   const createReader = (isShared: boolean) =>
     createInternalReader(router, { clock, isShared, timeMaxMs: options.requestTimeMaxMs })
-  const ask = createReader(false)
+  const read = createReader(false)
   const eventMetrics = createEventMetrics(deps.meter)
   const events = createChainEvents({ request: createReader(true), clock, log, metrics: eventMetrics }, scope)
+  return { pending, filterCache, heads, router, read, eventMetrics, events }
+}
+
+/** Starts the forwarding of transactions, and of other calls that replicas cannot serve. */
+function startForwarding(
+  options: GatewaySettings,
+  deps: MonitoredDeps & ClusterView & Pick<Reads, 'router'>,
+  scope: Scope,
+) {
+  const { head, links, router, outside, clock, log, metrics, conditions, isShort } = deps
   const masters = createMasterSelector({ links, clock, served: () => head.served()?.head.number ?? 0 })
-  const { outside } = deps
   const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
     outside?.[kind].map(
       (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
@@ -232,86 +305,97 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   const direct = createForwarder({ masters, upstreams, clock, metrics, isShort })
   const forward = options.cacheBytes ? coalesceForwards(direct, metrics) : direct
   const devNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
-  const admission = createAdmission(
-    { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax },
-    clock,
-  )
-  const rate = createRate(clock)
-  const topics = new UsageSampler(deps.random)
-  const failures = createRate(clock)
   const transactions = startTransactions(
     { masters, relays: endpoints('relay'), forward, router, clock, metrics },
     scope,
   )
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
+  return { forward, devNodeOverride, transactions, pendingObjects }
+}
+
+/** Creates admission control, and the counters of requests. */
+function createTraffic(options: GatewaySettings, { clock, random }: GatewayDeps) {
+  const limits = { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax }
+  return {
+    admission: createAdmission(limits, clock),
+    rate: createRate(clock),
+    failures: createRate(clock),
+    topics: new UsageSampler(random),
+  }
+}
+
+/** Creates the dispatcher, with the filters and the response cache that it serves from. */
+function createDispatch(options: GatewaySettings, components: Components) {
+  const { head, links, router, forward, devNodeOverride, transactions, clock, metrics, isShort } = components
+  const { filterCache, heads, events, read, pending, pendingObjects, random, times } = components
+  const records = createFilterRecords({ links, clock, times })
   const filters = new Filters({
-    ...{ known: filterCache, heads, events, ask, pending, pendingObjects, clock, random: deps.random },
-    records: createFilterRecords({ links, clock, times }),
+    known: filterCache,
+    heads,
+    events,
+    ask: read,
+    pending,
+    pendingObjects,
+    clock,
+    random,
+    records,
   })
   const cache = new ResponseCache(options.cacheBytes ?? 0, { router, head, metrics })
   const dispatcher = createDispatcher({
-    ...{ filters, router, forward, devNodeOverride, transactions, links, clock, metrics, isShort, cache },
+    filters,
+    router,
+    forward,
+    devNodeOverride,
+    transactions,
+    links,
+    clock,
+    metrics,
+    isShort,
+    cache,
   })
+  return { dispatcher, cache }
+}
 
-  const servedLinks = () => {
-    const feed = gatewayGroup?.served()?.feed
-    return feed === undefined ? links : links.within(feed)
-  }
-  const pins = new FreshnessChecker({
-    ...{ head, ask, clock },
-    members: () => [...links.all('replica'), ...links.all('master')],
-    feedOf: (at) => (gatewayGroup ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),
-  })
-
-  scope.defer(() => head.close())
+/** Creates the handlers for the HTTP and WebSocket servers. */
+function createHandlers(
+  options: GatewaySettings,
+  components: Components,
+  traffic: Traffic & Pick<Gateway, 'status' | 'isReady'>,
+): Pick<Gateway, 'handle' | 'sockets' | 'gate' | 'onBroken'> {
+  const { gatewayGroup, router, events, pending, pendingObjects, eventMetrics } = components
+  const { clock, random, log, meter, metrics, tracer, isShort } = components
+  const { dispatcher, cache } = createDispatch(options, components)
   const gate = createGate(options, {
     isShort,
     onRejected(reason) {
       metrics.requestsRejected.add(1, { reason })
       if (isShort()) cache.clear()
-      failures.count()
+      traffic.failures.count()
     },
   })
-  /** Logs an unexpected error and rethrows it. The HTTP server responds with 500, but has no logger. */
-  const logBug = (error: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
-    if (!signal.aborted) log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
-    throw error
-  }
-  const gateway: Gateway = {
-    isReady: () => head.isReady(),
-    status: () =>
-      describeGateway({
-        links: servedLinks(),
-        group: gatewayGroup?.status(),
-        served: head.served(),
-        times,
-        holders: head.holders(),
-        unlisted: deps.unlisted?.(),
-        conditions: [...(isShort() ? ['memory/low'] : []), ...conditions.all()],
-        traffic: {
-          requests: rate.total(),
-          inFlight: admission.inFlight(),
-          requestsPerSecond: rate.perSecond(),
-          failedInLastMinute: failures.inLastMinute(),
-          pendingTransactions: transactions.waitingCount(),
-        },
-      }),
+  const rpcHandler = createRpcHandler(options, {
+    ...traffic,
+    pins: createFreshnessChecker(components),
+    condition: components.publicCondition.now,
+    dispatcher,
+    clientOf: gate.clientOf,
+    clock,
     metrics,
-    takeUsageSamples: () => topics.take(),
-    pushStatus: push.add,
-    handle(request) {
-      try {
-        const response = rpcHandler.http(request)
-        return response instanceof Promise ? response.catch((error) => logBug(error, request)) : response
-      } catch (error) {
-        return logBug(error, request)
-      }
-    },
+    meter,
+    tracer,
+  })
+  return {
+    handle: logErrors(rpcHandler.http, log),
     sockets: {
       isCurrent: gatewayGroup && (async (signal) => (await router.head(0, { signal })) !== undefined),
-      handle: (body, caller) => rpcHandler.socket(body, caller),
+      handle: rpcHandler.socket,
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
-      ...{ events, gate, clock, random: deps.random, log, metrics: eventMetrics },
+      events,
+      gate,
+      clock,
+      random,
+      log,
+      metrics: eventMetrics,
     },
     gate,
     onBroken(cause) {
@@ -319,21 +403,51 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
       log.warn('response aborted before it was complete', { error: messageOf(cause), code: faultCode(cause) })
     },
   }
-  const rpcHandler = createRpcHandler(options, {
-    pins,
-    condition: shown.now,
-    dispatcher,
-    admission,
+}
+
+function createFreshnessChecker({ head, gatewayGroup, links, read, clock }: Components): FreshnessChecker {
+  return new FreshnessChecker({
+    head,
+    ask: read,
     clock,
-    metrics,
-    meter: deps.meter,
-    rate,
-    failures,
-    topics,
-    clientOf: gate.clientOf,
-    isReady: gateway.isReady,
-    status: gateway.status,
-    tracer: deps.tracer,
+    members: () => [...links.all('replica'), ...links.all('master')],
+    feedOf: (at) => (gatewayGroup ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),
   })
-  return gateway
+}
+
+/** Logs a handler's unexpected errors and rethrows them. The HTTP server responds with 500, but has no logger. */
+function logErrors(handle: HttpHandler, log: Logger): HttpHandler {
+  const logBug = (error: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
+    if (!signal.aborted) log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
+    throw error
+  }
+  return (request) => {
+    try {
+      const response = handle(request)
+      return response instanceof Promise ? response.catch((error) => logBug(error, request)) : response
+    } catch (error) {
+      return logBug(error, request)
+    }
+  }
+}
+
+function statusOf(components: Components, { rate, admission, failures }: Traffic): GatewayStatus {
+  const { head, gatewayGroup, links, times, conditions, transactions, unlisted, isShort } = components
+  const feed = gatewayGroup?.served()?.feed
+  return describeGateway({
+    links: feed === undefined ? links : links.within(feed),
+    group: gatewayGroup?.status(),
+    served: head.served(),
+    times,
+    holders: head.holders(),
+    unlisted: unlisted?.(),
+    conditions: [...(isShort() ? ['memory/low'] : []), ...conditions.all()],
+    traffic: {
+      requests: rate.total(),
+      inFlight: admission.inFlight(),
+      requestsPerSecond: rate.perSecond(),
+      failedInLastMinute: failures.inLastMinute(),
+      pendingTransactions: transactions.waitingCount(),
+    },
+  })
 }

@@ -71,99 +71,9 @@ export function createRpcHandler(
   options: { readonly bodyBytesMax: number; readonly requestTimeMaxMs: number },
   deps: RpcHandlerDeps,
 ): RpcHandler {
-  const { clock, metrics } = deps
-  const renderResponse = createResponseRenderer(deps.condition)
-
-  /**
-   * Admits and dispatches one body.
-   *
-   * @param finish receives undefined if the gateway is at capacity. It is a callback because a second async
-   *   function would cost another promise.
-   */
-  const dispatch = async <T>(
-    input: MethodScan | Calls,
-    { minBlock, caller }: { readonly minBlock: number; readonly caller: PinnedCaller },
-    finish: (result: DispatchResult | string | undefined, caller: PinnedCaller) => T,
-  ): Promise<T> => {
-    const startMs = clock.nowMs()
-    metrics.calls.add(input.count)
-    deps.topics.observe(input.body)
-    const limits = {
-      minBlock,
-      untilMs: startMs + options.requestTimeMaxMs,
-      caller,
-      bodyBytes: input.body.length,
-    }
-    const entered = deps.admission.acquire(limits)
-    let result: DispatchResult | string | undefined
-    if (entered === true || (await entered))
-      try {
-        result = await (caller.pin === undefined
-          ? deps.dispatcher.dispatch(input, limits)
-          : dispatchPinned(input, { ...limits, pin: caller.pin }, deps))
-      } finally {
-        deps.admission.release(limits)
-      }
-    metrics.requestDuration.observe((clock.nowMs() - startMs) / 1_000)
-    if (result === undefined) metrics.requests.add(1, OVERLOADED)
-    else if (typeof result !== 'string') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
-    if (result === undefined || (typeof result !== 'string' && result.retryLater)) deps.failures.count()
-    return finish(result, caller)
-  }
-  const render = (result: DispatchResult | string | undefined, caller: PinnedCaller): RpcHttpResponse => {
-    if (result === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
-    if (typeof result === 'string') return json(200, result)
-    const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
-    const block = head?.head
-    return renderResponse({
-      batch,
-      jsons,
-      retry: retryLater,
-      forwarded,
-      block,
-      verifiedNumber,
-      isOwnHead: head !== undefined && 'isOwn' in head,
-      session: caller.pin && head && deps.pins.sessionAt(head),
-      taken: free,
-      sent,
-    })
-  }
-
-  const dispatchTraced = async (
-    span: Span,
-    input: MethodScan | Calls,
-    minBlock: number,
-    caller: Caller,
-  ): Promise<RpcHttpResponse> => {
-    const name = spanNameOf(input.body) // read it now: the body's buffer is only borrowed
-    const response = await dispatch(input, { minBlock, caller }, render)
-    const { status } = response
-    const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
-    span.end({ name, failure: status === 200 ? undefined : `HTTP ${status}`, attributes })
-    return response
-  }
-
+  const dispatch = createDispatch(options.requestTimeMaxMs, deps)
   const pages: Endpoints<HttpRequest> = {
-    post(request, minBlock) {
-      deps.rate.count()
-      const input = scanMethods(request.body) ?? readCalls(request.body)
-      if (typeof input === 'string') return json(200, input)
-      const pin = parsePin(request.headers['x-session'], request.headers['x-max-lag'])
-      if (typeof pin === 'string')
-        return json(400, errorText('null', { code: CODE.invalidRequest, message: pin }))
-      const span = deps.tracer?.begin(request.headers['traceparent'])
-      const caller = new HttpCaller(request, deps.clientOf(request), span?.traceparent)
-      caller.pin = pin
-      const explanation = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
-      caller.explain = explanation?.add
-      const response =
-        span === undefined
-          ? dispatch(input, { minBlock, caller }, render)
-          : dispatchTraced(span, input, minBlock, caller)
-      return explanation
-        ? response.then((made) => withHeader(made, 'x-drover-explain', explanation.text()))
-        : response
-    },
+    post: createPostHandler(dispatch, deps),
     isReady: deps.isReady,
     condition: deps.condition,
     notReady: 'no replica has a head to serve, or the gateway has no read lease',
@@ -184,6 +94,109 @@ export function createRpcHandler(
 }
 
 type PinnedCaller = Caller & { readonly pin?: Pin | undefined }
+
+/** Converts the result of a dispatch, which is undefined if the gateway is at capacity. */
+type Finish<T> = (result: DispatchResult | string | undefined, caller: PinnedCaller) => T
+
+/**
+ * Admits and dispatches one body. `finish` is a callback because a second async function would cost another
+ * promise.
+ */
+type Dispatch = <T>(
+  input: MethodScan | Calls,
+  request: { readonly minBlock: number; readonly caller: PinnedCaller },
+  finish: Finish<T>,
+) => Promise<T>
+
+function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
+  const { clock, metrics } = deps
+  return async (input, { minBlock, caller }, finish) => {
+    const startMs = clock.nowMs()
+    metrics.calls.add(input.count)
+    deps.topics.observe(input.body)
+    const limits = {
+      minBlock,
+      untilMs: startMs + timeMaxMs,
+      caller,
+      bodyBytes: input.body.length,
+    }
+    const entered = deps.admission.acquire(limits)
+    let result: DispatchResult | string | undefined
+    if (entered === true || (await entered))
+      try {
+        result = await (caller.pin === undefined
+          ? deps.dispatcher.dispatch(input, limits)
+          : dispatchPinned(input, { ...limits, pin: caller.pin }, deps))
+      } finally {
+        deps.admission.release(limits)
+      }
+    metrics.requestDuration.observe((clock.nowMs() - startMs) / 1_000)
+    if (result === undefined) metrics.requests.add(1, OVERLOADED)
+    else if (typeof result !== 'string') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
+    if (result === undefined || (typeof result !== 'string' && result.retryLater)) deps.failures.count()
+    return finish(result, caller)
+  }
+}
+
+/** Creates the handler of JSON-RPC over HTTP, which also reads the freshness, tracing and explain headers. */
+function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<HttpRequest>['post'] {
+  const render = createRenderer(deps)
+  const dispatchTraced = async (
+    span: Span,
+    input: MethodScan | Calls,
+    minBlock: number,
+    caller: Caller,
+  ): Promise<RpcHttpResponse> => {
+    const name = spanNameOf(input.body) // read it now: the body's buffer is only borrowed
+    const response = await dispatch(input, { minBlock, caller }, render)
+    const { status } = response
+    const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
+    span.end({ name, failure: status === 200 ? undefined : `HTTP ${status}`, attributes })
+    return response
+  }
+  return (request, minBlock) => {
+    deps.rate.count()
+    const input = scanMethods(request.body) ?? readCalls(request.body)
+    if (typeof input === 'string') return json(200, input)
+    const pin = parsePin(request.headers['x-session'], request.headers['x-max-lag'])
+    if (typeof pin === 'string')
+      return json(400, errorText('null', { code: CODE.invalidRequest, message: pin }))
+    const span = deps.tracer?.begin(request.headers['traceparent'])
+    const caller = new HttpCaller(request, deps.clientOf(request), span?.traceparent)
+    caller.pin = pin
+    const explanation = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
+    caller.explain = explanation?.add
+    const response =
+      span === undefined
+        ? dispatch(input, { minBlock, caller }, render)
+        : dispatchTraced(span, input, minBlock, caller)
+    return explanation
+      ? response.then((made) => withHeader(made, 'x-drover-explain', explanation.text()))
+      : response
+  }
+}
+
+function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
+  const renderResponse = createResponseRenderer(deps.condition)
+  return (result, caller) => {
+    if (result === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
+    if (typeof result === 'string') return json(200, result)
+    const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
+    const block = head?.head
+    return renderResponse({
+      batch,
+      jsons,
+      retry: retryLater,
+      forwarded,
+      block,
+      verifiedNumber,
+      isOwnHead: head !== undefined && 'isOwn' in head,
+      session: caller.pin && head && deps.pins.sessionAt(head),
+      taken: free,
+      sent,
+    })
+  }
+}
 
 async function dispatchPinned(
   input: MethodScan | Calls,

@@ -15,7 +15,7 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import { createPendingSource } from '#master/pending/source.ts'
 import { PENDING_BATCH_MAX } from '#link/codec/master-status.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
-import { openLinks } from '#gateway/routing/links.ts'
+import { Links } from '#gateway/routing/links.ts'
 import { block, SECRET } from '#gateway/testing/stub-replica.ts'
 import { createPending } from './pending.ts'
 
@@ -78,7 +78,7 @@ async function rig() {
   async function startGateway() {
     const life = openScope('gateway')
     const pending = createPending({ clock, metrics: createGatewayMetrics(createMeterRegistry()) })
-    openLinks(
+    new Links(
       { gateway: 'g1', secret: SECRET },
       {
         ...{ transport, clock, random: createPrng('g1'), log: silent, chunks: createBufferPool(1_024, 1) },

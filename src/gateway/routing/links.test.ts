@@ -13,14 +13,14 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { startStubMaster } from '#gateway/testing/stub-master.ts'
 import { block, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
-import { openLinks } from './links.ts'
+import { Links, type LinksDeps } from './links.ts'
 
 function rig(replica: readonly string[], secret = SECRET) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const scope = openScope('test')
-  const open = (deps: Partial<Parameters<typeof openLinks>[1]> = {}) =>
-    openLinks(
+  const open = (deps: Partial<LinksDeps> = {}) =>
+    new Links(
       { gateway: 'test', secret },
       {
         ...{ transport, clock, log: silent, directory: createDirectory({ replica, master: [] }) },
@@ -34,7 +34,7 @@ function rig(replica: readonly string[], secret = SECRET) {
   return { clock, transport, scope, open }
 }
 
-test('openLinks closes a link that connects during shutdown', async () => {
+test('Links closes a link that connects during shutdown', async () => {
   const { clock, transport, scope, open } = rig(['r:1'])
   let closed = false
   const connection: Connection = {
@@ -49,7 +49,7 @@ test('openLinks closes a link that connects during shutdown', async () => {
   await stopped
 })
 
-test('openLinks rejects a master that is configured as a replica, and logs its name', async () => {
+test('Links rejects a master that is configured as a replica, and logs its name', async () => {
   const errors: unknown[] = []
   const { clock, transport, scope, open } = rig(['m:1'])
   await startStubMaster('m:1', { transport, clock })
@@ -60,7 +60,7 @@ test('openLinks rejects a master that is configured as a replica, and logs its n
   await scope.close()
 })
 
-test('openLinks logs a failed handshake as an error, once', async () => {
+test('Links logs a failed handshake as an error, once', async () => {
   const errors: string[] = []
   const { clock, transport, scope, open } = rig(['r:1'], `not ${SECRET}`)
   await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
@@ -70,7 +70,7 @@ test('openLinks logs a failed handshake as an error, once', async () => {
   await scope.close()
 })
 
-test('openLinks rejects a replica with a different head option and logs the option, until the other replicas have left', async () => {
+test('Links rejects a replica with a different head option and logs the option, until the other replicas have left', async () => {
   const errors: unknown[] = []
   const { clock, transport, scope, open } = rig(['r1:1', 'r2:1'])
   const at = { position: 1, head: block(1), safe: block(1), finalized: block(1) }
@@ -135,7 +135,7 @@ test('a replica that was configured as a master is connected once it is configur
   await scope.close()
 })
 
-test('openLinks reconnects with backoff to a member that disconnects right after each handshake', async () => {
+test('Links reconnects with backoff to a member that disconnects right after each handshake', async () => {
   const { clock, transport, scope, open } = rig(['r:1'])
   await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
   let opened = 0

@@ -18,7 +18,7 @@ import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { Transport } from '#io/net/transport.ts'
+import type { Connection, Transport } from '#io/net/transport.ts'
 import type { Member } from '#link/codec/hello.ts'
 import { streamAddress } from '#link/codec/link.ts'
 
@@ -34,23 +34,8 @@ const PAUSE_MS_MAX = 1_000
  */
 const WARN_AFTER_FAILURES = 15
 
-export interface Links {
-  /** Returns the link to this address, if it is connected. */
-  get(address: string): Link | undefined
-  /** Returns all connected streams of a role, in directory order. */
-  all(role: MemberRole): Link[]
-  /** Returns the addresses that are currently in the directory. */
-  members(role: MemberRole): readonly string[]
-  /**
-   * Returns the name that the member at this address had when it last connected, or the address if it never
-   * has.
-   */
-  nameOf(address: string): string
-  /** Returns the cluster, chain, genesis and generation of the first member that connected. */
-  identity(): Identity | undefined
-  /** Returns a view without the members that belonged to another feed when they last connected. */
-  within(feed: string): Omit<Links, 'within'>
-}
+/** The read-only methods of {@link Links}. */
+export type LinksView = Pick<Links, 'get' | 'all' | 'members' | 'nameOf' | 'identity'>
 
 /** Returns the name of a member's feed: `CLUSTER/GENERATION`. */
 export function feedOf({ cluster, generation }: Identity): string {
@@ -58,6 +43,13 @@ export function feedOf({ cluster, generation }: Identity): string {
 }
 
 export type Identity = Pick<Member, 'cluster' | 'chainId' | 'genesisHash' | 'generation'>
+
+export interface LinksOptions {
+  /** The gateway's name in handshakes. */
+  readonly gateway: string
+  readonly secret: string | undefined
+  readonly feeds?: 'one' | 'several'
+}
 
 export interface LinksDeps extends Omit<LinkEvents, 'onOpen'> {
   readonly directory: Directory
@@ -81,68 +73,106 @@ interface Stream {
   readonly left: AbortSignal
 }
 
-export function openLinks(
-  options: {
-    readonly gateway: string
-    readonly secret: string | undefined
-    readonly feeds?: 'one' | 'several'
-  },
-  deps: LinksDeps,
-  scope: Scope,
-): Links {
-  const links = new Map<string, Link>()
+/** The gateway's links. It follows the directory, and keeps every stream connected until `scope` is closed. */
+export class Links {
+  readonly #options: LinksOptions
+  readonly #deps: LinksDeps
+  readonly #scope: Scope
+  readonly #isOneFeed: boolean
+  readonly #links = new Map<string, Link>()
   /**
    * By member address: the abort controller of each stream, in stream order. An address may change its role.
    */
-  const streams: Record<MemberRole, Map<string, AbortController[]>> = {
+  readonly #streams: Record<MemberRole, Map<string, AbortController[]>> = {
     replica: new Map(),
     master: new Map(),
   }
-  const members: Record<MemberRole, readonly string[]> = { replica: [], master: [] }
+  readonly #members: Record<MemberRole, readonly string[]> = { replica: [], master: [] }
   /** The identity from each member's last handshake, by address. */
-  const knownMembers = new Map<string, Member>()
-  const isOneFeed = options.feeds !== 'several'
-  let identity: Identity | undefined
+  readonly #knownMembers = new Map<string, Member>()
+  #identity: Identity | undefined
+
+  constructor(options: LinksOptions, deps: LinksDeps, scope: Scope) {
+    this.#options = options
+    this.#deps = deps
+    this.#scope = scope
+    this.#isOneFeed = options.feeds !== 'several'
+    for (const role of ['replica', 'master'] as const)
+      scope.defer(deps.directory.watch(role, (addresses) => this.#follow(role, addresses)))
+  }
+
+  /** Returns the link to this address, if it is connected. */
+  get(address: string): Link | undefined {
+    return this.#links.get(address)
+  }
+
+  /** Returns all connected streams of a role, in directory order. */
+  all(role: MemberRole): Link[] {
+    return this.#members[role]
+      .flatMap((group) =>
+        (this.#streams[role].get(group) ?? []).flatMap(
+          (_, n) => this.#links.get(streamAddress(group, n)) ?? [],
+        ),
+      )
+      .filter(({ member }) => member.role === role)
+  }
+
+  /** Returns the addresses that are currently in the directory. */
+  members(role: MemberRole): readonly string[] {
+    return this.#members[role]
+  }
+
+  /**
+   * Returns the name that the member at this address had when it last connected, or the address if it never
+   * has.
+   */
+  nameOf(address: string): string {
+    return this.#knownMembers.get(address)?.name ?? address
+  }
+
+  /** Returns the cluster, chain, genesis and generation of the first member that connected. */
+  identity(): Identity | undefined {
+    return this.#identity
+  }
+
+  /** Returns a view without the members that belonged to another feed when they last connected. */
+  within(feed: string): LinksView {
+    const fits = (member: Member | undefined): boolean => member === undefined || feedOf(member) === feed
+    return {
+      get: (address) => this.get(address),
+      all: (role) => this.all(role).filter(({ member }) => fits(member)),
+      members: (role) => this.members(role).filter((address) => fits(this.#knownMembers.get(address))),
+      nameOf: (address) => this.nameOf(address),
+      identity: () => [...this.#knownMembers.values()].find(fits),
+    }
+  }
+
+  #follow(role: MemberRole, next: readonly string[]): void {
+    const before = this.#members[role]
+    this.#members[role] = next
+    for (const address of before) {
+      if (next.includes(address)) continue
+      this.#keepStreams(role, address, 0)
+      this.#knownMembers.delete(address)
+    }
+    for (const address of next) if (!before.includes(address)) this.#keepStreams(role, address, 1)
+  }
 
   /** Adjusts the number of streams to a member, which may have more or fewer after a restart. */
-  const keepStreams = (role: MemberRole, group: string, count: number): void => {
-    const kept = streams[role].get(group) ?? []
-    streams[role].set(group, kept)
+  #keepStreams(role: MemberRole, group: string, count: number): void {
+    const kept = this.#streams[role].get(group) ?? []
+    this.#streams[role].set(group, kept)
     while (kept.length > count) kept.pop()?.abort()
-    if (count === 0) streams[role].delete(group)
+    if (count === 0) this.#streams[role].delete(group)
     while (kept.length < count) {
       const address = streamAddress(group, kept.length)
       const leave = new AbortController()
       kept.push(leave)
       const stream = { role, group, address, left: leave.signal }
-      scope.spawn(`link to ${address}`, (signal) => keepConnected(stream, signal))
+      this.#scope.spawn(`link to ${address}`, (signal) =>
+        keepConnected(stream, () => this.#runStream(stream, signal), { ...this.#deps, signal }),
+      )
     }
-  }
-  const follow = (role: MemberRole, next: readonly string[]): void => {
-    const before = members[role]
-    members[role] = next
-    for (const address of before) {
-      if (next.includes(address)) continue
-      keepStreams(role, address, 0)
-      knownMembers.delete(address)
-    }
-    for (const address of next) if (!before.includes(address)) keepStreams(role, address, 1)
-  }
-
-  const accept = (link: Link, { role, left }: Stream): void => {
-    const ours = identity ?? link.member
-    const why =
-      foreign(link.member, ours, role) ??
-      (isOneFeed ? otherFeed(link.member, ours) : undefined) ??
-      otherOption(link, links.values())
-    if (why !== undefined)
-      throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${why}`)
-    if (left.aborted) return // the address may have another stream already
-    identity = ours
-    links.set(link.address, link)
-    knownMembers.set(link.group, link.member)
-    deps.log.info(`connected to ${role}`, { address: link.address, name: link.member.name })
-    if (link.address === link.group) keepStreams(role, link.group, link.member.streams)
   }
 
   /**
@@ -150,8 +180,9 @@ export function openLinks(
    *
    * @throws Fault if it could not be opened
    */
-  const runStream = async (stream: Stream, signal: AbortSignal): Promise<void> => {
-    const { role, address, group, left } = stream
+  async #runStream(stream: Stream, signal: AbortSignal): Promise<void> {
+    const deps = this.#deps
+    const { role, address, left } = stream
     const connection = await deps.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
     // No listener was attached if the abort happened while connecting.
     if (signal.aborted || left.aborted) return connection.close()
@@ -163,28 +194,10 @@ export function openLinks(
     let link: Link | undefined
     let retired = false
     try {
-      link = await openLink(
-        connection,
-        {
-          address,
-          group,
-          name: options.gateway,
-          cluster: isOneFeed ? identity?.cluster : undefined,
-          secret: options.secret,
-        },
-        {
-          ...deps,
-          onOpen: (opened) => accept(opened, stream),
-          onStatus(from, status) {
-            if (links.get(address) !== from) return // it is retired
-            deps.onStatus(from, status)
-            if (status.phase === 'draining') leave()
-          },
-        },
-      )
+      link = await this.#handshake(connection, stream, leave)
       const cause = await Promise.race([link.ended, over.promise])
       retired = cause === 'over'
-      if (retired) void retire(link, close, signal)
+      if (retired) void retire(link, close, { ...deps, signal })
       else if (!signal.aborted)
         deps.log.warn(`lost connection to ${role}`, {
           address,
@@ -197,86 +210,99 @@ export function openLinks(
         signal.removeEventListener('abort', close)
         connection.close()
       }
-      if (link !== undefined && links.get(address) === link) {
-        links.delete(address)
+      if (link !== undefined && this.#links.get(address) === link) {
+        this.#links.delete(address)
         deps.onLost(link)
       }
     }
   }
 
-  /**
-   * Closes a link once its requests in flight have finished. After the drain timeout, they are retried
-   * elsewhere.
-   */
-  const retire = async (link: Link, close: () => void, signal: AbortSignal): Promise<void> => {
-    deps.log.info('member is draining or has left, removed from routing', { address: link.address })
-    const untilMs = deps.clock.nowMs() + DRAIN_TIMEOUT_MS
-    while (link.inFlight() > 0 && deps.clock.nowMs() < untilMs && !signal.aborted)
-      await Promise.race([link.ended, deps.clock.sleep(PAUSE_MS_MAX, signal).catch(() => {})])
-    signal.removeEventListener('abort', close)
-    close()
+  #handshake(connection: Connection, stream: Stream, onDraining: () => void): Promise<Link> {
+    const { address, group } = stream
+    const { gateway, secret } = this.#options
+    const cluster = this.#isOneFeed ? this.#identity?.cluster : undefined
+    return openLink(
+      connection,
+      { address, group, name: gateway, cluster, secret },
+      {
+        ...this.#deps,
+        onOpen: (opened) => this.#accept(opened, stream),
+        onStatus: (from, status) => {
+          if (this.#links.get(address) !== from) return // it is retired
+          this.#deps.onStatus(from, status)
+          if (status.phase === 'draining') onDraining()
+        },
+      },
+    )
   }
 
-  const keepConnected = async (stream: Stream, signal: AbortSignal): Promise<void> => {
-    const { role, address } = stream
-    const over = anySignal(signal, stream.left)
-    let pauseMs = PAUSE_MS_FIRST
-    let lastError = ''
-    let failures = 0
-    while (!over.aborted) {
-      const sinceMs = deps.clock.nowMs()
-      try {
-        await runStream(stream, signal)
-        const hasHeld = deps.clock.nowMs() - sinceMs > PAUSE_MS_MAX
-        pauseMs = hasHeld ? PAUSE_MS_FIRST : Math.min(PAUSE_MS_MAX, 2 * pauseMs)
-        lastError = ''
-        failures = 0
-      } catch (error) {
-        if (!(error instanceof Fault)) throw error
-        failures++
-        const isWrong = /^(gateway|handshake)\//.test(error.code)
-        if (isWrong && error.message !== lastError)
-          deps.log.error(`${role} rejected`, { address, error: error.message })
-        // The processes of a cluster start in any order, so log only a persistent failure, and only once.
-        if (!isWrong && failures === WARN_AFTER_FAILURES)
-          deps.log.warn(`cannot connect to ${role}`, { address, error: error.message })
-        lastError = error.message
-        pauseMs = Math.min(PAUSE_MS_MAX, 2 * pauseMs)
-      }
-      // Jitter keeps the gateways from all reconnecting to a restarted member at once.
-      await deps.clock.sleep(pauseMs * (0.5 + deps.random.unit()), over).catch(() => {}) // aborted: the loop ends
-    }
+  /** @throws Fault gateway/foreign-member if the member does not match the others */
+  #accept(link: Link, { role, left }: Stream): void {
+    const ours = this.#identity ?? link.member
+    const why =
+      foreign(link.member, ours, role) ??
+      (this.#isOneFeed ? otherFeed(link.member, ours) : undefined) ??
+      otherOption(link, this.#links.values())
+    if (why !== undefined)
+      throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${why}`)
+    if (left.aborted) return // the address may have another stream already
+    this.#identity = ours
+    this.#links.set(link.address, link)
+    this.#knownMembers.set(link.group, link.member)
+    this.#deps.log.info(`connected to ${role}`, { address: link.address, name: link.member.name })
+    if (link.address === link.group) this.#keepStreams(role, link.group, link.member.streams)
   }
-
-  for (const role of ['replica', 'master'] as const)
-    scope.defer(deps.directory.watch(role, (addresses) => follow(role, addresses)))
-  const whole: Omit<Links, 'within'> = {
-    get: (address) => links.get(address),
-    all: (role) =>
-      members[role]
-        .flatMap((group) =>
-          (streams[role].get(group) ?? []).flatMap((_, n) => links.get(streamAddress(group, n)) ?? []),
-        )
-        .filter(({ member }) => member.role === role),
-    members: (role) => members[role],
-    nameOf: (address) => knownMembers.get(address)?.name ?? address,
-    identity: () => identity,
-  }
-  return { ...whole, within: (feed) => within(whole, knownMembers, feed) }
 }
 
-function within(
-  whole: Omit<Links, 'within'>,
-  knownMembers: ReadonlyMap<string, Member>,
-  feed: string,
-): typeof whole {
-  const fits = (member: Member | undefined): boolean => member === undefined || feedOf(member) === feed
-  return {
-    ...whole,
-    all: (role) => whole.all(role).filter(({ member }) => fits(member)),
-    members: (role) => whole.members(role).filter((address) => fits(knownMembers.get(address))),
-    identity: () => [...knownMembers.values()].find(fits),
+type TaskDeps = Pick<LinksDeps, 'clock' | 'log' | 'random'> & { readonly signal: AbortSignal }
+
+/** Calls `connect`, which runs as long as the stream's connection, in a loop with exponential backoff. */
+async function keepConnected(
+  stream: Stream,
+  connect: () => Promise<void>,
+  { clock, log, random, signal }: TaskDeps,
+): Promise<void> {
+  const { role, address } = stream
+  const over = anySignal(signal, stream.left)
+  let pauseMs = PAUSE_MS_FIRST
+  let lastError = ''
+  let failures = 0
+  while (!over.aborted) {
+    const sinceMs = clock.nowMs()
+    try {
+      await connect()
+      const hasHeld = clock.nowMs() - sinceMs > PAUSE_MS_MAX
+      pauseMs = hasHeld ? PAUSE_MS_FIRST : Math.min(PAUSE_MS_MAX, 2 * pauseMs)
+      lastError = ''
+      failures = 0
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      failures++
+      const isWrong = /^(gateway|handshake)\//.test(error.code)
+      if (isWrong && error.message !== lastError)
+        log.error(`${role} rejected`, { address, error: error.message })
+      // The processes of a cluster start in any order, so log only a persistent failure, and only once.
+      if (!isWrong && failures === WARN_AFTER_FAILURES)
+        log.warn(`cannot connect to ${role}`, { address, error: error.message })
+      lastError = error.message
+      pauseMs = Math.min(PAUSE_MS_MAX, 2 * pauseMs)
+    }
+    // Jitter keeps the gateways from all reconnecting to a restarted member at once.
+    await clock.sleep(pauseMs * (0.5 + random.unit()), over).catch(() => {}) // aborted: the loop ends
   }
+}
+
+/**
+ * Closes a link once its requests in flight have finished. After the drain timeout, they are retried
+ * elsewhere.
+ */
+async function retire(link: Link, close: () => void, { clock, log, signal }: TaskDeps): Promise<void> {
+  log.info('member is draining or has left, removed from routing', { address: link.address })
+  const untilMs = clock.nowMs() + DRAIN_TIMEOUT_MS
+  while (link.inFlight() > 0 && clock.nowMs() < untilMs && !signal.aborted)
+    await Promise.race([link.ended, clock.sleep(PAUSE_MS_MAX, signal).catch(() => {})])
+  signal.removeEventListener('abort', close)
+  close()
 }
 
 function foreign(member: Member, ours: Identity, role: MemberRole): string | undefined {

@@ -13,7 +13,7 @@ import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createHead } from '#gateway/head/head.ts'
-import { openLinks } from './links.ts'
+import { Links } from './links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { createInternalReader } from './internal-reads.ts'
 import { createRouter, type RouteResult } from './router.ts'
@@ -58,7 +58,7 @@ async function rig(
     moved: () => {},
   })
   const directory = createDirectory({ replica: addresses, master: [] })
-  const links = openLinks(
+  const links = new Links(
     { gateway: 'test', secret: SECRET, feeds: options.hasTwoFeeds ? 'several' : 'one' },
     {
       directory,

@@ -10,7 +10,7 @@ import type { ClientState, DisputeReport, MasterStatus } from '#link/codec/maste
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { GroupStatus } from '#gateway/group/gateway-group.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
-import type { Identity, Links } from '#gateway/routing/links.ts'
+import type { Identity, LinksView } from '#gateway/routing/links.ts'
 import type { ServedHead, StatusTimestamps } from './status-timestamps.ts'
 
 export interface GatewayStatus {
@@ -106,7 +106,7 @@ export interface MasterSummary {
 }
 
 export interface StatusInputs extends Pick<GatewayStatus, 'unlisted' | 'group'> {
-  readonly links: Omit<Links, 'within'>
+  readonly links: LinksView
   readonly served: HeadContext | undefined
   readonly times: StatusTimestamps
   readonly holders: readonly string[]
