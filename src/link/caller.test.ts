@@ -8,9 +8,9 @@ import type { Connection } from '#io/net/transport.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { decodeToCaller, encodeToServer, type ToCaller } from '#link/codec/link.ts'
-import { createLinkCaller, REQUESTS_PER_LINK_MAX, UNREAD_BYTES_MAX } from './caller.ts'
+import { LinkCaller, REQUESTS_PER_LINK_MAX, UNREAD_BYTES_MAX } from './caller.ts'
 
-test('createLinkCaller closes the connection once unread statuses exceed the limit', () => {
+test('LinkCaller closes the connection once unread statuses exceed the limit', () => {
   const clock = createVirtualClock()
   let queuedBytes = 0
   let isClosed = false
@@ -20,7 +20,7 @@ test('createLinkCaller closes the connection once unread statuses exceed the lim
     queuedBytes: () => queuedBytes,
     close: () => (isClosed = true),
   }
-  const caller = createLinkCaller(connection, 'g', {
+  const caller = new LinkCaller(connection, 'g', {
     ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
     ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, onClose() {} },
   })
@@ -31,7 +31,7 @@ test('createLinkCaller closes the connection once unread statuses exceed the lim
   assert.ok(queuedBytes > limit && queuedBytes <= limit + status.length, `${queuedBytes} bytes wait`)
 })
 
-test('createLinkCaller rejects a request as overloaded at the in-flight limit', () => {
+test('LinkCaller rejects a request as overloaded at the in-flight limit', () => {
   const clock = createVirtualClock()
   const sent: ToCaller[] = []
   let receive = (_message: Uint8Array): void => {}
@@ -40,7 +40,7 @@ test('createLinkCaller rejects a request as overloaded at the in-flight limit', 
     onMessage: (handler) => void (receive = handler),
     send: (...parts) => void sent.push(decodeToCaller(concatBytes(...parts))),
   }
-  const caller = createLinkCaller(connection, 'g', {
+  const caller = new LinkCaller(connection, 'g', {
     ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
     ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, onClose() {} },
     forward: () => new Promise<never>(() => {}),

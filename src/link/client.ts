@@ -13,7 +13,7 @@ import { decodeMember, type Member } from '#link/codec/hello.ts'
 import { decodeToCaller, encodeToServer, type ReplicaStatus } from '#link/codec/link.ts'
 import type { MasterStatus, PendingTransaction } from '#link/codec/master-status.ts'
 import { LINK_VERSIONS } from '#net/versions.ts'
-import { type SendRequest, createRequests, type RequestDeps } from './requests.ts'
+import { type SendRequest, PendingRequests, type RequestDeps } from './requests.ts'
 
 export type Status = ReplicaStatus | MasterStatus
 
@@ -87,14 +87,14 @@ function createLink(
   deps: LinkDeps,
 ): Link {
   const ended = Promise.withResolvers<unknown>()
-  const requests = createRequests(connection, deps)
+  const requests = new PendingRequests(connection, deps)
   let lastStatus: ReturnType<Link['lastStatus']>
   const link: Link = {
     ...endpoint,
     member: { ...decodeMember(host.about), name: host.name, cluster: host.cluster ?? '' },
     lastStatus: () => lastStatus,
-    inFlight: requests.count,
-    request: requests.sendRequest,
+    inFlight: () => requests.count(),
+    request: (request, caller) => requests.send(request, caller),
     requestFeedEnd: (nonce) => connection.send(encodeToServer({ kind: 'requestFeedEnd', nonce })),
     wantPending: (isWanted) => connection.send(encodeToServer({ kind: 'wantPending', isWanted })),
     abortRequests: () => requests.endAll('silent'),

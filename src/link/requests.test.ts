@@ -5,14 +5,14 @@ import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { encodeToServer } from '#link/codec/link.ts'
 import { COLLECTED_BYTES_MAX, PIECE_BYTES_MAX } from '#link/codec/response.ts'
-import { createRequests } from './requests.ts'
+import { PendingRequests } from './requests.ts'
 
 const idle: Connection = {
   ...{ peer: 'm:1', drained: async () => {}, queuedBytes: () => 0 },
   ...{ send() {}, onMessage() {}, onLost() {}, close() {} },
 }
 
-test('createRequests rejects a body that exceeds the message size and keeps the link open', async () => {
+test('PendingRequests rejects a body that exceeds the message size and keeps the link open', async () => {
   const sentBytes: number[] = []
   const connection: Connection = {
     ...idle,
@@ -23,48 +23,48 @@ test('createRequests rejects a body that exceeds the message size and keeps the 
     },
   }
   const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 1) }
-  const requests = createRequests(connection, deps)
+  const requests = new PendingRequests(connection, deps)
   const ask = (bytes: number) =>
-    requests.sendRequest({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
+    requests.send({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
   assert.deepEqual(await ask(MESSAGE_BYTES_MAX), { kind: 'rejected', why: 'overloaded' })
   assert.deepEqual([sentBytes, requests.count()], [[], 0])
   void ask(MESSAGE_BYTES_MAX - 65_536)
   assert.equal(sentBytes.length, 1, 'the largest body that is let through fits')
 })
 
-test('createRequests releases the buffers of requests that end mid-response', async () => {
+test('PendingRequests releases the buffers of requests that end mid-response', async () => {
   const clock = createVirtualClock()
-  const requests = createRequests(idle, { clock, chunks: createBufferPool(65_536, 16) })
+  const requests = new PendingRequests(idle, { clock, chunks: createBufferPool(65_536, 16) })
   const bytes = new Uint8Array(PIECE_BYTES_MAX)
   for (let id = 0; id <= COLLECTED_BYTES_MAX / bytes.length; id++) {
-    const outcome = requests.sendRequest({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
+    const outcome = requests.send({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
     assert.doesNotThrow(() => requests.onMessage({ kind: 'piece', id, last: false, bytes }))
     await clock.advance(10)
     assert.deepEqual(await outcome, { kind: 'late' })
   }
 })
 
-test('createRequests keeps buffering a shared subscription read under memory pressure', () => {
+test('PendingRequests keeps buffering a shared subscription read under memory pressure', () => {
   const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 16) }
-  const requests = createRequests(idle, { ...deps, memory: { isShort: () => true } })
+  const requests = new PendingRequests(idle, { ...deps, memory: { isShort: () => true } })
   const { signal } = new AbortController()
-  void requests.sendRequest({ body: new Uint8Array(1), deadlineMs: 10 }, { signal, isShared: true })
+  void requests.send({ body: new Uint8Array(1), deadlineMs: 10 }, { signal, isShared: true })
   for (let i = 0; i < 3; i++)
     requests.onMessage({ kind: 'piece', id: 0, last: false, bytes: new Uint8Array(9) })
   assert.equal(requests.count(), 1)
 })
 
-test('createRequests drops a long response under memory pressure and cancels the request', async () => {
+test('PendingRequests drops a long response under memory pressure and cancels the request', async () => {
   const sent: Uint8Array[] = []
   const wanted: unknown[] = []
-  const requests = createRequests(
+  const requests = new PendingRequests(
     { ...idle, send: (...parts) => void sent.push(...parts) },
     {
       ...{ clock: createVirtualClock(), chunks: createBufferPool(65_536, 16) },
       memory: { isShort: (bytes) => wanted.push(bytes) > 1 },
     },
   )
-  const outcome = requests.sendRequest({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
+  const outcome = requests.send({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
   for (const last of [false, false, true])
     requests.onMessage({ kind: 'piece', id: 0, last, bytes: new Uint8Array(1_000) })
   assert.deepEqual(await outcome, { kind: 'rejected', why: 'overloaded' })

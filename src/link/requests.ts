@@ -12,10 +12,15 @@ import type { Clock } from '#io/clock.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 import { encodeToServer, type RejectReason, type ToCaller } from '#link/codec/link.ts'
-import { createResponseCollector, type LinkResponse, type Piece } from '#link/codec/response.ts'
+import {
+  createResponseCollector,
+  type LinkResponse,
+  type Piece,
+  type ResponseCollector,
+} from '#link/codec/response.ts'
 import { createHeadMemo, type LinkHead } from '#link/codec/head.ts'
-import { watchDeadlines } from './deadlines.ts'
-import { createIncomingStreams } from '#link/streaming/incoming-streams.ts'
+import { type Deadlines, watchDeadlines } from './deadlines.ts'
+import { createIncomingStreams, type IncomingStreams } from '#link/streaming/incoming-streams.ts'
 import { WINDOW_BYTES } from './limits.ts'
 
 /** Requests in flight per link. Below the server's limit, so a burst is rejected without a round trip. */
@@ -54,19 +59,18 @@ export interface Caller {
   readonly isShared?: boolean | undefined
 }
 
+export interface OutgoingRequest {
+  readonly head?: LinkHead
+  readonly body: Uint8Array
+  readonly deadlineMs: number
+  readonly onSlow?: OnSlow | undefined
+}
+
 /**
  * Sends a request and resolves with its outcome; never rejects. A request to a master has no head, and its
  * response is always buffered, because the gateway reads it.
  */
-export type SendRequest = (
-  request: {
-    readonly head?: LinkHead
-    readonly body: Uint8Array
-    readonly deadlineMs: number
-    readonly onSlow?: OnSlow | undefined
-  },
-  caller: Caller,
-) => Promise<Outcome>
+export type SendRequest = (request: OutgoingRequest, caller: Caller) => Promise<Outcome>
 
 /**
  * Called once if a request is still pending after SLOW_REQUEST_MS. `end` cancels the request and resolves it
@@ -97,106 +101,133 @@ export interface RequestDeps {
   readonly memory?: MemoryGuard
 }
 
-/** Creates the table of pending requests for one connection. */
-export function createRequests(connection: Connection, { clock, chunks, memory }: RequestDeps) {
-  const pending = new TransientMap<number, PendingRequest>()
-  const collector = createResponseCollector(chunks)
-  const streams = createIncomingStreams(connection, { clock, chunks })
-  let nextId = 0
-  let ended = false
+/** The table of pending requests for one connection. */
+export class PendingRequests {
+  readonly #connection: Connection
+  readonly #deps: RequestDeps
+  readonly #pending = new TransientMap<number, PendingRequest>()
+  readonly #collector: ResponseCollector
+  readonly #streams: IncomingStreams
+  #nextId = 0
+  #ended = false
+  readonly #memo = createHeadMemo()
+  readonly #deadlines: Deadlines
 
-  const memo = createHeadMemo()
+  constructor(connection: Connection, deps: RequestDeps) {
+    this.#connection = connection
+    this.#deps = deps
+    this.#collector = createResponseCollector(deps.chunks)
+    this.#streams = createIncomingStreams(connection, { clock: deps.clock, chunks: deps.chunks })
+    this.#deadlines = watchDeadlines(this.#pending, deps.clock, (id, request) => {
+      if (request.onAbort === undefined && request.endsMs > deps.clock.nowMs()) this.#watch(id, request)
+      else this.#abandon(id, { kind: 'late' })
+    })
+  }
 
-  const settle = (id: number, outcome: Outcome): void => {
-    const request = pending.get(id)
-    if (request === undefined) return
-    pending.delete(id)
-    if (request.onAbort !== undefined) request.caller.signal.removeEventListener('abort', request.onAbort)
-    request.settle(outcome)
-  }
-  const abandon = (id: number, outcome: Outcome): void => {
-    if (!pending.has(id)) return
-    connection.send(encodeToServer({ kind: 'cancel', id }))
-    collector.drop(id)
-    settle(id, outcome)
-  }
-  /** Cancels a slow request when its caller aborts. Most requests complete before this runs. */
-  const watch = (id: number, request: PendingRequest): void => {
-    const { signal } = request.caller
-    if (signal.aborted) return abandon(id, { kind: 'lost' })
-    request.onAbort = () => abandon(id, { kind: 'lost' })
-    signal.addEventListener('abort', request.onAbort)
-    request.dueMs = request.endsMs
-    request.onSlow?.((outcome) => abandon(id, outcome))
-  }
-  const deadlines = watchDeadlines(pending, clock, (id, request) => {
-    if (request.onAbort === undefined && request.endsMs > clock.nowMs()) watch(id, request)
-    else abandon(id, { kind: 'late' })
-  })
-  /** A streamed response counts as in flight until its last piece has arrived. */
-  const count = (): number => pending.size + streams.count()
-  const sendRequest: SendRequest = (request, caller) => {
+  /** Implements {@link SendRequest}. */
+  send(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
     // The connection may have been lost since this link was chosen.
-    if (ended) return Promise.resolve({ kind: 'lost' })
-    if (count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
+    if (this.#ended) return Promise.resolve({ kind: 'lost' })
+    if (this.count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
       return Promise.resolve({ kind: 'rejected', why: 'overloaded' })
-    const id = nextId
-    nextId = (nextId + 1) % IDS
+    const id = this.#nextId
+    this.#nextId = (this.#nextId + 1) % IDS
     const { promise, resolve } = Promise.withResolvers<Outcome>()
-    const nowMs = clock.nowMs()
+    const nowMs = this.#deps.clock.nowMs()
     const endsMs = nowMs + request.deadlineMs
     const { head, body, onSlow } = request
     const dueMs = Math.min(endsMs, nowMs + SLOW_REQUEST_MS)
     const allowsStream = head !== undefined
-    pending.set(id, { settle: resolve, caller, endsMs, dueMs, onSlow, allowsStream, onAbort: undefined })
-    deadlines.schedule(dueMs)
+    this.#pending.set(id, {
+      settle: resolve,
+      caller,
+      endsMs,
+      dueMs,
+      onSlow,
+      allowsStream,
+      onAbort: undefined,
+    })
+    this.#deadlines.schedule(dueMs)
     const deadlineMs = Math.ceil(request.deadlineMs)
     const { traceparent, client } = caller
-    connection.send(
-      encodeToServer({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, memo),
+    this.#connection.send(
+      encodeToServer({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, this.#memo),
     )
     return promise
   }
-  const collect = (piece: Piece, { isShared }: Caller): LinkResponse | undefined => {
-    const bufferedBytes = collector.bytesOf(piece.id)
+
+  /** A streamed response counts as in flight until its last piece has arrived. */
+  count(): number {
+    return this.#pending.size + this.#streams.count()
+  }
+
+  endAll(kind: 'lost' | 'silent'): void {
+    for (const id of this.#pending.keys()) this.#abandon(id, { kind })
+  }
+
+  /** Handles the loss of the connection: pending and later requests resolve as `lost`. */
+  end(): void {
+    this.#ended = true
+    this.endAll('lost')
+    this.#streams.abortAll('link lost during a streamed response')
+    this.#deadlines.close()
+  }
+
+  onMessage(
+    message: Exclude<ToCaller, { kind: 'status' | 'masterStatus' | 'feedEnd' | 'headMoved' | 'pending' }>,
+  ): void {
+    if (this.#streams.deliver(message)) return
+    const request = this.#pending.get(message.id)
+    if (request === undefined) return // cancelled or late
+    if (message.kind === 'piece') {
+      const mayStream = request.allowsStream && !this.#collector.has(message.id)
+      const response =
+        (mayStream ? this.#streams.tryOpen(message) : undefined) ?? this.#collect(message, request.caller)
+      if (response !== undefined) this.#settle(message.id, { kind: 'response', response })
+    } else if (message.kind === 'notHeld') this.#settle(message.id, { kind: 'notHeld' })
+    else this.#settle(message.id, { kind: 'rejected', why: message.why })
+  }
+
+  #settle(id: number, outcome: Outcome): void {
+    const request = this.#pending.get(id)
+    if (request === undefined) return
+    this.#pending.delete(id)
+    if (request.onAbort !== undefined) request.caller.signal.removeEventListener('abort', request.onAbort)
+    request.settle(outcome)
+  }
+
+  #abandon(id: number, outcome: Outcome): void {
+    if (!this.#pending.has(id)) return
+    this.#connection.send(encodeToServer({ kind: 'cancel', id }))
+    this.#collector.drop(id)
+    this.#settle(id, outcome)
+  }
+
+  /** Cancels a slow request when its caller aborts. Most requests complete before this runs. */
+  #watch(id: number, request: PendingRequest): void {
+    const { signal } = request.caller
+    if (signal.aborted) return this.#abandon(id, { kind: 'lost' })
+    request.onAbort = () => this.#abandon(id, { kind: 'lost' })
+    signal.addEventListener('abort', request.onAbort)
+    request.dueMs = request.endsMs
+    request.onSlow?.((outcome) => this.#abandon(id, outcome))
+  }
+
+  #collect(piece: Piece, { isShared }: Caller): LinkResponse | undefined {
+    const bufferedBytes = this.#collector.bytesOf(piece.id)
     // A response may be copied once more after its last piece.
-    if (bufferedBytes > 0 && !isShared && memory?.isShort(piece.last ? bufferedBytes : piece.bytes.length)) {
-      abandon(piece.id, { kind: 'rejected', why: 'overloaded' })
+    if (
+      bufferedBytes > 0 &&
+      !isShared &&
+      this.#deps.memory?.isShort(piece.last ? bufferedBytes : piece.bytes.length)
+    ) {
+      this.#abandon(piece.id, { kind: 'rejected', why: 'overloaded' })
       return undefined
     }
-    const response = collector.add(piece)
+    const response = this.#collector.add(piece)
     // The sender may be one window ahead. A short response fits into the window and needs no acknowledgement.
-    if (response === undefined && collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
-      connection.send(encodeToServer({ kind: 'consumed', id: piece.id, bytes: piece.bytes.length }))
+    if (response === undefined && this.#collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
+      this.#connection.send(encodeToServer({ kind: 'consumed', id: piece.id, bytes: piece.bytes.length }))
     return response
-  }
-  const endAll = (kind: 'lost' | 'silent'): void => {
-    for (const id of pending.keys()) abandon(id, { kind })
-  }
-  return {
-    sendRequest,
-    count,
-    endAll,
-    /** Handles the loss of the connection: pending and later requests resolve as `lost`. */
-    end() {
-      ended = true
-      endAll('lost')
-      streams.abortAll('link lost during a streamed response')
-      deadlines.close()
-    },
-    onMessage(
-      message: Exclude<ToCaller, { kind: 'status' | 'masterStatus' | 'feedEnd' | 'headMoved' | 'pending' }>,
-    ): void {
-      if (streams.deliver(message)) return
-      const request = pending.get(message.id)
-      if (request === undefined) return // cancelled or late
-      if (message.kind === 'piece') {
-        const mayStream = request.allowsStream && !collector.has(message.id)
-        const response =
-          (mayStream ? streams.tryOpen(message) : undefined) ?? collect(message, request.caller)
-        if (response !== undefined) settle(message.id, { kind: 'response', response })
-      } else if (message.kind === 'notHeld') settle(message.id, { kind: 'notHeld' })
-      else settle(message.id, { kind: 'rejected', why: message.why })
-    },
   }
 }

@@ -12,7 +12,7 @@ import type { Connection } from '#io/net/transport.ts'
 import { encodeMember } from '#link/codec/hello.ts'
 import { encodeToCaller, HEARTBEATS_FOR_OPERATORS, STATUS_INTERVAL_MS } from '#link/codec/link.ts'
 import { LINK_VERSIONS, RECORD_VERSIONS_READ, STATE_VERSIONS } from '#net/versions.ts'
-import { type LinkCaller, createLinkCaller } from './caller.ts'
+import { LinkCaller } from './caller.ts'
 import { linkServerLimits } from './limits.ts'
 import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
@@ -86,7 +86,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
       connection.close()
       return
     }
-    const caller = createLinkCaller(connection, name, {
+    const caller = new LinkCaller(connection, name, {
       ...deps,
       isDraining: () => draining !== undefined,
       onClose: () => callers.delete(caller),
