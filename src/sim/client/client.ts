@@ -20,126 +20,141 @@ export interface ClientFaults {
   loseBlocksChance: number
 }
 
-export interface SimClient {
-  readonly url: string
-  readonly faults: ClientFaults
-  readonly program: Program
-  head(): BuiltBlock
-  /** Reports whether the client has ever received this transaction. */
-  hasReceived(hash: string): boolean
-  /** Runs `callback` once, after the client sends its next response that contains a full block. */
-  afterNextBlockResponse(callback: () => void): void
+export interface SimClientDeps {
+  readonly consensus: Consensus
+  readonly network: Network
+  readonly random: Prng
+  readonly retainedStates: number
 }
 
 const BLOCKS_LOST_MAX = 8
 const UPDATE_INTERVAL_MS = 900
 const RECONNECT_MS_MAX = 1_200
 
-export function createSimClient(
-  index: number,
-  deps: {
-    readonly consensus: Consensus
-    readonly network: Network
-    readonly random: Prng
-    readonly retainedStates: number
-  },
-): SimClient {
-  const { consensus, network, random, retainedStates } = deps
-  const url = `ws://client-${index}:8546`
-  const faults: ClientFaults = {
+/** One execution client. It outlives the incarnations of its process, as a data directory does. */
+export class SimClient {
+  readonly url: string
+  readonly faults: ClientFaults = {
     importDelayMs: { min: 1, max: 30 },
     responseDelayMs: { min: 0.1, max: 1 },
     dropNotificationChance: 0,
     loseBlocksChance: 0.3,
   }
-  let view = consensus.view(index)
-  const known = new Set<string>()
-  const received = new Set<string>()
-  let onBlockResponse: (() => void) | undefined
-  let onUpdate: (() => void) | undefined
-  consensus.onUpdate((client) => {
-    if (client === index) onUpdate?.()
-  })
-  const importView = (next: ClientView): void => {
-    view = next
-    for (let at: BuiltBlock | undefined = next.head; at !== undefined && !known.has(at.hash); at = at.parent)
-      known.add(at.hash)
+  readonly #index: number
+  readonly #deps: SimClientDeps
+  readonly #known = new Set<string>()
+  readonly #received = new Set<string>()
+  #view: ClientView
+  #onBlockResponse: (() => void) | undefined
+  #onUpdate: (() => void) | undefined
+
+  constructor(index: number, deps: SimClientDeps) {
+    this.url = `ws://client-${index}:8546`
+    this.#index = index
+    this.#deps = deps
+    this.#view = deps.consensus.view(index)
+    deps.consensus.onUpdate((client) => {
+      if (client === index) this.#onUpdate?.()
+    })
+    this.#import(this.#view)
   }
-  importView(view)
-  const loseBlocks = (incarnation: Incarnation): void => {
-    const { head, finalized } = view
+
+  head(): BuiltBlock {
+    return this.#view.head
+  }
+
+  /** Reports whether the client has ever received this transaction. */
+  hasReceived(hash: string): boolean {
+    return this.#received.has(hash)
+  }
+
+  /** Runs `callback` once, after the client sends its next response that contains a full block. */
+  afterNextBlockResponse(callback: () => void): void {
+    this.#onBlockResponse = callback
+  }
+
+  readonly program: Program = (incarnation) => {
+    if (incarnation.number > 1 && this.#deps.random.chance(this.faults.loseBlocksChance))
+      this.#loseBlocks(incarnation)
+    const subscribers = new Set<ConnectionEnd<string>>()
+    this.#followConsensus(incarnation, subscribers)
+    this.#serve(incarnation, subscribers)
+    const { promise, resolve } = Promise.withResolvers<void>()
+    incarnation.signal.addEventListener('abort', () => resolve(), { once: true })
+    return promise
+  }
+
+  #followConsensus(incarnation: Incarnation, subscribers: ReadonlySet<ConnectionEnd<string>>): void {
+    const { consensus, random } = this.#deps
+    const update = (): void => {
+      const before = this.#view
+      const next = consensus.view(this.#index)
+      if (next.head === before.head && next.safe === before.safe && next.finalized === before.finalized)
+        return
+      this.#import(next)
+      if (next.head !== before.head && !random.chance(this.faults.dropNotificationChance))
+        notifySubscribers(subscribers, next.head)
+    }
+    const scheduleUpdate = (): void =>
+      void incarnation.after(between(this.faults.importDelayMs, random), update)
+    incarnation.onEnd(() => {
+      if (this.#onUpdate === scheduleUpdate) this.#onUpdate = undefined
+    })
+    // A consensus client repeats its fork choice updates. After a restart it takes a while to reconnect.
+    const repeatUpdate = (): void => {
+      this.#onUpdate = scheduleUpdate
+      scheduleUpdate()
+      incarnation.after(UPDATE_INTERVAL_MS, repeatUpdate)
+    }
+    if (incarnation.number === 1) repeatUpdate()
+    else incarnation.after(random.between(0, RECONNECT_MS_MAX), repeatUpdate)
+  }
+
+  #serve(incarnation: Incarnation, subscribers: Set<ConnectionEnd<string>>): void {
+    const { consensus, network, random, retainedStates } = this.#deps
+    // The transaction pool belongs to this incarnation, so a restart empties it.
+    const pending = new Set<string>()
+    const pool: TxPool = {
+      has: (hash) => pending.has(hash),
+      add: (hash) => {
+        pending.add(hash)
+        this.#received.add(hash)
+      },
+    }
+    const known = (hash: string): BuiltBlock | undefined =>
+      this.#known.has(hash) ? consensus.block(hash) : undefined
+    const respond = (end: ConnectionEnd<string>, text: string): void => {
+      const { response, subscribes } = handleRpc(text, { view: this.#view, retainedStates, pool, known })
+      if (subscribes) subscribers.add(end)
+      end.send(response, response.length)
+      if (this.#onBlockResponse === undefined || !isFullBlockRequest(text)) return
+      this.#onBlockResponse()
+      this.#onBlockResponse = undefined
+    }
+    network.listen<string>(incarnation, this.url, (end) => {
+      end.onLost(() => subscribers.delete(end))
+      end.onMessage((text) => {
+        incarnation.after(between(this.faults.responseDelayMs, random), () => respond(end, text))
+      })
+    })
+  }
+
+  #import(view: ClientView): void {
+    this.#view = view
+    for (let at: BuiltBlock | undefined = view.head; at && !this.#known.has(at.hash); at = at.parent)
+      this.#known.add(at.hash)
+  }
+
+  #loseBlocks(incarnation: Incarnation): void {
+    const { consensus, random } = this.#deps
+    const { head, finalized } = this.#view
     const lost = Math.min(random.between(1, BLOCKS_LOST_MAX), head.number - finalized.number)
     const back = ancestor(head, lost)
     // Drop blocks on other branches too, because a client never has a block without its parent.
-    for (const hash of known) if ((consensus.block(hash)?.number ?? 0) > back.number) known.delete(hash)
-    view = { head: back, safe: finalized, finalized }
+    for (const hash of this.#known)
+      if ((consensus.block(hash)?.number ?? 0) > back.number) this.#known.delete(hash)
+    this.#view = { head: back, safe: finalized, finalized }
     incarnation.log.warn('lost recent blocks on restart', { head: describe(back) })
-  }
-
-  return {
-    url,
-    faults,
-    head: () => view.head,
-    hasReceived: (hash) => received.has(hash),
-    afterNextBlockResponse(callback) {
-      onBlockResponse = callback
-    },
-    program(incarnation) {
-      if (incarnation.number > 1 && random.chance(faults.loseBlocksChance)) loseBlocks(incarnation)
-      const subscribers = new Set<ConnectionEnd<string>>()
-      // The transaction pool belongs to this incarnation, so a restart empties it.
-      const pending = new Set<string>()
-      const pool: TxPool = {
-        has: (hash) => pending.has(hash),
-        add(hash) {
-          pending.add(hash)
-          received.add(hash)
-        },
-      }
-      const applyUpdate = (): void => {
-        const before = view.head
-        importView(consensus.view(index))
-        if (view.head !== before && !random.chance(faults.dropNotificationChance))
-          notifySubscribers(subscribers, view.head)
-      }
-      const scheduleUpdate = (): void =>
-        void incarnation.after(between(faults.importDelayMs, random), () => {
-          const { head, safe, finalized } = consensus.view(index)
-          if (head !== view.head || safe !== view.safe || finalized !== view.finalized) applyUpdate()
-        })
-      incarnation.onEnd(() => {
-        if (onUpdate === scheduleUpdate) onUpdate = undefined
-      })
-      // A consensus client repeats its fork choice updates. After a restart it takes a while to reconnect.
-      const repeatUpdate = (): void => {
-        onUpdate = scheduleUpdate
-        scheduleUpdate()
-        incarnation.after(UPDATE_INTERVAL_MS, repeatUpdate)
-      }
-      if (incarnation.number === 1) repeatUpdate()
-      else incarnation.after(random.between(0, RECONNECT_MS_MAX), repeatUpdate)
-      network.listen<string>(incarnation, url, (end) => {
-        end.onLost(() => subscribers.delete(end))
-        end.onMessage((text) => {
-          incarnation.after(between(faults.responseDelayMs, random), () => {
-            const ofHash = (hash: string): BuiltBlock | undefined =>
-              known.has(hash) ? consensus.block(hash) : undefined
-            const { response, subscribes } = handleRpc(text, {
-              ...{ view, retainedStates, pool },
-              known: ofHash,
-            })
-            if (subscribes) subscribers.add(end)
-            end.send(response, response.length)
-            if (onBlockResponse === undefined || !isFullBlockRequest(text)) return
-            onBlockResponse()
-            onBlockResponse = undefined
-          })
-        })
-      })
-      const { promise, resolve } = Promise.withResolvers<void>()
-      incarnation.signal.addEventListener('abort', () => resolve(), { once: true })
-      return promise
-    },
   }
 }
 

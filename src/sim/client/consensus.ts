@@ -7,6 +7,7 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
+import type { Prng } from '#lib/prng.ts'
 import type { World } from '#sim/world/world.ts'
 import type { BlockBuilder, BuiltBlock } from './block-builder.ts'
 
@@ -38,26 +39,6 @@ export interface Depths {
   readonly finalityLagMax?: number
 }
 
-export interface Consensus {
-  start(): void
-  /** Ends reorgs and splits. The remaining branch grows by one block every `blockMs`. */
-  settle(blockMs: number): void
-  /** Stops block production. */
-  stop(): void
-  canonical(): ClientView
-  /**
-   * Reports whether the block is canonical and was the safe block at some point. After the chain leaves a
-   * branch and returns to it, the safe block may be lower than before.
-   */
-  wasSafe(hash: string): boolean
-  /** Returns the highest block number on any branch so far. */
-  highest(): number
-  view(client: number): ClientView
-  onUpdate(listener: (client: number) => void): void
-  /** Looks up any block of this run by hash. */
-  block(hash: string): BuiltBlock | undefined
-}
-
 export const SHALLOW: Depths = { reorgMax: 8, finalityLag: { min: 2, max: 9 }, initialBlocks: 0 }
 export const DEEP: Depths = { reorgMax: 64, finalityLag: { min: 48, max: 72 }, initialBlocks: 66 }
 /**
@@ -75,135 +56,205 @@ interface Branch {
   tip: BuiltBlock
 }
 
-export function createConsensus(options: ConsensusOptions, builder: BlockBuilder, world: World): Consensus {
-  const random = world.random.child('consensus')
-  const blocks = new Map<string, BuiltBlock>([[builder.first.hash, builder.first]])
-  const listeners: ((client: number) => void)[] = []
-  const main: Branch = { tip: builder.first }
-  let other: (Branch & { readonly clients: ReadonlySet<number>; slotsLeft: number }) | undefined
-  let safe = builder.first
-  const everSafe = new Set<BuiltBlock>()
-  let finalized = builder.first
-  const { depths } = options
-  const { finalityLagMax = Number.POSITIVE_INFINITY } = depths
-  let { blockMs } = options
-  let highest = 0
-  let mode: 'unstable' | 'settled' | 'stopped' = 'unstable'
+export class Consensus {
+  readonly #options: ConsensusOptions
+  readonly #builder: BlockBuilder
+  readonly #world: World
+  readonly #random: Prng
+  readonly #blocks: Map<string, BuiltBlock>
+  readonly #listeners: ((client: number) => void)[] = []
+  readonly #main: Branch
+  #other: (Branch & { readonly clients: ReadonlySet<number>; slotsLeft: number }) | undefined
+  #safe: BuiltBlock
+  readonly #everSafe = new Set<BuiltBlock>()
+  #finalized: BuiltBlock
+  #blockMs: number
+  #highest = 0
+  #mode: 'unstable' | 'settled' | 'stopped' = 'unstable'
 
-  const grow = (branch: Branch): void => {
-    branch.tip = builder.next(branch.tip, random, blockMs)
-    highest = Math.max(highest, branch.tip.number)
-    blocks.set(branch.tip.hash, branch.tip)
+  constructor(options: ConsensusOptions, builder: BlockBuilder, world: World) {
+    this.#options = options
+    this.#builder = builder
+    this.#world = world
+    this.#blockMs = options.blockMs
+    this.#random = world.random.child('consensus')
+    this.#blocks = new Map<string, BuiltBlock>([[builder.first.hash, builder.first]])
+    this.#main = { tip: builder.first }
+    this.#safe = builder.first
+    this.#finalized = builder.first
+    for (let i = 0; i < options.depths.initialBlocks; i++) this.#grow(this.#main)
+    if (this.#isFinalityLate()) this.#finalize()
+    this.#safe = this.#finalized
   }
-  const notifyClients = (): void => {
-    for (let client = 0; client < options.clients; client++)
-      for (const listener of listeners) listener(client)
+
+  start(): void {
+    this.#scheduleSlot(this.#blockMs)
   }
+
+  /** Ends reorgs and splits. The remaining branch grows by one block every `blockMs`. */
+  settle(blockMs: number): void {
+    this.#blockMs = blockMs
+    if (this.#other !== undefined) this.#endSplit()
+    this.#mode = 'settled'
+    this.#notifyClients()
+  }
+
+  /** Stops block production. */
+  stop(): void {
+    this.#mode = 'stopped'
+  }
+
+  canonical(): ClientView {
+    return this.#viewOf(this.#main)
+  }
+
+  /**
+   * Reports whether the block is canonical and was the safe block at some point. After the chain leaves a
+   * branch and returns to it, the safe block may be lower than before.
+   */
+  wasSafe(hash: string): boolean {
+    const block = this.#blocks.get(hash)
+    return (
+      block !== undefined && this.#everSafe.has(block) && ancestorAt(this.#main.tip, block.number) === block
+    )
+  }
+
+  /** Returns the highest block number on any branch so far. */
+  highest(): number {
+    return this.#highest
+  }
+
+  view(client: number): ClientView {
+    return this.#viewOf(this.#other?.clients.has(client) === true ? this.#other : this.#main)
+  }
+
+  onUpdate(listener: (client: number) => void): void {
+    this.#listeners.push(listener)
+  }
+
+  /** Looks up any block of this run by hash. Bound, because checkers take it as their block source. */
+  readonly block = (hash: string): BuiltBlock | undefined => this.#blocks.get(hash)
+
+  #scheduleSlot(delayMs: number): void {
+    this.#world.scheduler.after(delayMs, undefined, () => this.#slot())
+  }
+
+  #slot(): void {
+    if (this.#mode === 'stopped') return
+    if (this.#mode === 'unstable') this.#unstableSlot()
+    else this.#grow(this.#main)
+    if (this.#random.chance(this.#options.finalize) || this.#isFinalityLate()) this.#finalize()
+    this.#moveSafe()
+    this.#world.trace.line(
+      'chain',
+      `head ${describe(this.#main.tip)}, safe ${this.#safe.number}, finalized ${this.#finalized.number}`,
+    )
+    this.#notifyClients()
+    this.#scheduleSlot(this.#blockMs * (0.7 + 0.6 * this.#random.unit()))
+  }
+
+  #unstableSlot(): void {
+    if (this.#other !== undefined) {
+      if (--this.#other.slotsLeft < 0) return this.#endSplit()
+      this.#grow(this.#main)
+      if (this.#random.chance(0.7)) this.#grow(this.#other)
+      // Both branches drew the same blocks, so the split is over.
+      if (this.#other.tip === this.#main.tip) this.#other = undefined
+      return
+    }
+    if (this.#random.chance(this.#options.missed)) return
+    if (this.#depthMax() > 0 && this.#random.chance(this.#options.reorg)) this.#reorg()
+    else if (this.#depthMax() > 0 && this.#options.clients > 1 && this.#random.chance(this.#options.split))
+      this.#startSplit()
+    else this.#grow(this.#main)
+  }
+
+  #reorg(): void {
+    const depth = this.#random.between(1, this.#depthMax())
+    const length = Math.max(1, depth + this.#random.between(-2, 2))
+    this.#main.tip = this.#branchOff(depth, length)
+    this.#world.trace.line(
+      'chain',
+      `reorg replaces ${depth} blocks with ${length}: ${describe(this.#main.tip)}`,
+    )
+  }
+
+  #startSplit(): void {
+    const clients = new Set<number>()
+    for (let client = 0; client < this.#options.clients; client++)
+      if (this.#random.chance(0.5)) clients.add(client)
+    const depth = this.#random.between(0, Math.min(2, this.#depthMax()))
+    this.#other = { tip: this.#main.tip, clients, slotsLeft: this.#random.between(1, SPLIT_SLOTS_MAX) }
+    if (depth > 0) this.#other.tip = this.#branchOff(depth, this.#random.between(1, depth))
+    this.#world.trace.line(
+      'chain',
+      `clients ${[...clients].join(', ')} follow another branch: ${describe(this.#other.tip)}`,
+    )
+  }
+
+  #endSplit(): void {
+    if (
+      this.#other !== undefined &&
+      (this.#other.tip.number > this.#main.tip.number || this.#random.chance(0.4))
+    )
+      this.#main.tip = this.#other.tip
+    this.#other = undefined
+    this.#world.trace.line('chain', `all clients follow one branch: ${describe(this.#main.tip)}`)
+  }
+
+  #finalize(): void {
+    const lowest =
+      this.#other === undefined ? this.#main.tip : commonAncestor(this.#main.tip, this.#other.tip)
+    const { min, max } = this.#options.depths.finalityLag
+    const to = ancestor(lowest, Math.min(lowest.number, this.#random.between(min, max)))
+    if (to.number > this.#finalized.number) this.#finalized = to
+  }
+
+  #isFinalityLate(): boolean {
+    const { finalityLagMax = Number.POSITIVE_INFINITY } = this.#options.depths
+    return this.#main.tip.number - this.#finalized.number > finalityLagMax
+  }
+
+  #moveSafe(): void {
+    const { tip } = this.#main
+    const candidate = ancestor(tip, this.#random.between(0, Math.min(3, tip.number - this.#finalized.number)))
+    // A client's safe block decreases only when its branch is reorged.
+    if (candidate.number > this.#safe.number || ancestorAt(tip, this.#safe.number) !== this.#safe)
+      this.#safe = candidate
+    this.#everSafe.add(this.#safe)
+  }
+
+  #grow(branch: Branch): void {
+    branch.tip = this.#builder.next(branch.tip, this.#random, this.#blockMs)
+    this.#highest = Math.max(this.#highest, branch.tip.number)
+    this.#blocks.set(branch.tip.hash, branch.tip)
+  }
+
+  #notifyClients(): void {
+    for (let client = 0; client < this.#options.clients; client++)
+      for (const listener of this.#listeners) listener(client)
+  }
+
   /** Builds a branch of `length` blocks that forks `depth` blocks below the main tip. */
-  const branchOff = (depth: number, length: number): BuiltBlock => {
-    const branch: Branch = { tip: ancestor(main.tip, depth) }
-    const instead = depth === 0 ? undefined : ancestor(main.tip, depth - 1)
+  #branchOff(depth: number, length: number): BuiltBlock {
+    const branch: Branch = { tip: ancestor(this.#main.tip, depth) }
+    const instead = depth === 0 ? undefined : ancestor(this.#main.tip, depth - 1)
     const fork = branch.tip
     do {
       branch.tip = fork
-      grow(branch)
+      this.#grow(branch)
     } while (branch.tip === instead)
-    for (let i = 1; i < length; i++) grow(branch)
+    for (let i = 1; i < length; i++) this.#grow(branch)
     return branch.tip
   }
-  const depthMax = (): number => Math.min(depths.reorgMax, main.tip.number - finalized.number)
 
-  const reorg = (): void => {
-    const depth = random.between(1, depthMax())
-    const length = Math.max(1, depth + random.between(-2, 2))
-    main.tip = branchOff(depth, length)
-    world.trace.line('chain', `reorg replaces ${depth} blocks with ${length}: ${describe(main.tip)}`)
-  }
-  const startSplit = (): void => {
-    const clients = new Set<number>()
-    for (let client = 0; client < options.clients; client++) if (random.chance(0.5)) clients.add(client)
-    const depth = random.between(0, Math.min(2, depthMax()))
-    other = { tip: main.tip, clients, slotsLeft: random.between(1, SPLIT_SLOTS_MAX) }
-    if (depth > 0) other.tip = branchOff(depth, random.between(1, depth))
-    world.trace.line(
-      'chain',
-      `clients ${[...clients].join(', ')} follow another branch: ${describe(other.tip)}`,
-    )
-  }
-  const endSplit = (): void => {
-    if (other !== undefined && (other.tip.number > main.tip.number || random.chance(0.4)))
-      main.tip = other.tip
-    other = undefined
-    world.trace.line('chain', `all clients follow one branch: ${describe(main.tip)}`)
-  }
-  const finalize = (): void => {
-    const lowest = other === undefined ? main.tip : commonAncestor(main.tip, other.tip)
-    const to = ancestor(
-      lowest,
-      Math.min(lowest.number, random.between(depths.finalityLag.min, depths.finalityLag.max)),
-    )
-    if (to.number > finalized.number) finalized = to
-  }
-  const isFinalityLate = (): boolean => main.tip.number - finalized.number > finalityLagMax
-  const unstableSlot = (): void => {
-    if (other !== undefined) {
-      if (--other.slotsLeft < 0) return endSplit()
-      grow(main)
-      if (random.chance(0.7)) grow(other)
-      // Both branches drew the same blocks, so the split is over.
-      if (other.tip === main.tip) other = undefined
-      return
-    }
-    if (random.chance(options.missed)) return
-    if (depthMax() > 0 && random.chance(options.reorg)) reorg()
-    else if (depthMax() > 0 && options.clients > 1 && random.chance(options.split)) startSplit()
-    else grow(main)
-  }
-  const slot = (): void => {
-    if (mode === 'stopped') return
-    if (mode === 'unstable') unstableSlot()
-    else grow(main)
-    if (random.chance(options.finalize) || isFinalityLate()) finalize()
-    const candidate = ancestor(main.tip, random.between(0, Math.min(3, main.tip.number - finalized.number)))
-    // A client's safe block decreases only when its branch is reorged.
-    if (candidate.number > safe.number || ancestorAt(main.tip, safe.number) !== safe) safe = candidate
-    everSafe.add(safe)
-    world.trace.line(
-      'chain',
-      `head ${describe(main.tip)}, safe ${safe.number}, finalized ${finalized.number}`,
-    )
-    notifyClients()
-    world.scheduler.after(blockMs * (0.7 + 0.6 * random.unit()), undefined, slot)
-  }
-  const viewOf = (branch: Branch): ClientView => {
-    const isOn = ancestorAt(branch.tip, safe.number) === safe
-    return { head: branch.tip, safe: isOn ? safe : finalized, finalized }
+  #depthMax(): number {
+    return Math.min(this.#options.depths.reorgMax, this.#main.tip.number - this.#finalized.number)
   }
 
-  for (let i = 0; i < depths.initialBlocks; i++) grow(main)
-  if (isFinalityLate()) finalize()
-  safe = finalized
-
-  return {
-    start: () => void world.scheduler.after(blockMs, undefined, slot),
-    settle(nextMs) {
-      blockMs = nextMs
-      if (other !== undefined) endSplit()
-      mode = 'settled'
-      notifyClients()
-    },
-    stop() {
-      mode = 'stopped'
-    },
-    canonical: () => viewOf(main),
-    wasSafe(hash) {
-      const block = blocks.get(hash)
-      return block !== undefined && everSafe.has(block) && ancestorAt(main.tip, block.number) === block
-    },
-    highest: () => highest,
-    view: (client) => viewOf(other?.clients.has(client) === true ? other : main),
-    onUpdate: (listener) => void listeners.push(listener),
-    block: (hash) => blocks.get(hash),
+  #viewOf(branch: Branch): ClientView {
+    const isOn = ancestorAt(branch.tip, this.#safe.number) === this.#safe
+    return { head: branch.tip, safe: isOn ? this.#safe : this.#finalized, finalized: this.#finalized }
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import type { Gateway } from '#gateway/gateway.ts'
 import type { BlockBuilder } from '#sim/client/block-builder.ts'
-import { createSimClient, type SimClient } from '#sim/client/client.ts'
+import { SimClient } from '#sim/client/client.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
 import { RETAINED_STATES } from '#sim/client/state-rpc.ts'
 import { SimStore } from '#sim/head-switch/store.ts'
@@ -78,82 +78,28 @@ export interface ClusterOptions {
   readonly isAttached: boolean
 }
 
-export function createCluster(
-  options: ClusterOptions,
-  parts: {
-    readonly world: World
-    readonly network: Network
-    readonly consensus: Consensus
-    readonly builder: BlockBuilder
-  },
-): Cluster {
-  const { world, network, consensus, builder } = parts
-  const genesis = options.isAttached ? undefined : builder.genesis
+export interface ClusterDeps {
+  readonly world: World
+  readonly network: Network
+  readonly consensus: Consensus
+  readonly builder: BlockBuilder
+}
+
+export function createCluster(options: ClusterOptions, deps: ClusterDeps): Cluster {
+  const { world, network, consensus } = deps
   const retainedStates = options.isAttached ? RETAINED_STATES : Number.POSITIVE_INFINITY
   const monitor = createFeedMonitor(world)
   const feedDisk = createSimDisk(world.random.child('feed disk'))
   const feed = new SimProcess('feed', world, feedHostProgram({ disk: feedDisk, network, monitor }))
   const clients = times(options.masters, (i) => {
-    const client = createSimClient(i, {
+    const client = new SimClient(i, {
       ...{ consensus, network, retainedStates },
       random: world.random.child(`client ${i}`),
     })
     return { client, process: new SimProcess(`client-${i}`, world, client.program) }
   })
-  const createStatefulProcess = (
-    name: string,
-    trie: boolean,
-    program: (disk: StoreDisk, faults: StoreFaults) => ReturnType<typeof masterProgram>,
-  ) => {
-    const disk = createStoreDisk()
-    const faults: StoreFaults = { killAtCommit: 0, killInSwitch: 0, full: false }
-    return { disk, faults, trie, process: new SimProcess(name, world, program(disk, faults)) }
-  }
-  const { dishonesty } = options
-  const urlOf = (i: number): string => (clients[i % clients.length] as (typeof clients)[number]).client.url
-  const masters = times(options.masters, (i) => {
-    const trie = options.tries?.masters[i] === true
-    return createStatefulProcess(`master-${i}`, trie, (disk, faults) =>
-      masterProgram({
-        trie,
-        clientUrl: urlOf(i),
-        clientId: urlOf(i === dishonesty?.masterIndex ? i + 1 : i),
-        agree: dishonesty?.quorum,
-        forgeFrom: i === dishonesty?.masterIndex ? dishonesty.from : undefined,
-        heartbeatMs: options.heartbeatMs,
-        partBytesMax: options.partBytesMax,
-        genesis,
-        network,
-        disk,
-        faults,
-        random: world.random.child(`master disk ${i}`),
-        datadir: createSimDisk(world.random.child(`master folder ${i}`)),
-        wrapLog: monitor.wrap,
-      }),
-    )
-  })
-  const replicas = times(options.replicas, (i) => {
-    const trie = options.tries?.replicas[i] === true
-    const corruption = createCorruption()
-    const base = createStoreDisk()
-    if (options.isAttached && world.random.child(`old base ${i}`).chance(0.5)) seedStaleBase(base)
-    const made = createStatefulProcess(`replica-${i}`, trie, (disk, faults) =>
-      replicaProgram({
-        corruption,
-        trie,
-        base,
-        masters: masters.map(({ process }) => process.name),
-        streams: options.streams,
-        horizonBlocks: options.horizonBlocks,
-        genesis,
-        network,
-        disk,
-        faults,
-        random: world.random.child(`replica disk ${i}`),
-      }),
-    )
-    return { ...made, base, corruption }
-  })
+  const masters = createMasters(options, { ...deps, clients, monitor })
+  const replicas = createReplicas(options, { ...deps, masters })
   const running: Gateway[] = []
   const store = new SimStore(world)
   const gateways = times(
@@ -194,13 +140,81 @@ export function createCluster(
     streams: options.streams,
     horizonBlocks: options.horizonBlocks,
     isAttached: options.isAttached,
-    dishonesty,
+    dishonesty: options.dishonesty,
     runningGateway: (index = 0) => (gateways[index]?.isUp() ? running[index] : undefined),
     start() {
       auditor.start()
       for (const process of processes) process.start()
     },
   }
+}
+
+function createMasters(
+  options: ClusterOptions,
+  deps: ClusterDeps & Pick<Cluster, 'clients' | 'monitor'>,
+): StatefulProcess[] {
+  const { world, network, builder, clients, monitor } = deps
+  const genesis = options.isAttached ? undefined : builder.genesis
+  const { dishonesty } = options
+  const urlOf = (i: number): string => (clients[i % clients.length] as (typeof clients)[number]).client.url
+  return times(options.masters, (i) => {
+    const trie = options.tries?.masters[i] === true
+    return createStatefulProcess(`master-${i}`, { world, trie }, (disk, faults) =>
+      masterProgram({
+        trie,
+        clientUrl: urlOf(i),
+        clientId: urlOf(i === dishonesty?.masterIndex ? i + 1 : i),
+        agree: dishonesty?.quorum,
+        forgeFrom: i === dishonesty?.masterIndex ? dishonesty.from : undefined,
+        heartbeatMs: options.heartbeatMs,
+        partBytesMax: options.partBytesMax,
+        genesis,
+        network,
+        disk,
+        faults,
+        random: world.random.child(`master disk ${i}`),
+        datadir: createSimDisk(world.random.child(`master folder ${i}`)),
+        wrapLog: monitor.wrap,
+      }),
+    )
+  })
+}
+
+function createReplicas(options: ClusterOptions, deps: ClusterDeps & Pick<Cluster, 'masters'>): Replica[] {
+  const { world, network, builder, masters } = deps
+  const genesis = options.isAttached ? undefined : builder.genesis
+  return times(options.replicas, (i) => {
+    const trie = options.tries?.replicas[i] === true
+    const corruption = createCorruption()
+    const base = createStoreDisk()
+    if (options.isAttached && world.random.child(`old base ${i}`).chance(0.5)) seedStaleBase(base)
+    const made = createStatefulProcess(`replica-${i}`, { world, trie }, (disk, faults) =>
+      replicaProgram({
+        corruption,
+        trie,
+        base,
+        masters: masters.map(({ process }) => process.name),
+        streams: options.streams,
+        horizonBlocks: options.horizonBlocks,
+        genesis,
+        network,
+        disk,
+        faults,
+        random: world.random.child(`replica disk ${i}`),
+      }),
+    )
+    return { ...made, base, corruption }
+  })
+}
+
+function createStatefulProcess(
+  name: string,
+  { world, trie }: { readonly world: World; readonly trie: boolean },
+  program: (disk: StoreDisk, faults: StoreFaults) => ReturnType<typeof masterProgram>,
+): StatefulProcess {
+  const disk = createStoreDisk()
+  const faults: StoreFaults = { killAtCommit: 0, killInSwitch: 0, full: false }
+  return { disk, faults, trie, process: new SimProcess(name, world, program(disk, faults)) }
 }
 
 function times<T>(count: number, make: (i: number) => T): T[] {

@@ -44,12 +44,12 @@ function gatewayDivergence(cluster: Cluster, index: number, hash: string): strin
  * Reports whether any replica's head is on a branch that the execution clients have abandoned. If they have
  * pruned the state at the fork point, the feed resumes only once a block above that branch is finalized.
  */
-export function hasNonCanonicalHead({ replicas }: Cluster, { canonical }: Consensus): boolean {
+export function hasNonCanonicalHead({ replicas }: Cluster, consensus: Consensus): boolean {
   return replicas.some(({ disk }) => {
     const store = openStore(disk.kv, { compress: noCompression })
     if (store.identity() === undefined) return false
     const { heads, release } = store.snapshot()
     release()
-    return ancestorAt(canonical().head, heads.head.number)?.hash !== heads.head.hash
+    return ancestorAt(consensus.canonical().head, heads.head.number)?.hash !== heads.head.hash
   })
 }

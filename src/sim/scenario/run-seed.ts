@@ -7,19 +7,26 @@
  * identical is compared. The first violation ends the run.
  */
 import { type BlockBuilder, createBlockBuilder, type StateRoots } from '#sim/client/block-builder.ts'
-import { createConsensus, DEEP, describe, SHORT_HISTORY, SHALLOW } from '#sim/client/consensus.ts'
+import {
+  Consensus,
+  type ConsensusOptions,
+  DEEP,
+  describe,
+  SHORT_HISTORY,
+  SHALLOW,
+} from '#sim/client/consensus.ts'
 import { createGenesis } from '#sim/client/genesis.ts'
-import { createCluster } from '#sim/cluster/cluster.ts'
-import { drawDishonesty } from '#sim/fault/dishonest-master.ts'
+import { type Cluster, createCluster } from '#sim/cluster/cluster.ts'
+import { type Dishonesty, drawDishonesty } from '#sim/fault/dishonest-master.ts'
 import { createFaultPlan } from '#sim/fault/plan.ts'
 import { probabilitiesOf } from '#sim/fault/probabilities.ts'
 import { createMaintenanceMonitor } from '#sim/checker/exclusive-maintenance.ts'
-import { createNetwork } from '#sim/net/network.ts'
+import { createNetwork, type Network } from '#sim/net/network.ts'
 import { fencingProgram, operatorProgram } from '#sim/user/operator.ts'
 import { userProgram } from '#sim/user/user.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import type { Violation } from '#sim/world/violation.ts'
-import { createWorld } from '#sim/world/world.ts'
+import { createWorld, type World } from '#sim/world/world.ts'
 import { createCheckers } from './checkers.ts'
 import { findUnconverged, hasNonCanonicalHead } from './convergence.ts'
 import { drawBlocksBefore, drawSizes, drawTries, faultsMsOf, type ScenarioOptions } from './options.ts'
@@ -81,6 +88,39 @@ export async function runSeed(
   parts: { readonly drive: Driver; readonly verbosity: 'short' | 'full' },
 ): Promise<SeedRun> {
   const world = createWorld(seed, parts.verbosity)
+  const simulation = createSimulation(options, world)
+  const { consensus, cluster, checkers, faults, users, operators } = simulation
+  const runner = createRunner(world, parts.drive)
+  const sample = (): void => {
+    checkers.onSample()
+    world.scheduler.after(SAMPLE_MS, undefined, sample)
+  }
+
+  world.trace.line('world', simulation.summary)
+  cluster.start()
+  for (const user of [...users, ...operators.processes]) user.start()
+  consensus.start()
+  faults.start()
+  sample()
+  await runner.runUntil(faultsMsOf(options))
+  if (world.violation() === undefined) await recover(simulation, runner)
+  return {
+    seed,
+    violation: world.violation(),
+    trace: world.trace.lines(),
+    turns: world.scheduler.turns(),
+    virtualMs: world.scheduler.nowMs(),
+    blocks: consensus.canonical().head.number,
+    responses: checkers.responses(),
+    onDemandReads: checkers.onDemandReads(),
+    maintenances: operators.maintenance.count(),
+  }
+}
+
+type Simulation = ReturnType<typeof createSimulation>
+
+/** Draws the scenario's parameters, and creates its processes, checkers and faults without starting them. */
+function createSimulation(options: ScenarioOptions, world: World) {
   const sizes = drawSizes(options, world.random.child('sizes'))
   const tries = drawTries(options, sizes, world.random.child('tries'))
   const blocksBefore = drawBlocksBefore(options, tries, world.random.child('attaching'))
@@ -92,22 +132,13 @@ export async function runSeed(
   const builder = builderOf(tries === undefined && !isAttached ? 'fake' : 'true')
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
   const network = createNetwork(world)
-  const { reorg, split } = probabilities
   const isDeep = options.scenario === 'deep-reorgs'
-  const consensus = createConsensus(
+  const consensus = new Consensus(
     {
       blockMs: sizes.blockMs,
       clients: sizes.masters,
-      reorg: dishonesty?.quorum === 1 ? reorg / 5 : reorg, // fewer reorgs, or they would remove the forged blocks before the fence
-      split,
-      missed: 0.1,
-      finalize: dishonesty?.quorum === 1 ? 0 : 0.3,
-      depths:
-        blocksBefore === undefined
-          ? isDeep
-            ? DEEP
-            : SHALLOW
-          : { ...SHORT_HISTORY, initialBlocks: blocksBefore },
+      ...chancesOf(probabilities, dishonesty),
+      depths: depthsOf(options, blocksBefore),
     },
     builder,
     world,
@@ -126,8 +157,43 @@ export async function runSeed(
   )
   const checkers = createCheckers({ world, network, consensus, cluster }, builder.genesis, options.scenario)
   const faults = createFaultPlan(probabilities, { world, network, cluster })
-  const users = Array.from(
-    { length: options.users },
+  const users = createUsers(options.users, { world, network, consensus, cluster, checkers })
+  const operators = createOperators(options, { world, network, cluster })
+  const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to clients with ${blocksBefore} blocks` : ''}`
+  return { world, consensus, cluster, checkers, faults, users, operators, summary }
+}
+
+function chancesOf(
+  { reorg, split }: Pick<ConsensusOptions, 'reorg' | 'split'>,
+  dishonesty: Dishonesty | undefined,
+): Pick<ConsensusOptions, 'reorg' | 'split' | 'missed' | 'finalize'> {
+  // Fewer reorgs, or they would remove the forged blocks before the fence.
+  if (dishonesty?.quorum === 1) return { reorg: reorg / 5, split, missed: 0.1, finalize: 0 }
+  return { reorg, split, missed: 0.1, finalize: 0.3 }
+}
+
+function depthsOf(
+  { scenario }: ScenarioOptions,
+  blocksBefore: number | undefined,
+): ConsensusOptions['depths'] {
+  if (blocksBefore !== undefined) return { ...SHORT_HISTORY, initialBlocks: blocksBefore }
+  return scenario === 'deep-reorgs' ? DEEP : SHALLOW
+}
+
+interface ActorDeps {
+  readonly world: World
+  readonly network: Network
+  readonly cluster: Cluster
+}
+
+function createUsers(
+  count: number,
+  deps: ActorDeps & { readonly consensus: Consensus; readonly checkers: ReturnType<typeof createCheckers> },
+): SimProcess[] {
+  const { world, network, consensus, cluster, checkers } = deps
+  const { isAttached } = cluster
+  return Array.from(
+    { length: count },
     (_, i) =>
       new SimProcess(
         `user-${i}`,
@@ -145,9 +211,14 @@ export async function runSeed(
         }),
       ),
   )
+}
+
+/** Creates the operators that open maintenance windows or fence a dishonest master, if the scenario has any. */
+function createOperators(options: ScenarioOptions, { world, network, cluster }: ActorDeps) {
+  const { dishonesty } = cluster
   let isOver = false
   const maintenance = createMaintenanceMonitor(world, cluster.monitor)
-  const operators = (options.scenario === 'maintenance' ? cluster.masters : []).map((master, i) => {
+  const processes = (options.scenario === 'maintenance' ? cluster.masters : []).map((master, i) => {
     const client = (cluster.clients[i] as (typeof cluster.clients)[number]).process
     const program = operatorProgram({
       ...{ network, master: master.process.name, monitor: maintenance, isOver: () => isOver },
@@ -160,11 +231,22 @@ export async function runSeed(
   if (dishonesty !== undefined) {
     const masters = cluster.masters.map(({ process }) => process.name)
     const program = fencingProgram(dishonesty, { network, masters, onFenced: () => (needsFence = false) })
-    operators.push(new SimProcess('operator', world, program))
+    processes.push(new SimProcess('operator', world, program))
   }
+  return {
+    processes,
+    maintenance,
+    needsFence: () => needsFence,
+    /** Stops the operators from opening further maintenance windows. */
+    finish: () => void (isOver = true),
+  }
+}
+
+/** Creates the functions that advance virtual time. They stop at the first violation. */
+function createRunner(world: World, drive: Driver) {
   const runUntil = async (untilMs: number): Promise<void> => {
     try {
-      await parts.drive(() => world.violation() === undefined && world.scheduler.turn(untilMs))
+      await drive(() => world.violation() === undefined && world.scheduler.turn(untilMs))
     } catch (error) {
       // An uncaught exception would have ended a real process.
       world.violate(
@@ -173,34 +255,6 @@ export async function runSeed(
       )
     }
   }
-  const sample = (): void => {
-    checkers.onSample()
-    world.scheduler.after(SAMPLE_MS, undefined, sample)
-  }
-
-  world.trace.line(
-    'world',
-    `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to clients with ${blocksBefore} blocks` : ''}`,
-  )
-  cluster.start()
-  for (const user of [...users, ...operators]) user.start()
-  consensus.start()
-  faults.start()
-  sample()
-  await runUntil(faultsMsOf(options))
-  if (world.violation() === undefined) await heal()
-  return {
-    seed,
-    violation: world.violation(),
-    trace: world.trace.lines(),
-    turns: world.scheduler.turns(),
-    virtualMs: world.scheduler.nowMs(),
-    blocks: consensus.canonical().head.number,
-    responses: checkers.responses(),
-    onDemandReads: checkers.onDemandReads(),
-    maintenances: maintenance.count(),
-  }
-
   /**
    * Advances the simulation in steps while `shouldContinue` holds, starting at `fromMs` and for at most
    * `maxMs`.
@@ -216,55 +270,58 @@ export async function runSeed(
       await runUntil(atMs)
     }
   }
+  return { runUntil, runWhile }
+}
 
-  async function heal(): Promise<void> {
-    faults.heal()
-    isOver = true
-    consensus.settle(HEALED_BLOCK_MS)
-    await runWhile(() => needsFence, world.scheduler.nowMs(), CONVERGE_MS_MAX)
-    if (needsFence) world.violate('live', 'the dishonest master could not be fenced')
-    const highest = consensus.highest()
-    const healedMs = world.scheduler.nowMs() + HEALED_BLOCKS * HEALED_BLOCK_MS
-    await runUntil(healedMs)
-    // The chain must reach the highest announced block, because requests for a higher block get a retryable
-    // error.
-    const isLow = (): boolean => consensus.canonical().head.number < highest
-    await runWhile(
-      () => isLow() || (isAttached && hasNonCanonicalHead(cluster, consensus)),
-      healedMs,
-      GROWTH_MS_MAX,
-    )
-    consensus.stop()
-    const stopMs = world.scheduler.nowMs()
-    let unconverged: string | undefined
-    await runWhile(
-      () => (unconverged = findUnconverged(cluster, consensus)) !== undefined,
-      stopMs,
-      CONVERGE_MS_MAX,
-    )
-    if (unconverged !== undefined)
-      world.violate('live', `${unconverged}; the chain is at ${describe(consensus.canonical().head)}`)
-    let stalled: string | undefined
-    await runWhile(
-      () => (stalled = maintenance.pendingWork()) !== undefined,
-      world.scheduler.nowMs(),
-      CONVERGE_MS_MAX,
-    )
-    if (stalled !== undefined) world.violate('P6', stalled)
-    for (const operator of operators) operator.stop()
-    checkers.requireResponses()
-    await runUntil(world.scheduler.nowMs() + LIVENESS_CHECK_MS)
-    for (const user of users) user.stop()
-    const drainMs = world.scheduler.nowMs() + DRAIN_MS.min
-    await runUntil(drainMs)
-    await runWhile(() => checkers.hasPendingWork(), drainMs, DRAIN_MS.max)
-    // Masters keep sending heartbeats, so the auditor needs time to read the last acknowledged records.
-    await runWhile(
-      () => !cluster.monitor.isAuditorCaughtUp(),
-      world.scheduler.nowMs(),
-      AUDIT_MS_MAX,
-      AUDIT_STEP_MS,
-    )
-    if (world.violation() === undefined) checkers.onEnd()
-  }
+/** Runs the recovery phase: heals all faults, waits for convergence, and runs the final checks. */
+async function recover(simulation: Simulation, runner: ReturnType<typeof createRunner>): Promise<void> {
+  const { world, consensus, cluster, checkers, faults, users, operators } = simulation
+  faults.heal()
+  operators.finish()
+  consensus.settle(HEALED_BLOCK_MS)
+  await runner.runWhile(() => operators.needsFence(), world.scheduler.nowMs(), CONVERGE_MS_MAX)
+  if (operators.needsFence()) world.violate('live', 'the dishonest master could not be fenced')
+  const highest = consensus.highest()
+  const healedMs = world.scheduler.nowMs() + HEALED_BLOCKS * HEALED_BLOCK_MS
+  await runner.runUntil(healedMs)
+  // The chain must reach the highest announced block, because requests for a higher block get a retryable
+  // error.
+  const isLow = (): boolean => consensus.canonical().head.number < highest
+  await runner.runWhile(
+    () => isLow() || (cluster.isAttached && hasNonCanonicalHead(cluster, consensus)),
+    healedMs,
+    GROWTH_MS_MAX,
+  )
+  consensus.stop()
+  const stopMs = world.scheduler.nowMs()
+  let unconverged: string | undefined
+  await runner.runWhile(
+    () => (unconverged = findUnconverged(cluster, consensus)) !== undefined,
+    stopMs,
+    CONVERGE_MS_MAX,
+  )
+  if (unconverged !== undefined)
+    world.violate('live', `${unconverged}; the chain is at ${describe(consensus.canonical().head)}`)
+  let stalled: string | undefined
+  await runner.runWhile(
+    () => (stalled = operators.maintenance.pendingWork()) !== undefined,
+    world.scheduler.nowMs(),
+    CONVERGE_MS_MAX,
+  )
+  if (stalled !== undefined) world.violate('P6', stalled)
+  for (const operator of operators.processes) operator.stop()
+  checkers.requireResponses()
+  await runner.runUntil(world.scheduler.nowMs() + LIVENESS_CHECK_MS)
+  for (const user of users) user.stop()
+  const drainMs = world.scheduler.nowMs() + DRAIN_MS.min
+  await runner.runUntil(drainMs)
+  await runner.runWhile(() => checkers.hasPendingWork(), drainMs, DRAIN_MS.max)
+  // Masters keep sending heartbeats, so the auditor needs time to read the last acknowledged records.
+  await runner.runWhile(
+    () => !cluster.monitor.isAuditorCaughtUp(),
+    world.scheduler.nowMs(),
+    AUDIT_MS_MAX,
+    AUDIT_STEP_MS,
+  )
+  if (world.violation() === undefined) checkers.onEnd()
 }
