@@ -14,7 +14,7 @@ import type { WebSocketClient } from '#io/net/web-socket.ts'
 import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ClusterStatus, DevCapabilities } from './contract.ts'
-import { createViewModel } from './model/view-model.ts'
+import { ViewModel } from './model/view-model.ts'
 import { type ChainClient, followClient } from './source/client.ts'
 import { type FeedSource, followFeed } from './source/feed.ts'
 import { followGateway } from './source/gateway.ts'
@@ -69,7 +69,7 @@ export function followCluster(
   const epochOffsetMs = clock.wallMs() - clock.nowMs()
   // Unix time that stays monotonic even if the wall clock is adjusted.
   const time = (): number => Math.round((epochOffsetMs + clock.nowMs()) * 10) / 10
-  const model = createViewModel(subscribers.capabilities, time())
+  const model = new ViewModel(subscribers.capabilities, time())
   const follow = followMembers(
     {
       ...{ ...deps, secret: settings.secret },
@@ -103,7 +103,7 @@ export function followCluster(
           follow([...report.masters, ...report.replicas].map(({ address }) => address))
           update(() => model.onGatewayStatus(report, time()))
         },
-        onLost: () => update(model.onGatewayLost),
+        onLost: () => update(() => model.onGatewayLost()),
       },
       signal,
     ),
@@ -113,7 +113,7 @@ export function followCluster(
     scrapeMetrics(
       {
         ...{ addresses, readClient: deps.readClient, http, clock, isWatched: subscribers.isWatched },
-        onMetrics: model.onMetrics,
+        onMetrics: (summary) => model.onMetrics(summary),
       },
       signal,
     ),
@@ -126,7 +126,7 @@ export function followCluster(
   if (openLog !== undefined) {
     const onRecord: FeedSource['onRecord'] = (record) => update(() => model.onFeedRecord(record, time()))
     scope.spawn('follow the feed', (signal) =>
-      followFeed({ openLog, clock, log, onRecord, onLost: model.onFeedLost }, signal),
+      followFeed({ openLog, clock, log, onRecord, onLost: () => model.onFeedLost() }, signal),
     )
   }
   scope.spawn('refresh the verdict', async (signal) => {

@@ -44,19 +44,7 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
   const numbers = new Map<BlockHash, number>(
     frames.map(({ block: { header } }) => [header.hash, header.number]),
   )
-  /**
-   * Reads a block of the branch from memory, and an older block from the chain. Undefined above the branch's
-   * head.
-   */
-  const at = <T>(
-    number: number,
-    ofBranch: (frame: Frame) => T,
-    ofChain: (number: number) => T | undefined,
-  ): T | undefined => {
-    if (number < from) return ofChain(number)
-    const frame = frames[number - from]
-    return frame && ofBranch(frame)
-  }
+  const at = createReadAt(frames, from)
   const hashAt = (number: number): BlockHash | undefined =>
     at(number, ({ block }) => block.header.hash, snapshot.hashAt)
   let changedSlots: ChangedKeys['slots'] | undefined
@@ -106,6 +94,35 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
       if (below === undefined || number < from) return below
       return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
     },
+    ...blockReaders(snapshot, at),
+    ...receiptReaders(snapshot, at),
+    transaction: () => undefined,
+    indexed: Math.min(snapshot.indexed, from - 1),
+  }
+}
+
+/**
+ * Reads a block of the branch from memory, and an older block from the chain. Returns undefined above the
+ * branch's head.
+ */
+type ReadAt = <T>(
+  number: number,
+  ofBranch: (frame: Frame) => T,
+  ofChain: (number: number) => T | undefined,
+) => T | undefined
+
+/** @param from the number of the first frame's block */
+function createReadAt(frames: readonly Frame[], from: number): ReadAt {
+  return (number, ofBranch, ofChain) => {
+    if (number < from) return ofChain(number)
+    const frame = frames[number - from]
+    return frame && ofBranch(frame)
+  }
+}
+
+/** The snapshot's methods for block bodies. */
+function blockReaders(snapshot: Snapshot, at: ReadAt) {
+  return {
     block: (number) =>
       at(
         number,
@@ -150,6 +167,12 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         }),
         (n) => snapshot.logContext(n),
       ),
+  } satisfies Partial<Snapshot>
+}
+
+/** The snapshot's methods for receipts and logs. */
+function receiptReaders(snapshot: Snapshot, at: ReadAt) {
+  return {
     receipts: (number, readPace) => at(number, receiptsOf, (n) => snapshot.receipts(n, readPace)),
     gasUsed: (number) =>
       at(
@@ -169,15 +192,13 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         (frame) => receiptsOf(frame)[index] as StoredReceipt,
         (n) => snapshot.receipt(n, index, list),
       ),
-    transaction: () => undefined,
     logs: (number, visit) =>
       at(
         number,
         (frame) => visitLogs(frame, visit),
         (n) => snapshot.logs(n, visit),
       ),
-    indexed: Math.min(snapshot.indexed, from - 1),
-  }
+  } satisfies Partial<Snapshot>
 }
 
 const NO_CHANGES: ChangedKeys = { accounts: [], slots: [] }

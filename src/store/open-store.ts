@@ -24,7 +24,7 @@ import { readGroup, readGroups } from './rows/body-rows.ts'
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
 import { readLocalRows } from './base-state/local-layer.ts'
-import { bulkApply, dropAboveHead } from './bulk/bulk-apply.ts'
+import { BulkRun, dropAboveHead } from './bulk/bulk-apply.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
 import { countSegments } from './history/segments.ts'
@@ -135,7 +135,7 @@ export function openStore(
     bulk(bytesMax = Number.POSITIVE_INFINITY) {
       const { heads, catchingUpTo } = reading(kv, readStatus)
       const parts = reading(kv, (tx) => ({ kv, keepsTrie: readKeepsTrie(tx), ...writeContext(tx) }))
-      return bulkApply(parts, { head: heads.head, isHalfWay: catchingUpTo !== undefined, bytesMax })
+      return new BulkRun(parts, { head: heads.head, isHalfWay: catchingUpTo !== undefined, bytesMax })
     },
   }
 }

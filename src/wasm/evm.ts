@@ -123,128 +123,38 @@ export function callEvm(): Evm {
 }
 
 export function createEvm(): Evm {
-  let environment: EvmEnvironment | undefined
-  let instance: WasmInstance | undefined
-  let running = false
+  const wasm = new GuardedInstance()
   let session = false
   /** Reused for every input. */
   const writer = new FlatWriter(INPUT_BYTES)
-
-  const getInstance = (): WasmInstance => {
-    if (instance === undefined) {
-      instance = newInstance(host.imports)
-      instance.exports.code_cache(CODE_CACHE_BYTES)
-      // Use a new writer, because `writer` holds the input of the run that needs this instance.
-      if (environment !== undefined)
-        send(instance, encodeEnvironment(new FlatWriter(INPUT_BYTES), environment))
-    }
-    return instance
-  }
-  const host = createHost(getInstance)
-
-  /**
-   * A trapped instance has a leaked stack, so the next run gets a new one. An import can trap too, when it
-   * allocates.
-   */
-  const trapped = (cause: unknown): Fault => {
-    const message = instance?.panicText || messageOf(cause)
-    instance = undefined
-    return new Fault('wasm/trap', `EVM WebAssembly module trapped: ${message}`, {}, { cause })
-  }
-  /** Calls into the instance, converting a trap to Fault wasm/trap. */
-  const enter = <T>(run: (wasm: WasmInstance) => T): T => {
-    assert(!running, 'host import must not re-enter the instance')
-    host.error = undefined
-    if (host.missing.length > 0) host.missing = []
-    const entered = getInstance()
-    running = true
-    try {
-      return run(entered)
-    } catch (cause) {
-      throw trapped(cause)
-    } finally {
-      running = false
-    }
-  }
-  const outcomeOf = (input: Uint8Array, run: (wasm: WasmInstance) => void): EvmOutcome => {
-    const output = enter((entered) => {
-      entered.input(input)
-      run(entered)
-      return entered.outputView()
-    })
-    rethrow()
-    return decodeOutcome(output, host.missing)
-  }
-  /** Runs with recording enabled only for the events that the watcher selects. */
-  const watched = (
-    watcher: RunWatcher | undefined,
-    run: (kinds: number, stepsBytesMax: number) => EvmOutcome,
-  ): EvmOutcome => {
-    if (watcher === undefined) return run(0, 0)
-    host.watcher = watcher
-    try {
-      return run(eventMaskOf(watcher), watcher.steps?.textBytesMax ?? 0)
-    } finally {
-      host.watcher = undefined
-    }
-  }
-  const rethrow = (): void => {
-    if (host.error === undefined) return
-    const { by } = host.error
-    if (by instanceof WebAssembly.RuntimeError) throw trapped(by)
-    throw by
-  }
-  const change = (name: 'block_credit' | 'block_set_code', input: Uint8Array): ChangeResult => {
-    const status = enter((entered) => {
-      entered.input(input)
-      return entered.exports[name](input.length)
-    })
-    rethrow()
-    if (host.missing.length > 0) return { kind: 'missing', keys: host.missing }
-    expectDone(status)
-    return 'done'
-  }
-  const read = (name: 'block_account' | 'block_slot', key: Uint8Array, out: Uint8Array): number => {
-    const found = enter((entered) => {
-      entered.input(key)
-      const status = entered.exports[name]()
-      if (status === 1) out.set(entered.outputView())
-      return status
-    })
-    rethrow()
-    return found
-  }
-
   const evm: Evm = {
-    bind(state, bound, pace = unpaced) {
-      host.state = state
-      host.pace = pace
-      if (environment === bound && instance !== undefined) return
-      environment = bound
-      enter((entered) => send(entered, encodeEnvironment(writer, bound)))
+    bind(state, environment, pace = unpaced) {
+      wasm.host.state = state
+      wasm.host.pace = pace
+      wasm.setEnvironment(environment, writer)
     },
     call(transaction, watcher) {
       const input = encodeTransaction(writer, transaction)
-      return watched(watcher, (kinds, stepsBytesMax) =>
-        outcomeOf(input, ({ exports }) => exports.call(input.length, kinds, stepsBytesMax)),
+      return wasm.watched(watcher, (kinds, stepsBytesMax) =>
+        wasm.outcomeOf(input, ({ exports }) => exports.call(input.length, kinds, stepsBytesMax)),
       )
     },
     begin() {
-      expectDone(enter(({ exports }) => exports.block_begin()))
+      expectDone(wasm.enter(({ exports }) => exports.block_begin()))
       session = true
     },
     accessIndex(index) {
-      expectDone(enter(({ exports }) => exports.block_access_index(index)))
+      expectDone(wasm.enter(({ exports }) => exports.block_access_index(index)))
     },
     transact(transaction, watcher) {
       const input = encodeTransaction(writer, transaction)
-      return watched(watcher, (kinds, stepsBytesMax) =>
-        outcomeOf(input, ({ exports }) => exports.block_tx(input.length, kinds, stepsBytesMax)),
+      return wasm.watched(watcher, (kinds, stepsBytesMax) =>
+        wasm.outcomeOf(input, ({ exports }) => exports.block_tx(input.length, kinds, stepsBytesMax)),
       )
     },
     logPositions(kept) {
       const reader = new FlatReader(
-        enter((entered) => {
+        wasm.enter((entered) => {
           entered.exports.log_positions(kept)
           return entered.outputView()
         }),
@@ -254,16 +164,16 @@ export function createEvm(): Evm {
     systemCall: (to, data) => evm.systemCalls([{ to, data }]),
     systemCalls(calls) {
       const input = encodeSystemCalls(writer, calls)
-      return outcomeOf(input, ({ exports }) => exports.block_system_call(input.length))
+      return wasm.outcomeOf(input, ({ exports }) => exports.block_system_call(input.length))
     },
-    credit: (credits) => change('block_credit', encodeCredits(writer, credits)),
-    setCode: (address, code) => change('block_set_code', encodeAddressed(writer, address, code)),
-    account: (address, out) => read('block_account', address, out),
-    slot: (address, slot, out) => read('block_slot', encodeAddressed(writer, address, slot), out),
+    credit: (credits) => wasm.change('block_credit', encodeCredits(writer, credits)),
+    setCode: (address, code) => wasm.change('block_set_code', encodeAddressed(writer, address, code)),
+    account: (address, out) => wasm.read('block_account', address, out),
+    slot: (address, slot, out) => wasm.read('block_slot', encodeAddressed(writer, address, slot), out),
     finish() {
       session = false
       return decodeChanges(
-        enter((entered) => {
+        wasm.enter((entered) => {
           expectDone(entered.exports.block_finish())
           return entered.outputView()
         }),
@@ -271,14 +181,125 @@ export function createEvm(): Evm {
     },
     abandon() {
       session = false
-      enter(({ exports }) => exports.block_abandon())
+      wasm.enter(({ exports }) => exports.block_abandon())
     },
     drop() {
-      if (!running && !session) instance = undefined
+      if (!session) wasm.drop()
     },
   }
   liveEvms.add(new WeakRef(evm))
   return evm
+}
+
+/** A WebAssembly instance that is created on first use, and replaced after a trap. */
+class GuardedInstance {
+  readonly host = createHost(() => this.#getInstance())
+  #instance: WasmInstance | undefined
+  #environment: EvmEnvironment | undefined
+  #isRunning = false
+
+  /** Sends the environment to the instance, unless it has it already. A new instance receives it too. */
+  setEnvironment(environment: EvmEnvironment, writer: FlatWriter): void {
+    if (this.#environment === environment && this.#instance !== undefined) return
+    this.#environment = environment
+    this.enter((entered) => send(entered, encodeEnvironment(writer, environment)))
+  }
+
+  /** Calls into the instance, converting a trap to Fault wasm/trap. */
+  enter<T>(run: (wasm: WasmInstance) => T): T {
+    assert(!this.#isRunning, 'host import must not re-enter the instance')
+    this.host.error = undefined
+    if (this.host.missing.length > 0) this.host.missing = []
+    const entered = this.#getInstance()
+    this.#isRunning = true
+    try {
+      return run(entered)
+    } catch (cause) {
+      throw this.#trapped(cause)
+    } finally {
+      this.#isRunning = false
+    }
+  }
+
+  outcomeOf(input: Uint8Array, run: (wasm: WasmInstance) => void): EvmOutcome {
+    const output = this.enter((entered) => {
+      entered.input(input)
+      run(entered)
+      return entered.outputView()
+    })
+    this.#rethrow()
+    return decodeOutcome(output, this.host.missing)
+  }
+
+  /** Runs with recording enabled only for the events that the watcher selects. */
+  watched(
+    watcher: RunWatcher | undefined,
+    run: (kinds: number, stepsBytesMax: number) => EvmOutcome,
+  ): EvmOutcome {
+    if (watcher === undefined) return run(0, 0)
+    this.host.watcher = watcher
+    try {
+      return run(eventMaskOf(watcher), watcher.steps?.textBytesMax ?? 0)
+    } finally {
+      this.host.watcher = undefined
+    }
+  }
+
+  change(name: 'block_credit' | 'block_set_code', input: Uint8Array): ChangeResult {
+    const status = this.enter((entered) => {
+      entered.input(input)
+      return entered.exports[name](input.length)
+    })
+    this.#rethrow()
+    if (this.host.missing.length > 0) return { kind: 'missing', keys: this.host.missing }
+    expectDone(status)
+    return 'done'
+  }
+
+  read(name: 'block_account' | 'block_slot', key: Uint8Array, out: Uint8Array): number {
+    const found = this.enter((entered) => {
+      entered.input(key)
+      const status = entered.exports[name]()
+      if (status === 1) out.set(entered.outputView())
+      return status
+    })
+    this.#rethrow()
+    return found
+  }
+
+  /** Frees the instance, unless it is running. */
+  drop(): void {
+    if (!this.#isRunning) this.#instance = undefined
+  }
+
+  #getInstance(): WasmInstance {
+    if (this.#instance === undefined) {
+      this.#instance = newInstance(this.host.imports)
+      this.#instance.exports.code_cache(CODE_CACHE_BYTES)
+      // Use a new writer, because the shared one holds the input of the run that needs this instance.
+      if (this.#environment !== undefined)
+        send(this.#instance, encodeEnvironment(new FlatWriter(INPUT_BYTES), this.#environment))
+    }
+    return this.#instance
+  }
+
+  /** Throws the exception that a host import caught during the last run, if any. */
+  #rethrow(): void {
+    if (this.host.error === undefined) return
+    const { by } = this.host.error
+    if (by instanceof WebAssembly.RuntimeError) throw this.#trapped(by)
+    throw by
+  }
+
+  /**
+   * A trapped instance has a leaked stack, so the next run gets a new one. An import can trap too, when it
+   * allocates.
+   */
+  #trapped(cause: unknown): Fault {
+    const message = this.#instance?.panicText || messageOf(cause)
+    this.#instance = undefined
+    return new Fault('wasm/trap', `EVM WebAssembly module trapped: ${message}`, {}, { cause })
+  }
 }
 
 function send(wasm: WasmInstance, environment: Uint8Array): void {

@@ -6,7 +6,7 @@ import type { FeedRecord, RecordBody } from '#feed/records/records.ts'
 import type { GatewayReport } from '#dashboard/gateway-report.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
 import type { ClientStatus, MasterStatus } from '#link/codec/master-status.ts'
-import { createViewModel, type ViewModel } from './view-model.ts'
+import { ViewModel } from './view-model.ts'
 
 const REPLICAS = ['r1', 'r2'] as const
 
@@ -17,7 +17,7 @@ const headOf = (hash: string) => ({
 
 /** A fake cluster of one master and two replicas that reports its events to a view model. */
 class Cluster {
-  readonly model: ViewModel = createViewModel(() => null, 0)
+  readonly model: ViewModel = new ViewModel(() => null, 0)
   at = 0
   listed: readonly string[] = REPLICAS
   #served: { readonly hash: string; readonly at: number }[] = []

@@ -33,161 +33,201 @@ export interface MetricsSummary {
 }
 
 /** Sources report through these methods. A boolean result says whether the page has something new to show. */
-export interface ViewModel {
-  /** Records new blocks of the execution client's chain, oldest first. */
-  onClientBlocks(blocks: readonly ObservedBlock[], at: number): void
-  setClientConnected(isConnected: boolean): void
-  onFeedRecord(record: FeedRecord, at: number): boolean
-  onFeedLost(): void
-  onMemberStatus(address: string, status: Status, at: number): boolean
-  onMemberLost(address: string): void
-  onGatewayStatus(report: GatewayReport, at: number): boolean
-  onGatewayLost(): void
-  onMetrics(onMetrics: MetricsSummary): void
-  /** Samples the request rate. Call it once a second. */
-  tick(at: number): void
-  document(at: number): ClusterStatus
-}
-
-export function createViewModel(dev: () => DevCapabilities | null, startedAt: number): ViewModel {
-  const timelines = createBlockTimelines()
-  const eventLog = createEventLog()
-  const statuses = createMemberStatuses()
-  const leader = createLeaderTracker()
-  const clocks = createClockOffsets()
-  const reorg = createReorgTracker(timelines, eventLog)
+export class ViewModel {
+  readonly #dev: () => DevCapabilities | null
+  readonly #startedAt: number
+  readonly #timelines = createBlockTimelines()
+  readonly #eventLog = createEventLog()
+  readonly #statuses = createMemberStatuses()
+  readonly #leader = createLeaderTracker()
+  readonly #clocks = createClockOffsets()
+  readonly #reorg = createReorgTracker(this.#timelines, this.#eventLog)
   /** Bytes received so far for each incomplete frame. */
-  const frames = new Map<string, number>()
-  const routableAt = new Map<string, number>()
-  const listedAt = new Map<string, number>()
-  let measured: MetricsSummary | undefined
-  let report: GatewayReport | undefined
-  let gatewayAt = Number.NEGATIVE_INFINITY
-  let isGatewayLost = false
-  let isClientConnected: boolean | undefined
-  let clientVersion: string | null = null
-  let feedHead: number | undefined
-  let perSecond: readonly number[] = []
-  let currentVerdict = { title: '', at: startedAt }
+  readonly #frameBytes = new Map<string, number>()
+  readonly #routableAt = new Map<string, number>()
+  readonly #listedAt = new Map<string, number>()
+  #measured: MetricsSummary | undefined
+  #report: GatewayReport | undefined
+  #gatewayAt = Number.NEGATIVE_INFINITY
+  #isGatewayLost = false
+  #isClientConnected: boolean | undefined
+  #clientVersion: string | null = null
+  #feedHead: number | undefined
+  #perSecond: readonly number[] = []
+  #currentVerdict: { readonly title: string; readonly at: number }
 
-  const blockTimeMs = (): number | null => {
-    const stampedMs = timelines.headerBlockTimeMs() ?? 0
+  constructor(dev: () => DevCapabilities | null, startedAt: number) {
+    this.#dev = dev
+    this.#startedAt = startedAt
+    this.#currentVerdict = { title: '', at: startedAt }
+  }
+
+  /** Records new blocks of the execution client's chain, oldest first. */
+  onClientBlocks(blocks: readonly ObservedBlock[], at: number): void {
+    for (const block of blocks) this.#timelines.observe(block, at)
+    const head = blocks.at(-1)
+    if (head !== undefined) this.#reorg.setHead(head.hash, this.#report?.head?.number)
+  }
+
+  setClientConnected(isConnected: boolean): void {
+    this.#isClientConnected = isConnected
+  }
+
+  onFeedRecord({ producer, body, writtenAtMs = 0 }: FeedRecord, receivedAt: number): boolean {
+    const ownTime = this.#clocks.of(producer, writtenAtMs, receivedAt)
+    const at = ownTime(writtenAtMs)
+    if (body.kind === 'heartbeat') this.#clientVersion = body.client.version
+    if (body.kind === 'framePart') this.#onFramePart(producer, body, at)
+    // If the execution client is followed directly, it reports its head sooner than the feed does.
+    if (body.kind === 'headEvent' && this.#isClientConnected !== true) {
+      this.#timelines.seenByClient(body.head.hash, ownTime(body.receivedAtMs ?? 0))
+      // A lagging master reports an ancestor of the head, which is not a reorg.
+      if (!this.#timelines.isCanonical(body.head.hash))
+        this.#reorg.setHead(body.head.hash, this.#report?.head?.number)
+    }
+    return body.kind !== 'heartbeat'
+  }
+
+  onFeedLost(): void {
+    this.#feedHead = undefined
+  }
+
+  onMemberStatus(address: string, status: Status, at: number): boolean {
+    const before = this.#statuses.get(address, at)?.status
+    this.#statuses.update(address, status, at)
+    const line = this.#report?.replicas.find((replica) => replica.address === address)
+    if (status.kind === 'status' && line !== undefined)
+      this.#timelines.applied(status.head.head.hash, line.id, at - (status.headAgeMs ?? 0))
+    return before?.phase !== status.phase || before.head?.head.hash !== status.head?.head.hash
+  }
+
+  onMemberLost(address: string): void {
+    this.#statuses.lost(address)
+  }
+
+  onGatewayStatus(latest: GatewayReport, at: number): boolean {
+    const hasChanged =
+      !this.#isGatewayUp(at) || this.#report === undefined || changeKey(this.#report) !== changeKey(latest)
+    this.#report = latest
+    this.#gatewayAt = at
+    this.#isGatewayLost = false
+    this.#forgetUnlisted(latest, at)
+    if (latest.leader != null) this.#leader.claimed(latest.leader)
+    for (const { address, routable } of latest.replicas) if (routable) this.#routableAt.set(address, at)
+    for (const { hash, ageMs } of latest.heads.toReversed())
+      this.#timelines.served(hash, Math.round((at - ageMs) * 10) / 10)
+    const newest = latest.heads[0]
+    if (newest !== undefined) this.#reorg.served(newest, at)
+    return hasChanged
+  }
+
+  onGatewayLost(): void {
+    this.#isGatewayLost = true
+  }
+
+  onMetrics(summary: MetricsSummary): void {
+    this.#measured = summary
+  }
+
+  /** Samples the request rate. Call it once a second. */
+  tick(at: number): void {
+    const now = this.#isGatewayUp(at) ? (this.#report?.requestsPerSecond ?? 0) : 0
+    if (this.#report !== undefined) this.#perSecond = [...this.#perSecond, now].slice(-SECONDS_SHOWN)
+  }
+
+  document(at: number): ClusterStatus {
+    const costOf = (id: string): ResourceUsage | null => this.#measured?.costs.get(id) ?? null
+    const members = describeMembers(this.#memberInputsAt(at), {
+      statuses: this.#statuses,
+      timelines: this.#timelines,
+      eventLog: this.#eventLog,
+      costOf,
+    })
+    const served = servedIn(this.#report, this.#measured)
+    const traffic = this.#trafficAt(at)
+    const chain = {
+      ...{ id: this.#report?.chainId ?? null, blockTimeMs: this.#blockTimeMs() },
+      hasPartialState: this.#report !== undefined && hasPartialState(this.#report),
+    }
+    const input = { chain, members, served, traffic, dev: this.#dev() }
+    const verdict = computeVerdict({ ...input, dispute: this.#report?.dispute })
+    if (verdict.title !== this.#currentVerdict.title) this.#currentVerdict = { title: verdict.title, at }
+    return {
+      ...{ at, ...input },
+      ...{
+        verdict: { ...verdict, since: verdict.since ?? this.#currentVerdict.at },
+        independence: this.#report === undefined ? null : independenceOf(this.#report),
+        blocks: this.#timelines.list(),
+        events: this.#eventLog.events(),
+      },
+    }
+  }
+
+  #trafficAt(at: number): Traffic {
+    const isUp = this.#isGatewayUp(at)
+    const failed = isUp ? (this.#report?.failedInLastMinute ?? null) : null
+    return { ...NO_LOAD, ...(isUp && this.#measured?.load), perSecond: this.#perSecond, failed }
+  }
+
+  #blockTimeMs(): number | null {
+    const stampedMs = this.#timelines.headerBlockTimeMs() ?? 0
     if (isPlausibleBlockTime(stampedMs)) return stampedMs
     const seenMs = medianGapMs(
-      timelines.list().flatMap(({ replaced, firstSeenAt }) => (replaced ? [] : firstSeenAt)),
+      this.#timelines.list().flatMap(({ replaced, firstSeenAt }) => (replaced ? [] : firstSeenAt)),
     )
-    return seenMs ?? (report === undefined ? null : meanBlockTimeMs(report))
+    return seenMs ?? (this.#report === undefined ? null : meanBlockTimeMs(this.#report))
   }
-  const isGatewayUp = (at: number): boolean => !isGatewayLost && at - gatewayAt < GATEWAY_SILENT_MS
-  const factsAt = (at: number): MemberInputs => ({
-    ...{ at, startedAt, report, gatewayAt, routableAt, isClientConnected, clientVersion, feedHead },
-    ...{ isGatewayUp: isGatewayUp(at), leader: leader.name(), blockTimeMs: blockTimeMs() },
-  })
+
+  #isGatewayUp(at: number): boolean {
+    return !this.#isGatewayLost && at - this.#gatewayAt < GATEWAY_SILENT_MS
+  }
+
+  #memberInputsAt(at: number): MemberInputs {
+    return {
+      ...{
+        at,
+        startedAt: this.#startedAt,
+        report: this.#report,
+        gatewayAt: this.#gatewayAt,
+        routableAt: this.#routableAt,
+        isClientConnected: this.#isClientConnected,
+        clientVersion: this.#clientVersion,
+        feedHead: this.#feedHead,
+      },
+      ...{
+        isGatewayUp: this.#isGatewayUp(at),
+        leader: this.#leader.name(),
+        blockTimeMs: this.#blockTimeMs(),
+      },
+    }
+  }
+
   /**
    * Drops members that the gateway has not listed for a while, because a member may get a new address at each
    * start.
    */
-  const forgetUnlisted = ({ masters, replicas }: GatewayReport, at: number): void => {
-    for (const { address } of [...masters, ...replicas]) listedAt.set(address, at)
-    for (const [address, lastAt] of listedAt) {
+  #forgetUnlisted({ masters, replicas }: GatewayReport, at: number): void {
+    for (const { address } of [...masters, ...replicas]) this.#listedAt.set(address, at)
+    for (const [address, lastAt] of this.#listedAt) {
       if (at - lastAt <= UNLISTED_RETENTION_MS) continue
-      for (const times of [listedAt, routableAt]) times.delete(address)
-      for (const memory of [statuses, eventLog]) memory.forget(address)
+      for (const times of [this.#listedAt, this.#routableAt]) times.delete(address)
+      for (const memory of [this.#statuses, this.#eventLog]) memory.forget(address)
     }
   }
-  const frameEnded = (producer: string, body: Frame, at: number): void => {
+
+  #onFramePart(producer: string, body: Frame, at: number): void {
     const { number, hash } = body.block
     const frame = `${producer} ${body.frameDigest}`
-    const bytes = (frames.get(frame) ?? 0) + body.bytes.length
-    frames.set(frame, bytes)
+    const bytes = (this.#frameBytes.get(frame) ?? 0) + body.bytes.length
+    this.#frameBytes.set(frame, bytes)
     if (body.index + 1 < body.count) return
-    frames.clear() // also drops frames that a master left unfinished
-    feedHead = number
-    timelines.observe({ number, hash, parent: body.parent, transactions: null, timestampMs: null }, at)
-    timelines.published(hash, { at, by: producer, bytes })
-    const before = leader.published(producer, at, blockTimeMs())
-    if (before !== undefined) eventLog.addEvent('ok', `${producer} took over from ${before} as leader.`, at)
-  }
-
-  return {
-    onClientBlocks(blocks, at) {
-      for (const block of blocks) timelines.observe(block, at)
-      const head = blocks.at(-1)
-      if (head !== undefined) reorg.setHead(head.hash, report?.head?.number)
-    },
-    setClientConnected: (isConnected) => void (isClientConnected = isConnected),
-    onFeedRecord({ producer, body, writtenAtMs = 0 }, receivedAt) {
-      const ownTime = clocks.of(producer, writtenAtMs, receivedAt)
-      const at = ownTime(writtenAtMs)
-      if (body.kind === 'heartbeat') clientVersion = body.client.version
-      if (body.kind === 'framePart') frameEnded(producer, body, at)
-      // If the execution client is followed directly, it reports its head sooner than the feed does.
-      if (body.kind === 'headEvent' && isClientConnected !== true) {
-        timelines.seenByClient(body.head.hash, ownTime(body.receivedAtMs ?? 0))
-        // A lagging master reports an ancestor of the head, which is not a reorg.
-        if (!timelines.isCanonical(body.head.hash)) reorg.setHead(body.head.hash, report?.head?.number)
-      }
-      return body.kind !== 'heartbeat'
-    },
-    onFeedLost() {
-      feedHead = undefined
-    },
-    onMemberStatus(address, status, at) {
-      const before = statuses.get(address, at)?.status
-      statuses.update(address, status, at)
-      const line = report?.replicas.find((replica) => replica.address === address)
-      if (status.kind === 'status' && line !== undefined)
-        timelines.applied(status.head.head.hash, line.id, at - (status.headAgeMs ?? 0))
-      return before?.phase !== status.phase || before.head?.head.hash !== status.head?.head.hash
-    },
-    onMemberLost: statuses.lost,
-    onGatewayStatus(latest, at) {
-      const hasChanged = !isGatewayUp(at) || report === undefined || changeKey(report) !== changeKey(latest)
-      report = latest
-      gatewayAt = at
-      isGatewayLost = false
-      forgetUnlisted(latest, at)
-      if (latest.leader != null) leader.claimed(latest.leader)
-      for (const { address, routable } of latest.replicas) if (routable) routableAt.set(address, at)
-      for (const { hash, ageMs } of latest.heads.toReversed())
-        timelines.served(hash, Math.round((at - ageMs) * 10) / 10)
-      const newest = latest.heads[0]
-      if (newest !== undefined) reorg.served(newest, at)
-      return hasChanged
-    },
-    onGatewayLost() {
-      isGatewayLost = true
-    },
-    onMetrics(summary) {
-      measured = summary
-    },
-    tick(at) {
-      const now = isGatewayUp(at) ? (report?.requestsPerSecond ?? 0) : 0
-      if (report !== undefined) perSecond = [...perSecond, now].slice(-SECONDS_SHOWN)
-    },
-    document(at) {
-      const costOf = (id: string): ResourceUsage | null => measured?.costs.get(id) ?? null
-      const members = describeMembers(factsAt(at), { statuses, timelines, eventLog, costOf })
-      const served = servedIn(report, measured)
-      const failed = isGatewayUp(at) ? (report?.failedInLastMinute ?? null) : null
-      const traffic: Traffic = { ...NO_LOAD, ...(isGatewayUp(at) && measured?.load), perSecond, failed }
-      const chain = {
-        ...{ id: report?.chainId ?? null, blockTimeMs: blockTimeMs() },
-        hasPartialState: report !== undefined && hasPartialState(report),
-      }
-      const input = { chain, members, served, traffic, dev: dev() }
-      const verdict = computeVerdict({ ...input, dispute: report?.dispute })
-      if (verdict.title !== currentVerdict.title) currentVerdict = { title: verdict.title, at }
-      return {
-        ...{ at, ...input },
-        ...{
-          verdict: { ...verdict, since: verdict.since ?? currentVerdict.at },
-          independence: report === undefined ? null : independenceOf(report),
-          blocks: timelines.list(),
-          events: eventLog.events(),
-        },
-      }
-    },
+    this.#frameBytes.clear() // also drops frames that a master left unfinished
+    this.#feedHead = number
+    this.#timelines.observe({ number, hash, parent: body.parent, transactions: null, timestampMs: null }, at)
+    this.#timelines.published(hash, { at, by: producer, bytes })
+    const before = this.#leader.published(producer, at, this.#blockTimeMs())
+    if (before !== undefined)
+      this.#eventLog.addEvent('ok', `${producer} took over from ${before} as leader.`, at)
   }
 }
 
@@ -198,7 +238,7 @@ export function createViewModel(dev: () => DevCapabilities | null, startedAt: nu
  * @param at when the report was received, in Unix milliseconds
  */
 export function statusFromGateway(report: GatewayReport, at: number): ClusterStatus {
-  const model = createViewModel(() => null, Number.NEGATIVE_INFINITY)
+  const model = new ViewModel(() => null, Number.NEGATIVE_INFINITY)
   model.onGatewayStatus(report, at)
   model.tick(at)
   const document = model.document(at)

@@ -113,7 +113,27 @@ export function openKafkaClient(
   })
   const readers = new Set<KafkaReader>()
   const where = brokers.join(',')
+  return {
+    ...adminRequests(admin, where),
+    append: (topic, values) => append(producer, { topic, values }, where),
+    reader(topic, metadata) {
+      const reader = openReader(topic, metadata, base, where)
+      readers.add(reader)
+      return { ...reader, close: () => reader.close().finally(() => readers.delete(reader)) }
+    },
+    async close() {
+      // Closing a broken connection fails, and that error is of no use.
+      await Promise.allSettled([
+        ...[...readers].map((reader) => reader.close()),
+        producer.close(),
+        admin.close(),
+      ])
+    },
+  }
+}
 
+/** The requests that read and change topics. `where` names the brokers in errors. */
+function adminRequests(admin: Admin, where: string): Omit<KafkaClient, 'append' | 'reader' | 'close'> {
   const request = async <T>(what: string, send: () => Promise<T>): Promise<T> => {
     try {
       return await send()
@@ -179,41 +199,33 @@ export function openKafkaClient(
         const [first, next] = await Promise.all([at(EARLIEST), at(LATEST)])
         return { first, next }
       }),
-    async append(topic, values) {
-      const messages = values.map(({ value, headers }) => ({
-        topic,
-        partition: PARTITION,
-        value: Buffer.from(value.buffer, value.byteOffset, value.byteLength),
-        headers: new Map(headers),
-      }))
-      let timer: NodeJS.Timeout | undefined
-      const timeout = new Promise<never>((_, reject) => {
-        timer = setTimeout(() => reject(new Error(`no response within ${APPEND_MS} ms`)), APPEND_MS)
-      })
-      try {
-        const { offsets } = await Promise.race([producer.send({ messages }), timeout])
-        const [first] = offsets ?? []
-        if (first === undefined) throw new Error('the broker returned no offset')
-        return Number(first.offset)
-      } catch (error) {
-        throw appendFault(error, where)
-      } finally {
-        clearTimeout(timer)
-      }
-    },
-    reader(topic, metadata) {
-      const reader = openReader(topic, metadata, base, where)
-      readers.add(reader)
-      return { ...reader, close: () => reader.close().finally(() => readers.delete(reader)) }
-    },
-    async close() {
-      // Closing a broken connection fails, and that error is of no use.
-      await Promise.allSettled([
-        ...[...readers].map((reader) => reader.close()),
-        producer.close(),
-        admin.close(),
-      ])
-    },
+  }
+}
+
+async function append(
+  producer: Producer<Buffer, Buffer, Buffer, Buffer>,
+  { topic, values }: { readonly topic: string; readonly values: readonly KafkaValue[] },
+  where: string,
+): Promise<number> {
+  const messages = values.map(({ value, headers }) => ({
+    topic,
+    partition: PARTITION,
+    value: Buffer.from(value.buffer, value.byteOffset, value.byteLength),
+    headers: new Map(headers),
+  }))
+  let timer: NodeJS.Timeout | undefined
+  const timeout = new Promise<never>((_, reject) => {
+    timer = setTimeout(() => reject(new Error(`no response within ${APPEND_MS} ms`)), APPEND_MS)
+  })
+  try {
+    const { offsets } = await Promise.race([producer.send({ messages }), timeout])
+    const [first] = offsets ?? []
+    if (first === undefined) throw new Error('the broker returned no offset')
+    return Number(first.offset)
+  } catch (error) {
+    throw appendFault(error, where)
+  } finally {
+    clearTimeout(timer)
   }
 }
 

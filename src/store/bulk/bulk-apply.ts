@@ -49,117 +49,146 @@ export interface BulkDeps extends WriteContext {
   readonly keepsTrie: boolean
 }
 
-/**
- * Starts a bulk run on top of `head`.
- *
- * @param isHalfWay true if an earlier process was interrupted and left the marker
- * @param bytesMax approximate limit of the changes held in memory
- */
-export function bulkApply(
-  { kv, keepsTrie, ...context }: BulkDeps,
-  {
-    head,
-    isHalfWay,
-    bytesMax,
-  }: { readonly head: BlockRef; readonly isHalfWay: boolean; readonly bytesMax: number },
-): BulkApply {
-  const { hasPartialState } = context
-  const accounts = new LatestValues(ACCOUNT_KEY)
-  const slots = new LatestValues(SLOT_KEY)
-  let pending: Uint8Array[] = []
-  let pendingRows = 0
-  let last = head
-  let lastRoot: Uint8Array = new Uint8Array(0)
-  /** True when the trie's rows no longer match the head. */
-  let isTrieStale = isHalfWay
-  /** The values and trie rows to write at the end, after their root was computed. */
-  let proven: { readonly latest: LatestState; readonly trie: StagedTrie } | undefined
-  /** Addresses whose storage was wiped, with the number of slot changes before that. */
-  const cleared = new Map<string, number>()
+export interface BulkOptions {
+  /** The block on top of which the run starts. */
+  readonly head: BlockRef
+  /** True if an earlier process was interrupted and left the marker. */
+  readonly isHalfWay: boolean
+  /** Approximate limit of the changes held in memory. */
+  readonly bytesMax: number
+}
 
-  const writeBlocks = (): void => {
-    kv.write((tx) => {
-      for (const rows of pending) writePacked(tx, rows)
-    })
-    for (const rows of pending) release(rows)
-    pending = []
-    pendingRows = 0
+/** One bulk run. */
+export class BulkRun implements BulkApply {
+  readonly #kv: KeyValue
+  readonly #keepsTrie: boolean
+  readonly #context: WriteContext
+  readonly #options: BulkOptions
+  readonly #accounts = new LatestValues(ACCOUNT_KEY)
+  readonly #slots = new LatestValues(SLOT_KEY)
+  /** Addresses whose storage was wiped, with the number of slot changes before that. */
+  readonly #cleared = new Map<string, number>()
+  /** The packed rows of the blocks that are not written yet. */
+  #pending: Uint8Array[] = []
+  #pendingRows = 0
+  #last: BlockRef
+  #lastRoot: Uint8Array = new Uint8Array(0)
+  /** True when the trie's rows no longer match the head. */
+  #isTrieStale: boolean
+  /** The values and trie rows to write at the end, after their root was computed. */
+  #proven: { readonly latest: LatestState; readonly trie: StagedTrie } | undefined
+
+  constructor({ kv, keepsTrie, ...context }: BulkDeps, options: BulkOptions) {
+    this.#kv = kv
+    this.#keepsTrie = keepsTrie
+    this.#context = context
+    this.#options = options
+    this.#last = options.head
+    this.#isTrieStale = options.isHalfWay
   }
-  const writeMarker = (): void => {
-    kv.write((tx) => {
+
+  last(): BlockRef {
+    return this.#last
+  }
+
+  add({ block, parent, stateRoot, chain, chainCount, ...values }: Parameters<BulkApply['add']>[0]): void {
+    assert(parent === this.#last.hash, 'each added block must extend the previous one')
+    assert(this.#proven === undefined, 'no block may be added after the state root was verified')
+    if (this.#last === this.#options.head) flushDiffLayers(this.#kv, this.#context)
+    if (this.#changeCount() > CHANGES_MAX - DELTA_HEADROOM) {
+      this.#writeState(this.#takeValues())
+      this.#isTrieStale = true
+    }
+    for (let at = 0; at < values.cleared.length; at += 20)
+      this.#cleared.set(toHex(values.cleared, at, at + 20), this.#slots.count())
+    this.#accounts.add(values.accounts)
+    this.#slots.add(values.slots)
+    for (const rows of [values.accounts, values.slots]) release(rows)
+    this.#last = block
+    this.#lastRoot = stateRoot
+    this.#pending.push(chain)
+    this.#pendingRows += chainCount
+    if (this.#pendingRows >= ROWS_MAX) this.#writeBlocks()
+  }
+
+  isFull(): boolean {
+    return (
+      this.#changeCount() > (this.#keepsTrie ? STAGED_CHANGES_MAX : CHANGES_MAX / 2) ||
+      this.#accounts.bytes() + this.#slots.bytes() > this.#options.bytesMax
+    )
+  }
+
+  verifyRoot(): boolean {
+    // If the trie is rebuilt, its root is known only after that.
+    if (!this.#keepsTrie || this.#isTrieStale || this.#proven !== undefined) return true
+    if (this.#changeCount() > STAGED_CHANGES_MAX + DELTA_HEADROOM) this.#isTrieStale = true
+    if (this.#isTrieStale) return true
+    const latest = {
+      accounts: [...this.#accounts.take()],
+      slots: [...this.#slots.take()].filter((value) => !this.#isWiped(value)),
+      cleared: [...this.#cleared.keys()].map(fromHex),
+    }
+    const trie = stageTrie(this.#kv, latest)
+    this.#proven = { latest, trie }
+    return equalBytes(trie.root, this.#lastRoot)
+  }
+
+  finish(change: (writer: StoreWriter) => void): number {
+    assert(this.verifyRoot(), 'a state with the wrong root must not be written')
+    this.#writeBlocks()
+    this.#writeState(this.#proven?.latest ?? this.#takeValues())
+    this.#writeTrie()
+    const last = this.#last
+    while (!this.#kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX)));
+    return this.#kv.write((tx) => moveHead(tx, last, this.#context, change))
+  }
+
+  #changeCount(): number {
+    return Math.max(this.#accounts.count(), this.#slots.count())
+  }
+
+  #takeValues(): StateValues {
+    return { accounts: this.#accounts.take(), slots: this.#slots.take() }
+  }
+
+  #isWiped({ key, index }: LatestValue): boolean {
+    return this.#cleared.size > 0 && index < (this.#cleared.get(toHex(key, 0, 20)) ?? 0)
+  }
+
+  #writeBlocks(): void {
+    this.#kv.write((tx) => {
+      for (const rows of this.#pending) writePacked(tx, rows)
+    })
+    for (const rows of this.#pending) release(rows)
+    this.#pending = []
+    this.#pendingRows = 0
+  }
+
+  #writeMarker(): void {
+    this.#kv.write((tx) => {
       const status = readStatus(tx)
-      status.catchingUpTo = Math.max(last.number, status.catchingUpTo ?? 0)
+      status.catchingUpTo = Math.max(this.#last.number, status.catchingUpTo ?? 0)
       status.sequence += 1
       putStatus(tx, status)
     })
   }
-  const isWiped = ({ key, index }: LatestValue): boolean =>
-    cleared.size > 0 && index < (cleared.get(toHex(key, 0, 20)) ?? 0)
-  const writeState = ({
-    accounts: ofAccounts,
-    slots: ofSlots,
-  }: Record<'accounts' | 'slots', Iterable<LatestValue>>): void => {
-    writeMarker()
-    for (const address of cleared.keys()) clearStorage(kv, fromHex(address))
-    writeValues({ kv, hasPartialState }, 'accounts', ofAccounts)
-    writeValues({ kv, hasPartialState }, 'storage', ofSlots, isWiped)
-    for (const written of [accounts, slots, cleared]) written.clear()
-  }
-  const count = (): number => Math.max(accounts.count(), slots.count())
-  const provesRoot = (): boolean => {
-    // If the trie is rebuilt, its root is known only after that.
-    if (!keepsTrie || isTrieStale || proven !== undefined) return true
-    if (count() > STAGED_CHANGES_MAX + DELTA_HEADROOM) isTrieStale = true
-    if (isTrieStale) return true
-    const latest = {
-      accounts: [...accounts.take()],
-      slots: [...slots.take()].filter((value) => !isWiped(value)),
-      cleared: [...cleared.keys()].map(fromHex),
-    }
-    const trie = stageTrie(kv, latest)
-    proven = { latest, trie }
-    return equalBytes(trie.root, lastRoot)
-  }
-  const writeTrie = (): void => {
-    if (proven !== undefined) return writeStaged(kv, proven.trie)
-    if (keepsTrie) verifyStateRoot(rebuildTrie(kv), last, lastRoot)
+
+  #writeState({ accounts, slots }: StateValues): void {
+    const target = { kv: this.#kv, hasPartialState: this.#context.hasPartialState }
+    this.#writeMarker()
+    for (const address of this.#cleared.keys()) clearStorage(this.#kv, fromHex(address))
+    writeValues(target, 'accounts', accounts)
+    writeValues(target, 'storage', slots, (value) => this.#isWiped(value))
+    for (const written of [this.#accounts, this.#slots, this.#cleared]) written.clear()
   }
 
-  return {
-    last: () => last,
-    add({ block, parent, stateRoot, chain, chainCount, ...values }) {
-      assert(parent === last.hash, 'each added block must extend the previous one')
-      assert(proven === undefined, 'no block may be added after the state root was verified')
-      if (last === head) flushDiffLayers(kv, context)
-      if (count() > CHANGES_MAX - DELTA_HEADROOM) {
-        writeState({ accounts: accounts.take(), slots: slots.take() })
-        isTrieStale = true
-      }
-      for (let at = 0; at < values.cleared.length; at += 20)
-        cleared.set(toHex(values.cleared, at, at + 20), slots.count())
-      accounts.add(values.accounts)
-      slots.add(values.slots)
-      for (const rows of [values.accounts, values.slots]) release(rows)
-      last = block
-      lastRoot = stateRoot
-      pending.push(chain)
-      pendingRows += chainCount
-      if (pendingRows >= ROWS_MAX) writeBlocks()
-    },
-    isFull: () =>
-      count() > (keepsTrie ? STAGED_CHANGES_MAX : CHANGES_MAX / 2) ||
-      accounts.bytes() + slots.bytes() > bytesMax,
-    verifyRoot: provesRoot,
-    finish(change) {
-      assert(provesRoot(), 'a state with the wrong root must not be written')
-      writeBlocks()
-      writeState(proven?.latest ?? { accounts: accounts.take(), slots: slots.take() })
-      writeTrie()
-      while (!kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX)));
-      return kv.write((tx) => moveHead(tx, last, context, change))
-    },
+  #writeTrie(): void {
+    if (this.#proven !== undefined) return writeStaged(this.#kv, this.#proven.trie)
+    if (this.#keepsTrie) verifyStateRoot(rebuildTrie(this.#kv), this.#last, this.#lastRoot)
   }
 }
+
+type StateValues = Record<'accounts' | 'slots', Iterable<LatestValue>>
 
 /**
  * Removes the blocks that an unfinished run left above the head, newest first so that an interruption leaves

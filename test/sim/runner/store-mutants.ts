@@ -101,7 +101,7 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 12: catching up writes under waiting blocks',
     file: 'src/store/bulk/bulk-apply.ts',
-    find: 'if (last === head) flushDiffLayers(kv, context)',
+    find: 'if (this.#last === this.#options.head) flushDiffLayers(this.#kv, this.#context)',
     replace: '',
     test: WHOLE,
   },

@@ -52,15 +52,7 @@ export function createWebSocketServer(options: {
     perMessageDeflate: false,
     autoPong: false,
   })
-  const open = new Set<TrackedSocket>()
-  const sweep = createSweeper(open, (one) => checkIdle(one, performance.now()))
-  setInterval(sweep, SWEEP_MS).unref()
-  let unfinishedBytes = 0
-  const hold = (one: TrackedSocket, changeBytes: number): void => {
-    one.unfinishedBytes += changeBytes
-    unfinishedBytes += changeBytes
-    if (changeBytes > 0 && unfinishedBytes > unfinishedBytesMax) largestHolder(open)?.framed.terminate()
-  }
+  const open = new OpenSockets(unfinishedBytesMax)
   return {
     batchWrites: (run) => (sender === undefined ? run() : batchShortWrites(sender, run)),
     accept(head, onConnection) {
@@ -79,77 +71,107 @@ export function createWebSocketServer(options: {
         status: 101,
         headers: { 'sec-websocket-accept': accepted },
         protocol: 'websocket',
-        upgrade: (socket) => frame(socket, key, onConnection),
+        upgrade: (socket) => frame(socket, key, { framing, open, onConnection }),
       }
     },
   }
+}
 
-  function frame(
-    socket: UpgradedSocket,
-    key: string,
-    onConnection: (connection: ServedWebSocket) => void,
-  ): SocketOwner {
-    /** Received bytes that belong to no complete message or control frame yet. */
-    let unframedBytes = 0
-    const throttle = new ReadThrottle(socket, (bytes) => {
-      if (watched !== undefined) {
-        markActive(watched, performance.now())
-        unframedBytes += bytes.length
-        hold(watched, PIECE_BYTES + bytes.length)
-      }
-      return stream.push(bytes)
-    })
-    const stream: Duplex = streamOver(socket, throttle)
-    // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
-    // is never reported to the client.
-    const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
-    const request = { method: 'GET', headers } as unknown as IncomingMessage
-    let leave = (): void => framed?.close(CLOSE_GOING_AWAY)
-    let framed: WebSocket | undefined
-    let watched: TrackedSocket | undefined
-    framing.handleUpgrade(request, stream, Buffer.alloc(0), (made) => {
-      framed = made
-      const one: TrackedSocket = {
-        framed: made,
-        ping: () => made.readyState === WebSocket.OPEN && made.ping(),
-        cut: () => made.terminate(),
-        unreadBytes: socket.unreadBytes,
-        ...{ lastActiveMs: performance.now(), isPinged: false, unreadBefore: 0, unfinishedBytes: 0 },
-      }
-      watched = one
-      open.add(one)
-      if (open.size === MANY_SOCKETS) keepHeapSmall()
-      const release = (): void => {
-        unframedBytes = 0
-        hold(one, -one.unfinishedBytes)
-      }
-      made.on('message', release)
-      // Control frames may arrive in the middle of a message.
-      const onControl = ({ length }: Buffer): void => {
-        unframedBytes -= FRAME_BYTES + length
-        if (unframedBytes > 0) hold(one, -FRAME_BYTES - length)
-        else release()
-        throttle.controlFrame(one.lastActiveMs)
-      }
-      made.on('ping', onControl).on('pong', onControl)
-      replyToPings(made)
-      const served = servedSocket(made, socket, (handler) => (leave = handler))
-      onConnection({ ...served, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
-    })
-    return {
-      onBytes: (bytes) => throttle.push(bytes),
-      onWritable() {},
-      onDraining: () => leave(),
-      onClosed() {
-        throttle.close()
-        if (watched !== undefined) {
-          hold(watched, -watched.unfinishedBytes)
-          open.delete(watched)
-        }
-        stream.push(null)
-        stream.destroy()
-      },
+/** The open WebSockets of a server. Pings the idle ones, and bounds the memory of their incomplete messages. */
+class OpenSockets {
+  readonly #unfinishedBytesMax: number
+  readonly #sockets = new Set<TrackedSocket>()
+  #unfinishedBytes = 0
+
+  constructor(unfinishedBytesMax: number) {
+    this.#unfinishedBytesMax = unfinishedBytesMax
+    const sweep = createSweeper(this.#sockets, (one) => checkIdle(one, performance.now()))
+    setInterval(sweep, SWEEP_MS).unref()
+  }
+
+  add(one: TrackedSocket): void {
+    this.#sockets.add(one)
+    if (this.#sockets.size === MANY_SOCKETS) keepHeapSmall()
+  }
+
+  /** Changes the memory that is counted for a socket. Above the limit, the largest holder is disconnected. */
+  hold(one: TrackedSocket, changeBytes: number): void {
+    one.unfinishedBytes += changeBytes
+    this.#unfinishedBytes += changeBytes
+    if (changeBytes > 0 && this.#unfinishedBytes > this.#unfinishedBytesMax)
+      largestHolder(this.#sockets)?.framed.terminate()
+  }
+
+  delete(one: TrackedSocket): void {
+    this.hold(one, -one.unfinishedBytes)
+    this.#sockets.delete(one)
+  }
+}
+
+interface FrameDeps {
+  readonly framing: Framing
+  readonly open: OpenSockets
+  readonly onConnection: (connection: ServedWebSocket) => void
+}
+
+/** Runs the WebSocket protocol on an upgraded socket. `key` is the handshake's Sec-WebSocket-Key. */
+function frame(socket: UpgradedSocket, key: string, { framing, open, onConnection }: FrameDeps): SocketOwner {
+  /** Received bytes that belong to no complete message or control frame yet. */
+  let unframedBytes = 0
+  const throttle = new ReadThrottle(socket, (bytes) => {
+    if (watched !== undefined) {
+      markActive(watched, performance.now())
+      unframedBytes += bytes.length
+      open.hold(watched, PIECE_BYTES + bytes.length)
     }
+    return stream.push(bytes)
+  })
+  const stream: Duplex = streamOver(socket, throttle)
+  // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
+  // is never reported to the client.
+  const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
+  const request = { method: 'GET', headers } as unknown as IncomingMessage
+  let leave = (): void => framed?.close(CLOSE_GOING_AWAY)
+  let framed: WebSocket | undefined
+  let watched: TrackedSocket | undefined
+  framing.handleUpgrade(request, stream, Buffer.alloc(0), (made) => {
+    framed = made
+    const one: TrackedSocket = {
+      framed: made,
+      ping: () => made.readyState === WebSocket.OPEN && made.ping(),
+      cut: () => made.terminate(),
+      unreadBytes: socket.unreadBytes,
+      ...{ lastActiveMs: performance.now(), isPinged: false, unreadBefore: 0, unfinishedBytes: 0 },
+    }
+    watched = one
+    open.add(one)
+    const release = (): void => {
+      unframedBytes = 0
+      open.hold(one, -one.unfinishedBytes)
+    }
+    made.on('message', release)
+    // Control frames may arrive in the middle of a message.
+    const onControl = ({ length }: Buffer): void => {
+      unframedBytes -= FRAME_BYTES + length
+      if (unframedBytes > 0) open.hold(one, -FRAME_BYTES - length)
+      else release()
+      throttle.controlFrame(one.lastActiveMs)
+    }
+    made.on('ping', onControl).on('pong', onControl)
+    replyToPings(made)
+    const served = servedSocket(made, socket, (handler) => (leave = handler))
+    onConnection({ ...served, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
+  })
+  return {
+    onBytes: (bytes) => throttle.push(bytes),
+    onWritable() {},
+    onDraining: () => leave(),
+    onClosed() {
+      throttle.close()
+      if (watched !== undefined) open.delete(watched)
+      stream.push(null)
+      stream.destroy()
+    },
   }
 }
 

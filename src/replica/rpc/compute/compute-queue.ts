@@ -75,134 +75,182 @@ export interface ComputeQueueDeps {
  */
 export function createComputeQueue(
   options: { readonly callTimeMaxMs: number },
-  { clock, log, meter, supply }: ComputeQueueDeps,
+  deps: ComputeQueueDeps,
 ): ComputeQueue {
-  const metrics = declareMetrics(meter)
-  /** The caller of the first job has the next turn. */
-  let waiting: Job[] = []
-  const quota = new FairShareQuota(WAITING_MAX)
-  const running = new Map<ComputeWorkerHandle, Job>()
-  const fetching = new Map<Job, AbortController>()
-  const idle = new Set<ComputeWorkerHandle>()
-  /** When each method had its last turn. */
-  const turns = new Map<string, number>()
-  let lastTurn = 0
-  let lastJob = 0
+  return new Scheduler(options, deps)
+}
 
-  const end = (job: Job, outcome: OffloadOutcome): void => {
+class Scheduler implements ComputeQueue {
+  readonly #options: { readonly callTimeMaxMs: number }
+  readonly #deps: ComputeQueueDeps
+  readonly #metrics: ReturnType<typeof declareMetrics>
+  readonly #waiting = new WaitingJobs()
+  /** Counts each caller's jobs that are waiting or fetching state. */
+  readonly #quota = new FairShareQuota(WAITING_MAX)
+  readonly #running = new Map<ComputeWorkerHandle, Job>()
+  readonly #fetching = new Map<Job, AbortController>()
+  readonly #idle = new Set<ComputeWorkerHandle>()
+  #lastJob = 0
+
+  constructor(options: { readonly callTimeMaxMs: number }, deps: ComputeQueueDeps) {
+    this.#options = options
+    this.#deps = deps
+    this.#metrics = declareMetrics(deps.meter)
+  }
+
+  addRpcThread(rpcThread: Mailbox<ComputeReply, ComputeRequest>): () => void {
+    rpcThread.onMessage((request) => {
+      const { id } = request
+      if (request.kind === 'cancel') return this.#cancel((job) => job.isOf(rpcThread, id))
+      const settle = (outcome: OffloadOutcome): void => rpcThread.post({ id, outcome }, buffersOf(outcome))
+      // Rejecting a later page would truncate a response that has already started.
+      if (request.call.paging?.from === undefined && !this.#quota.admits(request.client)) {
+        this.#metrics.calls.add(1, OUTCOME_LABELS.full)
+        return settle({ kind: 'full' })
+      }
+      this.#lastJob = (this.#lastJob + 1) % JOBS
+      this.#enqueue({
+        ...{
+          number: this.#lastJob,
+          call: request.call,
+          head: request.head,
+          settle,
+          runs: 0,
+          timer: undefined,
+        },
+        client: request.client,
+        isOf: (thread, which = id) => thread === rpcThread && which === id,
+      })
+    })
+    return () => this.#cancel((job) => job.isOf(rpcThread))
+  }
+
+  addWorker(worker: ComputeWorkerHandle): () => void {
+    worker.box.onMessage(({ job: number, outcome, need }) => {
+      const job = this.#running.get(worker)
+      if (job?.number !== number) return
+      this.#running.delete(worker)
+      this.#idle.add(worker)
+      if (need === undefined || worker.cancelled.is(number)) this.#end(job, outcome)
+      else void this.#fetchAndRequeue(job, need, outcome)
+      this.#dispatch()
+    })
+    this.#idle.add(worker)
+    this.#dispatch()
+    return () => {
+      const job = this.#running.get(worker)
+      this.#running.delete(worker)
+      this.#idle.delete(worker)
+      if (job === undefined) return
+      job.timer?.cancel()
+      if (job.runs < RUNS_MAX && !worker.cancelled.is(job.number)) this.#enqueue(job)
+      else this.#end(job, { kind: 'failed' })
+    }
+  }
+
+  #end(job: Job, outcome: OffloadOutcome): void {
     job.timer?.cancel()
-    metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
+    this.#metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
     job.settle(outcome)
   }
-  const dequeue = (job: Job): void => {
-    waiting.splice(waiting.indexOf(job), 1)
-    quota.release(job.client)
+
+  #dequeue(job: Job): void {
+    this.#waiting.remove(job)
+    this.#quota.release(job.client)
   }
-  const enqueue = (job: Job): void => {
-    quota.acquire(job.client)
-    waiting.push(job)
-    job.timer = clock.after(WAIT_MS_MAX, () => {
-      dequeue(job)
-      end(job, { kind: 'full' })
+
+  #enqueue(job: Job): void {
+    this.#quota.acquire(job.client)
+    this.#waiting.add(job)
+    job.timer = this.#deps.clock.after(WAIT_MS_MAX, () => {
+      this.#dequeue(job)
+      this.#end(job, { kind: 'full' })
     })
-    dispatch()
+    this.#dispatch()
   }
-  const takeNext = (): Job | undefined => {
-    const turnOf = ({ call }: Job): number => turns.get(call.method) ?? 0
-    const [first] = waiting
-    if (first === undefined) return undefined
-    const own = waiting.filter(({ client }) => client === first.client)
-    const next = own.reduce((best, job) => (turnOf(job) < turnOf(best) ? job : best))
-    waiting = [...waiting.filter(({ client }) => client !== first.client), ...own]
-    dequeue(next)
-    turns.set(next.call.method, ++lastTurn)
-    return next
-  }
-  const dispatch = (): void => {
-    for (const worker of idle) {
-      const job = takeNext()
+
+  #dispatch(): void {
+    const { clock, log, supply } = this.#deps
+    for (const worker of this.#idle) {
+      const job = this.#waiting.nextTurn()
       if (job === undefined) break
-      idle.delete(worker)
-      running.set(worker, job)
+      this.#dequeue(job)
+      this.#idle.delete(worker)
+      this.#running.set(worker, job)
       job.runs++
       job.timer?.cancel()
-      job.timer = clock.after(options.callTimeMaxMs + OVERRUN_MAX_MS, () => {
+      job.timer = clock.after(this.#options.callTimeMaxMs + OVERRUN_MAX_MS, () => {
         log.warn('heavy call overran its timeout, terminating compute worker', { method: job.call.method })
         worker.kill()
       })
       const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
       worker.box.post({ job: job.number, call: job.call, head: job.head, client: job.client, supplied })
     }
-    metrics.queued.set(waiting.length)
-  }
-  const fetchAndRequeue = async (job: Job, need: StateNeed, fallback: OffloadOutcome): Promise<void> => {
-    const controller = new AbortController()
-    job.timer?.cancel()
-    job.supply ??= supply?.()
-    fetching.set(job, controller)
-    quota.acquire(job.client)
-    const supplied = await job.supply?.(need, controller.signal)
-    quota.release(job.client)
-    fetching.delete(job)
-    if (supplied === undefined || controller.signal.aborted) return end(job, fallback)
-    job.supplied = supplied
-    job.runs--
-    enqueue(job)
-  }
-  const cancel = (which: (job: Job) => boolean): void => {
-    for (const [job, controller] of fetching) if (which(job)) controller.abort()
-    for (const job of waiting.filter(which)) {
-      dequeue(job)
-      job.timer?.cancel()
-      metrics.calls.add(1, { outcome: 'cancelled' })
-    }
-    // A running job stops by itself once it sees its number in the flag.
-    for (const [worker, job] of running) if (which(job)) worker.cancelled.set(job.number)
-    metrics.queued.set(waiting.length)
+    this.#metrics.queued.set(this.#waiting.size)
   }
 
-  return {
-    addRpcThread(rpcThread) {
-      rpcThread.onMessage((request) => {
-        const { id } = request
-        if (request.kind === 'cancel') return cancel((job) => job.isOf(rpcThread, id))
-        const settle = (outcome: OffloadOutcome): void => rpcThread.post({ id, outcome }, buffersOf(outcome))
-        // Rejecting a later page would truncate a response that has already started.
-        if (request.call.paging?.from === undefined && !quota.admits(request.client)) {
-          metrics.calls.add(1, OUTCOME_LABELS.full)
-          return settle({ kind: 'full' })
-        }
-        lastJob = (lastJob + 1) % JOBS
-        enqueue({
-          ...{ number: lastJob, call: request.call, head: request.head, settle, runs: 0, timer: undefined },
-          client: request.client,
-          isOf: (thread, which = id) => thread === rpcThread && which === id,
-        })
-      })
-      return () => cancel((job) => job.isOf(rpcThread))
-    },
-    addWorker(worker) {
-      worker.box.onMessage(({ job: number, outcome, need }) => {
-        const job = running.get(worker)
-        if (job?.number !== number) return
-        running.delete(worker)
-        idle.add(worker)
-        if (need === undefined || worker.cancelled.is(number)) end(job, outcome)
-        else void fetchAndRequeue(job, need, outcome)
-        dispatch()
-      })
-      idle.add(worker)
-      dispatch()
-      return () => {
-        const job = running.get(worker)
-        running.delete(worker)
-        idle.delete(worker)
-        if (job === undefined) return
-        job.timer?.cancel()
-        if (job.runs < RUNS_MAX && !worker.cancelled.is(job.number)) enqueue(job)
-        else end(job, { kind: 'failed' })
-      }
-    },
+  async #fetchAndRequeue(job: Job, need: StateNeed, fallback: OffloadOutcome): Promise<void> {
+    const controller = new AbortController()
+    job.timer?.cancel()
+    job.supply ??= this.#deps.supply?.()
+    this.#fetching.set(job, controller)
+    this.#quota.acquire(job.client)
+    const supplied = await job.supply?.(need, controller.signal)
+    this.#quota.release(job.client)
+    this.#fetching.delete(job)
+    if (supplied === undefined || controller.signal.aborted) return this.#end(job, fallback)
+    job.supplied = supplied
+    job.runs--
+    this.#enqueue(job)
+  }
+
+  #cancel(which: (job: Job) => boolean): void {
+    for (const [job, controller] of this.#fetching) if (which(job)) controller.abort()
+    for (const job of this.#waiting.filter(which)) {
+      this.#dequeue(job)
+      job.timer?.cancel()
+      this.#metrics.calls.add(1, { outcome: 'cancelled' })
+    }
+    // A running job stops by itself once it sees its number in the flag.
+    for (const [worker, job] of this.#running) if (which(job)) worker.cancelled.set(job.number)
+    this.#metrics.queued.set(this.#waiting.size)
+  }
+}
+
+/** The jobs that wait for a worker: round-robin over callers, then over a caller's methods, then FIFO. */
+class WaitingJobs {
+  /** The caller of the first job has the next turn. */
+  #jobs: Job[] = []
+  /** When each method had its last turn. */
+  readonly #turns = new Map<string, number>()
+  #lastTurn = 0
+
+  get size(): number {
+    return this.#jobs.length
+  }
+
+  add(job: Job): void {
+    this.#jobs.push(job)
+  }
+
+  remove(job: Job): void {
+    this.#jobs.splice(this.#jobs.indexOf(job), 1)
+  }
+
+  filter(which: (job: Job) => boolean): Job[] {
+    return this.#jobs.filter(which)
+  }
+
+  /** Returns the job whose turn it is, without removing it, and moves its caller and method to the back. */
+  nextTurn(): Job | undefined {
+    const turnOf = ({ call }: Job): number => this.#turns.get(call.method) ?? 0
+    const [first] = this.#jobs
+    if (first === undefined) return undefined
+    const own = this.#jobs.filter(({ client }) => client === first.client)
+    const next = own.reduce((best, job) => (turnOf(job) < turnOf(best) ? job : best))
+    this.#jobs = [...this.#jobs.filter(({ client }) => client !== first.client), ...own]
+    this.#turns.set(next.call.method, ++this.#lastTurn)
+    return next
   }
 }
 

@@ -5,7 +5,6 @@
  * A new replica has no store until it has read its feed, and responds "not ready" until then. Afterwards,
  * requests are served from store snapshots, and the link reports every change to the gateways.
  */
-import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
@@ -21,7 +20,6 @@ import type { Scope } from '#lib/scope.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import type { Transport } from '#io/net/transport.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
 import { createGate } from '#rpc/gate.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
@@ -43,6 +41,7 @@ import {
 import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
 import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts'
 import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
+import { ApplierClient } from './applier-client.ts'
 import { createFilterStore } from './filter-store.ts'
 import { headOptions } from './head-options.ts'
 import { linkStatus } from './link-status.ts'
@@ -116,52 +115,16 @@ export async function startRpcService(
   deps: RpcServiceDeps,
   scope: Scope,
 ): Promise<RpcService> {
-  const { sharedStatus, applier } = deps
+  const { sharedStatus } = deps
   const isShort = (): boolean => deps.memory?.isShort() === true
-  const rejected = deps.meter.counter(
-    'drover_replica_requests_rejected_total',
-    'Rejected requests: those that exceeded a resource limit before they were processed, by reason.',
-    { reason: ['memory', 'caller_limit', 'body_limit'] },
-  )
-  const responsesAborted = deps.meter.counter(
-    'drover_replica_responses_aborted_total',
-    'Aborted responses: streamed responses that failed before they were complete.',
-  )
-  const onceListeners = new Set<() => void>()
-  const listeners = new Set<() => void>()
-  const pending = new Map<number, { settle(next: number): void; fail(error: unknown): void }>()
-  const opened = Promise.withResolvers<void>()
-  let lastNonce = 0
-  let decided: readonly HeadContext[] = []
-  let moves: readonly HeadMove[] = []
-
-  applier.onMessage((update) => {
-    if (update.kind === 'opened') opened.resolve()
-    else if (update.kind === 'feedEnd') {
-      const waiting = pending.get(update.nonce)
-      pending.delete(update.nonce)
-      if (update.next === undefined)
-        waiting?.fail(new Fault('feed/lost', 'cannot query the end position of the feed'))
-      else waiting?.settle(update.next)
-    } else {
-      for (const wake of onceListeners) wake()
-      onceListeners.clear()
-      // With `--serve verified`, a head is reported only once it is proven, regardless of fork choice.
-      decided = options.serve === 'eager' ? (update.decided ?? []) : []
-      moves = [...moves, ...(update.moves ?? [])].slice(-MOVES_KEPT_MAX)
-      for (const changed of listeners) changed()
-      decided = []
-      if (store !== undefined && sharedStatus.isReady()) sockets.onHeadChange(store, update.moves ?? [])
-    }
+  const { rejected, responsesAborted } = declareMetrics(deps.meter)
+  const applier = new ApplierClient(deps.applier, {
+    // With `--serve verified`, a head is reported only once it is proven, regardless of fork choice.
+    reportsDecided: options.serve === 'eager',
+    onCommit(moves) {
+      if (store !== undefined && sharedStatus.isReady()) sockets.onHeadChange(store, moves)
+    },
   })
-  const feedEnd = (): Promise<number> => {
-    const { promise, resolve, reject } = Promise.withResolvers<number>()
-    const nonce = ++lastNonce
-    pending.set(nonce, { settle: resolve, fail: reject })
-    applier.post({ kind: 'requestFeedEnd', nonce })
-    return promise
-  }
-
   const storeOpened = Promise.withResolvers<void>()
   scope.defer(() => storeOpened.resolve())
   let store: Store | undefined
@@ -173,20 +136,7 @@ export async function startRpcService(
     return store
   }
   const rpcHandler = createRpcHandler(options, {
-    store: {
-      identity: () => requireStore().identity(),
-      forks: () => requireStore().forks(),
-      keepsTrie: () => requireStore().keepsTrie(),
-      hasPartialState: () => requireStore().hasPartialState(),
-      snapshot: () => requireStore().snapshot(),
-      initialise: rejectWrites,
-      commit: rejectWrites,
-      bulk: rejectWrites,
-      dropAboveHead: rejectWrites,
-      flushDiffLayers: rejectWrites,
-      finishRestart: rejectWrites,
-      historyBytes: () => requireStore().historyBytes(),
-    },
+    store: readOnlyStore(requireStore),
     sharedStatus,
     isOpen: () => store !== undefined,
     missed: deps.missed,
@@ -194,35 +144,21 @@ export async function startRpcService(
     clock: deps.clock,
     log: deps.log,
     meter: deps.meter,
-    onceChanged(wake) {
-      onceListeners.add(wake)
-      return () => onceListeners.delete(wake)
-    },
+    onceChanged: (wake) => applier.onceChanged(wake),
     offload: deps.compute && createOffload(deps.compute, deps.spools),
     isShort,
   })
   const gate = createGate(options, { isShort, onRejected: (reason) => rejected.add(1, { reason }) })
   const sockets = createWebSocketHandler({ ...deps, rpcHandler, gate }, scope)
   scope.spawn('open the link', async (signal) => {
-    await orAborted(opened.promise, signal)
+    await orAborted(applier.opened, signal)
     if (signal.aborted) return
     store = deps.openStore()
     scope.defer(() => rpcHandler.releaseIdleSnapshot())
     storeOpened.resolve()
     await deps.linkFree
     if (signal.aborted || draining) return
-    const onChange: LinkServerDeps['onChange'] = (changed) => {
-      listeners.add(changed)
-      return () => listeners.delete(changed)
-    }
-    const port = await openLink(options, deps, {
-      rpcHandler,
-      store,
-      onChange,
-      feedEnd,
-      decided: () => decided,
-      moves: () => moves,
-    })
+    const port = await openLink(options, deps, { rpcHandler, store, applier })
     link = port
     scope.defer(() => port.close())
     if (draining) port.drain()
@@ -250,6 +186,37 @@ export async function startRpcService(
   }
 }
 
+function declareMetrics(meter: Meter) {
+  const rejected = meter.counter(
+    'drover_replica_requests_rejected_total',
+    'Rejected requests: those that exceeded a resource limit before they were processed, by reason.',
+    { reason: ['memory', 'caller_limit', 'body_limit'] },
+  )
+  const responsesAborted = meter.counter(
+    'drover_replica_responses_aborted_total',
+    'Aborted responses: streamed responses that failed before they were complete.',
+  )
+  return { rejected, responsesAborted }
+}
+
+/** Returns a store that delegates reads to `requireStore()`, so that it can exist before the real one. */
+function readOnlyStore(requireStore: () => Store): Store {
+  return {
+    identity: () => requireStore().identity(),
+    forks: () => requireStore().forks(),
+    keepsTrie: () => requireStore().keepsTrie(),
+    hasPartialState: () => requireStore().hasPartialState(),
+    snapshot: () => requireStore().snapshot(),
+    initialise: rejectWrites,
+    commit: rejectWrites,
+    bulk: rejectWrites,
+    dropAboveHead: rejectWrites,
+    flushDiffLayers: rejectWrites,
+    finishRestart: rejectWrites,
+    historyBytes: () => requireStore().historyBytes(),
+  }
+}
+
 function rejectWrites(): never {
   throw new Fault('replica/read-only', 'only the applier writes the store')
 }
@@ -257,15 +224,7 @@ function rejectWrites(): never {
 async function openLink(
   options: RpcServiceOptions,
   { transport, clock, random, log, sharedStatus, memory, tracer, serveState }: RpcServiceDeps,
-  {
-    rpcHandler,
-    store,
-    decided,
-    ...port
-  }: { rpcHandler: RpcHandler; store: Store; decided: () => readonly HeadContext[] } & Pick<
-    LinkServerDeps,
-    'onChange' | 'feedEnd' | 'moves'
-  >,
+  { rpcHandler, store, applier }: { rpcHandler: RpcHandler; store: Store; applier: ApplierClient },
 ) {
   const identity = store.identity()
   if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
@@ -278,8 +237,8 @@ async function openLink(
   const { served } = rpcHandler
   const isShort = (): boolean => memory?.isShort() === true
   const status: LinkServerDeps['status'] = () =>
-    linkStatus({ store, sharedStatus, served, decided: decided(), clock, isShort: isShort() })
-  const response: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
+    linkStatus({ store, sharedStatus, served, decided: applier.decided(), clock, isShort: isShort() })
+  const handle: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
   return startLinkServer(
     { address: options.link, member, secret: options.secret },
     {
@@ -287,11 +246,13 @@ async function openLink(
       clock,
       random,
       log,
-      handle: response,
+      handle,
       forward: createFilterStore(clock),
       state: serveState,
       status,
-      ...port,
+      onChange: (changed) => applier.onChange(changed),
+      feedEnd: () => applier.feedEnd(),
+      moves: () => applier.moves(),
       isShort,
       tracer,
     },

@@ -21,7 +21,10 @@ export function announcedStore(store: Store, sharedStatus: SharedStatus): Store 
     bulk(bytesMax) {
       const bulk = store.bulk(bytesMax)
       return {
-        ...bulk,
+        last: () => bulk.last(),
+        add: (block) => bulk.add(block),
+        isFull: () => bulk.isFull(),
+        verifyRoot: () => bulk.verifyRoot(),
         finish(change) {
           check()
           return bulk.finish(change)

@@ -1,0 +1,96 @@
+/**
+ * An RPC thread's side of the mailbox to the applier. It passes each commit on to the thread's listeners,
+ * retains the recent moves of the head for gateways, and queries the end position of the feed.
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import { Fault } from '#lib/fault.ts'
+import type { ApplierNotification, RpcThreadRequest } from '#store/progress/shared-status.ts'
+
+export interface ApplierClientOptions {
+  /** Whether `decided` returns the heads that fork choice has decided. */
+  readonly reportsDecided: boolean
+  /** Called for each commit with its head moves, after the listeners. */
+  readonly onCommit: (moves: readonly HeadMove[]) => void
+}
+
+export class ApplierClient {
+  readonly #mailbox: Mailbox<RpcThreadRequest, ApplierNotification>
+  readonly #options: ApplierClientOptions
+  readonly #opened = Promise.withResolvers<void>()
+  readonly #onceListeners = new Set<() => void>()
+  readonly #listeners = new Set<() => void>()
+  /** Unanswered queries for the end of the feed, by nonce. */
+  readonly #queries = new Map<number, PromiseWithResolvers<number>>()
+  #lastNonce = 0
+  #decided: readonly HeadContext[] = []
+  #moves: readonly HeadMove[] = []
+
+  constructor(mailbox: Mailbox<RpcThreadRequest, ApplierNotification>, options: ApplierClientOptions) {
+    this.#mailbox = mailbox
+    this.#options = options
+    mailbox.onMessage((update) => {
+      if (update.kind === 'opened') this.#opened.resolve()
+      else if (update.kind === 'feedEnd') this.#onFeedEnd(update.nonce, update.next)
+      else this.#onCommit(update.decided ?? [], update.moves ?? [])
+    })
+  }
+
+  /** Resolves once the applier reports that the store exists. */
+  get opened(): Promise<void> {
+    return this.#opened.promise
+  }
+
+  /** Calls `listener` after each commit. Returns a function that removes it. */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
+  }
+
+  /** Calls `listener` after the next commit only. Returns a function that removes it. */
+  onceChanged(listener: () => void): () => void {
+    this.#onceListeners.add(listener)
+    return () => this.#onceListeners.delete(listener)
+  }
+
+  /** Returns the heads decided in the current commit. Empty outside a listener of `onChange`. */
+  decided(): readonly HeadContext[] {
+    return this.#decided
+  }
+
+  /** Returns the most recent moves of the head, oldest first. */
+  moves(): readonly HeadMove[] {
+    return this.#moves
+  }
+
+  /**
+   * Queries the position after the feed's last record.
+   *
+   * @throws Fault feed/lost
+   */
+  feedEnd(): Promise<number> {
+    const query = Promise.withResolvers<number>()
+    const nonce = ++this.#lastNonce
+    this.#queries.set(nonce, query)
+    this.#mailbox.post({ kind: 'requestFeedEnd', nonce })
+    return query.promise
+  }
+
+  #onFeedEnd(nonce: number, next: number | undefined): void {
+    const query = this.#queries.get(nonce)
+    this.#queries.delete(nonce)
+    if (next === undefined) query?.reject(new Fault('feed/lost', 'cannot query the end position of the feed'))
+    else query?.resolve(next)
+  }
+
+  #onCommit(decided: readonly HeadContext[], moves: readonly HeadMove[]): void {
+    for (const listener of this.#onceListeners) listener()
+    this.#onceListeners.clear()
+    this.#decided = this.#options.reportsDecided ? decided : []
+    this.#moves = [...this.#moves, ...moves].slice(-MOVES_KEPT_MAX)
+    for (const listener of this.#listeners) listener()
+    this.#decided = []
+    this.#options.onCommit(moves)
+  }
+}
