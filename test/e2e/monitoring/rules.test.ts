@@ -94,7 +94,7 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
       headStalled,
       clientStalled,
     ],
-    'ClientDown MasterClientAway',
+    'ClientDown MasterClientUnreachable',
   ],
   ['the chain is stalled', [withValues('chain/stalled', '1'), headStalled, clientStalled], 'ChainStalled'],
   [
