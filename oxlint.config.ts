@@ -1,3 +1,7 @@
+/**
+ * Linter configuration. Besides the general rules, it enforces the import rules of tools/layers.ts for each
+ * folder of src/.
+ */
 import { basename } from 'node:path'
 import { defineConfig } from 'oxlint'
 import manifest from './package.json' with { type: 'json' }
@@ -91,14 +95,14 @@ export default defineConfig({
     'typescript/no-floating-promises': 'error',
     'typescript/no-misused-promises': 'error',
     'typescript/no-explicit-any': 'error',
-    // Our objects of functions are made of closures, not of methods that need `this`.
+    // Objects of functions in this project hold closures, which do not depend on `this`.
     'typescript/unbound-method': 'off',
     'typescript/restrict-template-expressions': 'off',
     'typescript/no-base-to-string': 'off',
     'no-unused-vars': ['error', { argsIgnorePattern: '^_', varsIgnorePattern: '^_' }],
   },
   overrides: [
-    // Their programs import the default.
+    // oxlint and node:test load these files through their default export.
     { files: ['oxlint.config.ts', 'tools/test-reporter.ts'], rules: { 'import/no-default-export': 'off' } },
     {
       files: ['test/**/*.ts', '**/*.test.ts', '**/*.contract.ts'],

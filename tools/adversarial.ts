@@ -1,9 +1,11 @@
 /**
- * `npm run adversarial -- --blocks 1000 [--seed N] [--fork osaka|amsterdam] [--out DIR]`: builds a random
- * chain on its own geth, with a mixture of all difficult state changes. Drover executes each block and
- * compares the result with the header: state root, receipts root, requests hash, gas and bloom. It also
- * compares proofs with geth's. A failure names the seed, the block and its contents. With --out the chain is
- * saved as chain.rlp and genesis.json.
+ * `npm run adversarial -- --blocks 1000 [--seed N] [--fork osaka|amsterdam] [--out DIR]`: a randomised test
+ * of block execution.
+ *
+ * It builds a random chain on its own geth, mixing all the difficult kinds of state change. Drover executes
+ * each block and compares the result with the header (state root, receipts root, requests hash, gas and
+ * bloom), and its proofs with geth's. A failure reports the seed, the block and its contents. --out saves the
+ * chain as chain.rlp and genesis.json.
  */
 import { runAdversarial } from '#test/e2e/geth/adversarial/run.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
@@ -15,7 +17,7 @@ const values = readFlags('adversarial', {
   out: { type: 'string' },
 })
 const { fork } = values
-if (fork !== 'osaka' && fork !== 'amsterdam') refuse('adversarial', '--fork is osaka or amsterdam')
+if (fork !== 'osaka' && fork !== 'amsterdam') refuse('adversarial', '--fork must be osaka or amsterdam')
 const outcome = await runAdversarial({
   blocks: wholeFlag(values, 'blocks', 1_000),
   seed: wholeFlag(values, 'seed', 1, 0),

@@ -19,7 +19,7 @@ if (name === undefined || !names.includes(name)) {
   process.exit(2)
 }
 
-// Exit normally on a signal, so that the processes of the benchmark end too.
+// Exit normally on a signal, so that the benchmark's child processes are stopped too.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 
 const { bench } = (await import(join(dir, `${name}.bench.ts`))) as { bench: Bench }
@@ -35,7 +35,7 @@ const { rows, more } = await bench.run({
 print(rows)
 if (switches.has('json')) console.log(JSON.stringify({ bench: bench.name, rows, ...more }))
 
-/** Prints an aligned Markdown table. It has a column for each figure that appears in any row. */
+/** Prints an aligned Markdown table, with a column for each measurement that appears in any row. */
 function print(all: readonly BenchRow[]): void {
   const columns = [...new Set(all.flatMap((row) => Object.keys(row)))]
   const cells = all.map((row) =>

@@ -1,7 +1,9 @@
 /**
- * `npm run test:chaos -- SCENARIO [--quick] [--flag value …]`: runs test/chaos/PART.chaos.ts, or all parts. Each part
- * prints a line with its verdict and a line of JSON with its counts. The exit code is 1 if a check failed. A
- * part that needs a missing program is skipped with a message. If no part ran, the exit code is 3.
+ * `npm run test:chaos -- SCENARIO [--quick] [--flag value …]`: runs test/chaos/SCENARIO.chaos.ts, or all
+ * scenarios.
+ *
+ * Each scenario prints a line with its verdict and a line of JSON with its counts. A scenario that needs a
+ * missing program is skipped with a message. The exit code is 1 if a check failed, and 3 if no scenario ran.
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,21 +20,21 @@ const names = readdirSync(dir).flatMap((file) => (file.endsWith('.chaos.ts') ? [
 const [part, ...words] = process.argv.slice(2)
 if (part === undefined || (part !== 'all' && !names.includes(part))) {
   console.error(
-    `usage: npm run test:chaos -- SCENARIO [--quick] [--help] [--flag value …]; PART is all, or one of: ${names.join(', ')}`,
+    `usage: npm run test:chaos -- SCENARIO [--quick] [--help] [--flag value …]; SCENARIO is all, or one of: ${names.join(', ')}`,
   )
   process.exit(2)
 }
 
 const load = async (name: string): Promise<ChaosScenario> =>
   ((await import(join(dir, `${name}.chaos.ts`))) as { scenario: ChaosScenario }).scenario
-// Flags belong to single parts, so `all` has none.
+// Flags belong to individual scenarios, so `all` accepts none.
 const known = { names: part === 'all' ? [] : (await load(part)).flags, switches: ['quick'] } as const
 const { switches, flags } = partFlags(`test:chaos ${part}`, known, words)
 const parts: ChaosScenario[] = []
 for (const name of part === 'all' ? names : [part]) parts.push(await load(name))
 for (const scenario of parts) scenario.checkFlags?.({ quick: switches.has('quick'), flags })
 
-// Exit normally on a signal, so that started processes end too.
+// Exit normally on a signal, so that child processes are stopped too.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 
 await startProcessesFromBundle()

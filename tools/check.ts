@@ -15,7 +15,10 @@ interface Verdict {
   readonly seconds: number
 }
 
-/** The compiler is written in Go. With these it collects garbage only near 2 GiB, and keeps its pages. */
+/**
+ * The compiler is written in Go. These settings defer garbage collection until about 2 GiB, and keep freed
+ * pages mapped.
+ */
 const ENV = { GOGC: 'off', GOMEMLIMIT: '2GiB', GODEBUG: 'madvdontneed=0', ...process.env }
 
 const run = (name: string, command: string, args: readonly string[]): Promise<Verdict> => {
@@ -39,18 +42,19 @@ const said = async (name: string, check: () => Promise<readonly string[]>): Prom
   return { name, ok: problems.length === 0, output: problems.join('\n'), seconds }
 }
 
-// The linter has TypeScript's compiler inside, so the program is checked once for both. It takes longest, so
-// everything after it yields the processor to it.
+// The linter embeds the TypeScript compiler, so one pass does both checks. It takes longest, so everything
+// that starts after it runs at a lower CPU priority.
 const linted = run('types, lint, import direction, cycles', 'oxlint', ['--type-aware', '--type-check'])
 setPriority(constants.priority.PRIORITY_LOW)
 
-// The checks for drift load all commands, so they are imported late: from this cache, and beside the other checks.
+// The drift checks load every command, so they are imported late: from the compile cache, and while the other
+// checks run.
 const cache = compileCacheDir()
 if (cache !== undefined) enableCompileCache(cache)
 const verdicts = await Promise.all([
   run('format', 'biome', ['format', 'clients', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
   linted,
-  run('types of the page', 'tsc', ['-p', 'web/tsconfig.json']),
+  run('dashboard types', 'tsc', ['-p', 'web/tsconfig.json']),
   run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded', '--incremental']),
   run('dead code', 'knip', []),
   run('proto drift', process.execPath, ['tools/proto.ts', '--check']),

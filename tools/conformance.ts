@@ -1,16 +1,22 @@
 /**
  * `npm run conformance -- --suite DIR [--url URL]`: replays recorded JSON-RPC exchanges against a node, and
- * prints a line for each file whose answers differ (docs/conformance.md). Without --url it starts a cluster
- * that follows a geth with the suite's chain, or that imports the chain where there is no geth.
- *   --traces DIR   geth's vectors of tracers instead, run in this process
- *   --blocks DIR   recorded blocks instead, executed in this process and compared with their headers
- *   --precompiles DIR  vectors of precompiles and --inputs N random changes of them, with and without native code
- *   --raft DIR     the data-driven files of etcd-io/raft instead, run on the control store's machine
- *   --schema DIR   the OpenRPC description, for files that only check the shape (default: execution-apis-schema beside the suite)
- *   --chain DIR    chain.rlp and genesis.json for that cluster (default: the suite's own, else those of execution-apis next to it or in DROVER_TEST_DATA)
- *   --only TEXT    only files whose path contains it
- * `npm run conformance -- --streams DIR` plays recorded scenarios to a gateway that follows a geth.
- *   --subject WHO  gateway, replica or geth
+ * prints a line for each file whose responses differ (docs/conformance.md). Without --url it starts a cluster
+ * that follows a geth with the suite's chain, or that imports the chain if geth is not installed.
+ *
+ *   --schema DIR       the OpenRPC description, for files that only check the shape of a result
+ *                      (default: execution-apis-schema next to the suite)
+ *   --chain DIR        chain.rlp and genesis.json for that cluster (default: the suite's own, or else
+ *                      those of execution-apis next to it or in DROVER_TEST_DATA)
+ *   --only TEXT        runs only the files whose path contains TEXT
+ *
+ * These flags run another kind of suite instead:
+ *
+ *   --traces DIR       geth's tracer test vectors, in this process
+ *   --blocks DIR       recorded blocks, executed in this process and compared with their headers
+ *   --precompiles DIR  precompile vectors and --inputs N mutations of them, with and without native code
+ *   --raft DIR         the data-driven tests of etcd-io/raft, on the control store's state machine
+ *   --streams DIR      recorded scenarios, played to a gateway that follows a geth;
+ *                      --subject gateway|replica|geth selects the server under test
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -69,7 +75,7 @@ if (values.raft !== undefined) {
 }
 const suite =
   values.suite === undefined ? refuse('conformance', '--suite DIR is required') : resolve(values.suite)
-if (!existsSync(suite)) refuse('conformance', `--suite: there is no folder ${suite}`)
+if (!existsSync(suite)) refuse('conformance', `--suite: directory ${suite} does not exist`)
 const files = suiteFiles(suite).filter((file) => file.includes(values.only))
 if (files.length === 0) refuse('conformance', `--suite: no .io file in ${suite}`)
 
@@ -87,14 +93,15 @@ try {
 }
 
 function whySkipped(method: string): string | undefined {
-  if (method.startsWith('testing_')) return 'Drover builds no blocks, and lets no user build one on a client'
+  if (method.startsWith('testing_'))
+    return 'Drover does not build blocks, and does not let callers build them on an execution client'
   const needsClient = methodOf(method)?.where === 'master'
   return needsClient && noGeth !== undefined ? `it needs an execution client, and ${noGeth}` : undefined
 }
 
 function chosen(flag: string, folder: string, list: (dir: string) => readonly string[], kind: string) {
   const dir = resolve(folder)
-  if (!existsSync(dir)) refuse('conformance', `--${flag}: there is no folder ${dir}`)
+  if (!existsSync(dir)) refuse('conformance', `--${flag}: directory ${dir} does not exist`)
   const files = list(dir).filter((file) => file.includes(values.only))
   if (files.length === 0) refuse('conformance', `--${flag}: no ${kind} file in ${dir}`)
   return { dir, files }

@@ -1,10 +1,15 @@
 /**
- * `npm run consistency`: many clients ask over HTTP and WebSockets, and every answer is judged (docs/gateways.md).
- *   without --url           starts a cluster with three gateways, kills their coordinator, and then plants violations
- *   --control ADDRESSES     an empty control store for that cluster, such as etcd://127.0.0.1:2379/history
- *   --url A,B [--ws C,D]    any endpoints, asked in turn; --ws '' for HTTP alone
- *   --reference URL         the node that knows the truth (default: the first endpoint)
- *   --record FILE           writes the history, a JSON entry a line; --file FILE judges such a history
+ * `npm run consistency`: a consistency checker. Many concurrent callers send requests over HTTP and
+ * WebSockets, and the history of all responses is checked (docs/gateways.md).
+ *
+ * Without --url it starts a cluster with three gateways and kills their coordinator. It then injects
+ * violations into the history, to prove that the checker detects them.
+ *
+ *   --control ADDRESSES   an empty control store for that cluster, such as etcd://127.0.0.1:2379/history
+ *   --url A,B [--ws C,D]  existing endpoints, queried round-robin; --ws '' uses HTTP only
+ *   --reference URL       the node that is the source of truth (default: the first endpoint)
+ *   --record FILE         writes the history, one JSON entry per line
+ *   --file FILE           checks a recorded history
  */
 import { openSync, writeSync } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -23,7 +28,7 @@ import { injectViolations } from '#test/consistency/injected-violations.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
 const TOOL = 'consistency'
-/** Violations are planted in this many leading entries, and in the reference node's answers. */
+/** Violations are injected into this many leading entries, and into the reference node's responses. */
 const PLANTED_ENTRIES_MAX = 20_000
 
 const BLOCKS_AFTER_KILL = 8
@@ -56,7 +61,7 @@ const { counts, violations } = await (flags.file
   : flags.url
     ? ofEndpoints(flags.url)
     : ofOwnCluster())
-const wrong = counts.answers === 0 ? ['no request was answered'] : violations
+const wrong = counts.answers === 0 ? ['no request received a response'] : violations
 for (const line of wrong) console.log(`violated: ${line}`)
 console.log(JSON.stringify({ ok: wrong.length === 0, ...counts }))
 process.exit(wrong.length === 0 ? 0 : 1)
@@ -66,14 +71,15 @@ async function ofFile(path: string): Promise<Verdict> {
   try {
     for await (const line of (await open(path)).readLines()) checker.take(JSON.parse(line) as Entry)
   } catch (error) {
-    refuse(TOOL, `${path} is no history from --record: ${messageOf(error)}`)
+    refuse(TOOL, `${path} is not a history written by --record: ${messageOf(error)}`)
   }
   return checker.verdict()
 }
 
 async function ofEndpoints(list: string): Promise<Verdict> {
   const urls = list.split(',')
-  if (urls.some((url) => URL.parse(url)?.protocol !== 'http:')) refuse(TOOL, '--url takes http://HOST:PORT,…')
+  if (urls.some((url) => URL.parse(url)?.protocol !== 'http:'))
+    refuse(TOOL, '--url must be a list of http://HOST:PORT')
   const webSocketUrls = flags.ws?.split(',').filter(Boolean)
   const clients = new Clients({
     ...common,
@@ -87,13 +93,13 @@ async function ofEndpoints(list: string): Promise<Verdict> {
 
 async function ofOwnCluster(): Promise<Verdict> {
   const { skip } = rigNeeds()
-  if (skip !== undefined) refuse(TOOL, `${skip}. Name endpoints with --url`)
+  if (skip !== undefined) refuse(TOOL, `${skip}. Pass existing endpoints with --url`)
   await startProcessesFromBundle()
   await using ends = new AsyncDisposableStack()
   const hasGeth = needs('geth').skip === undefined
   if (!hasGeth)
     console.log(
-      'anvil is the reference, and is now and then wrong while it mines. `npm run setup:peers` brings geth',
+      'using anvil as the reference, which is occasionally wrong while it mines. `npm run setup:peers` installs geth',
     )
   const rig = hasGeth
     ? await openGethRig({ blockTimeMs: 250 }, ends)
@@ -107,7 +113,7 @@ async function ofOwnCluster(): Promise<Verdict> {
   })
   await sleep(runMs / 2)
   await (await front.coordinator()).kill('SIGKILL')
-  console.log('the coordinator is killed: requests to its address fail from now on')
+  console.log('killed the coordinator: requests to its address will now fail')
   const wanted = (clients.checker.head()?.number ?? 0) + BLOCKS_AFTER_KILL
   await sleep(runMs / 2)
   await waitFor(
@@ -117,7 +123,7 @@ async function ofOwnCluster(): Promise<Verdict> {
   )
   const verdict = await clients.stop()
   const plants = injectViolations(kept)
-  for (const { name, isFound } of plants) console.log(`planted ${name}: ${isFound ? 'found' : 'MISSED'}`)
-  const missed = plants.flatMap(({ name, isFound }) => (isFound ? [] : `the checker overlooks ${name}`))
+  for (const { name, isFound } of plants) console.log(`injected ${name}: ${isFound ? 'found' : 'MISSED'}`)
+  const missed = plants.flatMap(({ name, isFound }) => (isFound ? [] : `the checker missed ${name}`))
   return { ...verdict, violations: [...verdict.violations, ...missed] }
 }

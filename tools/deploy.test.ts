@@ -1,5 +1,6 @@
 /**
- * Checks that all names in deploy/ exist: flags and variables of the commands, hosts, volumes and folders.
+ * Checks that everything the files in deploy/ refer to exists: flags, variables, hosts, volumes and
+ * directories.
  */
 import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
@@ -14,7 +15,7 @@ import { parseYaml } from './yaml.ts'
 const deploy = join(import.meta.dirname, '..', 'deploy')
 const read = (name: string): string => readFileSync(join(deploy, name), 'utf8')
 const BIN = '/usr/bin/env drover'
-/** The folder in the official image that its user can write to. A volume elsewhere would belong to root. */
+/** The directory that the official image's user can write to. A volume elsewhere would belong to root. */
 const KAFKA_DATA = '/var/lib/kafka/data'
 /** `HOST:PORT`, also in a URL or a list. */
 const ADDRESSES = /(?<=^|[/,@])([a-z][\w.-]*):\d+/g
@@ -33,10 +34,14 @@ const { services, volumes } = parseYaml(read('compose.yaml')) as {
 }
 const commands = await loadCommands(registry)
 
-/** Checks the words after `drover`. @throws Fault if an option is unknown, invalid or missing */
+/**
+ * Parses the arguments after `drover`.
+ *
+ * @throws Fault if an option is unknown, invalid or missing
+ */
 function checkCommand(words: readonly string[], environment: Readonly<Record<string, string>>): Command {
   const command = commands.find(({ name }) => words.slice(0, name.split(' ').length).join(' ') === name)
-  assert.ok(command !== undefined, `there is no command ${words[0]}`)
+  assert.ok(command !== undefined, `unknown command ${words[0]}`)
   const args = words.slice(command.name.split(' ').length)
   const { operands } = parseOptions(command.options, { args, environment })
   assert.deepEqual(operands, [])
@@ -49,7 +54,7 @@ const isDrover = ({ image }: Service): boolean => image === undefined
 const hostsIn = (texts: readonly string[]): string[] =>
   texts.flatMap((text) => [...text.matchAll(ADDRESSES)].map(([, host]) => host as string))
 
-test('the command of each compose service knows its options and variables', () => {
+test('each compose service uses only options and variables that its command accepts', () => {
   const drover = Object.values(services).filter(isDrover)
   assert.equal(drover.length, 5)
   for (const { command = [], environment = {} } of drover) checkCommand(command, environment)
@@ -104,7 +109,7 @@ test('each compose broker is in the quorum, advertises its own name, and writes 
 
 const units = globSync('systemd/*.service', { cwd: deploy })
 for (const unit of units)
-  test(`${basename(unit)} uses options that its commands know, and variables that its environment file defines`, () => {
+  test(`${basename(unit)} uses only valid options, and variables that its environment file defines`, () => {
     const text = read(unit)
     const [, role = ''] = /drover-(\w+)/.exec(unit) ?? []
     const lines = [...text.matchAll(/^Exec(?:Start|Stop)=-?(.*)$/gm)].map(([, line]) => line as string)

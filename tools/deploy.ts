@@ -1,4 +1,7 @@
-/** `node tools/deploy.ts` writes deploy/: a cluster for systemd, Compose and Kubernetes, and what watches it. */
+/**
+ * `node tools/deploy.ts` generates deploy/: a cluster for systemd, Compose and Kubernetes, and its monitoring
+ * configuration.
+ */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { monitoringFiles } from '#tools/monitoring/files.ts'
@@ -26,6 +29,7 @@ function staleFiles(): [path: string, text: string][] {
     .filter(([path, text]) => !existsSync(path) || readFileSync(path, 'utf8') !== text)
 }
 
+/** Returns a message for each file in deploy/ that differs from its generated contents. */
 export function checkDeploy(): string[] {
   return staleFiles().map(([path]) => `deploy/${relative(root, path)} is stale: run node tools/deploy.ts`)
 }

@@ -97,7 +97,7 @@ const started = performance.now()
 const cluster = await judged()
 try {
   const ready = performance.now()
-  // Envelopes do not depend on the chain, and op-geth's older server ignores bytes after a body.
+  // Skip op-geth: envelopes do not depend on the chain, and its older server ignores bytes after a body.
   const envelopes = cluster.facts.isOpGeth
     ? 0
     : await compareEnvelopes(cluster.urls, (text) => console.log(`${text}\n`))
@@ -131,7 +131,7 @@ try {
     await once(process, 'SIGINT')
   }
 } catch (error) {
-  throw new Error(`the run did not end\n${exitLogs(cluster.processes)}`, { cause: error })
+  throw new Error(`the run did not complete\n${exitLogs(cluster.processes)}`, { cause: error })
 } finally {
   await cluster.stop()
 }
@@ -140,7 +140,7 @@ if (moves > 0) {
   tell([judged], `about subscriptions and filters, ${judged.events} events of ${moves} changes of head`)
 }
 
-/** At the newest blocks: one for 500 requests. */
+/** Compares the methods that geth lacks at the newest blocks, using one block per 500 requests. */
 async function compareDerived({ urls, facts }: JudgedCluster): Promise<void> {
   const pair = { geth: urls.geth, ours: urls.gateway }
   const all: Judged[] = []
@@ -161,11 +161,11 @@ function tell(all: readonly Judged[], what: string): void {
 async function judged(): Promise<JudgedCluster> {
   const { fork, url, replica, gateway = replica } = values
   if (fork !== 'osaka' && fork !== 'amsterdam' && fork !== 'op-stack')
-    refuse('differential', '--fork is osaka, amsterdam or op-stack')
+    refuse('differential', '--fork must be osaka, amsterdam or op-stack')
   if (values.suite !== undefined) return startJudgedSuite(resolve(values.suite))
   if (url === undefined) return startJudgedCluster({ seed: values.seed, blocks, fork, isYoung: values.young })
   if (replica === undefined || gateway === undefined)
-    return refuse('differential', '--url GETH needs --replica URL, which follows that geth')
+    return refuse('differential', '--url GETH requires --replica URL, a replica that follows that geth')
   const head = Number(await result(url, 'eth_blockNumber'))
   return {
     urls: { geth: url, replica, gateway },

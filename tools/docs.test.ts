@@ -6,7 +6,7 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { renderMetrics } from './docs.ts'
 
-test('every metric that a process serves is in the page of metrics', () => {
+test('renderMetrics lists every metric that a process serves', () => {
   const meter = createMeterRegistry()
   for (const create of [createMasterMetrics, createApplierMetrics, createGatewayMetrics]) create(meter)
   const served = meter.snapshot().map(({ name }) => name)

@@ -1,7 +1,7 @@
 /**
- * Documentation derived from the code. `node tools/docs.ts` generates options and limits from their tables,
- * and metrics from their declarations. Error codes are documented by hand, but must be exactly the codes that
- * can be thrown.
+ * `node tools/docs.ts` generates the reference pages for options, limits, metrics and JSON-RPC methods from
+ * the tables and declarations in the code. Error codes are documented by hand, but must match exactly the
+ * codes that can be thrown.
  */
 import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
 import { limitsOf } from '#cli/config.ts'
@@ -33,7 +33,7 @@ export function renderOptions(): string {
     const help = cell(spec.help).replaceAll('<', '&lt;')
     return `| \`${cell(flagUsage(spec))}\` | \`${environmentName(spec.flag)}\` | ${value} | ${help} |`
   }
-  // A group is printed once, and later commands with the same options in it link to that place.
+  // Each group is printed once. Later commands with the same options in that group link to it.
   const printedAt = new Map<string, string>()
   const sections = commands.map(({ name, summary, description, operands, examples, options }) => {
     const shared: string[] = []
@@ -212,7 +212,7 @@ function alertRows(): readonly string[] {
   )
 }
 
-/** Values that come from a table in the code are not listed. */
+/** Formats a metric's labels and their values. Values that come from a table in the code are not listed. */
 function labelsText(labels: Metric['labels']): string {
   return Object.entries(labels)
     .map(([name, values]) => `\`${name}\`${values.length === 0 ? '' : `: ${values.join(', ')}`}`)
@@ -221,7 +221,7 @@ function labelsText(labels: Metric['labels']): string {
 
 const FAULT = /(?:new Fault\(\s*|errorReply\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
 
-/** Error codes thrown and not documented, or documented and thrown nowhere. */
+/** Reports the error codes that are thrown but not documented, or documented but never thrown. */
 export function errorCodeDrift(page: string): string[] {
   const error = new Set(
     sources().flatMap((file) => [...readFileSync(file, 'utf8').matchAll(FAULT)].map(([, code]) => code)),
@@ -244,7 +244,7 @@ const GENERATED = {
   'docs/rpc.md': renderRpc,
 }
 
-/** What `npm run check` says about the docs. */
+/** Reports stale generated pages and mismatched error codes, for `npm run check`. */
 export async function checkGeneratedDocs(): Promise<readonly string[]> {
   const stale = Object.entries(GENERATED)
     .filter(([file, render]) => !existsSync(file) || readFileSync(file, 'utf8') !== render())

@@ -13,26 +13,26 @@ const run = (tool: string, ...args: string[]) => {
   return { status, stdout, stderr }
 }
 
-test('an unknown or invalid flag is named in the error, and the tool does not start', () => {
+test('a tool exits with code 2 and names the flag if it is unknown or invalid', () => {
   for (const [line, wanted] of [
-    ['sim --seeds ten', /--seeds: a number is wanted, not ten/],
-    ['sim --seeds 0', /--seeds: a whole number from 1 on is wanted, not 0/],
-    ['sim --scenario none', /--scenario is one of all, .*mixed.*, not none/],
+    ['sim --seeds ten', /--seeds: expected a number, got ten/],
+    ['sim --seeds 0', /--seeds: expected an integer of at least 1, got 0/],
+    ['sim --scenario none', /--scenario: expected one of all, .*mixed.*, got none/],
     ['sim --sed 7', /Unknown option '--sed'\nusage: npm run sim -- \[--seeds …\]/],
     [
       'bench http --rounds 3',
       /Unknown option '--rounds'\nusage: npm run bench http -- \[--quick\] \[--json\]\n/,
     ],
-    ['bench masters --kills many', /--kills: a number is wanted, not many/],
-    ['bench masters --feed paper', /--feed: one of embedded, kafka is wanted, not paper/],
-    ['bench feed-start --starts 0', /--starts: a whole number from 1 on is wanted, not 0/],
-    ['bench archive --blocks x', /--blocks: a number is wanted, not x/],
+    ['bench masters --kills many', /--kills: expected a number, got many/],
+    ['bench masters --feed paper', /--feed: expected one of embedded, kafka, got paper/],
+    ['bench feed-start --starts 0', /--starts: expected an integer of at least 1, got 0/],
+    ['bench archive --blocks x', /--blocks: expected a number, got x/],
     ['chaos kill --times', /'--times <value>' argument missing/],
     ['chaos all --times 3', /Unknown option '--times'/],
-    ['bench catch-up --feed x', /--feed: one of embedded, kafka is wanted, not x/],
-    ['bench served --feed x', /--feed: values from embedded, kafka are wanted, not x/],
-    ['chaos masters --brokers 2', /--brokers: one of 1, 3 is wanted, not 2/],
-    ['differential --requests many', /--requests: a number is wanted, not many/],
+    ['bench catch-up --feed x', /--feed: expected one of embedded, kafka, got x/],
+    ['bench served --feed x', /--feed: expected values from embedded, kafka, got x/],
+    ['chaos masters --brokers 2', /--brokers: expected one of 1, 3, got 2/],
+    ['differential --requests many', /--requests: expected a number, got many/],
     ['conformance', /--suite DIR is required/],
   ] as const) {
     const { status, stdout, stderr } = run(...(line.split(' ') as [string, ...string[]]))

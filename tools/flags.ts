@@ -1,6 +1,6 @@
 /**
- * Parses the command lines of the project's own tools. An unknown or invalid flag ends the tool with an error
- * that shows the usage.
+ * Command-line parsing for the development tools. On an unknown or invalid flag, the tool exits with an error
+ * that shows its usage.
  */
 import { parseArgs, type ParseArgsOptionsConfig } from 'node:util'
 import { messageOf } from '#lib/fault.ts'
@@ -9,8 +9,9 @@ import { messageOf } from '#lib/fault.ts'
 export type Flags = Readonly<Record<string, string | boolean | undefined>>
 
 /**
- * Ends the process with exit code 2 after an error, or with 0 after `--help`.
- * @param tool as in `npm run TOOL --`
+ * Parses a tool's flags. Exits with code 2 on an error, or with 0 after printing `--help`.
+ *
+ * @param tool the name in `npm run TOOL --`
  */
 export function readFlags<const O extends ParseArgsOptionsConfig>(
   tool: string,
@@ -28,7 +29,10 @@ export function readFlags<const O extends ParseArgsOptionsConfig>(
   }
 }
 
-/** Parses the flags of one part, as in `npm run TOOL -- PART`. `names` take a value, `switches` do not. */
+/**
+ * Parses the flags of a subcommand, as in `npm run TOOL -- NAME`. `names` take a value, and `switches` do
+ * not.
+ */
 export function partFlags<const S extends string>(
   tool: string,
   { names, switches }: { readonly names: readonly string[]; readonly switches: readonly S[] },
@@ -46,28 +50,34 @@ export function partFlags<const S extends string>(
   }
 }
 
+/** Prints an error message, and exits with code 2. */
 export function refuse(tool: string, why: string): never {
   console.error(`${tool}: ${why}`)
   process.exit(2)
 }
 
-/** A whole number; `otherwise` if the flag is absent. */
+/**
+ * Reads an integer flag of at least `min`, or returns `fallback` if the flag is absent. Exits if it is
+ * invalid.
+ */
 export function wholeFlag(flags: Flags, name: string, otherwise: number, least = 1): number {
   const value = numberFlag(flags, name, otherwise)
   return Number.isSafeInteger(value) && value >= least
     ? value
-    : refuse(`--${name}`, `a whole number from ${least} on is wanted, not ${value}`)
+    : refuse(`--${name}`, `expected an integer of at least ${least}, got ${value}`)
 }
 
-/** A number of 0 or more; `otherwise` if the flag is absent. */
+/** Reads a non-negative number, or returns `fallback` if the flag is absent. Exits if it is invalid. */
 export function numberFlag(flags: Flags, name: string, otherwise: number): number {
   const text = flags[name]
   if (text === undefined) return otherwise
   const value = text === '' ? Number.NaN : Number(text)
-  return value >= 0 ? value : refuse(`--${name}`, `a number is wanted, not ${text}`)
+  return value >= 0 ? value : refuse(`--${name}`, `expected a number, got ${text}`)
 }
 
-/** One of the given words; undefined if the flag is absent. */
+/**
+ * Reads a flag that must be one of `choices`, or returns undefined if it is absent. Exits if it is invalid.
+ */
 export function wordFlag<const W extends string>(
   flags: Flags,
   name: string,
@@ -76,7 +86,7 @@ export function wordFlag<const W extends string>(
   const text = flags[name]
   if (text === undefined) return undefined
   const word = words.find((each) => each === text)
-  return word ?? refuse(`--${name}`, `one of ${words.join(', ')} is wanted, not ${text}`)
+  return word ?? refuse(`--${name}`, `expected one of ${words.join(', ')}, got ${text}`)
 }
 
 function usageOf(tool: string, options: ParseArgsOptionsConfig): string {

@@ -7,7 +7,7 @@ const file = (path: string, ...imports: readonly string[]) => ({
   text: imports.map((name) => `import { a } from '${name}'\n`).join(''),
 })
 
-test('a cycle between folders is reported with the files that make it, though no files form one', () => {
+test('folderCycles reports a cycle between folders with its imports, even if no files form a cycle', () => {
   const sources = [
     file('soup/stock.ts', '#cook/knife/sharpen.ts'),
     file('soup/bowl.ts'),
@@ -26,7 +26,7 @@ test('a cycle between folders is reported with the files that make it, though no
   ])
 })
 
-test('a file beside the folders is part of a cycle like a folder', () => {
+test('folderCycles treats a file in the parent folder as a folder of its own', () => {
   const sources = [
     file('menu.ts', './soup/bowl.ts'),
     file('soup/bowl.ts'),
@@ -35,7 +35,7 @@ test('a file beside the folders is part of a cycle like a folder', () => {
   assert.equal(folderCycles('src/cook', sources).length, 2)
 })
 
-test('imports in one direction, inside a folder, and of other subjects are no cycle', () => {
+test('folderCycles ignores one-way imports, imports within a folder, and imports from outside the parent', () => {
   const sources = [
     file('soup/stock.ts', './bowl.ts', '#cook/knife/sharpen.ts', '#lib/assert.ts'),
     file('soup/bowl.ts', './stock.ts'),

@@ -1,13 +1,13 @@
 /**
- * Refuses cycles between the folders of one subject, for example `client → session → client` in
- * src/master. oxlint finds cycles between files only, and folders can form a cycle where files do not.
+ * Detects import cycles between sibling folders, such as `client → session → client` in src/master. oxlint
+ * only finds cycles between files, and folders can form a cycle even if their files do not.
  */
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
 import { acyclicFolders } from './layers.ts'
 
 export interface Source {
-  /** From the root of the repository, with `/`. */
+  /** Relative to the repository root, with `/` as the separator. */
   readonly path: string
   readonly text: string
 }
@@ -17,6 +17,7 @@ interface Import {
   readonly to: string
 }
 
+/** Checks every folder in `acyclicFolders` (layers.ts), and returns a message for each offending import. */
 export function checkFolderCycles(): readonly string[] {
   return acyclicFolders.flatMap((folder) => {
     const paths = globSync(`src/${folder}/**/*.ts`)
@@ -29,7 +30,7 @@ export function checkFolderCycles(): readonly string[] {
   })
 }
 
-/** One line for each import that is part of a cycle, with the folder that the cycle leads to. */
+/** Returns a message for each import that is part of a cycle between the direct children of `parent`. */
 export function folderCycles(parent: string, sources: readonly Source[]): readonly string[] {
   // A file directly in `parent` counts as a folder of its own.
   const folderOf = (path: string) => path.split('/', parent.split('/').length + 1).join('/')

@@ -1,6 +1,6 @@
 /**
- * `npm run fuzz:http -- [HEADS] [SEED]`: compares our HTTP parser with llhttp on mutated request heads. Exits
- * with 1 after a forbidden difference.
+ * `npm run fuzz:http -- [HEADS] [SEED]`: differential fuzzing of Drover's HTTP parser against llhttp, on
+ * mutated request heads. Exits with code 1 if it finds a difference that is not allowed.
  */
 import { compareHeads } from '#io/node/http/testing/compare-heads.ts'
 

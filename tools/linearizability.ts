@@ -1,6 +1,6 @@
 /**
- * `npm run linearizability -- DIR`: checks each history that `DIR/verdicts.json` names, and compares the result
- * with the verdict there (docs/control.md).
+ * `npm run linearizability -- DIR`: runs the linearizability checker on each history listed in
+ * `DIR/verdicts.json`, and compares the result with the expected verdict (docs/control.md).
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,7 +9,10 @@ import { refuse } from './flags.ts'
 
 const [dir, ...rest] = process.argv.slice(2)
 if (dir === undefined || rest.length > 0 || !existsSync(join(dir, 'verdicts.json')))
-  refuse('linearizability', 'name one folder that has a verdicts.json: npm run linearizability -- DIR')
+  refuse(
+    'linearizability',
+    'expected one directory that contains verdicts.json: npm run linearizability -- DIR',
+  )
 
 const counts = { passed: 0, failed: 0, skipped: 0 }
 for (const [file, verdict] of judgeHistories(dir)) {

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { brokenLinks } from './links.ts'
 
-test('a link must lead to a file, and to a heading in it', () => {
+test('brokenLinks reports links to missing files and missing headings', () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-links-'))
   try {
     const [page, other] = [join(dir, 'page.md'), join(dir, 'other.md')]

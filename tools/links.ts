@@ -1,9 +1,13 @@
-/** Links between the pages of the project: each must lead to a file that exists and, after a #, to one of its headings. */
+/**
+ * Checks the links between Markdown pages: each must point to an existing file, and its anchor to a heading
+ * in that file.
+ */
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
 const LINK = /\]\((?![a-z]+:)([^)#\s]*)(?:#([^)\s]*))?\)/g
 
+/** Returns a message for each broken relative link in `pages`. */
 export function brokenLinks(
   pages: readonly string[] = globSync(['*.md', 'clients/README.md', 'docs/**/*.md', 'src/**/README.md']),
 ): readonly string[] {
@@ -12,12 +16,15 @@ export function brokenLinks(
       const target = path === '' ? page : join(dirname(page), path)
       if (!existsSync(target)) return `${page} links to ${path}, which does not exist`
       if (anchor === undefined || anchorsOf(readFileSync(target, 'utf8')).includes(anchor)) return []
-      return `${page} links to ${path}#${anchor}, and no heading there has this name`
+      return `${page} links to ${path}#${anchor}, but there is no such heading`
     }),
   )
 }
 
-/** As GitHub makes them: lower case, without punctuation, with a dash for each space. */
+/**
+ * Lists a page's heading anchors as GitHub derives them: lower case, without punctuation, and with dashes for
+ * spaces.
+ */
 export function anchorsOf(page: string): readonly string[] {
   return [...page.replaceAll(/^```[^]*?^```/gm, '').matchAll(/^#+ (.*)$/gm)].map(([, heading = '']) =>
     heading

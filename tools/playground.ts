@@ -1,4 +1,7 @@
-/** `npm run playground`: the overlay and its trees in a browser (docs/gossip.md). */
+/**
+ * `npm run playground`: an interactive view of the gossip network and its broadcast trees in a browser
+ * (docs/gossip.md).
+ */
 import { messageOf } from '#lib/fault.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
 import { servePlayground } from './gossip/playground-server.ts'
@@ -7,4 +10,4 @@ const flags = readFlags('playground', { port: { type: 'string' } })
 const { url } = await servePlayground(wholeFlag(flags, 'port', 8710, 0)).catch((error: unknown) =>
   refuse('playground', `${messageOf(error)}. Choose another port with --port`),
 )
-console.log(`open ${url}; ctrl-C ends it`)
+console.log(`open ${url}; press Ctrl-C to stop`)

@@ -1,6 +1,6 @@
 /**
- * `npm run release -- --out FOLDER`: the files of a release (docs/releasing.md). Unlike `npm pack` it needs cargo,
- * and puts the licences of the compiled crates into the package. It publishes nothing.
+ * `npm run release -- --out DIR`: builds the release artifacts (docs/releasing.md), but publishes nothing.
+ * Unlike `npm pack`, it requires cargo, and adds the licences of the compiled crates to the package.
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -43,13 +43,15 @@ function objectionsTo(linked: readonly Crate[]): string[] {
   const found = [...checkCrateHashes()]
   if (run('git', 'status', '--porcelain') !== '') found.push('commit your changes first')
   if (/^## (\S+)/m.exec(readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8'))?.[1] !== version)
-    found.push(`begin CHANGELOG.md with a section "## ${version}"`)
+    found.push(`start CHANGELOG.md with a section "## ${version}"`)
   for (const { name, license } of linked)
     if (!isPermissive(spdxOf(license))) found.push(`replace the crate ${name}: its licence is ${license}`)
   return found
 }
 
-/** CycloneDX. npm lists its packages, and the crates are added. */
+/**
+ * Builds the software bill of materials in CycloneDX format: npm's list of packages, plus the linked crates.
+ */
 function billOfMaterials(linked: readonly Crate[]): object {
   const bill = JSON.parse(
     run(
@@ -61,7 +63,7 @@ function billOfMaterials(linked: readonly Crate[]): object {
       '--package-lock-only',
     ),
   ) as { metadata: { component: { name: string } }; components: object[] }
-  bill.metadata.component.name = 'drover' // npm takes the name of the folder
+  bill.metadata.component.name = 'drover' // npm would use the directory's name
   for (const crate of linked) {
     const purl = `pkg:cargo/${crate.name}@${crate.version}`
     const licenses = [{ expression: spdxOf(crate.license) }]

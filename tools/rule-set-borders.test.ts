@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { crossedBorders } from './rule-set-borders.ts'
 
-test("only a chain's own folder may ask which chain it is on", () => {
+test('boundaryViolations reports chain-specific checks outside the folder of that chain', () => {
   for (const text of [
     "import { DEPOSIT } from '#chain/op-stack/deposit.ts'",
     'if (rules.set !== ETHEREUM) return',

@@ -1,4 +1,7 @@
-/** Refuses code that asks which chain it is on. Only a chain's own folder and the two tables of rule sets may know. */
+/**
+ * Rejects code that branches on the chain it runs on. Only a chain's own folder and the two rule set tables
+ * may do that; all other code must go through the block's rule set.
+ */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Source } from './folder-cycles.ts'
@@ -10,9 +13,10 @@ const TELLS: readonly (readonly [pattern: RegExp, what: string])[] = [
   [/from '(#chain|\.)\/(op-stack|bor)\//, "imports a chain's own folder"],
   [/RULE_SET\.|\.ruleSet [!=]==|[!=]== ETHEREUM\b/, 'compares rule sets'],
   [/\btype [!=]== (0x7[ef]|12[67])\b/, "names a chain's own transaction type"],
-  [/\bchainId [!=]== [1-9]|\['(optimism|bor)'\]|'(optimism|bor)' in /, 'tells chains by their config'],
+  [/\bchainId [!=]== [1-9]|\['(optimism|bor)'\]|'(optimism|bor)' in /, 'identifies a chain by its config'],
 ]
 
+/** Checks all files in src/, and returns a message for each violation. */
 export function checkRuleSetBorders(): readonly string[] {
   const root = join(import.meta.dirname, '..')
   return globSync('src/**/*.ts', { cwd: root }).flatMap((path) =>
@@ -20,9 +24,10 @@ export function checkRuleSetBorders(): readonly string[] {
   )
 }
 
+/** Returns a message for each kind of chain-specific check in a file that must not have any. */
 export function crossedBorders({ path, text }: Source): string[] {
   if (OWN.test(path)) return []
   return TELLS.filter(([pattern]) => pattern.test(text)).map(
-    ([, what]) => `${path} ${what}: ask the block's rule set instead (src/chain/fork/rule-set.ts)`,
+    ([, what]) => `${path} ${what}: use the block's rule set instead (src/chain/fork/rule-set.ts)`,
   )
 }

@@ -1,6 +1,6 @@
 /**
- * `node tools/screenshots.ts URL FOLDER [NAME:WIDTH:light|dark …]`: pictures of a running dashboard. Look at them after a change of the page:
- * no test sees what is ugly.
+ * `node tools/screenshots.ts URL DIR [NAME:WIDTH:light|dark …]`: takes screenshots of a running dashboard.
+ * Review them after changing the dashboard, because no test checks its appearance.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,10 +10,10 @@ import { waitFor } from '#test/support/wait.ts'
 
 const ALL = ['wide-light:1280:light', 'wide-dark:1280:dark', 'phone-light:390:light', 'phone-dark:390:dark']
 const DRAWN_MS = 60_000
-/** Rates need two readings after the page has opened. */
+/** Rates need two samples after the page has opened. */
 const SETTLE_MS = 3_500
 
-const [url = 'http://127.0.0.1:8700', folder = 'pictures', ...wanted] = process.argv.slice(2)
+const [url = 'http://127.0.0.1:8700', folder = 'screenshots', ...wanted] = process.argv.slice(2)
 mkdirSync(folder, { recursive: true })
 const browser = await startBrowser()
 try {
@@ -24,7 +24,7 @@ try {
       motion: 'reduce',
       scheme: scheme === 'dark' ? 'dark' : 'light',
     })
-    await waitFor('the page to be drawn', DRAWN_MS, async () =>
+    await waitFor('the page to render', DRAWN_MS, async () =>
       (await page.evaluate(`document.querySelector('#verdict h1') !== null`)) ? true : undefined,
     )
     await sleep(SETTLE_MS)

@@ -1,10 +1,11 @@
 /**
- * `npm run setup:peers`: fetches the real programs that tests need (geth, Kafka, etcd) into .peers/, which is
- * not committed. With `-- --system` it also installs Chromium and Prometheus with apt-get, which needs root.
- * With `-- --libraries` it also fetches the programs of users that `npm run test:chaos` runs.
- * With `-- --op-stack` it also builds op-geth, and fetches the OP stack's extension of ethers.
- * With `-- --s3` it also builds versitygw, an S3 server for the tests of snapshots.
- * It only uses package registries, and skips programs that are installed already.
+ * `npm run setup:peers`: installs the external programs that tests need (geth, Kafka, etcd) into .peers/,
+ * which is not committed. It uses only package registries, and skips programs that are already installed.
+ *
+ *   --system      also installs Chromium and Prometheus with apt-get, which needs root
+ *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
+ *   --op-stack    also builds op-geth, and installs the OP Stack's extension of ethers
+ *   --s3          also builds versitygw, an S3 server for the snapshot tests
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
@@ -18,15 +19,15 @@ const OP_LIBRARIES = ['@eth-optimism/sdk@3.3.3', 'ethers@5.8.0']
 const ETCD = { module: 'go.etcd.io/etcd/server/v3', version: 'v3.6.7' }
 const VERSITYGW = 'github.com/versity/versitygw/cmd/versitygw@v1.8.0'
 const KAFKA = '4.3.1'
-/** All that a broker with logging needs. */
+/** The artifacts that a broker with logging needs. */
 const KAFKA_ARTIFACTS = [
   ['org.apache.kafka', 'kafka_2.13', KAFKA],
   ['org.slf4j', 'slf4j-simple', '1.7.36'],
 ] as const
 const COPY = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies'
-/** Debian's packages. Each brings a program of its name. */
+/** Debian packages, each of which provides a program of the same name. */
 const SYSTEM_PACKAGES = ['chromium', 'prometheus']
-/** ponder needs hono, viem and typescript beside it. */
+/** hono, viem and typescript are peer dependencies of ponder. */
 const NPM_LIBRARIES = [
   'web3@4.16.0',
   '@foundry-rs/cast-linux-amd64@1.7.1',
@@ -86,7 +87,9 @@ function setUpGeth(bin: string): void {
   )
 }
 
-/** `go install` refuses etcd's module for its `replace` lines. As a tool of another module it builds. */
+/**
+ * Builds etcd as a tool of another module, because `go install` rejects a module with `replace` directives.
+ */
 function setUpEtcd(dir: string, program: string): void {
   if (existsSync(program)) return console.log('etcd is already installed')
   mkdirSync(dir, { recursive: true })
@@ -97,7 +100,7 @@ function setUpEtcd(dir: string, program: string): void {
   run('go', ['build', '-C', dir, '-mod=mod', '-o', program, ETCD.module], {}, missing)
 }
 
-/** op-geth keeps geth's module path, so it builds only as a replacement of geth. */
+/** Builds op-geth. It keeps geth's module path, so it builds only as a `replace` target for geth. */
 function setUpOpStack(dir: string): void {
   if (existsSync(join(dir, '.done'))) return console.log('op-geth is already installed')
   mkdirSync(dir, { recursive: true })
@@ -154,7 +157,8 @@ function pomOf(artifacts: readonly (readonly [string, string, string])[]): strin
 }
 
 /**
- * Returns whether the command succeeded. After a failure it prints the missing program and sets an exit code.
+ * Runs a command, and returns whether it succeeded. A failure sets the exit code, and a command that cannot
+ * be started also prints `missing`.
  */
 function run(command: string, words: readonly string[], env: NodeJS.ProcessEnv, missing: string): boolean {
   const { status, error } = spawnSync(command, words, { stdio: 'inherit', env: { ...process.env, ...env } })

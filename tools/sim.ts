@@ -58,7 +58,7 @@ const from = wholeFlag(values, 'from', isFixed ? 1 : Date.now(), 0)
 const jobs = wholeFlag(values, 'jobs', 1)
 const seeds = wholeFlag(values, 'seeds', 100)
 
-// These load all roles, which takes a second. A wrong flag is reported before that.
+// These imports load all roles, which takes a second, so invalid flags are reported first.
 const { runWorlds, runWorldsInParallel } = await import('#test/sim/runner/run-worlds.ts')
 const { createRunOne } = await import('#test/sim/runner/in-process.ts')
 const { runMany } = await import('#test/sim/runner/run-many.ts')
@@ -120,5 +120,5 @@ function summary({ seed, turns, virtualMs, blocks, responses, violation }: SeedR
 
 function scenarioOf(name: string): ScenarioName {
   const known = SCENARIOS.find((each) => each === name)
-  return known ?? refuse('sim', `--scenario is one of all, ${SCENARIOS.join(', ')}, not ${name}`)
+  return known ?? refuse('sim', `--scenario: expected one of all, ${SCENARIOS.join(', ')}, got ${name}`)
 }

@@ -1,7 +1,7 @@
 /**
- * `npm run suites [-- --list | NAME …]`: runs all suites at their full size on the present commit, or those that
- * are named (docs/releasing.md). Verdicts and logs stay in .suites/COMMIT/, and a suite that has held is not run
- * again. The exit code is 0 if all chosen suites have held.
+ * `npm run suites [-- --list | NAME …]`: runs the named test suites, or all of them, at full size on the
+ * current commit (docs/releasing.md). Verdicts and logs are kept in .suites/COMMIT/, and a suite that has
+ * passed is not run again. The exit code is 0 if all selected suites have passed.
  */
 import { execFileSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
@@ -16,7 +16,7 @@ const tool = (line: string, ...more: readonly string[]): string[] => [...`tools/
 const seeds = (scenario: string, count: number): Suites => ({
   [`seeds-${scenario}`]: tool(`sim.ts --jobs 2 --scenario ${scenario} --seeds ${count}`),
 })
-// `upgrade` needs a clone of the release before.
+// `upgrade` needs a clone of the previous release.
 const fires = readdirSync('test/chaos')
   .flatMap((file) => /^(.*)\.chaos\.ts$/.exec(file)?.[1] ?? [])
   .filter((name) => name !== 'upgrade')
@@ -29,7 +29,7 @@ const SUITES: Suites = {
   precompiles: tool('conformance.ts --precompiles', testData('precompiles')),
   raft: tool('conformance.ts --raft', testData('etcd-raft')),
   linearizability: tool('linearizability.ts', testData('porcupine')),
-  history: tool('history.ts'),
+  consistency: tool('consistency.ts'),
   gossip: tool(`sim.ts gossip --seeds 20 --seed ${Date.now()}`),
   adversarial: tool('adversarial.ts --blocks 1000'),
   differential: tool('differential.ts --requests 100000'),
@@ -59,7 +59,7 @@ const isList = words[0] === '--list' && words.shift() !== undefined
 const names = words.length > 0 ? words : Object.keys(SUITES)
 const known = Object.keys(SUITES).join(', ')
 const chosen = Object.fromEntries(
-  names.map((name) => [name, SUITES[name] ?? refuse('suites', `there is no suite ${name}, only: ${known}`)]),
+  names.map((name) => [name, SUITES[name] ?? refuse('suites', `unknown suite ${name}; available: ${known}`)]),
 )
 const git = (...args: string[]): string => execFileSync('git', args, { encoding: 'utf8' }).trim()
 const commit = git('rev-parse', '--short=12', 'HEAD')
@@ -67,7 +67,10 @@ const dir = join('.suites', commit)
 
 function assertSameCode(): void {
   if (git('status', '--porcelain') !== '' || !git('rev-parse', 'HEAD').startsWith(commit))
-    refuse('suites', 'verdicts belong to a commit: commit your changes, and make no others during the run')
+    refuse(
+      'suites',
+      'results are recorded per commit: commit your changes, and make no others during the run',
+    )
 }
 
 if (!isList) {

@@ -8,7 +8,7 @@ import { showConfig } from './config.ts'
 const commands = await loadCommands(registry)
 const gateway = commands.find(({ name }) => name === 'gateway') as Command
 
-test('every option is shown with its value and where it comes from; nothing secret is', () => {
+test('showConfig reports the value and origin of every option, and redacts secrets', () => {
   const shown = showConfig(gateway, {
     args: ['--port', '9000', '--secret', 'tell nobody'],
     environment: { DROVER_MAX_REQUEST_SIZE: '1MiB' },
@@ -28,14 +28,14 @@ test('every option is shown with its value and where it comes from; nothing secr
   assert.ok(!JSON.stringify(shown).includes('tell nobody'))
 })
 
-test('an option that has to be given is shown as such', () => {
+test('showConfig marks a missing required option', () => {
   const master = commands.find(({ name }) => name === 'master') as Command
   const { options } = showConfig(master, { args: [], environment: {} })
   const client = options.find(({ name }) => name === 'clientUrl')
   assert.deepEqual([client?.value, client?.origin], [null, 'required'])
 })
 
-test('limits that are options are shown with the value in force, beside those that are none', () => {
+test('showConfig lists configurable limits with their effective values, along with fixed limits', () => {
   const { limits } = showConfig(gateway, { args: ['--max-request-size', '2MiB'], environment: {} })
   const body = limits.find(({ name }) => name === 'bodyBytesMax')
   assert.deepEqual([body?.value, body?.flag], [2_097_152, '--max-request-size'])
@@ -43,7 +43,7 @@ test('limits that are options are shown with the value in force, beside those th
   assert.deepEqual([batch?.value, batch?.flag], [1_000, null])
 })
 
-test('every limit of every command says what happens over it', () => {
+test('every limit of every command describes the effect of exceeding it', () => {
   const all = commands.flatMap((command) => showConfig(command, { args: [], environment: {} }).limits)
   assert.ok(all.length > 40)
   for (const { name, value, what, over } of all) {
@@ -52,7 +52,7 @@ test('every limit of every command says what happens over it', () => {
   }
 })
 
-test('what is no option of the command is an error, as it would be there', () => {
+test('showConfig rejects options that the command itself would reject', () => {
   const fault = (args: string[]): string => {
     try {
       showConfig(gateway, { args, environment: {} })

@@ -18,7 +18,7 @@ interface ShownOption {
   readonly name: string
   readonly flag: string
   readonly environment: string
-  /** In milliseconds and bytes; secrets are hidden; null where there is none. */
+  /** Durations are in milliseconds and sizes in bytes. Secrets are redacted, and an unset option is null. */
   readonly value: unknown
   /** `required`: the option is missing, so the command would not start. */
   readonly origin: Origin | 'required'
@@ -31,7 +31,7 @@ interface ShownLimit {
   readonly unit: LimitUnit
   readonly what: string
   readonly over: string
-  /** The flag that changes it; null where it is a constant. */
+  /** The flag that sets the limit, or null if the limit is fixed. */
   readonly flag: string | null
 }
 
@@ -98,7 +98,11 @@ function showOption(name: string, spec: OptionSpec, value: unknown, origin: Orig
 
 const UNITS: Partial<Record<OptionSpec['type'], LimitUnit>> = { bytes: 'bytes', duration: 'ms' }
 
-/** Options first. @param values of the command's options */
+/**
+ * Lists a command's limits: first those that options set, then the fixed ones.
+ *
+ * @param values the resolved values of the command's options
+ */
 export function limitsOf(
   { options: table, limits = {} }: Command,
   values: Readonly<Record<string, unknown>>,

@@ -1,6 +1,7 @@
 /**
- * The first file of each process and thread. Modules that are imported after this call come from the compile cache,
- * which halves the start. So this file imports next to nothing before. A thread is given its entry file.
+ * Entry point of every process and worker thread. It enables Node's compile cache, which halves the startup
+ * time, and then loads the CLI or the thread's entry file (`argv[2]`). Only modules loaded afterwards are
+ * cached, so this file must import almost nothing statically.
  */
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'

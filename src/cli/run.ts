@@ -12,7 +12,10 @@ function exitCodeOf({ code }: Fault): number {
   return code.startsWith('options/') ? 2 : code === 'maintain/rejected' ? 75 : 1
 }
 
-/** Ends this process if its parent (bin/drover.mjs) is killed. Services have their own graceful shutdown. */
+/**
+ * Terminates this process if its parent (bin/drover.mjs) is killed. Services have their own graceful
+ * shutdown.
+ */
 function endWithParent(): void {
   setTimeout(() => process.listenerCount('disconnect') > 0 || dieOf('SIGTERM'), PARENT_GRACE_MS).unref()
 }

@@ -31,6 +31,7 @@ export type GatewayConditions = Conditions<(typeof GATEWAY_CONDITIONS)[number]>
 
 export type GatewayMetrics = ReturnType<typeof createGatewayMetrics>
 
+/** Declares a gateway's metrics on `meter`, and returns their instruments. */
 export function createGatewayMetrics(meter: Meter) {
   return {
     requests: meter.counter(

@@ -3,6 +3,7 @@ import type { Meter } from '#io/meter.ts'
 
 export type MemberMetrics = ReturnType<typeof createMemberMetrics>
 
+/** Declares a gossip member's metrics on `meter`, and returns their instruments. */
 export function createMemberMetrics(meter: Meter) {
   return {
     neighbours: meter.gauge(

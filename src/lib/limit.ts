@@ -34,5 +34,5 @@ export type LimitUnit =
   | 'attempts'
   | 'subscriptions'
 
-/** Name (camelCase, units last) → limit. Each role has one table. */
+/** Maps each name (camelCase, units last) to its limit. Each role has one table. */
 export type LimitTable = Readonly<Record<string, Limit>>

@@ -1,3 +1,4 @@
+/** The declarative option tables of commands, and the types of their parsed values. */
 import type { LimitUnit } from './limit.ts'
 
 /** The headings of a command's help, in order. Options without a group come first. */
@@ -27,7 +28,10 @@ export const OPTION_GROUPS = [
 
 /** One option. Its flag, environment variable, config key, help, completion and docs all derive from this. */
 export interface OptionSpec {
-  /** Without dashes, kebab-case: `block-time`. The environment name is DROVER_ and the flag in upper snake case. */
+  /**
+   * The flag in kebab-case without leading dashes: `block-time`. The environment variable is DROVER_ plus the
+   * flag in upper snake case.
+   */
   readonly flag: string
   readonly type:
     | 'text'
@@ -39,7 +43,9 @@ export interface OptionSpec {
     | 'list'
     | 'switch'
     | 'horizon'
-  /** Written as a user would write it. Without a default the option is either `required` or may be absent. */
+  /**
+   * The default, written as a user would write it. An option without one is either `required` or optional.
+   */
   readonly default?: string
   readonly required?: true
   readonly choices?: readonly string[]
@@ -51,11 +57,11 @@ export interface OptionSpec {
   readonly group?: (typeof OPTION_GROUPS)[number]
   /** The placeholder in the help: `dir` in `--datadir <dir>`. */
   readonly value?: string
-  /** Present if the option is a limit. It says what happens beyond the limit. */
+  /** What happens when the limit is exceeded. Present only if the option is a limit. */
   readonly over?: string
-  /** Of a limit that is neither a size nor a time, where it does not count requests. */
+  /** The unit of a limit that is not a size, a duration or a number of requests. */
   readonly unit?: LimitUnit
-  /** Hidden in all output: the whole value, or all parts of a URL except scheme, host and port. */
+  /** What to redact in all output: the whole value, or all parts of a URL except scheme, host and port. */
   readonly secret?: 'value' | 'url'
   /** What the option connects to. It selects the accepted short forms, and the ports that count as a mistake. */
   readonly address?: AddressKind
@@ -69,14 +75,14 @@ export type AddressKind =
   // The URL of an execution client, a JSON-RPC provider or another service.
   | ('client' | 'client-heads' | 'json-rpc' | 'http-service')
 
-/** How much history is kept: a number of blocks, a time by the chain's own clock, a size, or everything. */
+/** How much history to keep: a number of blocks, a duration by block timestamps, a size, or everything. */
 export type Horizon =
   | { readonly kind: 'blocks'; readonly blocks: number }
   | { readonly kind: 'time'; readonly seconds: number }
   | { readonly kind: 'bytes'; readonly bytes: number }
   | { readonly kind: 'all' }
 
-/** Property name (camelCase, units last) → its option. */
+/** Maps each property name (camelCase, units last) to its option. */
 export type OptionTable = Readonly<Record<string, OptionSpec>>
 
 /** The parsed values of a table: durations in milliseconds, sizes in bytes. */

@@ -1,6 +1,6 @@
 /** Limits of a master's calls to its execution client. */
 
-/** Calls in flight; further ones are queued. */
+/** Calls in flight to the execution client; further ones are queued. */
 export const CALLS_IN_FLIGHT_MAX = 32
 /** The share of those that forwarded calls may use. The rest is reserved for following the chain. */
 export const USERS_IN_FLIGHT_MAX = 24

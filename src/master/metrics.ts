@@ -5,7 +5,7 @@ import type { Logger } from '#io/logger.ts'
 import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import type { Meter } from '#io/meter.ts'
 
-/** The conditions that a master can be in. `/ready` names the first of them. */
+/** The health conditions that a master can enter. `/ready` reports the first active one. */
 export const MASTER_CONDITIONS = [
   'master/client-unreachable',
   'master/client-behind',
@@ -21,6 +21,7 @@ export const MASTER_CONDITIONS = [
 ] as const satisfies readonly ConditionCode[]
 export type MasterConditions = Conditions<(typeof MASTER_CONDITIONS)[number]>
 
+/** Creates the tracker of a master's health conditions, which reports them in the log and in a gauge. */
 export function createMasterConditions(deps: {
   readonly log: Logger
   readonly metrics: Pick<MasterMetrics, 'condition'>
@@ -30,6 +31,7 @@ export function createMasterConditions(deps: {
 
 export type MasterMetrics = ReturnType<typeof createMasterMetrics>
 
+/** Declares a master's metrics on `meter`, and returns their instruments. */
 export function createMasterMetrics(meter: Meter) {
   return {
     clientHead: meter.gauge('drover_master_client_head_block', 'Execution client head, as a block number.'),

@@ -1,4 +1,4 @@
-/** Options of `drover master`. The composition root parses them; the environment name of a flag is DROVER_ and the flag in upper snake case. */
+/** Options of `drover master`. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const masterOptions = {

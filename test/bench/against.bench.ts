@@ -1,4 +1,7 @@
-/** Compares the time of mainnet's blocks between two checkouts, in turns and in one process. Each has its own core. */
+/**
+ * Benchmark: compares two checkouts on executing and encoding mainnet blocks. Both run alternately in one
+ * process, each with its own WebAssembly module.
+ */
 import assert from 'node:assert/strict'
 import { join, resolve } from 'node:path'
 import { needs, testData } from '#test/support/needs.ts'
@@ -7,13 +10,13 @@ import type { Bench } from './bench.ts'
 
 const PROJECT = join(import.meta.dirname, '..', '..')
 const BLOCKS = testData('mainnet-blocks')
-/** Rounds in which V8 optimises. */
+/** Warm-up rounds for V8's optimising compiler, which are not counted. */
 const WARM_ROUNDS = 2
 
 export const bench: Bench = {
   name: 'against',
   summary:
-    'time of real mainnet blocks beside another checkout (--project DIR; default: this one, which shows the noise)',
+    'time to process mainnet blocks vs. another checkout (--project DIR; default: this one, to show the noise)',
   flags: ['project'],
   async run({ quick, flags }) {
     const { skip } = needs('mainnet-blocks')

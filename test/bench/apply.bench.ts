@@ -1,7 +1,10 @@
 /**
- * Measures the production applier on blocks of profile M1: decode the frame, check it, commit it, and then all idle
- * work. Stores of the same size take turns block by block. The baseline writes the same rows with bare puts; with
- * --beside DIR it is the applier of another checkout. --trie 1 adds a store with a state trie. --horizon N keeps N blocks.
+ * Benchmark: the CPU time that the production applier spends on a block of profile M1 (m1/blocks.ts). It
+ * covers decoding, verifying and committing the frame, and then all deferred work.
+ *
+ * Stores of equal size alternate block by block. The baseline writes the same rows with plain LMDB puts or,
+ * with --beside DIR, is the applier of another checkout. --trie 1 adds a store with a state trie, and
+ * --horizon N keeps N blocks of state history.
  */
 import { join, resolve } from 'node:path'
 import '#test/support/wasm.ts'
@@ -33,15 +36,15 @@ interface Subject {
 
 export const bench: Bench = {
   name: 'apply',
-  summary: 'CPU of applying a block of M1, against bare puts of the same rows or another checkout',
+  summary: 'CPU time to apply an M1 block vs. plain LMDB puts of the same rows, or vs. another checkout',
   flags: ['slots', 'blocks', 'horizon', 'trie', 'beside'],
   async run(options) {
     const { flags, quick, say } = options
     const slots = wholeFlag(flags, 'slots', quick ? 500_000 : 10_000_000)
-    // A multiple of the blocks that idle work takes at once.
+    // A multiple of the number of blocks in one merge.
     const blocks = wholeFlag(flags, 'blocks', quick ? 64 : 256)
     const horizon = wholeFlag(flags, 'horizon', quick ? 32 : 128)
-    // Until history has its full length and the code is compiled.
+    // Warm up until the state history has reached its full length and the code is compiled.
     const warming = Math.min(horizon, 128) + 32
     await using scope = openScope('apply')
     const subjects = await startSubjects({ ...options, slots, horizon }, scope)
@@ -62,7 +65,7 @@ export const bench: Bench = {
     const ms = (what: string): number =>
       Number(rows.find((row) => row.what === what && row.server === 'replica')?.['mean_us']) / 1_000
     const sizes = subjects.map((subject, i) => ({
-      ...{ what: 'growth of the tables', server: subject.server },
+      ...{ what: 'table growth', server: subject.server },
       kb_a_block: (bytesOf(subject) - (before[i] as number)) / (warming + blocks) / 1_000,
     }))
     return { rows: [...rows, ...sizes], more: { slots, served_ms: ms(SERVE), all_ms: ms(SERVE) + ms(IDLE) } }
@@ -85,7 +88,7 @@ async function startSubjects(
     const applier = await code.startReplica(kv, options)
     const take: Subject['take'] = (records, meters) => {
       meters.time(SERVE, server, () => applier.take(records))
-      // Another checkout may lack `tidyOnce`.
+      // Another checkout may lack `compactOnce`.
       meters.time(IDLE, server, code === OWN ? () => tidyInSteps(applier, meters, server) : applier.tidy)
     }
     return { server, kv, take }
@@ -109,7 +112,10 @@ async function startSubjects(
   ]
 }
 
-/** A replica looks for a new block after each step, and spreads a merge over several blocks. This loop does neither. */
+/**
+ * Runs all deferred work and times each step. Unlike a real replica, it neither checks for a new block
+ * between steps nor spreads a merge over several blocks.
+ */
 function tidyInSteps(applier: BenchReplica, meters: Meters, server: string): void {
   let isMore = true
   while (isMore) meters.time(STEP, server, () => (isMore = applier.tidyOnce()))

@@ -1,8 +1,9 @@
 /**
- * Measures a replica that keeps all history, over very many small blocks. It reports the disk space of
- * history for each changed key, and the cost of reads at random depth compared with reads at the head. It
- * also shows whether memory and time per block grow. Flags: --slots, --blocks. A run takes minutes; SIGSTOP
- * and SIGCONT pause and resume it.
+ * Benchmark: an archive replica, which keeps all state history, over a long chain of small blocks. It reports
+ * the disk space of history per changed key, the cost of reads at random depth compared with reads at the
+ * head, and whether memory and CPU time per block grow.
+ *
+ * Flags: --slots, --blocks. A run takes minutes; SIGSTOP and SIGCONT pause and resume it.
  */
 import '#test/support/wasm.ts'
 import { readFileSync } from 'node:fs'
@@ -18,13 +19,13 @@ import { genesis, preloadedStores, removeStores } from './m1/preload.ts'
 import { type BenchReplica, recordsOf, startReplica } from './m1/replica.ts'
 import { addressOf, createRandom, createWorld, slotKey, type World, zipf } from './m1/world.ts'
 
-/** A fortieth of M1. The figures are per key, so many small blocks are enough. */
+/** A fortieth of profile M1. Results are per key, so many small blocks are enough. */
 const PROFILE: Profile = { transactions: 4, accounts: 12, slots: 24, logs: 10 }
 const SAMPLES = 50
 /** Height of a plot. */
 const PLOT_LINES = 8
 const READS = 20_000
-/** Reads from one snapshot. */
+/** Reads per store snapshot. */
 const READS_AT_ONCE = 100
 const FINAL_BELOW_HEAD = 64
 
@@ -33,7 +34,7 @@ type Sample = BenchRow & { readonly [figure in Figure | 'after_blocks']: number 
 
 export const bench: Bench = {
   name: 'archive',
-  summary: 'an archive of very many small blocks: bytes a changed key, reads at random depth, memory',
+  summary: 'an archive of many small blocks: bytes per changed key, reads at random depth, and memory',
   flags: ['slots', 'blocks'],
   async run(options) {
     const slots = wholeFlag(options.flags, 'slots', 500_000)
@@ -68,14 +69,14 @@ async function measure(
     const records = recordsOf(frame, recent.length > FINAL_BELOW_HEAD ? recent.shift() : undefined, compress)
     const before = process.threadCpuUsage()
     meters.time('serve transaction', 'replica', () => replica.take(records))
-    meters.time('index and moving history', 'replica', () => replica.tidy())
+    meters.time('indexing and history compaction', 'replica', () => replica.tidy())
     const { user, system } = process.threadCpuUsage(before)
     sinceSampleUs += user + system
     // Let lmdb's timers fire: it sets one for each transaction. A real replica pauses between blocks.
     if (i % 20 === 0) await setImmediate()
     if (i % every !== 0) continue
     const sample = { after_blocks: i, ...megabytes(), block_us: Math.round(sinceSampleUs / every) }
-    memory.push({ what: 'memory and CPU of a block until then', server: 'replica', ...sample })
+    memory.push({ what: 'memory, and CPU per block since the last sample', server: 'replica', ...sample })
     sinceSampleUs = 0
     say(`${i} of ${blocks} blocks`)
   }
@@ -108,8 +109,8 @@ function plot(figure: Figure, samples: readonly Sample[]): string[] {
 }
 
 /**
- * Memory of the process without the store's map, which the kernel can reclaim, and of its objects (exact with
- * `node --expose-gc`).
+ * Measures the process's anonymous memory, which excludes the store's reclaimable memory map, and the size of
+ * its JavaScript objects (exact only with `node --expose-gc`).
  */
 function megabytes(): Pick<Sample, 'anonymous_mb' | 'objects_mb'> {
   global.gc?.()
@@ -126,7 +127,7 @@ function sizes(kv: KeyValue, keys: number): BenchRow[] {
     ...{ what, server: 'replica', changed_keys: keys },
     bytes_per_key: Math.round(kv.bytes(table) / keys),
   })
-  return [size('values before', 'history'), size('which keys a block changed', 'changes')]
+  return [size('previous values', 'history'), size('changed keys per block', 'changes')]
 }
 
 function reads(replica: BenchReplica, world: World, blocks: number): BenchRow[] {
@@ -154,7 +155,7 @@ function reads(replica: BenchReplica, world: World, blocks: number): BenchRow[] 
       snapshot.release()
     }
     const { user, system } = process.threadCpuUsage(before)
-    if (found === 0) throw new Error('slots of the world are in the store')
+    if (found === 0) throw new Error('none of the generated slots was found in the store')
     return { what, server: 'replica', us: Math.round((100 * (user + system)) / READS) / 100 }
   }
 }

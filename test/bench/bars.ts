@@ -1,4 +1,4 @@
-/** Text bar charts of latencies on a logarithmic scale. */
+/** Draws latencies as a text bar chart on a logarithmic scale. */
 export interface Bar {
   readonly name: string
   readonly p50: number
@@ -7,7 +7,7 @@ export interface Bar {
 
 const WIDTH = 60
 
-/** Draws one bar per row: full blocks up to p50, and light ones up to p99. */
+/** Draws one bar per row: solid up to p50, and shaded up to p99. */
 export function bars(all: readonly Bar[], unit: string): string {
   const scale = Math.max(2, ...all.map(({ p99 }) => p99))
   const cells = (value: number): number =>

@@ -1,31 +1,31 @@
 /**
- * The interface of a benchmark. It measures its subject and its baselines alternately in one run, and returns
- * a row for each. `npm run bench -- NAME` runs it.
+ * The benchmark interface. A benchmark measures its subject and its baselines alternately in one run, and
+ * returns a row of results for each. `npm run bench -- NAME` runs test/bench/NAME.bench.ts.
  */
 export interface BenchRow {
-  /** The method or work: `eth_getBalance`, `apply M1`. */
+  /** The measured method or operation, such as `eth_getBalance` or `apply M1`. */
   readonly what: string
   /** The measured server: `replica`, `gateway`, `geth`, `anvil`, `node:http`, or the name of a baseline. */
   readonly server: string
   readonly connections?: number
-  /** CPU microseconds per request or per `unit`, the median of the rounds. */
+  /** CPU time per request or operation in microseconds, as the median over the rounds. */
   readonly us?: number
-  /** Other measured figures. The name ends with the unit. */
+  /** Further measurements. Each name ends with its unit. */
   readonly [figure: string]: string | number | undefined
 }
 
 export interface BenchOptions {
   /** True for a short run of at most 40 s. */
   readonly quick: boolean
-  /** The benchmark's own flags. */
+  /** Values of the benchmark's own flags. */
   readonly flags: Readonly<Record<string, string>>
-  /** Prints progress. */
+  /** Prints a line of progress. */
   readonly say: (line: string) => void
 }
 
 export interface Bench {
   readonly name: string
-  /** One line: the subject and its baselines. */
+  /** One line that describes the subject and its baselines. */
   readonly summary: string
   /** Names of the benchmark's own flags. Each takes a value. */
   readonly flags: readonly string[]

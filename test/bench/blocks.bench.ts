@@ -1,7 +1,9 @@
 /**
- * Real blocks, executed by Drover and by geth's state processor in turns on one core. Both have the same rows of state
- * in maps, know the senders, and have run the block before. Drover also makes the delta and its hash; geth the blooms.
- * Before Byzantium both compute a root after each transaction, over the changed keys alone.
+ * Benchmark: executes mainnet blocks in Drover and in geth's state processor, alternately on one CPU core.
+ *
+ * Both sides read the same state from in-memory maps, know the senders, and have executed the block before.
+ * Drover also computes the delta and its hash, and geth the blooms. Before Byzantium, both compute a state
+ * root after each transaction, over the changed keys only.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
@@ -28,7 +30,7 @@ import { wholeFlag, refuse } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { pin } from './pinned-process.ts'
 
-/** The file of public vectors, and the vector. */
+/** The precompiles to measure, as pairs of a public test vector file and the name of a vector in it. */
 const PRECOMPILES = [
   ['ecRecover', 'ValidKey'],
   ['modexp', 'eip_example1'],
@@ -37,12 +39,18 @@ const PRECOMPILES = [
   ['pointEvaluation', 'pointEvaluation1'],
 ] as const
 const CALLS = 50
-/** A small block runs several times in a turn. One run of 50 µs would measure the change of process. */
+/**
+ * Small blocks are repeated within a turn, because a single run of 50 µs would only measure the context
+ * switch.
+ */
 const TURN_TRANSACTIONS_MIN = 100
-/** V8 optimises a function after thousands of calls. A node makes them in its first seconds, but one small block does not. */
+/**
+ * V8 optimises a function after thousands of calls. A running process makes them within seconds, but one
+ * small block does not.
+ */
 const WARM_MS = 15_000
 
-/** Sends an order to geth-blocks/main.go. Gives the microseconds of CPU that it took. */
+/** Sends a command to geth-blocks/main.go, and returns the CPU time that it took in microseconds. */
 type Geth = (order: object) => Promise<number>
 
 interface Row extends BenchRow {
@@ -53,7 +61,7 @@ interface Row extends BenchRow {
 
 export const bench: Bench = {
   name: 'blocks',
-  summary: 'CPU of real mainnet blocks and of dear precompiles, beside geth’s state processor (needs Go)',
+  summary: 'CPU time of mainnet blocks and expensive precompiles vs. geth’s state processor (requires Go)',
   flags: ['dir', 'only', 'warm-ms'],
   async run({ quick, flags, say }) {
     const { skip } = needs(
@@ -63,7 +71,7 @@ export const bench: Bench = {
     if (skip !== undefined) refuse('bench', skip)
     const { dir = testData('mainnet-blocks'), only = '' } = flags
     const rounds = quick ? 3 : 7
-    say('building geth’s state processor; the first time takes two minutes')
+    say('building geth’s state processor; the first build takes two minutes')
     using peer = startGeth()
     const codes = readCodes(dir)
     const blocks = blockFiles(dir)
@@ -88,7 +96,7 @@ export const bench: Bench = {
   },
 }
 
-/** Each block gets the same time, in several passes. */
+/** Executes every block for an equal share of `durationMs`, in several passes. */
 function warmUp(blocks: readonly Load[], durationMs: number): void {
   const passes = 3
   for (let pass = 0; pass < passes; pass++)
@@ -102,13 +110,13 @@ function startGeth(): { ask: Geth } & Disposable {
   const cwd = join(import.meta.dirname, 'geth-blocks')
   execFileSync('go', ['build', '-buildvcs=false', '-o', program, '.'], { cwd, stdio: 'inherit' })
   const child = spawn(program, { stdio: ['pipe', 'pipe', 'inherit'] })
-  // The speed of a virtual core changes from second to second, and not for all cores at once.
+  // The speed of a virtual core varies from second to second, and independently of the other cores.
   for (const pid of [process.pid, child.pid as number]) pin(pid, 0)
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
   return {
     async ask(order) {
       child.stdin.write(`${JSON.stringify(order)}\n`)
-      return Number((await lines.next()).value ?? assert.fail('geth-blocks has ended'))
+      return Number((await lines.next()).value ?? assert.fail('geth-blocks has exited'))
     },
     [Symbol.dispose]: () => void child.stdin.end(),
   }
@@ -125,7 +133,7 @@ interface Load {
   readonly forGeth: object
 }
 
-/** All state that Drover reads for a block, as plain rows for both sides. */
+/** Records all state that Drover reads for a block, as flat rows that both sides can use. */
 function flatten(recorded: RecordedBlock, all: Codes): Load {
   const whole: StateView = recorded.state
   const [accounts, slots, codes, hashes] = [{}, {}, {}, {}] as [Texts, Texts, Texts, Texts]
@@ -172,7 +180,9 @@ function copyRow(row: Uint8Array | undefined, out: Uint8Array): Lookup {
 
 type Texts = Record<string, string>
 
-/** Drover's side is a whole `eth_call` without JSON. geth's is the precompile alone. */
+/**
+ * Measures the precompiles. For Drover this is a whole `eth_call` without JSON, for geth only the precompile.
+ */
 async function precompiles(geth: Geth, rounds: number): Promise<Row[]> {
   const rows: Row[] = []
   for (const [file, name] of PRECOMPILES) {
@@ -189,7 +199,10 @@ async function precompiles(geth: Geth, rounds: number): Promise<Row[]> {
   return rows
 }
 
-/** As `drover import` recovers them: in a thread of its pool, which decodes each transaction again. */
+/**
+ * Measures sender recovery as `drover import` does it: in a pool thread, which decodes each transaction
+ * again.
+ */
 async function senders(blocks: readonly RecordedBlock[]): Promise<BenchRow> {
   await using scope = openScope('senders')
   const pool = await startSenderPool(1, scope)
@@ -199,15 +212,17 @@ async function senders(blocks: readonly RecordedBlock[]): Promise<BenchRow> {
       assert.equal(found?.length, 20 * block.transactions.length)
     }
   }
-  await recoverAll() // until the thread's code is compiled
+  await recoverAll() // warms up the thread's code
   const before = process.cpuUsage()
   await recoverAll()
   const { user, system } = process.cpuUsage(before)
   const count = blocks.reduce((sum, { block }) => sum + block.transactions.length, 0)
-  return { what: 'a sender in an import', server: 'drover', us: (user + system) / count }
+  return { what: 'sender recovery during import', server: 'drover', us: (user + system) / count }
 }
 
-/** Medians, after one round that is not counted. */
+/**
+ * Alternates between both sides, and returns their medians. The first round is a warm-up and is not counted.
+ */
 async function inTurns(
   what: string,
   rounds: number,
@@ -229,7 +244,9 @@ function rowOf(what: string, us: number, gethUs: number): Row {
   return { what, server: 'drover', us, geth_us: gethUs, ratio: us / gethUs }
 }
 
-/** Of the whole process, with the threads of the garbage collector. */
+/**
+ * Returns the CPU time of `work` in microseconds, for the whole process including garbage collector threads.
+ */
 function cpuOf(work: () => void): number {
   const before = process.cpuUsage()
   work()

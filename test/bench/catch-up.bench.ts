@@ -1,10 +1,13 @@
 /**
- * Measures how a store catches up N blocks of profile M1 from a feed in another process. The production code
- * takes final blocks in large groups, with a thread that reads ahead. It then takes the last blocks with
- * history, and finally writes the index of logs. The baseline is the applier alone on the first of these
- * blocks. A day has 7,200 blocks; the number of blocks with history does not depend on the distance. CPU time
- * covers all threads of this process. Flags: --slots, --blocks, --trie (1 for stores with a state trie),
- * --feed embedded|kafka, --reader 0 to disable the read-ahead thread.
+ * Benchmark: catch-up of a store over N blocks of profile M1, from a feed in another process.
+ *
+ * The production code applies finalized blocks in large batches while a thread reads ahead, then applies the
+ * most recent blocks with state history, and finally writes the log index. The baseline is the applier alone,
+ * on the first of these blocks. Results are extrapolated to a day of 7,200 blocks; the number of blocks with
+ * history does not depend on the distance. CPU time covers all threads of this process.
+ *
+ * Flags: --slots, --blocks, --feed embedded|kafka, --trie 1 for stores with a state trie, and --reader 0 to
+ * disable the read-ahead thread.
  */
 import '#test/support/wasm.ts'
 import type { Frame } from '#chain/block/frame.ts'
@@ -31,7 +34,7 @@ const FINAL_BELOW_HEAD = 64
 
 export const bench: Bench = {
   name: 'catch-up',
-  summary: 'a store far behind brought to the end of its feed, against the applier alone',
+  summary: 'catch-up of a lagging store to the end of its feed vs. the applier alone',
   flags: ['slots', 'blocks', 'trie', 'reader', 'feed'],
   async run(options) {
     const slots = wholeFlag(options.flags, 'slots', options.quick ? 500_000 : 10_000_000)
@@ -59,7 +62,11 @@ export const bench: Bench = {
   },
 }
 
-/** @param rooted a store with a state trie, which provides the state roots */
+/**
+ * Creates the block generator.
+ *
+ * @param rooted a store with a state trie, which provides the state roots
+ */
 function blocksOn(rooted: KeyValue | undefined, slots: number): () => Frame {
   const compress = createZstd()
   const rootOf = rooted && rootAfter(rooted, compress)
@@ -96,7 +103,7 @@ async function measure(
   collectLessOften(createProcessMemory({ maxBytes: undefined })) // as a replica does
   const many = await spent(() => replica.catchUp())
   const taken = replica.head()
-  if (taken < HORIZON_BLOCKS) throw new Error(`only ${taken} blocks were taken at once`)
+  if (taken < HORIZON_BLOCKS) throw new Error(`only ${taken} blocks were applied in catch-up batches`)
   const rest = await spent(() => replica.gather())
   const index = await spent(() => replica.tidy())
   const slow = await startReplica(alone, options, log)
@@ -111,9 +118,9 @@ async function measure(
   })
   return {
     rows: [
-      row('final block, many at once', 'replica', many, taken),
-      row('last block, with history', 'replica', rest, blocks - taken),
-      row('index of a block’s logs', 'replica', index, blocks),
+      row('finalized block, in batches', 'replica', many, taken),
+      row('recent block, with history', 'replica', rest, blocks - taken),
+      row('log index of a block', 'replica', index, blocks),
       row('block, one by one', 'applier alone', one, aloneBlocks),
     ],
     more: {

@@ -1,4 +1,7 @@
-/** The time from the SIGKILL of a leader to the answer of a write that was called after it. Other clients work meanwhile. */
+/**
+ * Benchmark: failover of the control store. It measures the time from killing the leader with SIGKILL until a
+ * write that was issued after the kill completes, while other clients keep reading and writing.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Control } from '#control/control.ts'
 import { percentile } from './control-load.ts'
@@ -12,8 +15,7 @@ const TIMEOUT_MS = 5_000
 
 export const bench: Bench = {
   name: 'control-failover',
-  summary:
-    'the pause after the leader of the control store is killed, beside etcd with the same election timeout',
+  summary: "failover time after the control store's leader is killed vs. etcd with the same election timeout",
   flags: ['kills', 'engine'],
   async run({ quick, flags }) {
     const only =

@@ -1,4 +1,8 @@
-/** 300,000 writes to one member, to one key and to as many keys: its journal, snapshot, memory and time. `--plot FILE` draws them. */
+/**
+ * Benchmark: growth of a control store member's journal, snapshot and memory over 300,000 writes, and the
+ * time that they take. One run writes a single key, another a new key each time. `--plot FILE` saves the
+ * curves as SVG.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { VALUE } from './control-load.ts'
 import { type RigMember, startControlRig } from '#test/e2e/control/rig.ts'
@@ -63,7 +67,8 @@ async function grow(
   await member.process.kill('SIGKILL')
   const killedMs = performance.now()
   await member.process.start()
-  if ((await control.get(keyOf(writes - 1))) === undefined) throw new Error('the last write is lost')
+  if ((await control.get(keyOf(writes - 1))) === undefined)
+    throw new Error('the last write was lost in the restart')
   control.close()
   return { samples, restartMs: performance.now() - killedMs }
 }

@@ -1,4 +1,7 @@
-/** The same HTTP client for both engines: raw sockets with one JSON request in flight on each. */
+/**
+ * Workloads for the control store benchmark. Drover and etcd get the same HTTP client: raw sockets with one
+ * JSON request in flight on each.
+ */
 import { toEtcd } from '#control/etcd/api.ts'
 import type { LoadOrder } from './load.ts'
 import type { Engine } from '#test/e2e/control/rig.ts'
@@ -8,6 +11,7 @@ export const VALUE = 'v'.repeat(100)
 
 export type Work = 'write' | 'linearizable' | 'lease' | 'any'
 
+/** Builds the requests of a workload for the HTTP API of Drover's control store or of etcd. */
 export function loadOf(engine: Engine, work: Work): Pick<LoadOrder, 'host' | 'path' | 'expected' | 'bodies'> {
   const isWrite = work === 'write'
   const bodyOf = (key: string): object => {
@@ -23,6 +27,7 @@ export function loadOf(engine: Engine, work: Work): Pick<LoadOrder, 'host' | 'pa
   }
 }
 
+/** Returns the nearest-rank percentile for a `share` from 0 to 1, or NaN if there are no values. */
 export function percentile(values: readonly number[], share: number): number {
   return values.toSorted((a, b) => a - b)[Math.max(0, Math.ceil(values.length * share) - 1)] ?? Number.NaN
 }

@@ -1,4 +1,7 @@
-/** Three members of each engine take turns under one HTTP client. Both sync each write on a majority before they answer. */
+/**
+ * Benchmark: throughput and latency of the control store vs. etcd, with three members each and one HTTP
+ * client that alternates between them. Both sync each write on a majority before they respond.
+ */
 import { loadOf, percentile, type Work } from './control-load.ts'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
 import { needs } from '#test/support/needs.ts'
@@ -19,13 +22,13 @@ const CASES: readonly (readonly [Work, connections: number, at: 'leader' | 'foll
 
 export const bench: Bench = {
   name: 'control',
-  summary: 'writes and reads of the control store, beside etcd',
+  summary: 'writes and reads of the control store vs. etcd',
   flags: ['rounds', 'seconds', 'only'],
   async run({ quick, flags, say }) {
     const { skip } = needs('etcd')
     if (skip !== undefined) refuse('bench control', skip)
     const seconds = wholeFlag(flags, 'seconds', quick ? 1 : 2)
-    // etcd's own defaults, for both: a busy machine must not cause elections.
+    // Both use etcd's default election timeout, so that a busy machine does not trigger elections.
     await using drover = await startControlRig('drover', { flags: ['--control-election-timeout=1s'] })
     await using etcd = await startControlRig('etcd', {
       flags: ['--election-timeout=1000', '--heartbeat-interval=100'],
@@ -45,10 +48,11 @@ export const bench: Bench = {
         )
         return { ...report, perSecond: report.requests / report.seconds }
       }
-      // With --only, no earlier case may have written the keys.
+      // With --only, the write cases may have been skipped, so the keys do not exist yet.
       if (work !== 'write' && rows.length === 0)
         for (const rig of [drover, etcd]) await run(rig, { seconds: 3 }, 'write')
-      // Reads come last. Only one member works then, and it gets the core that the client does not use.
+      // Reads come last. Only one member is busy then, so pin the members to the core that the client does
+      // not use.
       if (work !== 'write')
         for (const { process } of [...drover.members, ...etcd.members]) pin(process.pid ?? 0, 1)
       say(`${what}, ${connections} connections`)

@@ -1,6 +1,6 @@
 /**
- * The copy of the whole state from a real geth, again and again by one replica. Blocks keep coming, so each round also
- * compares the client's time to import a block during the copy and right after it.
+ * Benchmark: one replica repeatedly syncs the full state from a real geth. Blocks keep arriving, so each
+ * round also compares geth's block import time during the sync and right after it.
  */
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,8 +15,9 @@ const LOOK_EVERY_MS = 100
 const LOOKS_MAX = 6_000
 
 export const bench: Bench = {
-  name: 'copy',
-  summary: "copying geth's whole state: speed, size, memory, the estimate, and what it costs geth's blocks",
+  name: 'state-sync',
+  summary:
+    "state sync from geth: speed, size, memory, accuracy of the ETA, and the effect on geth's block imports",
   flags: ['accounts', 'rounds'],
   async run({ quick, flags, say }) {
     const accounts = wholeFlag(flags, 'accounts', quick ? 20_000 : 100_000)
@@ -51,7 +52,7 @@ async function copyOnce(load: number, rig: AttachedRig, pool: Pool) {
   const path = join(replica.dataPath, 'synced-state')
   const bytes = bytesOnDisk(path) / leaves
   rmSync(path, { recursive: true })
-  // The estimate has whole seconds, so the last two say nothing.
+  // The ETA has a resolution of one second, so it is meaningless during the last two.
   const judged = looks.filter(({ share, atMs }) => share >= 0.05 && toMs - atMs > 2_000)
   return {
     ...{ load, us, bytes, looks, perSecond: (1_000 * leaves) / (toMs - fromMs) },
@@ -61,7 +62,7 @@ async function copyOnce(load: number, rig: AttachedRig, pool: Pool) {
   }
 }
 
-/** From the beginning of the copy to its end. */
+/** Samples the progress, ETA and memory of a state sync until it completes. */
 async function watch(replica: PoolMember) {
   const looks = []
   for (let i = 0; i < LOOKS_MAX; i++, await sleep(LOOK_EVERY_MS)) {
@@ -72,7 +73,7 @@ async function watch(replica: PoolMember) {
     const mb = Number(/RssAnon:\s*(\d+)/.exec(status)?.[1]) / 1_000
     if (share >= 0) looks.push({ share, leftSeconds, mb, atMs: performance.now() })
   }
-  throw new Error(`the copy does not end:\n${replica.process.log}`)
+  throw new Error(`state sync did not complete:\n${replica.process.log}`)
 }
 
 function copierCpuNs({ process: { pid } }: PoolMember): number {
@@ -82,7 +83,7 @@ function copierCpuNs({ process: { pid } }: PoolMember): number {
   return Number.parseInt(read(copier ?? '', 'schedstat'), 10)
 }
 
-/** From the announcement of each block until it was the client's head. */
+/** Lists the time from the announcement of each block until it became the execution client's head. */
 function importsMs({ network, client }: AttachedRig, fromMs: number, toMs: number): number[] {
   return [...client.headAtMs].flatMap(([hash, headMs]) => {
     const builtMs = network.builtAtMs.get(hash) ?? 0
@@ -104,7 +105,7 @@ function rowOf(load: number, rounds: readonly Round[]): BenchRow {
     'bytes/leaf': mean(({ bytes }) => bytes),
     'MB at half': highestMb(0.5),
     'MB at end': highestMb(1),
-    'estimate ÷ truth':
+    'ETA ÷ actual':
       estimates.length === 0 ? '' : `${estimates[0]?.toFixed(1)} to ${estimates.at(-1)?.toFixed(1)}`,
     blocks: rounds.flatMap(({ during }) => during).length,
     'import ÷ without': mean(({ during }) => during) / mean(({ after }) => after),

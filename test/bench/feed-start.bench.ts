@@ -1,8 +1,9 @@
 /**
- * Measures the start of a feed host with a log of several GB. The benchmark writes records as large as
- * frames, and then kills and restarts the host. It reports the time until the host is ready and the bytes
- * that it has read by then. It also reports the time of the first read in the middle, which scans one
- * finished segment. Flags: --gb, --record-kb, --starts.
+ * Benchmark: startup of a feed host with a log of several GB. It writes records of the size of a frame, and
+ * then repeatedly kills and restarts the host. It reports the time until the host is ready, the bytes read by
+ * then, and the latency of the first read from the middle of the log, which scans one sealed segment.
+ *
+ * Flags: --gb, --record-kb, --starts.
  */
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { feedOpener } from '#cli/shared/feed.ts'
@@ -25,14 +26,14 @@ const APPEND_RECORDS = 64
 
 export const bench: Bench = {
   name: 'feed-start',
-  summary: 'how long a feed host takes to start over some GB of log',
+  summary: 'startup time of a feed host with several GB of log',
   flags: ['gb', 'record-kb', 'starts'],
   async run({ quick, flags, say }) {
     const gigabytes = wholeFlag(flags, 'gb', quick ? 1 : 4)
     const recordBytes = wholeFlag(flags, 'record-kb', 100) * 1_000
     const rounds = wholeFlag(flags, 'starts', 5)
     const [full, empty] = ['full', 'empty'].map(() => mkdtempSync(join(tmpdir(), 'drover-feed-start-')))
-    assert(full !== undefined && empty !== undefined, 'two folders were made')
+    assert(full !== undefined && empty !== undefined, 'both directories were created')
     try {
       const made = await fill(full, gigabytes * 1e9, recordBytes)
       say(`${made.records} records in ${made.segments} segments`)
@@ -45,7 +46,7 @@ export const bench: Bench = {
       return {
         rows: [
           {
-            ...{ what: `start over ${gigabytes} GB`, server: 'feed host', ...made },
+            ...{ what: `startup with ${gigabytes} GB`, server: 'feed host', ...made },
             ready_ms: middle(starts.map(({ readyMs }) => readyMs)),
             ready_empty_ms: middle(empties.map(({ readyMs }) => readyMs)),
             read_megabytes: middle(
@@ -81,7 +82,7 @@ async function fill(
 
 interface Start {
   readonly readyMs: number
-  /** Bytes that the process has read by then. */
+  /** Bytes that the process had read when it became ready. */
   readonly bytes: number
   readonly readMs: number
 }

@@ -1,6 +1,6 @@
 /**
- * Starts the servers of the fees benchmark: geth with a chain of full blocks, and a replica that has the same
- * blocks from a feed.
+ * Starts the servers of the fees benchmark: geth with a chain of full blocks, and a replica that has applied
+ * the same blocks from a feed.
  */
 import assert from 'node:assert/strict'
 import { privateKeyToAddress } from 'viem/accounts'
@@ -14,7 +14,7 @@ import '#test/support/wasm.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 
-/** Of each block, as on mainnet. */
+/** Transactions per block, as on mainnet. */
 export const TRANSACTIONS = 250
 const RECIPIENTS = 16
 const CATCH_UP_MS = 600_000
@@ -27,7 +27,11 @@ export interface FeesServer {
   restart(): Promise<void>
 }
 
-/** @param blocks number of full blocks, which are the last of the chain */
+/**
+ * Builds the chain, and starts geth and a replica that has caught up with it.
+ *
+ * @param blocks the number of full blocks at the end of the chain
+ */
 export async function startServers(
   blocks: number,
   say: (line: string) => void,
@@ -47,11 +51,11 @@ export async function startServers(
     const [replica] = cluster.replicas
     assert(replica !== undefined, 'a cluster has a replica')
     const last = await result(geth.http, 'eth_blockNumber')
-    await waitFor('the last block at the replica', CATCH_UP_MS, async () =>
+    await waitFor('the replica to reach the last block', CATCH_UP_MS, async () =>
       (await result(replica.url, 'eth_blockNumber')) === last ? true : undefined,
     )
     say('the replica has all blocks')
-    // A master would ask geth for blocks, and a gateway the replica for its head.
+    // Stop the background traffic: a master polls geth for blocks, and a gateway queries the replica's head.
     await cluster.gateway.process.stop()
     await cluster.master.stop()
     return {
@@ -101,7 +105,7 @@ const ORDER = 0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141
 const GENERATOR_X = 0x79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798n
 const SENDER = privateKeyToAddress(toHex(1n).replace('0x', `0x${'0'.repeat(63)}`) as Hex).toLowerCase() as Hex
 
-/** Payments and transfers of a token in turn, each with another tip. */
+/** Builds a block's transactions: ether and token transfers alternately, each with a different tip. */
 function transactionsOf(block: number, token: Hex): Hex[] {
   return Array.from({ length: TRANSACTIONS }, (_, i) => {
     const nonce = (block - 1) * TRANSACTIONS + i
@@ -114,8 +118,8 @@ function transactionsOf(block: number, token: Hex): Hex[] {
 }
 
 /**
- * Signs with the private key 1 and the secret number 1. The signature is then one addition instead of a
- * multiplication of points, so a quarter of a million transactions take seconds.
+ * Signs with the private key 1 and the ECDSA nonce 1. A signature then takes one addition instead of a point
+ * multiplication, so a quarter of a million transactions are signed in seconds.
  */
 function sign(request: {
   readonly nonce: number
@@ -139,7 +143,7 @@ function sign(request: {
     ...{ v: 0n, r: GENERATOR_X, s: 0n },
   } as const
   const s = (BigInt(hexOf(signingHash(fields))) + GENERATOR_X) % ORDER
-  const isHigh = s > ORDER / 2n // EIP-2 wants the lower of the two
+  const isHigh = s > ORDER / 2n // EIP-2 requires the low s
   const signed = isHigh ? { ...fields, v: 1n, s: ORDER - s } : { ...fields, s }
   return hexOf(encodeTransaction(signed)) as Hex
 }

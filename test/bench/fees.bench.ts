@@ -1,7 +1,7 @@
 /**
- * Measures eth_feeHistory with percentiles of the tips: the CPU time of a replica and of geth on the same
- * chain. `first` is the first request after a start of the process, and `again` the same request repeated.
- * The answers must be equal.
+ * Benchmark: the CPU time of eth_feeHistory with reward percentiles, on a replica and on geth with the same
+ * chain. `first` is the first request after a restart of the process, and `again` is the same request
+ * repeated. All responses must be equal.
  */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -15,11 +15,13 @@ import { median } from './load.ts'
 import { cpuSeconds } from './pinned-process.ts'
 
 const PERCENTILES = [10, 50, 90]
-/** Repeated requests for one figure. The first hundreds also pay for V8's compilers. */
+/** Repetitions per measurement. The first few hundred requests also pay for V8's JIT compilation. */
 const AGAIN = 100
-/** Garbage collection after the answer counts too. */
+/** Time after the response that still counts, to include garbage collection. */
 const AFTERWARDS_MS = 500
-/** After its start, geth updates its index of logs. It is quiet when it uses less than this in a look. */
+/**
+ * geth updates its log index after a start. It counts as idle once it uses less than `cpuMs` in one interval.
+ */
 const QUIET = { lookMs: 1_000, cpuMs: 20 }
 const QUIET_WITHIN_MS = 120_000
 const READY_MS = 60_000
@@ -44,7 +46,7 @@ export const bench: Bench = {
       for (let round = 1; round <= rounds; round++) {
         const answers: unknown[] = []
         for (const cell of cells) answers.push(...(await measureOnce(cell, { blocks, times })))
-        for (const answer of answers) assert.deepEqual(answer, answers[0], 'all answers are equal')
+        for (const answer of answers) assert.deepEqual(answer, answers[0], 'all responses are equal')
         say(`round ${round} of ${rounds}`)
       }
       return { rows: rowsOf(cells, blocks) }
@@ -54,15 +56,15 @@ export const bench: Bench = {
   },
 }
 
-/** Returns the first and the last answer. */
+/** Restarts a server and measures one round. Returns its first and last response. */
 async function measureOnce(
   { server, first, again }: Cell,
   { blocks, times }: { readonly blocks: number; readonly times: number },
 ): Promise<unknown[]> {
   const ask = () => result(server.url, 'eth_feeHistory', [toHex(blocks), 'latest', PERCENTILES])
   await server.restart()
-  await waitFor(`an answer of ${server.name}`, READY_MS, () => result(server.url, 'eth_blockNumber'))
-  await waitFor(`a quiet ${server.name}`, QUIET_WITHIN_MS, () => isQuiet(server))
+  await waitFor(`${server.name} to respond`, READY_MS, () => result(server.url, 'eth_blockNumber'))
+  await waitFor(`${server.name} to become idle`, QUIET_WITHIN_MS, () => isQuiet(server))
   const answers: unknown[] = []
   first.push(await cpuMs(server, async () => answers.push(await ask())))
   const repeated = await cpuMs(server, async () => {
@@ -85,7 +87,7 @@ function cpuOf(server: FeesServer): number {
   return cpuSeconds(pid) * 1_000
 }
 
-/** CPU time of the server's process for this work, without what it uses when idle for the same time. */
+/** Measures the server's CPU time during `work`, minus what it uses while idle for the same duration. */
 async function cpuMs(server: FeesServer, work: () => Promise<unknown>): Promise<number> {
   const startMs = performance.now()
   const before = cpuOf(server)

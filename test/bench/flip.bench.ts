@@ -1,4 +1,7 @@
-/** Measures for how long each of three gateways holds new requests when the head moves, by their own histograms. */
+/**
+ * Benchmark: how long each gateway in a group of three pauses new requests during a head switch. The
+ * durations come from the gateways' own histograms.
+ */
 import { holdMsAtMost, holdsAt, startGatewayGroup } from '#test/e2e/cluster/gateway-group.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openRig } from '#test/e2e/cluster/rig.ts'
@@ -8,8 +11,8 @@ import type { Bench } from './bench.ts'
 const BLOCK_MS = 250
 
 export const bench: Bench = {
-  name: 'flip',
-  summary: 'the hold at a flip of three gateways without load, as the bounds of buckets',
+  name: 'head-switch',
+  summary: 'request pause during a head switch of three idle gateways, as upper bounds of histogram buckets',
   flags: ['blocks'],
   async run({ quick, flags }) {
     await using ends = new AsyncDisposableStack()
@@ -21,9 +24,12 @@ export const bench: Bench = {
     const rows = front.urls.map(async (url, i) => {
       const holds = await holdsAt([url])
       return {
-        ...{ what: 'hold at a flip', server: front.gateways[i] === coordinator ? 'coordinator' : 'gateway' },
         ...{
-          flips: holds.get(Infinity),
+          what: 'pause during a head switch',
+          server: front.gateways[i] === coordinator ? 'coordinator' : 'gateway',
+        },
+        ...{
+          switches: holds.get(Infinity),
           p50MaxMs: holdMsAtMost(holds, 0.5),
           p99MaxMs: holdMsAtMost(holds, 0.99),
         },

@@ -1,6 +1,7 @@
 /**
- * Reads after a month with a snapshot and a fold each day, beside those of the first day and those of a store that never
- * folds. A day changes 0.5 % of the slots: 7,200 blocks of 1,500 keys, in mainnet's 2,000 million.
+ * Benchmark: the cost of state reads after a month of daily snapshots and rebases, compared with the first
+ * day and with a store that never rebases. Each day changes 0.5 % of the slots, which corresponds to 7,200
+ * blocks of 1,500 keys among mainnet's 2 billion.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -30,15 +31,15 @@ const [CONTRACTS, DAYS, SHARE_A_DAY] = [1_000, 30, 0.005]
 const [READS, ROUNDS] = [5_000, 15]
 
 export const bench: Bench = {
-  name: 'fold',
-  summary: 'reads of a store on snapshots: the first day, after a month with folds, and after one without',
+  name: 'rebase',
+  summary: 'reads from a snapshot-based store: on the first day, and after a month with and without rebases',
   flags: ['slots'],
   async run({ quick, flags }) {
     const slots = wholeFlag(flags, 'slots', quick ? 100_000 : 1_000_000)
-    await using scope = openScope('fold')
+    await using scope = openScope('rebase')
     const dir = mkdtempSync(join(tmpdir(), 'drover-bench-'))
     scope.defer(() => rmSync(dir, { recursive: true }))
-    const [first, folded, unfolded] = ['day 1', 'day 30', 'day 30, never folded'].map((name) =>
+    const [first, folded, unfolded] = ['day 1', 'day 30', 'day 30, never rebased'].map((name) =>
       storeIn(dir, name, scope),
     ) as [Subject, Subject, Subject]
     const random = createRandom(1)
@@ -64,7 +65,7 @@ export const bench: Bench = {
       server: name,
       us: us(i),
       '÷ day 1': us(i) / us(0),
-      'top KB': kv.bytes('storage') / 1_000,
+      'local layer KB': kv.bytes('storage') / 1_000,
     }))
     return { rows, more: { layers: snapshot.layers.length - 1 } }
   },
@@ -114,7 +115,7 @@ function readUs(store: Store, slots: readonly number[]): number {
   inSnapshot(store, (view) => {
     const state = view.stateAt(0)
     for (const [address, slot] of keys)
-      assert(state.slot(address, slot, out) === Lookup.found, 'every slot is there')
+      assert(state.slot(address, slot, out) === Lookup.found, 'every slot exists')
   })
   const { user, system } = process.cpuUsage(before)
   return (user + system) / slots.length

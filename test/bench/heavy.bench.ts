@@ -1,5 +1,5 @@
 /**
- * Measures the latency of light reads while ten clients run 50-Mgas calls without pause. It reports
+ * Benchmark: the latency of light reads while ten callers continuously run calls of 50 Mgas. It reports
  * percentiles of eth_getBalance with and without that load.
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -18,9 +18,9 @@ import { type LoadGenerator, type LoadReport, median, startLoad } from './load.t
 
 const LIGHT_CONNECTIONS = 8
 const HEAVY_CLIENTS = 10
-/** Counts down from 1,920,000 at 26 gas a step: 49.9 Mgas. */
+/** A loop that counts down from 1,920,000 at 26 gas per iteration: 49.9 Mgas. */
 const HEAVY = { data: '0x63001d4c005b6001900380600557602a5f5260205ff3' }
-/** The load generator uses one core; the servers may use all. */
+/** The CPU core of the load generator. The servers may use all cores. */
 const LOAD_CORE = 1
 const READY_MS = 30_000
 
@@ -32,7 +32,7 @@ interface Server {
 export const bench: Bench = {
   name: 'heavy',
   summary:
-    'eth_getBalance alone, and beside ten clients with calls of 50 Mgas: replica, gateway, a replica without compute threads, anvil',
+    'eth_getBalance with and without ten callers running 50 Mgas calls: replica, gateway, replica without compute threads, anvil',
   flags: ['seconds', 'rounds'],
   async run({ quick, flags, say }) {
     const seconds = numberFlag(flags, 'seconds', quick ? 1.5 : 10)
@@ -69,7 +69,9 @@ function lightOrder({ port }: Server, seconds: number) {
   return { host: '127.0.0.1', port, connections: LIGHT_CONNECTIONS, bodies, until: { seconds } }
 }
 
-/** Runs longer than the light load, so that all light requests are measured under load. */
+/**
+ * Starts the heavy calls. They outlast the light load, so that every light request is measured under load.
+ */
 function startCrowd(load: LoadGenerator, { port }: Server, seconds: number): Promise<LoadReport> {
   const bodies = [JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] })]
   return load.run({
@@ -90,7 +92,7 @@ function rowOf(cell: {
   const of = (reports: readonly LoadReport[], figure: (report: LoadReport) => number): number =>
     median(reports.map(figure))
   return {
-    what: cell.busy ? 'eth_getBalance beside 10 × 50 Mgas' : 'eth_getBalance alone',
+    what: cell.busy ? 'eth_getBalance during 10 × 50 Mgas' : 'eth_getBalance alone',
     server: cell.server.server,
     connections: LIGHT_CONNECTIONS,
     p50Ms: of(cell.light, (report) => report.p50Ms),
@@ -99,8 +101,8 @@ function rowOf(cell: {
     perSecond: Math.round(of(cell.light, (report) => report.requests / report.seconds)),
     ...(cell.busy && {
       heavyPerSecond: of(cell.heavy, ({ requests, failures, seconds }) => (requests - failures) / seconds),
-      // Where the machine has no time for them, they are refused after a while.
-      heavyRefused: cell.heavy.reduce((sum, { failures }) => sum + failures, 0),
+      // Heavy calls are rejected after a while if the machine has no CPU time for them.
+      heavyRejected: cell.heavy.reduce((sum, { failures }) => sum + failures, 0),
     }),
   }
 }
@@ -149,7 +151,7 @@ async function startServers(): Promise<{ readonly servers: readonly Server[]; st
       { server: 'anvil', port: anvil.port },
     ]
     for (const server of servers)
-      await waitFor(`an answer of the ${server.server}`, READY_MS, () =>
+      await waitFor(`the ${server.server} to respond`, READY_MS, () =>
         result(`http://127.0.0.1:${server.port}`, 'eth_getBalance', [DEV_ACCOUNTS[0], 'latest']),
       )
     return { servers, stop }

@@ -1,16 +1,18 @@
-/** Entry file of a server that gives every request the same answer. It measures the cost of HTTP alone. */
+/**
+ * Entry point of a server that returns the same response to every request, to measure the cost of HTTP alone.
+ */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 import { createNodeHttpServer } from '#io/node/http/testing/node-server.ts'
 import type { HttpServer } from '#io/net/http.ts'
 
-export const CONSTANT_SERVERS = ['node:http', 'port over node:http', 'own'] as const
+export const CONSTANT_SERVERS = ['node:http', 'HttpServer over node:http', 'own'] as const
 export type ConstantServer = (typeof CONSTANT_SERVERS)[number]
 
 const HOST = '127.0.0.1'
 const ANSWER = '{"jsonrpc":"2.0","id":1,"result":"0x56bc75e2d63100000"}'
-/** As many headers as a replica's answers have. */
+/** As many headers as a replica sends. */
 const HEADERS = {
   'content-type': 'application/json',
   'access-control-allow-origin': '*',
@@ -22,7 +24,7 @@ const HEADERS = {
   'cache-control': 'no-store',
 }
 
-/** The plainest server with node:http: no Drover code, no limits, few headers. */
+/** Starts a minimal node:http server: no Drover code, no limits and few headers. */
 function listenBare(): Promise<number> {
   const { promise, resolve } = Promise.withResolvers<number>()
   const server = createServer((request, response) => {
@@ -44,7 +46,7 @@ async function listenPort(server: HttpServer): Promise<number> {
 
 const listen: Record<ConstantServer, () => Promise<number>> = {
   'node:http': listenBare,
-  'port over node:http': () => listenPort(createNodeHttpServer()),
+  'HttpServer over node:http': () => listenPort(createNodeHttpServer()),
   own: () => listenPort(createOwnHttpServer()),
 }
 

@@ -1,6 +1,6 @@
 /**
- * Measures the cost of HTTP itself. A bare node:http server and our own give the same constant answer, in
- * alternating rounds. The load comes from another core.
+ * Benchmark: the cost of HTTP itself. A bare node:http server and Drover's own server return the same
+ * constant response in alternating rounds. The load generator runs on another CPU core.
  */
 import type { ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
@@ -17,7 +17,7 @@ const BODY = JSON.stringify({
   params: [`0x${'ab'.repeat(20)}`, 'latest'],
 })
 const CONNECTIONS = [1, 32]
-/** Enough requests for the code to be compiled. */
+/** Warm-up requests, enough for V8 to compile the code. */
 const WARM_REQUESTS = 20_000
 
 interface Running {
@@ -28,7 +28,7 @@ interface Running {
 
 export const bench: Bench = {
   name: 'http',
-  summary: 'CPU µs per request of a constant answer: bare node:http and our HTTP server',
+  summary: "CPU µs per request for a constant response: bare node:http vs. Drover's HTTP server",
   flags: [],
   async run({ quick, say }) {
     const rounds = quick ? 3 : 9
@@ -77,7 +77,7 @@ async function measureAll(
     say(`round ${round} of ${rounds}`)
   }
   return cases.map(({ server, connections, us, perSecond }) => ({
-    what: 'constant answer',
+    what: 'constant response',
     server,
     connections,
     us: median(us),

@@ -1,6 +1,7 @@
 /**
- * Entry file of the load generator. It uses raw sockets with one request in flight on each, and checks
- * answers without parsing them. It bypasses Node's streams, or it would be slower than the servers.
+ * Entry point of the load generator process (see load.ts). It uses raw sockets with one request in flight on
+ * each, and checks responses without parsing them. It bypasses Node's streams, which would make it slower
+ * than the servers that it measures.
  */
 import { connect, type Socket } from 'node:net'
 import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
@@ -24,7 +25,9 @@ process.on('message', (order: LoadOrder) => {
 })
 process.on('disconnect', () => process.exit(0))
 
-/** By server and list: a long list of bodies goes on where the last run has ended. */
+/**
+ * Requests sent so far, by server and list of bodies, so that a long list resumes where the last run ended.
+ */
 const sentBefore = new Map<string, number>()
 
 async function run(order: LoadOrder): Promise<LoadReport> {
@@ -87,7 +90,7 @@ function exchange(
     }
     line.onRead = (length) => {
       const isWhole = answer.add(length)
-      if (answer.bytes > ANSWER_BYTES_MAX) return reject(new Error('an answer is over 256 MiB'))
+      if (answer.bytes > ANSWER_BYTES_MAX) return reject(new Error('a response exceeds 256 MiB'))
       if (!isWhole) return
       answered++
       answerBytes += answer.bytes
@@ -102,20 +105,20 @@ function exchange(
       else setTimeout(() => next(performance.now()), pauseMs)
     }
     socket.on('error', reject)
-    socket.on('close', () => reject(new Error('the server ended a connection')))
+    socket.on('close', () => reject(new Error('the server closed a connection')))
     next(startMs)
   }
   for (const line of lines) converse(line)
   return promise
 }
 
-/** Keeps only the start and the end of an answer. */
+/** Detects the end of an HTTP response while keeping only its first and last bytes. */
 class Arriving {
   start = ''
   bytes = 0
   #end = ''
 
-  /** Takes the first bytes of READ. True when the answer is whole. */
+  /** Consumes the first `length` bytes of READ_BUFFER. Returns true once the response is complete. */
   add(length: number): boolean {
     this.bytes += length
     this.start += READ.toString('latin1', 0, Math.min(length, START_BYTES - this.start.length))

@@ -1,7 +1,7 @@
 /**
- * Generates load in a separate process, so that it does not count as CPU time of the server. N connections
- * with one request in flight each send JSON-RPC bodies in rotation. `measure` also reports the CPU time of
- * the server's processes.
+ * An HTTP load generator. It runs in a separate process, so that it does not count as the server's CPU time.
+ * N connections, each with one request in flight, send JSON-RPC bodies round-robin. `measure` also reports
+ * the CPU time of the server's processes.
  */
 import { join } from 'node:path'
 import { cpuSeconds, endProcess, nextMessage, spawnNode } from './pinned-process.ts'
@@ -13,21 +13,21 @@ export interface LoadOrder {
   readonly port: number
   /** Default: `/` */
   readonly path?: string
-  /** A text in the first 2 KiB of every good answer. Default: `"result"` */
+  /** Text that a successful response has in its first 2 KiB. Default: `"result"` */
   readonly expected?: string
   readonly connections: number
-  /** Request bodies, which all connections share in rotation. */
+  /** Request bodies, sent round-robin across all connections. */
   readonly bodies: readonly string[]
-  /** Further headers as `name: value`, besides host, content-type and content-length. */
+  /** Extra headers as `name: value`, in addition to host, content-type and content-length. */
   readonly headerLines?: readonly string[]
-  /** Of each connection, between an answer and its next request. Default: none */
+  /** Think time of each connection between a response and its next request. Default: none */
   readonly pauseMs?: number
   readonly until: { readonly seconds: number } | { readonly requests: number }
 }
 
 export interface LoadReport {
   readonly requests: number
-  /** Answers without status 200 or without a result, and the text of the first one. */
+  /** The number of responses without status 200 or without the expected text. */
   readonly failures: number
   readonly firstFailure?: string
   readonly seconds: number
@@ -42,12 +42,20 @@ export type LoadNews =
   | { readonly kind: 'failed'; readonly message: string }
 
 export interface LoadGenerator {
-  /** Runs one load at a time. @throws if the server cannot be reached or ends a connection */
+  /**
+   * Runs a load. Only one can run at a time.
+   *
+   * @throws if the server is unreachable or closes a connection
+   */
   run(order: LoadOrder): Promise<LoadReport>
   close(): Promise<void>
 }
 
-/** @param core the core of the load generator, which must differ from the server's */
+/**
+ * Starts the load generator process.
+ *
+ * @param core the CPU core to pin it to, which must differ from the server's
+ */
 export function startLoad({ core }: { readonly core: number }): LoadGenerator {
   const child = spawnNode(ENTRY, [], core)
   return {
@@ -62,7 +70,11 @@ export function startLoad({ core }: { readonly core: number }): LoadGenerator {
   }
 }
 
-/** Runs a load, and also measures the CPU microseconds per request of the server's processes. */
+/**
+ * Runs a load, and also measures the CPU microseconds per request of the server's processes.
+ *
+ * @throws if any request fails
+ */
 export async function measure(
   load: LoadGenerator,
   order: LoadOrder,
@@ -73,7 +85,7 @@ export async function measure(
   const report = await load.run(order)
   if (report.failures > 0)
     throw new Error(
-      `${report.failures} of ${report.requests} answers are no results; the first: ${report.firstFailure}`,
+      `${report.failures} of ${report.requests} requests failed; the first response: ${report.firstFailure}`,
     )
   return { ...report, us: ((used() - before) * 1e6) / report.requests }
 }

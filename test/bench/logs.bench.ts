@@ -1,7 +1,7 @@
 /**
- * Measures eth_getLogs over blocks of profile M1, on one store before and after its index is written. It
- * compares the index of logs with the scan of blooms. The figures are CPU time per returned log, and per
- * block of the range if nothing matches. Flag: --blocks.
+ * Benchmark: eth_getLogs with the log index vs. a bloom scan. It queries one store with blocks of profile M1
+ * before and after its index is written. It reports CPU time per returned log, or per block of the range if
+ * nothing matches. Flag: --blocks.
  */
 import '#test/support/wasm.ts'
 import { fromUtf8, toHex } from '#lib/bytes.ts'
@@ -23,12 +23,12 @@ import { addressOf, createWorld, slotKey } from './m1/world.ts'
 /** A small state is enough, because logs have their own tables. */
 const SLOTS = 10_000
 const ROUNDS = 7
-/** Calls between two readings of the clock, whose steps are coarse. */
+/** Calls per measurement, because the CPU clock has a coarse resolution. */
 const INDEXED_REPEATS = 20
 
 export const bench: Bench = {
   name: 'logs',
-  summary: 'CPU of eth_getLogs with the index of logs, against the scan by blooms',
+  summary: 'CPU time of eth_getLogs with the log index vs. a bloom scan',
   flags: ['blocks'],
   async run({ flags, quick, say }) {
     const blocks = wholeFlag(flags, 'blocks', quick ? 200 : 1_000)
@@ -42,7 +42,7 @@ export const bench: Bench = {
         const frame = next()
         store.commit((writer) => writer.apply(frame))
       }
-      const scanned = measure(store, blocks, 'scan by blooms')
+      const scanned = measure(store, blocks, 'bloom scan')
       while (!indexSome(store));
       return { rows: [...measure(store, blocks, 'index'), ...scanned] }
     } finally {
@@ -71,7 +71,7 @@ function measure(store: Store, blocks: number, server: string): BenchRow[] {
     'common event, 16 blocks': { ...few, topics: [transfer] },
     'rare contract, all blocks': { ...all, address: rare },
     'rare contract and common event, all blocks': { ...all, address: rare, topics: [transfer] },
-    'nothing, all blocks': { ...all, address: toHex(addressOf(1_000_000)) },
+    'no match, all blocks': { ...all, address: toHex(addressOf(1_000_000)) },
   }
   return Object.entries(queries).flatMap(([what, filter]) => {
     const meters = createMeters()
@@ -88,7 +88,7 @@ function measure(store: Store, blocks: number, server: string): BenchRow[] {
   })
 }
 
-/** The bytes of the answer, as sent to a client. */
+/** Runs eth_getLogs, and returns the encoded result as a caller would receive it. */
 function getLogs(store: Store, filter: object): Uint8Array {
   const snapshot = store.snapshot()
   const { head, safe, finalized } = snapshot.heads

@@ -1,7 +1,9 @@
 /**
- * Measures the memory that a gateway and a replica need for one long `eth_getLogs` answer while a slow client reads it. All of them are
- * real processes, and the answer passes from the replica through the gateway. The same logs, asked for block by block, must have the same
- * bytes. Flags: --mb (of the answer), --log-kb (data of a log), --mb-per-second (that the client reads).
+ * Benchmark: the memory that a gateway and a replica need to stream one large `eth_getLogs` response to a
+ * slow caller. Both are real processes, and the response passes from the replica through the gateway. It must
+ * match, byte for byte, the same logs requested block by block.
+ *
+ * Flags: --mb (response size), --log-kb (data per log), --mb-per-second (the caller's read rate).
  */
 import '#test/support/wasm.ts'
 import { createHash } from 'node:crypto'
@@ -23,12 +25,12 @@ const LOGS_PER_BLOCK = 4
 const WARMING_BLOCKS = 4
 const READY_MS = 120_000
 const SAMPLE_MS = 10
-/** A replica that has just started indexes logs. */
+/** Time for a replica that has just started to finish indexing logs. */
 const SETTLE_MS = 10_000
 
 export const bench: Bench = {
   name: 'long-answer',
-  summary: 'memory of gateway and replica for one long answer to a slow client',
+  summary: 'memory of a gateway and a replica while they stream one large response to a slow caller',
   flags: ['mb', 'log-kb', 'mb-per-second'],
   async run({ flags, quick, say }) {
     const logBytes = wholeFlag(flags, 'log-kb', 256) * 1_000
@@ -61,7 +63,8 @@ async function startWithLogs(genesisFile: string, blocks: number, logBytes: numb
     },
   })
   await untilServed(cluster.gateway.url, blocks)
-  // A replica that has just read a feed holds garbage, whose collection would hide the memory of an answer.
+  // Restart the replicas. After reading a feed they hold garbage, whose collection would hide the memory that
+  // a response uses.
   for (const { process } of cluster.replicas) {
     await process.stop()
     await process.start()
@@ -85,15 +88,15 @@ interface Asking {
 
 async function measure(cluster: Cluster, asking: Asking): Promise<BenchRow[]> {
   const { url } = cluster.gateway
-  // Loads the code of long answers.
+  // Warm up the code path for large responses.
   await textOf((await getLogs(url, 1, WARMING_BLOCKS)).body)
   await sleep(SETTLE_MS)
-  // Growth during the first answer that does not recur in the second is a one-time cost.
-  const first = await measureOne('first answer', cluster, asking)
-  const second = await measureOne('second answer', cluster, asking)
+  // Growth during the first response that does not recur in the second is a one-time cost.
+  const first = await measureOne('first response', cluster, asking)
+  const second = await measureOne('second response', cluster, asking)
   const expected = await hashInParts(url, asking.blocks)
   if (first.hash !== expected || second.hash !== expected)
-    throw new Error('a long answer differs from the short ones')
+    throw new Error('the large response differs from the logs requested block by block')
   return [...first.rows, ...second.rows]
 }
 
@@ -111,13 +114,13 @@ async function measureOne(
   const { bytes, hash } = await readSlowly(body, bytesPerMs)
   const seconds = (performance.now() - startMs) / 1_000
   const rows = watched.map(({ server, memory }) => ({
-    ...{ what, server, answer_mb: bytes / MB, seconds },
+    ...{ what, server, response_mb: bytes / MB, seconds },
     ...memory.end(),
   }))
   return { rows, hash }
 }
 
-/** The same logs, asked for block by block. */
+/** Requests the same logs block by block, and returns their hash. */
 async function hashInParts(url: string, blocks: number): Promise<string> {
   const hash = createHash('sha256')
   for (let number = 1; number <= blocks; number++) {
@@ -151,7 +154,7 @@ async function textOf(body: IncomingMessage): Promise<string> {
 const OPEN = '{"jsonrpc":"2.0","id":1,"result":['
 const CLOSE = ']}'
 
-/** @returns the length of the whole answer and the hash of its logs */
+/** Reads a response at a limited rate. Returns its total length and the hash of its logs. */
 async function readSlowly(
   body: IncomingMessage,
   bytesPerMs: number,
@@ -168,13 +171,14 @@ async function readSlowly(
     const aheadMs = bytes / bytesPerMs - (performance.now() - startMs)
     if (aheadMs > 1) await sleep(aheadMs)
   }
-  if (kept.toString() !== CLOSE) throw new Error(`the answer ends with ${kept.toString()}`)
+  if (kept.toString() !== CLOSE)
+    throw new Error(`the response is incomplete: it ends with ${kept.toString()}`)
   return { bytes, hash: hash.digest('hex') }
 }
 
 /**
- * The largest rise of a process's anonymous memory above its lowest value so far. So memory freed from
- * earlier work cannot hide growth. Pages of the store do not count, because the system can drop them.
+ * Tracks the largest rise of a process's anonymous memory above its lowest value so far, so that memory freed
+ * from earlier work cannot hide growth. The store's pages do not count, because the kernel can reclaim them.
  */
 function watchMemory(pid: number | undefined) {
   const read = (): number =>

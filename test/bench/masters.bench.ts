@@ -1,8 +1,11 @@
 /**
- * Measures the cost and the benefit of a second master beside the same anvil. It reports the frame bytes that
- * are on the feed twice in normal operation. It reports the time until an append is read back; the grace is
- * twice that time. And it reports the delay of a block when the leading master is killed just before it. It
- * runs on the embedded feed and on a Kafka broker. Flags: --feed, --blocks, --kills, --transactions.
+ * Benchmark: the cost and benefit of a second master that follows the same anvil. It reports:
+ *
+ * - the frame bytes that are published twice in normal operation;
+ * - the time until an append is read back, which is half the grace period;
+ * - the delay of a block when the leading master is killed just before it.
+ *
+ * It runs on the embedded feed and on a Kafka broker. Flags: --feed, --blocks, --kills, --transactions.
  */
 import '#test/support/wasm.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -28,7 +31,7 @@ const READ_BYTES = 8_000_000
 
 export const bench: Bench = {
   name: 'masters',
-  summary: 'what two masters put on the feed twice, and how late a block is when the leader dies',
+  summary: 'duplicate frame bytes with two masters, and the delay of a block when the leader is killed',
   flags: ['feed', 'transactions', 'blocks', 'kills'],
   async run(options) {
     const { quick, flags } = options
@@ -39,7 +42,7 @@ export const bench: Bench = {
       kills: wholeFlag(flags, 'kills', quick ? 2 : 8),
     }
     const missing = needs('anvil').skip
-    if (missing !== undefined) options.say(`left out: ${missing}`)
+    if (missing !== undefined) options.say(`skipped: ${missing}`)
     if (missing !== undefined) return { rows: [] }
     const rows: BenchRow[] = []
     for (const feed of feeds) rows.push(await measure(feed, sizes, options.say))
@@ -98,17 +101,17 @@ async function measure(
     const late: number[] = []
     for (let kill = 0; kill < kills; kill++) {
       const leader = cluster.masters[await leaderOf(cluster)]
-      say(`${feed}: the leader is killed, ${kill + 1}`)
+      say(`${feed}: killing the leader, round ${kill + 1}`)
       await fill()
       await leader?.kill('SIGKILL')
       late.push(await publish())
       await leader?.start()
-      await waitFor('both masters to have a place', SERVES_MS, async () =>
+      await waitFor('both masters to have a rank', SERVES_MS, async () =>
         (await ranksOf(cluster)).toSorted((a, b) => a - b).join() === '0,1' ? true : undefined,
       )
     }
     return {
-      ...{ what: 'two quiet masters, then the leader killed', server: feed, blocks: quiet.length },
+      ...{ what: 'two healthy masters, then the leader killed', server: feed, blocks: quiet.length },
       frame_bytes: all,
       twice_percent: Math.round((10_000 * (all - first)) / all) / 100,
       read_back_p99_ms: Math.round(Math.max(...readBackMs) * 100) / 100,
@@ -124,7 +127,7 @@ function at(times: readonly number[], part: number): number {
   return Math.round((times.toSorted((a, b) => a - b)[Math.ceil(part * times.length) - 1] ?? 0) * 10) / 10
 }
 
-/** Bytes of frames from a position on: in total, and from the producer that completed each frame first. */
+/** Counts frame bytes from a position on: in total, and from the producer that completed each frame first. */
 async function frameBytes(log: RecordLog, from: number): Promise<{ first: number; all: number }> {
   const wholeBy = new Map<string, string>()
   const bytesOf = new Map<string, number>()

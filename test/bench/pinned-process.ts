@@ -1,6 +1,6 @@
 /**
- * Starts Node processes for benchmarks, pins them to cores if the system can, and reads their CPU time from
- * outside.
+ * Process helpers for benchmarks: starts Node processes, pins them to CPU cores where the system allows it,
+ * and reads their CPU time from /proc.
  */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ const TICKS_PER_SECOND = 100
 
 let canPin: boolean | undefined
 
-/** Runs one of our scripts with an IPC channel. `core` is ignored if `taskset` is missing. */
+/** Runs a script in a new Node process with an IPC channel, pinned to `core` unless `taskset` is missing. */
 export function spawnNode(script: string, args: readonly string[], core: number): ChildProcess {
   const words = ['--disable-warning=ExperimentalWarning', script, ...args]
   const [command, all] = canTaskset(core)
@@ -25,8 +25,8 @@ function canTaskset(core: number): boolean {
 }
 
 /**
- * User and system time of a process and its live threads. The difference of two readings is only exact if no
- * thread ends in between.
+ * Returns the user and system time of a process's live threads, in seconds. The difference between two
+ * readings is exact only if no thread exits in between.
  */
 export function cpuSeconds(pid: number): number {
   // Prefer the scheduler's counter if the kernel has one: it is finer than the hundredths of a second in
@@ -40,7 +40,7 @@ export function cpuSeconds(pid: number): number {
 
 function ticks(pid: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  // The second field is the name in brackets, which may hold spaces.
+  // The second field is the command name in parentheses, which may contain spaces.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND
 }
@@ -50,6 +50,7 @@ export function pin(pid: number, core: number): void {
   if (canTaskset(core)) spawnSync('taskset', ['-a', '-c', '-p', String(core), String(pid)])
 }
 
+/** Sends SIGTERM to a child process, and waits for it to exit. */
 export async function endProcess(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return
   const { promise, resolve } = Promise.withResolvers<void>()
@@ -58,11 +59,15 @@ export async function endProcess(child: ChildProcess): Promise<void> {
   await promise
 }
 
-/** The next message of a child. @throws if the child ends first */
+/**
+ * Waits for the next IPC message from a child process.
+ *
+ * @throws if the child exits first
+ */
 export function nextMessage<T>(child: ChildProcess): Promise<T> {
   const { promise, resolve, reject } = Promise.withResolvers<T>()
   const ended = (code: number | null, signal: string | null): void =>
-    reject(new Error(`${child.spawnargs.join(' ')} ended (${signal ?? code})`))
+    reject(new Error(`${child.spawnargs.join(' ')} exited (${signal ?? code})`))
   child.once('exit', ended)
   child.once('message', (message) => {
     child.off('exit', ended)

@@ -1,4 +1,7 @@
-/** The feed as the publish benchmark needs it: when a frame is there, and what the same bytes cost a bare append and tail. */
+/**
+ * Feed helpers for the publish benchmark: they record when each frame arrives on the feed, and measure a bare
+ * append and tail of the same bytes as a baseline.
+ */
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { feedOpener } from '#cli/shared/feed.ts'
 import { join } from 'node:path'
@@ -17,33 +20,33 @@ const FEED_WAIT_MS = 30_000
 export const FEEDS = ['embedded', 'kafka'] as const
 export type FeedKind = (typeof FEEDS)[number]
 
-/** The available feeds among the chosen ones. --feed chooses one, and --quick the embedded one. */
+/** Lists the selected feeds that are available here. --feed selects one, and --quick the embedded one. */
 export function feedsOf({ flags, quick, say }: BenchOptions): readonly FeedKind[] {
   const wanted = wordFlag(flags, 'feed', FEEDS) ?? (quick ? 'embedded' : undefined)
   const chosen = FEEDS.filter((feed) => (wanted ?? feed) === feed)
   const missing = needs('kafka').skip
   if (missing === undefined || !chosen.includes('kafka')) return chosen
-  say(`left out: ${missing}`)
+  say(`skipped: ${missing}`)
   return chosen.filter((feed) => feed !== 'kafka')
 }
 
 export interface Published {
   readonly number: number
-  /** Time at which its last part was read. */
+  /** Time at which the frame's last part was read. */
   readonly atMs: number
-  /** Its parts, and the other records of the same batches. */
+  /** The frame's parts, and the other records of the same batches. */
   readonly records: readonly Uint8Array[]
 }
 
 export interface FeedWatch {
-  /** The next block whose frame is complete for the first time. */
+  /** Waits for the next block whose frame is complete for the first time. */
   next(): Promise<Published>
   close(): Promise<void>
 }
 
-/** Follows the feed continuously from its end, so that a block's time is its time of arrival. */
+/** Tails the feed continuously from its end, so that each block is timestamped on arrival. */
 export async function openFeedWatch(openLog: () => Promise<RecordLog>): Promise<FeedWatch> {
-  const log = await waitFor('the feed, whose topic a master creates after its start', FEED_WAIT_MS, openLog)
+  const log = await waitFor('a master to create the feed topic', FEED_WAIT_MS, openLog)
   const stop = new AbortController()
   const from = (await log.bounds()).next
   const seen = new Set<string>()
@@ -77,7 +80,7 @@ export async function openFeedWatch(openLog: () => Promise<RecordLog>): Promise<
 }
 
 export interface BareFeed {
-  /** Milliseconds from the call until another connection has read the last of these records. */
+  /** Appends the records, and returns the milliseconds until another connection has read the last of them. */
   appendAndTail(records: readonly Uint8Array[]): Promise<number>
   stop(): Promise<void>
 }

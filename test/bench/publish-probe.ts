@@ -1,14 +1,14 @@
-/** Polls one server for its block number over one open connection, but only while a new block is expected. */
+/** Polls a server's block number over one keep-alive connection, but only while a new block is expected. */
 import { Agent, request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const BODY = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_blockNumber', params: [] })
-/** Interval of the polls, which is also the precision of the measurement. */
+/** The polling interval, which is also the precision of the measurement. */
 const ASK_EVERY_MS = 1
 const REACH_MS_MAX = 10_000
 
 export interface HeadProbe {
-  /** Time at which the server first reported this block number. */
+  /** Resolves with the time at which the server first reported this block number. */
   reached(number: number): Promise<number>
   close(): void
 }

@@ -1,10 +1,13 @@
 /**
- * Measures the time from a frame on the feed until its block is served. Clusters of real processes follow
- * anvil, with increasing numbers of masters and replicas. The baseline for each block is a bare append and
- * tail of the same bytes through a separate feed host. A frame counts as published when this process has read
- * it from the feed. A block counts as served when a server reports its number. The benchmark runs on the
- * embedded feed and on a Kafka broker. Flags: --blocks, --transactions, --feed embedded or kafka, and
- * --masters and --replicas for a single cluster size.
+ * Benchmark: the latency from publishing a frame until its block is served. Clusters of real processes follow
+ * anvil, with increasing numbers of masters and replicas, on the embedded feed and on a Kafka broker.
+ *
+ * A frame counts as published when this process has read it from the feed, and a block counts as served when
+ * a server reports its number. The baseline for each block is a bare append and tail of the same bytes
+ * through a separate feed host.
+ *
+ * Flags: --blocks, --transactions, --feed embedded|kafka, and --masters and --replicas for a single cluster
+ * size.
  */
 import '#test/support/wasm.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -46,12 +49,12 @@ const BETWEEN: readonly Shape[] = [
 
 export const bench: Bench = {
   name: 'publish',
-  summary: 'from a frame on the feed to its block served, against a bare append and tail of the same bytes',
+  summary: 'latency from a published frame to its served block vs. a bare append and tail of the same bytes',
   flags: ['masters', 'replicas', 'feed', 'blocks', 'transactions'],
   async run(options) {
     const missing = needs('anvil').skip
     if (missing !== undefined) {
-      options.say(`left out: ${missing}`)
+      options.say(`skipped: ${missing}`)
       return { rows: [] }
     }
     const { masters, replicas } = options.flags
@@ -119,7 +122,7 @@ async function measure(kind: FeedKind, shape: Shape, { quick, flags }: BenchOpti
 }
 
 /**
- * Probes for the gateway, then for every replica. The figure for replicas is the slowest one of each block.
+ * Opens a probe for the gateway, and then one for each replica. For each block, the slowest replica counts.
  */
 function probesOf({ gateway, replicas }: Cluster): ReturnType<typeof openHeadProbe>[] {
   return [gateway.url, ...replicas.map(({ url }) => url)].map(openHeadProbe)

@@ -1,7 +1,7 @@
 /**
- * Starts the servers of the reads benchmark on one chain. The chain has 1,000 funded accounts, an ERC-20 and
- * a block with 200 of its transfers. A cluster (feed, master, replica, gateway) follows geth, or anvil if
- * geth is not installed. Missing peers are skipped with a message.
+ * Starts the servers of the reads benchmark on one chain, which has 1,000 funded accounts, an ERC-20 token
+ * and a block with 200 transfers of it. A cluster (feed, master, replica, gateway) follows geth, or anvil if
+ * geth is not installed. A baseline that is not installed is skipped with a message.
  */
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,18 +21,18 @@ import { endProcess, nextMessage, pin, spawnNode } from './pinned-process.ts'
 
 const HTTP_ENTRY = join(import.meta.dirname, 'http-process.ts')
 const CATCH_UP_MS = 30_000
-/** Core of all servers. The load comes from another core. */
+/** The CPU core that all servers are pinned to. The load generator uses another one. */
 const CORE = 0
 const ACCOUNTS = 1_000
 export const TRANSFERS = 200
 export const FEW_TRANSFERS = 10
-/** A replica without a cache of encoded results. */
-export const NOTHING_KEPT = 'replica (nothing kept)'
+/** The name of the replica whose cache of encoded results is disabled. */
+export const NOTHING_KEPT = 'replica (no cache)'
 
 export interface ReadsServer {
   readonly server: string
   readonly port: number
-  /** Where WebSockets have another port. */
+  /** The WebSocket URL, if it has a different port. */
   readonly webSocket?: string
   /** Processes whose CPU time counts for this server. */
   readonly pids: readonly number[]
@@ -41,11 +41,13 @@ export interface ReadsServer {
 export interface ReadsChain {
   readonly accounts: readonly Hex[]
   readonly token: Hex
-  /** Has ether, and most of the tokens. */
+  /** An account that has ether and most of the tokens. */
   readonly owner: Hex
   /** Accounts that hold tokens. */
   readonly holders: readonly Hex[]
-  /** Blocks with TRANSFERS and with FEW_TRANSFERS transactions, each with one log. */
+  /**
+   * Numbers of the blocks with TRANSFERS and with FEW_TRANSFERS transactions, each of which emits one log.
+   */
   readonly fullBlock: number
   readonly smallBlock: number
   /** Transactions of the full block. */
@@ -57,15 +59,16 @@ interface Script {
   readonly chain: Omit<ReadsChain, 'transactions'>
   /** Raw transactions, block by block. */
   readonly blocks: readonly (readonly Hex[])[]
-  /** Signs further ones. */
+  /** Signs further token transfers. */
   transfers(count: number): Promise<Hex[]>
 }
 
 type Stops = (() => unknown)[]
 
 /**
- * Starts all available servers. `stop` ends them.
- * @param beside the folder of another checkout of this project, whose cluster is measured too
+ * Starts all available servers. `stop` shuts them down.
+ *
+ * @param otherCheckout the directory of another checkout of this project, whose cluster is measured too
  */
 export async function startServers(
   say: (line: string) => void,
@@ -86,7 +89,8 @@ export async function startServers(
     const geth = isThere('geth', say) ? await startGeth(script, stops) : undefined
     const anvil = isThere('anvil', say) ? await startAnvil(script, stops) : undefined
     const source = geth ?? anvil
-    if (source === undefined) throw new Error('a cluster needs a client to follow: geth or anvil')
+    if (source === undefined)
+      throw new Error('the cluster has no execution client to follow: install geth or anvil')
     const ours = await startOurs(source, stops)
     if (beside !== undefined) ours.push(...(await startOther(beside, source, stops)))
     await inStep(ours, source)
@@ -97,7 +101,8 @@ export async function startServers(
       toHex(script.chain.fullBlock),
       false,
     ])) as { transactions: Hex[] }
-    if (full.transactions.length !== TRANSFERS) throw new Error('the full block is not full')
+    if (full.transactions.length !== TRANSFERS)
+      throw new Error('the full block does not contain all transfers')
     const grow = async (transfers: number): Promise<void> => {
       const txs = await script.transfers(transfers)
       for (const peer of [anvil, geth]) await peer?.add(txs)
@@ -112,7 +117,7 @@ export async function startServers(
 
 function isThere(peer: 'geth' | 'anvil', say: (line: string) => void): boolean {
   const { skip } = needs(peer)
-  if (skip !== undefined) say(`${peer} is left out: ${skip}`)
+  if (skip !== undefined) say(`skipping ${peer}: ${skip}`)
   return skip === undefined
 }
 
@@ -156,7 +161,7 @@ interface Source {
   readonly url: string
   readonly webSocket: string
   readonly genesisFile: string
-  /** Makes a block of these transactions. */
+  /** Mines a block with these transactions. */
   add(txs: readonly Hex[]): Promise<unknown>
 }
 
@@ -226,13 +231,13 @@ function serversOf({ gateway, replicas: [replica] }: Cluster): ReadsServer[] {
   ]
 }
 
-/** The other checkout knows the options of its own processes. */
+/** Starts a cluster with the other checkout's own test helpers, because its options may differ. */
 async function startOther(project: string, source: Source, stops: Stops): Promise<ReadsServer[]> {
   const other = (await import(resolve(project, 'test/support/cluster.ts'))) as {
     startCluster: typeof startCluster
     UNCACHED?: object
   }
-  // Its processes would start from this checkout's bundle.
+  // Otherwise its processes would start from this checkout's bundle.
   const ours = process.env['TEST_DROVER_MAIN']
   delete process.env['TEST_DROVER_MAIN']
   const bundler = resolve(project, 'tools/release/bundle.ts')
@@ -256,7 +261,7 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   const front = await startGatewayGroup([cluster], { gateways: [UNCACHED.gatewayOptions] })
   stops.push(front[Symbol.asyncDispose])
   const pids = [front.gateways[0]?.pid, cluster.replicas[0]?.process.pid] as number[]
-  const granted = { server: 'gateway with grants', port: Number(new URL(front.urls[0] as string).port), pids }
+  const granted = { server: 'gateway with leases', port: Number(new URL(front.urls[0] as string).port), pids }
   const cachePort = await freePort()
   const links = ['--replicas', `unix:${join(cluster.dir, 'r1.sock')}`]
   const caching = new DroverProcess('gateway', '--port', String(cachePort), ...links)

@@ -1,6 +1,7 @@
 /**
- * The CPU time of one notification. Each server takes a block without subscribers, and then an equal block while
- * WebSockets subscribe to heads and logs. The difference is divided by the notifications.
+ * Measures the CPU time of one subscription notification. Each server processes a block without subscribers,
+ * and then an equivalent block while WebSockets subscribe to heads and logs. The difference is divided by the
+ * number of notifications.
  */
 import { once } from 'node:events'
 import { WebSocket } from 'ws'
@@ -13,7 +14,11 @@ const LOGS = 50
 const NOTIFICATIONS = SUBSCRIBERS * (LOGS + 1)
 const WAIT_MS = 60_000
 
-/** @param grow adds a block with this many logs, and waits until all servers have it */
+/**
+ * Returns a server's CPU microseconds per notification.
+ *
+ * @param grow adds a block with this many logs, and waits until all servers have it
+ */
 export async function usPerNotification(
   { port, pids, webSocket = `ws://127.0.0.1:${port}` }: ReadsServer,
   grow: (logs: number) => Promise<void>,

@@ -1,6 +1,6 @@
 /**
- * Measures the cost of reads: CPU µs per request at 1 and 32 connections. Each round measures all servers in
- * turn, with load from another core.
+ * Benchmark: the cost of JSON-RPC reads, in CPU µs per request at 1 and 32 connections. Each round measures
+ * all servers in turn, with the load generator on another CPU core.
  */
 import { callData } from '#test/e2e/geth/wallet.ts'
 import { numberFlag, wholeFlag } from '#tools/flags.ts'
@@ -17,7 +17,10 @@ import {
 import { SUBSCRIBERS, usPerNotification } from './reads-subscriptions.ts'
 
 const CONNECTIONS = [1, 32]
-/** For calls that wait for a compute thread, of which one client may have only a few. */
+/**
+ * Connections for calls that run on a compute thread, because one caller may have only a few of those in
+ * flight.
+ */
 const HEAVY_CONNECTIONS = [4]
 const SIMULATED_CALLS = [1, 20]
 const NOTIFICATION: Case = { what: 'eth_subscribe, one notification', bodies: [] }
@@ -26,13 +29,13 @@ const NOTIFICATION: Case = { what: 'eth_subscribe, one notification', bodies: []
  * them.
  */
 const WARM_SECONDS = { quick: 0.6, full: 4 }
-/** Heavy calls are fewer in a second, and run far more code. */
+/** Heavy calls need a longer warm-up: fewer complete per second, and they run far more code. */
 const HEAVY_WARM_FACTOR = 3
 /** Number of different bodies for one case. */
 const VARIANTS = 256
-/** A request that takes longer is measured once. anvil takes seconds for the traces of a block. */
+/** A slower request is measured only once. anvil takes seconds to trace a block. */
 const SLOW_US = 500_000
-/** So many different calls that a gateway has forgotten each before it comes again. */
+/** Enough distinct calls that a gateway's cache has evicted each one before it repeats. */
 const UNREPEATED = 100_000
 const BATCH = 100
 
@@ -42,7 +45,7 @@ interface Case {
   readonly connections?: readonly number[]
   /** Replicas cache these results, so a replica without a cache is measured too. */
   readonly isKept?: true
-  /** Number of items in one request, if the row is about items instead of requests. */
+  /** The number of items in one request, for rows that report the cost per item. */
   readonly parts?: { readonly count: number; readonly figure: 'usPerLog' }
 }
 
@@ -56,7 +59,7 @@ interface Cell {
 
 export const bench: Bench = {
   name: 'reads',
-  summary: 'CPU µs per request: replica, gateway, geth, anvil, and a bare node:http with one constant answer',
+  summary: 'CPU µs per request: replica, gateway, geth, anvil, and a bare node:http with a constant response',
   flags: ['seconds', 'rounds', 'servers', 'only', 'beside'],
   async run({ quick, flags, say }) {
     const secondsEach = numberFlag(flags, 'seconds', quick ? 0.1 : 1)
@@ -106,7 +109,9 @@ async function notified(
   return cells
 }
 
-/** True for servers with a just-in-time compiler. geth and anvil are compiled ahead of time. */
+/**
+ * Checks whether a server has a JIT compiler and needs a warm-up. geth and anvil are compiled ahead of time.
+ */
 function isCompiledMeanwhile({ server }: ReadsServer): boolean {
   return server !== 'geth' && server !== 'anvil'
 }
@@ -124,7 +129,7 @@ async function warm(
   }
 }
 
-/** On a busy machine a server may refuse requests. Such a round is reported and ignored. */
+/** Measures one round of a cell. If a busy server rejects requests, the round is logged and ignored. */
 async function measureOnce(
   load: LoadGenerator,
   cell: Cell,
@@ -172,9 +177,11 @@ function rowOf({ what, server, connections, us, perSecond }: Cell, all: readonly
   }
 }
 
-/** A shared machine changes its speed from one round to the next, so each round is compared with itself. */
+/**
+ * Returns the median of the per-round ratios, because the speed of a shared machine varies between rounds.
+ */
 function ratioByRounds(own: readonly number[], other: readonly number[]): number {
-  // A slow case is measured once, and a refused round is left out.
+  // The rounds cannot be paired if a slow case ran only once, or if a failed round was ignored.
   if (own.length !== other.length) return median(own) / median(other)
   return median(own.map((us, round) => us / (other[round] as number)))
 }
@@ -184,8 +191,8 @@ function ratioOfBest(own: readonly number[], other: readonly number[]): number {
 }
 
 /**
- * The smallest value comes from the round with the least interference. On a shared machine it is the most
- * reliable.
+ * Returns the smallest value. It comes from the round with the least interference, so it is the most reliable
+ * one on a shared machine.
  */
 function least(values: readonly number[]): number {
   return Math.min(...values)
@@ -249,7 +256,7 @@ function casesOf(chain: ReadsChain): Case[] {
   ]
 }
 
-/** Methods that run transactions: traces, simulations and access lists. */
+/** Builds the cases that execute transactions: traces, simulations and access lists. */
 function runsOf({ owner, token, holders, fullBlock, transactions }: ReadsChain): Case[] {
   const transfer = (i: number) => ({
     ...{ from: owner, to: token, gas: '0x186a0' },

@@ -1,6 +1,9 @@
 /**
- * From an empty folder to the first right answer, and to everything, beside a plain copy of the same files. The blocks
- * are M1's. The state is one account between filler: a restore moves chunks as bytes, and never looks at their rows.
+ * Benchmark: restoring a new replica from a snapshot. It measures the time from an empty data directory to
+ * the first correct response and to a complete restore, against a plain copy of the same files.
+ *
+ * The blocks have profile M1. The state is one account amid filler rows, which is enough because a restore
+ * transfers chunks as bytes and never decodes their rows.
  */
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -43,8 +46,10 @@ const FORKS = 'homestead eip150 eip155 eip158 byzantium constantinople petersbur
 
 export const bench: Bench = {
   name: 'restore',
-  summary: 'a new replica from a snapshot in a folder and at a peer, beside a plain copy of its files',
-  // `blocks` are in the snapshot, and `behind` after it. `keep` names a folder whose snapshot later runs reuse.
+  summary:
+    'restore of a new replica from a snapshot in a directory and on a peer vs. a plain copy of its files',
+  // The snapshot contains `blocks` blocks, and `behind` more follow it. `keep` names a directory whose
+  // snapshot later runs reuse.
   flags: ['megabytes', 'blocks', 'behind', 'keep'],
   async run({ quick, flags, say }) {
     await using stack = new AsyncDisposableStack()
@@ -60,7 +65,7 @@ export const bench: Bench = {
       await grow(wholeFlag(flags, 'blocks', quick ? 30 : 300))
       await writeSnapshot(dir, wholeFlag(flags, 'megabytes', quick ? 200 : 10_000))
       await grow(wholeFlag(flags, 'behind', 64))
-      say('the snapshot is written')
+      say('created the snapshot')
     }
     await appendHeartbeat(feed).then(() => feed.close())
     const rows: BenchRow[] = []
@@ -96,9 +101,9 @@ async function restore(
       () => false,
     )
   const [first, head, chunks, blocks] = await Promise.all([
-    // The state of the snapshot's block is dropped when it falls below the horizon.
+    // The state of the snapshot's block is pruned once it leaves the state history window.
     secondsUntil(async () => (await isRightAt(block.hash)) || isRightAt('latest')).then((seconds) => {
-      say(`${what}: the first answer has come after ${seconds.toFixed(1)} s`)
+      say(`${what}: first response after ${seconds.toFixed(1)} s`)
       return seconds
     }),
     secondsUntil(() => isRightAt('latest')),
@@ -108,7 +113,7 @@ async function restore(
   return {
     what,
     server: 'replica',
-    'first answer s': first,
+    'first response s': first,
     'at the head s': head,
     'chunks s': chunks,
     'everything s': Math.max(chunks, blocks),
@@ -146,7 +151,7 @@ async function replicaIn(dir: string, id: string, ...more: readonly string[]) {
   }
 }
 
-/** Returns the function that appends blocks. */
+/** Writes the generation record of a new feed, and returns a function that appends blocks. */
 async function beginFeed(feed: RecordLog): Promise<(blocks: number) => Promise<void>> {
   const { header } = genesis
   const forks = Object.fromEntries(FORKS.split(' ').map((fork) => [`${fork}Block`, 0]))
@@ -186,7 +191,7 @@ async function beginFeed(feed: RecordLog): Promise<(blocks: number) => Promise<v
   }
 }
 
-/** As the masters of a real feed do. Without a beat, a restore reads all records in search of a gap. */
+/** Appends a heartbeat, as real masters do. Without one, a restore reads all records in search of a gap. */
 async function appendHeartbeat(feed: RecordLog): Promise<void> {
   const [client, { next }] = [{ id: 'bench', version: 'bench' }, await feed.bounds()]
   const head = refOf(genesis.header)

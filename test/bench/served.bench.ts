@@ -1,10 +1,12 @@
 /**
- * Measures the time from publishing a block until every replica serves it. The generated frames follow the
- * profiles and block times of mainnet and of faster chains. The benchmark runs on the embedded feed and on a
- * Kafka broker. It asks each replica for a block before publishing it. The replica answers as soon as it
- * serves the block, so no polling is needed. Flags: --feed, --profile, --replicas and --block-ms each take
- * one value or several with commas; --blocks N; --keep FILE stores the results in a file and skips rows that
- * the file already has, so that a table can be measured in several runs.
+ * Benchmark: the latency from publishing a block until every replica serves it, on the embedded feed and on a
+ * Kafka broker. The generated frames follow the profiles and block times of mainnet and of faster chains.
+ * Each replica is asked for a block before it is published, and responds as soon as it serves it, so no
+ * polling is needed.
+ *
+ * Flags: --feed, --profile, --replicas and --block-ms each take a comma-separated list; --blocks N. --keep
+ * FILE saves the results and skips the rows that the file already has, so that a table can be measured over
+ * several runs.
  */
 import '#test/support/wasm.ts'
 import { execFileSync } from 'node:child_process'
@@ -36,7 +38,7 @@ const WARMING_BLOCK_MS = 250
  * the planned time.
  */
 const LATE_MAX = 1.2
-/** Attempts for a server that answers that it does not have the block yet. */
+/** Attempts per block, for a server that responds that it does not have the block yet. */
 const ASKS_MAX = 60
 const READY_MS = 60_000
 
@@ -75,13 +77,14 @@ const PROFILES = {
 } as const
 type ProfileName = keyof typeof PROFILES
 const QUICK = { feed: 'embedded', profile: 'M1', replicas: '1', 'block-ms': '250', blocks: '40' }
-/** Measuring time of a row. With it no row takes longer than a minute. */
+/** The measuring time per row, chosen so that no row takes longer than a minute. */
 const MEASURED_MS = 36_000
 const BLOCKS_MAX = 100
 
 export const bench: Bench = {
   name: 'served',
-  summary: 'from publishing a generated block to its being served by every replica, at the pace of its chain',
+  summary:
+    'latency from publishing a generated block until every replica serves it, at the block time of its chain',
   flags: ['feed', 'profile', 'replicas', 'block-ms', 'blocks', 'keep'],
   async run(options) {
     const { keep } = options.flags
@@ -128,7 +131,7 @@ function shapesOf({ flags: given, quick, say }: BenchOptions): readonly Shape[] 
     blockMs >= SLOW.blockMs ? SLOW_BLOCKS : Math.min(BLOCKS_MAX, Math.ceil(MEASURED_MS / blockMs))
   const missing = needs('kafka').skip
   const feeds = chosen(flags, 'feed', FEEDS)
-  if (missing !== undefined && feeds.includes('kafka')) say(`left out: ${missing}`)
+  if (missing !== undefined && feeds.includes('kafka')) say(`skipped: ${missing}`)
   return feeds
     .filter((feed) => feed === 'embedded' || missing === undefined)
     .flatMap((feed) =>
@@ -147,7 +150,7 @@ function shapesOf({ flags: given, quick, say }: BenchOptions): readonly Shape[] 
     )
 }
 
-/** The values that a flag chooses; all of them if the flag is absent. */
+/** Returns the values that a flag selects, or all of them if the flag is absent. */
 function chosen<T extends string>(
   flags: BenchOptions['flags'],
   name: string,
@@ -155,7 +158,7 @@ function chosen<T extends string>(
 ): readonly T[] {
   const wanted = flags[name]?.split(',') ?? all
   const unknown = wanted.find((one) => !all.some((each) => each === one))
-  if (unknown !== undefined) refuse(`--${name}`, `values from ${all.join(', ')} are wanted, not ${unknown}`)
+  if (unknown !== undefined) refuse(`--${name}`, `expected values from ${all.join(', ')}, got ${unknown}`)
   return all.filter((each) => wanted.includes(each))
 }
 
@@ -165,7 +168,7 @@ async function measure(shape: Shape): Promise<BenchRow> {
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
   const stops: (() => unknown)[] = [() => rmSync(dir, { recursive: true, force: true })]
   try {
-    execFileSync('sync') // or the feed's first syncs wait for what earlier work has left to write
+    execFileSync('sync') // otherwise the feed's first fsyncs wait for dirty pages from earlier work
     const blocks = generateFeed(readGenesis(genesisFile), PROFILES[shape.profile].profile)
     const kafka = shape.feed === 'kafka' ? await startKafka() : undefined
     if (kafka !== undefined) stops.push(() => kafka.stop())
@@ -177,7 +180,7 @@ async function measure(shape: Shape): Promise<BenchRow> {
     })
     stops.push(() => cluster.stop())
     for (const { url } of cluster.replicas)
-      await waitFor(`${url} to be at the feed's end`, READY_MS, async () =>
+      await waitFor(`${url} to catch up with the feed`, READY_MS, async () =>
         (await fetch(`${url}/ready`)).ok ? true : undefined,
       )
     const log = await cluster.openFeed()
@@ -190,7 +193,7 @@ async function measure(shape: Shape): Promise<BenchRow> {
 
 interface Times {
   readonly appended: number[]
-  /** Milliseconds of the slowest replica, for each block. */
+  /** Latency of the slowest replica for each block, in milliseconds. */
   readonly served: number[]
   bytes: number
 }
@@ -227,7 +230,7 @@ async function publishAll(
   return times
 }
 
-/** Time at which a server answers at this block or a later one. */
+/** Returns the time at which a server first responds at this block or a later one. */
 async function servedAt(url: string, number: number, agent: Agent): Promise<number> {
   for (let asks = 0; asks < ASKS_MAX; asks++) if (await asked(url, number, agent)) return performance.now()
   throw new Error(`${url} does not serve block ${number}`)

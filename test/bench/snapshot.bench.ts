@@ -1,4 +1,7 @@
-/** What snapshots cost a replica under full load. One follows another in a process that is paused in every second round. */
+/**
+ * Benchmark: the cost of creating snapshots for a replica under full load. A separate process creates one
+ * snapshot after another, and is paused in every second round.
+ */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -19,7 +22,7 @@ const CONNECTIONS = 64
 
 export const bench: Bench = {
   name: 'snapshot',
-  summary: "a replica's p99 and memory under full load, with and without snapshots being taken",
+  summary: "a replica's p99 latency and memory under full load, with and without snapshots being created",
   flags: [],
   async run({ quick, say }) {
     await using stack = new AsyncDisposableStack()
@@ -50,8 +53,8 @@ export const bench: Bench = {
       '1s',
     )
     stack.defer(async () => void (await taker.kill('SIGKILL')))
-    void taker.start().catch(() => {}) // it never says that it is ready
-    await untilLogged(taker, 'is verified')
+    void taker.start().catch(() => {}) // this command never reports that it is ready
+    await untilLogged(taker, 'created and verified snapshot')
     const load = stack.adopt(startLoad({ core: 1 }), (one) => one.close())
     const bodies = Array.from({ length: 5_000 }, (_, id) =>
       JSON.stringify({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: [world.holder(id), 'latest'] }),

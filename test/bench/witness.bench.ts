@@ -1,7 +1,7 @@
 /**
- * Measures what a master without a state costs its execution client: the CPU time of geth for the witness of a
- * block. The baseline is the prestate tracer, which gives the same values without a proof. All are asked for
- * the same blocks through the socket, in turns of a few blocks.
+ * Benchmark: what a stateless master costs its execution client, as geth's CPU time for the execution witness
+ * of a block. The baseline is the prestate tracer, which returns the same values without a proof. All methods
+ * are called for the same blocks over IPC, alternating every few blocks.
  */
 import { startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { needs } from '#test/support/needs.ts'
@@ -11,9 +11,9 @@ import type { Bench, BenchRow } from './bench.ts'
 import { median } from './load.ts'
 import { cpuSeconds } from './pinned-process.ts'
 
-/** So many blocks are asked for before the other server's turn. Garbage collection then counts where it belongs. */
+/** Blocks per turn of one method: enough that garbage collection is charged to the method that caused it. */
 const TURN_BLOCKS = 10
-/** Blocks of the client's state that must still be there at the end. */
+/** The most blocks to query, so that geth still has the state of all of them at the end. */
 const STATE_BLOCKS_MAX = 120
 
 interface Way {
@@ -31,19 +31,19 @@ const WAYS: readonly Way[] = [
     request: ({ hash }) => ['debug_traceBlockByHash', [hash, traced(false)]],
   },
   {
-    server: 'prestate tracer, differences',
+    server: 'prestate tracer, diff mode',
     request: ({ hash }) => ['debug_traceBlockByHash', [hash, traced(true)]],
   },
 ]
 
 export const bench: Bench = {
   name: 'witness',
-  summary: 'CPU of geth for the witness of a block, against the prestate tracer on the same blocks',
+  summary: "geth's CPU time for the witness of a block vs. the prestate tracer on the same blocks",
   flags: ['accounts', 'blocks', 'payments', 'rounds'],
   async run({ quick, flags, say }) {
     const missing = needs('geth').skip
     if (missing !== undefined) {
-      say(`left out: ${missing}`)
+      say(`skipped: ${missing}`)
       return { rows: [] }
     }
     const accounts = wholeFlag(flags, 'accounts', quick ? 2_000 : 100_000)
@@ -88,7 +88,7 @@ export const bench: Bench = {
   },
 }
 
-/** CPU time of the client and size of the answer, for each block of this turn. */
+/** Measures geth's CPU time and the response size per block, over one turn. */
 async function measured(
   socket: string,
   pid: number,

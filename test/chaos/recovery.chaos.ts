@@ -122,7 +122,7 @@ async function snapshotAndTrim({ network, cluster, locationArgs, log }: Context)
     '--trim-secret',
     TRIM_SECRET,
   )
-  assert.match(trimmed, /^[1-9]\d* records are dropped/m)
+  assert.match(trimmed, /^trimmed [1-9]\d* records/m)
   return kills.filter(Boolean).length
 }
 

@@ -55,7 +55,7 @@ export const scenario: ChaosScenario = {
     if (!output.includes(`--ready: ${first.url} follows`))
       clients.violations.push(`an old replica counted as ready: ${output}`)
     const stricter = await DroverProcess.run(...refresh, '--master-quorum', '2')
-    if (!stricter.output.includes('has this feed with --master-quorum 1'))
+    if (!stricter.output.includes('already uses this feed with --master-quorum 1'))
       clients.violations.push(`a different --master-quorum was not rejected: ${stricter.output}`)
     kills.push(await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh))
     log(await drover(...refresh))

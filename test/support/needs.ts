@@ -1,6 +1,6 @@
 /**
- * Checks for the programs and folders that a test needs besides the packages. If one is missing, the test is
- * skipped with a message that says how to get it.
+ * Test prerequisites: checks for the external programs and data that a test needs beyond the npm packages. If
+ * one is missing, the test is skipped with a message that explains how to get it.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { chromiumPath } from './browser.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
-/** The directory of outside test data, with one subdirectory per suite (docs/testing.md). */
+/** The directory of external test data, with one subdirectory per suite (docs/testing.md). */
 export const TEST_DATA = process.env['DROVER_TEST_DATA']
   ? resolve(process.env['DROVER_TEST_DATA'])
   : undefined
@@ -34,7 +34,7 @@ const SUITES = [
 ] as const
 export type Suite = (typeof SUITES)[number]
 
-/** Returns the directory of a suite of outside data. Check with `needs(suite)` that it exists. */
+/** Returns the directory of an external data suite. Use `needs(suite)` to check that it exists. */
 export function testData(suite: Suite): string {
   return join(TEST_DATA ?? '$DROVER_TEST_DATA', suite)
 }
@@ -69,9 +69,9 @@ const remedy: Record<Program, string> = {
   anvil: 'anvil has no package for this platform',
   kafka: 'Kafka is not installed: npm run setup:peers',
   libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
-  chromium: 'there is no browser: install chromium (apt-get install chromium), or name one with CHROMIUM',
+  chromium: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM to its path',
   haproxy: 'HAProxy is not installed: apt-get install haproxy',
-  openssl: 'the program openssl is not installed',
+  openssl: 'openssl is not installed',
   prometheus: 'Prometheus is not installed: apt-get install prometheus',
 }
 
@@ -91,8 +91,9 @@ type Program =
   | 'prometheus'
 
 /**
- * Returns options for node:test that skip the test if a program or a suite of data is missing.
- * @throws if DROVER_TEST_REQUIRE lists what is missing; there, `data` stands for all suites
+ * Returns options for node:test that skip the test if a program or data suite is missing.
+ *
+ * @throws if DROVER_TEST_REQUIRE lists a missing prerequisite, where `data` means all suites
  */
 export function needs(...wanted: readonly Need[]): { skip?: string } {
   const required = (process.env['DROVER_TEST_REQUIRE'] ?? '').split(',')

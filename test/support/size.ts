@@ -1,7 +1,12 @@
-/** The two sizes of a test that repeats its work. The test runner's `--full` chooses the larger one. */
+/**
+ * Test sizes: tests that repeat their work have a default size, and a larger one under the runner's `--full`.
+ */
 export function sized<T>(reduced: T, full: T): T {
   return process.env['TEST_DROVER_SIZE'] === 'full' ? full : reduced
 }
 
-/** Options for node:test, for an expensive test whose feature has a cheaper one too (docs/simulation.md). */
+/**
+ * Options for node:test that skip an expensive test without `--full`. Its feature must also have a cheaper
+ * test (docs/simulation.md).
+ */
 export const FULL_SIZE_ONLY: { skip?: string } = sized({ skip: 'only runs with --full' }, {})

@@ -11,7 +11,9 @@ export function scaled(timeoutMs: number): number {
 
 /**
  * Polls `probe` until it returns a value other than undefined, and resolves with that value.
- * @param timeoutMs is scaled here; when it expires, the error names `what` and has the probe's last error as its cause
+ *
+ * @param timeoutMs the timeout before scaling
+ * @throws on timeout, with `what` in the message and the probe's last error as the cause
  */
 export async function waitFor<T>(
   what: string,

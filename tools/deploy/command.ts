@@ -1,4 +1,7 @@
-/** Command lines for deployments. Each is parsed with its command's own option table, so it has no unknown option. */
+/**
+ * Builds the command lines of the generated deployments. Each is validated against its command's option
+ * table, so it cannot contain an unknown option.
+ */
 import { registry } from '#cli/commands.ts'
 import { loadCommands } from '#cli/shared/command.ts'
 import { parseOptions } from '#cli/shared/options/parse.ts'
@@ -8,8 +11,9 @@ const commands = await loadCommands(registry)
 export const CLUSTER = 'mainnet'
 
 /**
- * `NAME --flag value …`
- * @param environment the variables that the command will have
+ * Builds the arguments `NAME --flag value …` of a command.
+ *
+ * @param environment the variables that the command will run with
  * @throws Fault if an option is unknown or a required one is missing
  */
 export function commandOf(
@@ -18,7 +22,7 @@ export function commandOf(
   environment: Readonly<Record<string, string>> = {},
 ): string[] {
   const command = commands.find((each) => each.name === name)
-  if (command === undefined) throw new Error(`there is no command ${name}`)
+  if (command === undefined) throw new Error(`unknown command ${name}`)
   const words = Object.entries(options).flatMap(([flag, value]) =>
     value === true ? [`--${flag}`] : [`--${flag}`, value],
   )

@@ -1,17 +1,17 @@
-/** A cluster on one machine, for Docker Compose. */
+/** Generates the Docker Compose file for a cluster on one machine. */
 import { renderYaml } from '#tools/yaml.ts'
 import { CLUSTER, commandOf } from './command.ts'
 
 const KAFKA_IMAGE = 'apache/kafka:4.1.0'
 const STOP_GRACE = '30s'
-/** The folder that the image's user can write to. A volume elsewhere would belong to root. */
+/** The directory that the image's user can write to. A volume elsewhere would belong to root. */
 const KAFKA_DATA = '/var/lib/kafka/data'
 /** Any 16 bytes in base64url, the same for all brokers. */
 const KAFKA_CLUSTER_ID = 'ZHJvdmVyLXByb2QtY2x1cw'
 
 /**
- * Two masters, each with its own execution client on the host; three brokers, one of which may fail; two
- * replicas and a gateway.
+ * Renders compose.yaml: two masters, each with its own execution client on the host; three Kafka brokers, one
+ * of which may fail; two replicas; and a gateway.
  */
 export function compose(): string {
   const brokers = [1, 2, 3]
@@ -94,7 +94,10 @@ function portIn(command: readonly string[]): string {
   return port
 }
 
-/** `docker ps` then shows which processes can serve. The image has Node and no curl. */
+/**
+ * Builds a health check on `/ready`, so that `docker ps` shows which processes can serve. It uses Node
+ * because the image has no curl.
+ */
 function healthCheck(port: string): Record<string, unknown> {
   const ask = `fetch('http://127.0.0.1:${port}/ready').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))`
   return { test: ['CMD', 'node', '-e', ask], interval: '10s', timeout: '5s', start_period: '1m' }
@@ -121,7 +124,7 @@ function kafka(id: number, all: readonly number[]): Record<string, unknown> {
     },
     volumes: [`kafka${id}:${KAFKA_DATA}`],
     restart: 'always',
-    // The broker hands over its partitions before it ends.
+    // Leave the broker time to hand over its partitions before it exits.
     stop_grace_period: STOP_GRACE,
   }
 }

@@ -1,6 +1,7 @@
 /**
- * A cluster for Kubernetes 1.31 or newer, beside running execution clients and a Kafka. Each role is a StatefulSet,
- * because a process needs the same id after a restart. The overlay finds replicas, so `kubectl scale` adds one.
+ * Generates the manifests of a cluster for Kubernetes 1.31 or newer, which connects to existing execution
+ * clients and Kafka. Each role is a StatefulSet, because a process must keep its ID across restarts. Replicas
+ * are discovered by gossip, so `kubectl scale` is enough to add one.
  */
 import { ownRelease } from '#cli/shared/release.ts'
 import { renderYaml } from '#tools/yaml.ts'
@@ -10,20 +11,20 @@ export interface Workload {
   readonly role: string
   readonly pods: number
   readonly args: readonly string[]
-  /** Of `/ready` and `/live`. */
+  /** The port of `/ready` and `/live`. */
   readonly probePort: number
   readonly memory: string
-  /** Without it the data folder lasts as long as the pod. */
+  /** The size of the persistent volume. Without one, the data directory lasts only as long as the pod. */
   readonly disk?: string
   readonly preStop?: object
 }
 
-/** The user of the image. */
+/** The UID of the image's user. */
 const USER = 1000
 /** A replica may catch up or wait for a master before it listens. */
 const START_SECONDS_MAX = 3_600
 const PROBE_SECONDS = 2
-/** Not the volume's root, which may hold `lost+found`. */
+/** The data directory. It is not the volume's root, which may contain `lost+found`. */
 const DATA = '/data/own'
 
 const hostOf = (role: string, index: number): string => `drover-${role}-${index}.drover-${role}`
@@ -95,7 +96,7 @@ export const WORKLOADS: readonly Workload[] = [
       control: CONTROL.join(),
       'control-cache-dir': DATA,
     }),
-    // The Service sends new connections for a moment after a pod is told to end.
+    // The Service keeps routing new connections to a terminating pod for a moment.
     preStop: { sleep: { seconds: 5 } },
     probePort: 8545,
     memory: '512Mi',
@@ -138,9 +139,9 @@ function objectsOf(workload: Workload): object[] {
 function podOf(workload: Workload): object {
   const labelSelector = { matchLabels: labelsOf(workload.role) }
   return {
-    // Each Service would become variables such as DROVER_PORT, and Drover reads those as options.
+    // Service links would define variables such as DROVER_PORT, which Drover reads as options.
     enableServiceLinks: false,
-    // Process 1 cannot kill itself, and Drover does that when a stop hangs.
+    // PID 1 cannot kill itself, which Drover does when its shutdown hangs.
     shareProcessNamespace: true,
     terminationGracePeriodSeconds: 60,
     automountServiceAccountToken: false,

@@ -1,15 +1,18 @@
-/** A unit and an environment file for each role. */
+/** Generates a systemd unit and an environment file for each role. */
 import { CLUSTER, commandOf } from './command.ts'
 
 type Values = Readonly<Record<string, string>>
 
 interface Service {
-  /** In the names of its unit, its settings and its folder. */
+  /** Appears in the names of the unit, its environment file and its state directory. */
   readonly role: string
   readonly what: string
   readonly command: string
   readonly options: Values
-  /** Its environment file. An empty value is optional. What may be secret is no option, because `ps` shows those. */
+  /**
+   * The variables of the environment file; an empty value marks an optional one. Potential secrets go here
+   * instead of into options, which `ps` shows.
+   */
   readonly settings: Values
   readonly stop?: readonly string[]
   readonly memoryMax: string
@@ -111,7 +114,7 @@ export const systemdFiles: Record<string, string> = Object.fromEntries(
   ]),
 )
 
-/** Several instances of a template can run on one machine. */
+/** Checks whether a service is a template unit, of which several instances can run on one machine. */
 function isTemplate({ options }: Service): boolean {
   return Object.values(options).includes('%i')
 }

@@ -10,7 +10,7 @@ import { readFlags, refuse, wholeFlag, wordFlag } from '#tools/flags.ts'
 import { svgOf } from './plot.ts'
 import { type Row, STUDIES } from './studies.ts'
 
-/** Fewer leave no survivor in the largest crash. */
+/** With fewer nodes, the largest crash would leave no survivor. */
 const NODES_MIN = 20
 
 export function runGossip(args: readonly string[]): void {
@@ -21,7 +21,8 @@ export function runGossip(args: readonly string[]): void {
     args,
   )
   const study = STUDIES[wordFlag(flags, 'study', Object.keys(STUDIES) as (keyof typeof STUDIES)[]) ?? 'graph']
-  if (flags.seeds !== undefined && study !== STUDIES.graph) refuse('--seeds', 'this study runs one --seed')
+  if (flags.seeds !== undefined && study !== STUDIES.graph)
+    refuse('--seeds', 'this study supports only a single --seed')
   const { rows, plot } = study.run({
     nodes: wholeFlag(flags, 'nodes', study.nodes, NODES_MIN),
     seed: wholeFlag(flags, 'seed', 1, 0),
@@ -32,7 +33,7 @@ export function runGossip(args: readonly string[]): void {
     : tableOf(rows)
   console.log(lines.join('\n'))
   if (flags.plot !== undefined)
-    writeFileSync(flags.plot, svgOf(plot ?? refuse('--plot', 'this study has none')))
+    writeFileSync(flags.plot, svgOf(plot ?? refuse('--plot', 'this study has no plot')))
 }
 
 function tableOf(rows: readonly Row[]): string[] {

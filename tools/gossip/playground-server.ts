@@ -1,4 +1,7 @@
-/** Serves web/playground on this machine, with the production machines as they are in src/, less their types. */
+/**
+ * Serves web/playground on the loopback interface, along with the production state machines from src/ with
+ * their types stripped.
+ */
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -11,7 +14,11 @@ const SOURCE = /^\/src(\/[\w-]+)+\.ts$/
 const PAGE = /^\/[\w-]+\.(html|css|js)$/
 const TYPES: Readonly<Record<string, string>> = { '.html': 'text/html', '.css': 'text/css' }
 
-/** @throws if the port is taken */
+/**
+ * Starts the playground's HTTP server.
+ *
+ * @throws if the port is in use
+ */
 export async function servePlayground(port: number): Promise<{ readonly url: string; close(): void }> {
   const server = createServer((request, response) => {
     const path = (request.url ?? '/').replace(/^\/(\?.*)?$/, '/index.html')

@@ -10,7 +10,7 @@ const VIEW = { width: 1_200, scheme: 'light' } as const
 const KINDS = ['add', 'add', 'add', 'cycle', 'broadcast', 'slow', 'broadcast', 'kill'] as const
 
 test(
-  'the buttons of the playground give the same event log in Chromium as the same seed in Node',
+  'the playground produces the same event log in Chromium as in Node for the same seed',
   needs('chromium'),
   async (t) => {
     const server = await servePlayground(0)

@@ -1,8 +1,8 @@
-/** A line plot of values from 0 to 1, as SVG. */
+/** Renders a line plot of values from 0 to 1 as SVG. */
 export interface Plot {
   readonly title: string
   readonly xTitle: string
-  /** They stand at equal distances. */
+  /** The x values, which are drawn evenly spaced. */
   readonly xs: readonly number[]
   readonly lines: readonly { readonly name: string; readonly ys: readonly number[] }[]
 }

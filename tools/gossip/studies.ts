@@ -1,4 +1,4 @@
-/** The studies of docs/gossip.md. Each gives the rows of its table. */
+/** The simulation studies of docs/gossip.md. Each returns the rows of its table. */
 import assert from 'node:assert/strict'
 import { createPrng } from '#lib/prng.ts'
 import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
@@ -18,7 +18,11 @@ type Study = (size: { readonly nodes: number; readonly seed: number; readonly se
 
 const ORIGINS = 40
 
-/** The last row has the means of all seeds. @throws if a link is one-sided, or if a tree misses a node */
+/**
+ * Measures the HyParView graph for each seed. The last row has the means over all seeds.
+ *
+ * @throws if a link is asymmetric, or if a broadcast tree misses a node
+ */
 const graph: Study = ({ nodes, seed, seeds }) => {
   const rows = Array.from({ length: seeds }, (_, i) => {
     const prng = createPrng(seed + i)
@@ -85,7 +89,7 @@ const admission: Study = ({ nodes, seed }) => {
   return { rows: rowsOf('nodes', xs, lines), plot: { title, xTitle: 'nodes', xs, lines } }
 }
 
-/** The fewest nodes, in steps of ten, at which shared slots lose a tenth of the syncs. */
+/** Finds the smallest number of nodes, in steps of ten, at which shared slots lose a tenth of the syncs. */
 const knee: Study = ({ seed }) => ({
   rows: [20, 40, 60, 80].map((slots) => {
     const shared = POLICIES['shared slots']
@@ -97,7 +101,7 @@ const knee: Study = ({ seed }) => ({
   }),
 })
 
-/** Each study with its usual number of nodes. */
+/** The studies, each with its default number of nodes. */
 export const STUDIES = {
   graph: { run: graph, nodes: 10_000 },
   crash: { run: crashes, nodes: 10_000 },

@@ -1,9 +1,10 @@
 /**
- * Builds `dist/`, the JavaScript that the package ships. Node does not run TypeScript below `node_modules`, and a
- * process starts several times faster from a few files than from hundreds.
+ * Builds `dist/`, the JavaScript that the package ships. Node does not run TypeScript below `node_modules`,
+ * and a process starts several times faster from a few files than from hundreds.
  *
- * All output lies in one folder. So a source that names the first file of a thread or a process is rewritten to
- * name its neighbour there. Every other use of `import.meta.url` keeps meaning the place of the source.
+ * All output goes into one directory, so a reference to the entry point of a thread or process is rewritten
+ * to the bundled file there. Every other use of `import.meta.url` still resolves to the location of the
+ * source file.
  */
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
@@ -19,13 +20,18 @@ const ENTRIES = [
   'src/cli/dev/keeper.ts',
   'src/io/node/disk/life-probe.ts',
 ]
-/** Each thread loads them, and finding their many small files would slow its start. */
+/**
+ * Packages that are inlined because every thread loads them, and resolving their many small files would slow
+ * its start.
+ */
 const INLINED = ['@bufbuild/protobuf', 'lru-cache', 'valibot']
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 
 /**
- * Returns the path of the main file. A file that has not changed is not written, because it may be in use.
- * @param root the folder of this project, or of a copy
+ * Builds the bundle, and returns the path of its main file. Unchanged files are not rewritten, because they
+ * may be in use.
+ *
+ * @param root the root directory of this project or of a copy
  */
 export async function bundle(root = ROOT): Promise<string> {
   const dist = join(root, 'dist')
@@ -67,12 +73,18 @@ export async function bundle(root = ROOT): Promise<string> {
   return join(dist, 'main.js')
 }
 
-/** From now on, tests, benches and runs under fire start the code that is shipped (test/support/drover-process.ts). */
+/**
+ * Builds the bundle, and makes tests, benchmarks and chaos tests start their processes from it, so that they
+ * run the shipped code (test/support/drover-process.ts).
+ */
 export async function startProcessesFromBundle(): Promise<void> {
   process.env['TEST_DROVER_MAIN'] ??= await bundle()
 }
 
-/** An import of `node:http` reads all its exports, which loads all of `fetch`: a tenth of a start (Node 24.21). */
+/**
+ * Avoids importing `node:http`. An import reads all its exports, which loads all of `fetch` and costs a tenth
+ * of the startup time (Node 24.21).
+ */
 const httpWithoutFetch: Plugin = {
   name: 'http-without-fetch',
   setup(plugin) {

@@ -1,10 +1,10 @@
 /**
- * Gives a bundle its constants back. esbuild declares all top-level names with `var`, and V8 then loads and checks
- * each number, table and class at every use.
+ * Restores the `const` declarations in a bundle. esbuild declares all top-level names with `var`, which makes
+ * V8 load and check each number, table and class on every use.
  */
 import { transform } from 'esbuild'
 
-/** Relies on esbuild's layout, in which only top-level statements begin in the first column. */
+/** Relies on esbuild's formatting, in which only top-level statements start in the first column. */
 const DECLARATION = /^var (?=[^;\n]*=)/
 
 /** Turns each top-level `var` that is never assigned again into a `const`. */

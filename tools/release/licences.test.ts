@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import test from 'node:test'
 import { isPermissive, spdxOf } from './licences.ts'
 
-test('one permissive licence of a choice is enough, and of a conjunction all must be', () => {
+test('isPermissive requires one permissive licence of an OR, and all licences of an AND', () => {
   for (const good of ['MIT', 'GPL-3.0-only OR MIT', 'MIT/Apache-2.0', '(MIT OR GPL-2.0-only) AND Zlib'])
     assert.ok(isPermissive(spdxOf(good)), good)
   for (const bad of [undefined, 'LGPL-3.0-only', 'MIT AND GPL-3.0-only', '(MIT OR Zlib) AND GPL-2.0-only'])

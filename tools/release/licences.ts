@@ -1,6 +1,6 @@
-/** Decides whether a part may be shipped with Drover, which is under Apache-2.0. */
+/** Checks whether a dependency's licence allows shipping it with Drover, which is under Apache-2.0. */
 
-/** They ask for a notice at most. */
+/** Licences that require at most a notice. */
 const PERMISSIVE = new Set([
   '0BSD',
   'Apache-2.0',
@@ -17,12 +17,15 @@ const PERMISSIVE = new Set([
 ])
 const INNERMOST = /\(([^()]*)\)/
 
-/** Older crates write `MIT/Apache-2.0`. */
+/** Normalises a licence field to an SPDX expression. Older crates write `MIT/Apache-2.0`. */
 export function spdxOf(licence: string | null | undefined): string {
   return licence?.replaceAll(/\s*\/\s*/g, ' OR ') ?? 'NOASSERTION'
 }
 
-/** @param expression an SPDX licence expression, in which AND binds closer than OR */
+/**
+ * Checks whether an SPDX licence expression can be satisfied by permissive licences. AND binds tighter than
+ * OR.
+ */
 export function isPermissive(expression: string): boolean {
   if (INNERMOST.test(expression))
     return isPermissive(

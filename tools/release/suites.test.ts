@@ -7,10 +7,10 @@ import { lineOf, runSuites, verdictsOf } from './suites.ts'
 
 const quiet = { say: () => {}, assertSameCode: () => {} }
 
-test('only suites that have not held run again, and their failures stay on record', async (t) => {
+test('runSuites reruns only the suites that have not passed, and keeps their earlier failures', async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-suites-'))
   t.after(() => rmSync(dir, { recursive: true }))
-  const mended = join(dir, 'mended')
+  const mended = join(dir, 'fixed')
   const suites = {
     good: ['-e', 'console.log("3 passed\\n{}")'],
     bad: ['-e', 'console.error("why"); process.exit(fs.existsSync(process.argv[1]) ? 0 : 1)', mended],
@@ -25,7 +25,7 @@ test('only suites that have not held run again, and their failures stay on recor
     'good: held: 3 passed',
     'bad: FAILED: why',
     'lacking: not run: chaos lacking: not run, no geth',
-    'new: waits',
+    'new: pending',
   ])
   writeFileSync(mended, '')
   await runSuites(suites, dir, quiet)
@@ -36,6 +36,6 @@ test('only suites that have not held run again, and their failures stay on recor
   )
   const changed = { ...quiet, assertSameCode: () => assert.fail('changed') }
   await assert.rejects(runSuites({ new: suites.good }, dir, changed), /changed/)
-  assert.equal(lines()[3], 'new: waits')
+  assert.equal(lines()[3], 'new: pending')
   assert.equal(readFileSync(join(dir, 'bad.1.log'), 'utf8'), 'why\n')
 })

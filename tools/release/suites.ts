@@ -1,38 +1,46 @@
-/** Runs long suites one after the other, and keeps their verdicts, so that a run can go on after a pause. */
+/** Runs long test suites in sequence and saves their verdicts, so that an interrupted run can resume. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { scaled } from '#test/support/wait.ts'
 
-/** By name: the arguments of `node`. */
+/** The arguments to `node` for each suite, by name. */
 export type Suites = Readonly<Record<string, readonly string[]>>
 
 export interface Verdict {
-  /** `not run`: the suite lacks a program. */
+  /** `held` means that the suite passed, and `not run` that it needs a missing program. */
   readonly outcome: 'held' | 'FAILED' | 'not run'
   readonly seconds: number
-  /** The suite's last lines of text. */
+  /** The last lines of the suite's output. */
   readonly said: string
 }
 
-/** After this time a suite must be hanging. */
+/** A suite that runs longer is assumed to hang. */
 const LIMIT_MS = 90 * 60_000
 const SAID = { lines: 3, lineLength: 300 }
-/** Not progress, JSON, stack traces, or the version that Node prints after an exception. */
+/**
+ * Matches lines for the summary: not progress, JSON, stack traces, or the version that Node prints after an
+ * exception.
+ */
 const TELLING = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing here):/
-/** A part of `test:chaos` that lacks a program. */
+/** Matches the output of a chaos scenario that needs a missing program. */
 const NOT_RUN = /^chaos \S+: not run/
 
-/** The verdicts of all runs of a suite, oldest first. @param dir the folder of one commit */
+/**
+ * Reads the verdicts of all runs of a suite, oldest first.
+ *
+ * @param dir the results directory of one commit
+ */
 export function verdictsOf(dir: string, name: string): readonly Verdict[] {
   const path = join(dir, `${name}.json`)
   return existsSync(path) ? (JSON.parse(readFileSync(path, 'utf8')) as Verdict[]) : []
 }
 
 /**
- * Runs each suite whose last run has not held. The output of run N goes to `dir/NAME.N.log`.
- * @param assertSameCode called before a verdict is kept
+ * Runs each suite that did not pass its last run. The output of run N goes to `dir/NAME.N.log`.
+ *
+ * @param assertSameCode called before a verdict is saved
  */
 export async function runSuites(
   suites: Suites,
@@ -44,7 +52,7 @@ export async function runSuites(
     const earlier = verdictsOf(dir, name)
     if (earlier.at(-1)?.outcome === 'held') continue
     const log = join(dir, `${name}.${earlier.length + 1}.log`)
-    say(`${name} runs: ${log}`)
+    say(`running ${name}, output in ${log}`)
     const verdict = await run(args, log)
     assertSameCode()
     writeFileSync(join(dir, `${name}.json`), JSON.stringify([...earlier, verdict]))
@@ -52,10 +60,13 @@ export async function runSuites(
   }
 }
 
-/** A suite that held after a failure says so: it may have a race. */
+/**
+ * Formats a suite's latest verdict. It mentions earlier failures, because a pass after a failure may indicate
+ * a race.
+ */
 export function lineOf(name: string, verdicts: readonly Verdict[]): string {
   const last = verdicts.at(-1)
-  if (last === undefined) return `${name}: waits`
+  if (last === undefined) return `${name}: pending`
   const failures = verdicts.slice(0, -1).filter(({ outcome }) => outcome === 'FAILED').length
   const before = failures === 0 ? '' : ` after ${failures} failed ${failures === 1 ? 'run' : 'runs'}`
   return `${name}: ${last.outcome}${before} (${last.seconds} s): ${last.said}`

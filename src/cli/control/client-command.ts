@@ -1,4 +1,4 @@
-/** Shared code of the commands that call a control store and then exit. */
+/** Shared code of the commands that connect to the control store, do their work and exit. */
 import { type Command, defineCommand } from '#cli/shared/command.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
 import { secretOptions } from '#cli/shared/secret.ts'
@@ -16,11 +16,15 @@ export const clientOptions = {
   ...tlsOptions,
 }
 
+/**
+ * Defines a command that operates on the control store. It adds the connection options, validates the
+ * operands against `forms`, and closes the connection after `run`.
+ */
 export function clientCommand<const T extends OptionTable>(definition: {
   readonly name: string
   readonly description: string
   readonly examples: readonly string[]
-  /** The allowed rows of operands. A word in capitals stands for any word. */
+  /** The accepted operand patterns, such as `add NAME`. An upper-case word matches any argument. */
   readonly forms: readonly string[]
   readonly options?: T
   run(control: Control | ControlClient, operands: readonly string[], values: OptionValues<T>): Promise<void>
@@ -58,6 +62,7 @@ function fits(operands: readonly string[], form: string): boolean {
   )
 }
 
+/** Writes lines to standard output. */
 export function say(lines: readonly string[]): void {
   process.stdout.write(lines.map((line) => `${line}\n`).join(''))
 }

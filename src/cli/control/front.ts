@@ -1,4 +1,7 @@
-/** A gateway with `--control` shares its head with the other gateways of that store. */
+/**
+ * Configures a gateway's group from its options. Gateways that use the same control store (`--control`) and
+ * group name share one served head.
+ */
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { checkOverlayAddress } from '#cli/gossip/join.ts'
 import { requireSecretUnlessLocal } from '#net/listen.ts'
@@ -11,14 +14,19 @@ import type { GossipOptions } from '#gossip/options.ts'
 import type { ControlSettings } from './open.ts'
 import { frontIn, wrong } from './options.ts'
 
-/** Undefined for a gateway that is alone. @throws Fault options/*, handshake/secret-required */
+/**
+ * Validates the group options and opens the control store, which closes with the runtime's scope.
+ *
+ * @returns undefined for a standalone gateway, which has no `--control`
+ * @throws Fault options/*, handshake/secret-required
+ */
 export async function sharingFor(
   values: OptionValues<typeof gatewayGroupOptions> & GossipOptions & Partial<ControlSettings>,
   { log, scope, secret }: Runtime,
 ): Promise<GroupConfig | undefined> {
   if (values.control === undefined) {
     if (values.groupListen !== undefined)
-      throw wrong('--group-listen needs --control: gateways find each other there')
+      throw wrong('--group-listen requires --control: gateways discover each other through the control store')
     return undefined
   }
   const groupListen = values.groupListen ?? `${hostOf(values.gossipListen ?? '127.0.0.1:0')}:0`
@@ -29,7 +37,7 @@ export async function sharingFor(
     .every(isLocal)
   if (values.groupListen === undefined && isLocal(groupListen) && !isStoreLocal)
     throw wrong(
-      'gateways on other machines could not reach this one: add --group-listen HOST:PORT with an address of this machine, or 127.0.0.1:0 if all gateways run here',
+      'gateways on other machines cannot reach this one: set --group-listen to HOST:PORT with an address of this machine, or to 127.0.0.1:0 if all gateways run here',
     )
   requireSecretUnlessLocal(groupListen, secret, 'group')
   const settings = { ...values, group: frontIn(values.group), groupListen }

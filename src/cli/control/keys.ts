@@ -1,4 +1,4 @@
-/** `drover control get | set | delete | watch`. */
+/** `drover control get | set | delete | watch`: reads, writes and watches raw keys of the control store. */
 import { parseDuration } from '#cli/shared/options/units.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { Fault } from '#lib/fault.ts'
@@ -37,7 +37,7 @@ export const getCommand = clientCommand({
   async run(control, [key = ''], { isPrefix, json, read }) {
     if (isPrefix) return sayJson((await control.list(key, readIn(read))).items)
     const item = await control.get(key, readIn(read))
-    if (item === undefined) throw new Fault('control/not-found', `there is no key "${key}"`)
+    if (item === undefined) throw new Fault('control/not-found', `key "${key}" not found`)
     say([json ? JSON.stringify(item) : item.value])
   },
 })
@@ -94,15 +94,16 @@ async function write(control: Control, put: Put, revision: number | undefined): 
   if (written.kind === 'done') return say([`revision ${written.revision}`])
   const why =
     written.kind === 'conflict'
-      ? `"${put.key}" ${revision === 0 ? 'exists already' : `does not have the revision ${revision}`}`
-      : '--ttl was over before the write'
+      ? `"${put.key}" ${revision === 0 ? 'already exists' : `is not at revision ${revision}`}`
+      : '--ttl expired before the write'
   throw new Fault('control/conflict', `nothing was written: ${why}`)
 }
 
 function readIn(word: string): ReadConsistency {
   const staleMs = parseDuration(word)
   const read = staleMs === undefined ? READS.find((kind) => kind === word) : { staleMs }
-  if (read === undefined) throw wrong(`--read is one of ${READS.join(', ')}, or a time such as 500ms`)
+  if (read === undefined)
+    throw wrong(`--read must be one of ${READS.join(', ')}, or a duration such as 500ms`)
   return read
 }
 

@@ -1,4 +1,4 @@
-/** Starts a member of the control store in a home. */
+/** Starts a member of the control store, either for `drover control serve` or embedded in another process. */
 import { flushCompileCache } from 'node:module'
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { secretFrom } from '#cli/shared/secret.ts'
@@ -29,14 +29,16 @@ type Values = Parameters<typeof createRuntime>[1] &
   OptionValues<typeof memberOptions> & { readonly memoryMaxBytes?: number | undefined }
 
 /**
- * Checks the options, and makes the member's home. The member lives as long as the home's scope.
+ * Validates the member's options and creates its runtime. After `start`, the member runs until the runtime's
+ * scope closes.
+ *
  * @throws Fault options/control, options/secret
  */
 export function prepareMember(values: Values): {
   runtime: Runtime
   start(): Promise<{ address: string; url: string | undefined }>
 } {
-  flushCompileCache() // this code was loaded after the command's
+  flushCompileCache() // this module was loaded lazily, after the command's own code
   const runtime = createRuntime('control', {
     ...values,
     httpConnectionsMax: controlMemberLimits.controlConnectionsMax.value,
@@ -44,7 +46,7 @@ export function prepareMember(values: Values): {
   const { controlId: id, controlDataPath: dataPath, controlHost: host, controlPort: port } = values
   const { scope, secret, log, meter } = runtime
   if (id === undefined || dataPath === undefined)
-    throw wrong('a member of the control store needs --control-id and --control-datadir')
+    throw wrong('a control store member requires --control-id and --control-datadir')
   const founders = foundersIn(values.controlInitialCluster ?? [])
   const listen =
     values.controlListen ?? founders.find((founder) => founder.id === id)?.address ?? DEFAULT_ADDRESS
@@ -59,7 +61,7 @@ export function prepareMember(values: Values): {
       { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
     )
     scope.defer(() => running.close())
-    scope.spawn('keep the control store', () => running.failed)
+    scope.spawn('run the control store member', () => running.failed)
     const { driver, address } = running
     const { gate, handle } = createControlHttp(driver, {
       token,
@@ -80,9 +82,11 @@ export function prepareMember(values: Values): {
             handle,
           )
     const url = http && urlOf(http)
-    log.info('a member of the control store is listening', { id, address, url })
+    log.info('control store member started', { id, address, url })
     if (driver.member.raft.log.lastIndex === 0)
-      log.info('this member is no founder, and waits for `drover control add`', { id })
+      log.info('control store member is not part of an initial cluster; waiting for `drover control add`', {
+        id,
+      })
     return { address, url }
   }
   return { runtime, start }
@@ -92,9 +96,9 @@ function foundersIn(words: readonly string[]): MemberAddress[] {
   const founders = words.map(memberIn)
   const membersMax = controlLimits.controlMembersMax.value
   if (founders.length > membersMax)
-    throw wrong(`--control-initial-cluster names more than ${membersMax} members`)
+    throw wrong(`--control-initial-cluster lists more than ${membersMax} members`)
   if (new Set(founders.flatMap(({ id, address }) => [id, address])).size < 2 * founders.length)
-    throw wrong('--control-initial-cluster names an id or an address twice')
+    throw wrong('--control-initial-cluster contains a duplicate ID or address')
   return founders
 }
 
@@ -104,12 +108,14 @@ function tokenIn(
 ): string | undefined {
   const token = secretFrom('control-token', controlToken, controlTokenPath)
   if (token !== undefined && token === secret)
-    throw wrong('--control-token travels in plain HTTP: do not use the secret of the cluster')
+    throw wrong('--control-token must differ from the cluster secret, because it is sent over plain HTTP')
   if (
     token === undefined &&
     controlPort !== undefined &&
     (secret !== undefined || !isLocal(`${controlHost}:${controlPort}`))
   )
-    throw wrong('--control-port would let strangers write to the control store: add --control-token-file')
+    throw wrong(
+      '--control-port would allow unauthenticated writes to the control store: add --control-token-file',
+    )
   return token
 }

@@ -1,4 +1,7 @@
-/** Opens the control store that `--control` names. Nothing else in the product knows its engine. */
+/**
+ * Opens the control store given by `--control`. This is the only module that depends on whether the backend
+ * is the built-in Raft store or etcd.
+ */
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto'
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir, hostname } from 'node:os'
@@ -27,7 +30,12 @@ export type ControlSettings = Partial<OptionValues<typeof controlOptions>> &
   SecretSettings &
   TlsSettings & { readonly control: string; readonly controlTimeoutMs: number }
 
-/** @throws Fault options/control, options/secret, options/tls */
+/**
+ * Creates a client of the control store: for etcd if the address starts with `etcd://` or `etcds://`, and
+ * otherwise for the built-in store. The caller must close it.
+ *
+ * @throws Fault options/control, options/secret, options/tls
+ */
 export function openControl(settings: ControlSettings, log: Logger): Control | ControlClient {
   const [, scheme, hosts = settings.control, namespace = 'drover'] =
     /^(etcds?):\/\/([^/]+)(?:\/([\w.-]+))?$/.exec(settings.control) ?? []
@@ -40,7 +48,7 @@ export function openControl(settings: ControlSettings, log: Logger): Control | C
   const tls = etcdTlsIn(settings, scheme)
   if (scheme !== undefined)
     return openEtcdControl({ ...options, namespace }, { ...deps, gateway: createEtcdGateway(tls) })
-  installCommittedWasm() // hashes of the handshake
+  installCommittedWasm() // the handshake needs its hash functions
   const call = { role: 'operator', name: `${hostname()}/${process.pid}`, secret: secretIn(settings) } as const
   const kept = cacheOf<KnownMembers>(
     {
@@ -57,12 +65,12 @@ function etcdTlsIn({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, s
   const identity = etcdCertPath ?? etcdKeyPath
   if (scheme !== 'etcds') {
     if ((identity ?? etcdCaPath) !== undefined)
-      throw wrong('--etcd-ca, --etcd-cert and --etcd-key need --control etcds://…')
+      throw wrong('--etcd-ca, --etcd-cert and --etcd-key require --control etcds://…')
     return undefined
   }
   const how = {
     parse: (pem: string) => new X509Certificate(pem),
-    together: '--etcd-cert and --etcd-key belong together',
+    together: '--etcd-cert and --etcd-key must be set together',
   }
   return {
     ca: etcdCaPath && readPem('etcd-ca', etcdCaPath, how).pem,
@@ -71,7 +79,10 @@ function etcdTlsIn({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, s
   }
 }
 
-/** A file that the processes of a machine share. A missing or damaged one counts as empty. */
+/**
+ * Opens a JSON file that caches data from the control store and is shared by the processes of one machine. A
+ * missing or corrupt file reads as undefined. Writes are atomic, and a failed write is only logged.
+ */
 export function cacheOf<T>(
   { name, shape }: { name: string; shape: Schema },
   settings: ControlSettings,
@@ -91,7 +102,7 @@ export function cacheOf<T>(
         const content: unknown = JSON.parse(readFileSync(path, 'utf8'))
         return v.is(shape, content) ? (content as T) : undefined
       } catch (error) {
-        log.debug('nothing of the control store is cached', { path, error: messageOf(error) })
+        log.debug('cannot read control store cache', { path, error: messageOf(error) })
         return undefined
       }
     },
@@ -101,7 +112,7 @@ export function cacheOf<T>(
         writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
         renameSync(`${path}.${process.pid}`, path)
       } catch (error) {
-        log.warn('the cache of the control store cannot be written: set --control-cache-dir', {
+        log.warn('cannot write control store cache: set --control-cache-dir to a writable directory', {
           error: messageOf(error),
         })
       }

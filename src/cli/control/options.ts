@@ -1,4 +1,4 @@
-/** Options of every command that uses a control store, and the addresses in them. */
+/** Options shared by all commands that use a control store, and parsers for their arguments. */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
@@ -53,33 +53,50 @@ export const controlOptions = {
   },
 } as const satisfies OptionTable
 
+/** Creates the `options/control` Fault for an invalid option or operand. */
 export function wrong(message: string): Fault {
   return new Fault('options/control', message)
 }
 
-/** @throws Fault options/control */
+/**
+ * Parses a positive decimal integer of at most 15 digits.
+ *
+ * @throws Fault options/control
+ */
 export function numberIn(word: string | undefined): number {
-  if (!/^[1-9]\d{0,14}$/.test(word ?? '')) throw wrong(`"${word}" is not a whole number from 1 on`)
+  if (!/^[1-9]\d{0,14}$/.test(word ?? '')) throw wrong(`"${word}" is not a positive integer`)
   return Number(word)
 }
 
-/** @throws Fault options/control */
+/**
+ * Validates an address of the form `HOST:PORT` or `unix:PATH`, and returns it unchanged.
+ *
+ * @throws Fault options/control
+ */
 export function addressIn(word: string): string {
   if (!v.is(addressShape, word) || Number(/:(\d+)$/.exec(word)?.[1]) > 65_535)
-    throw wrong(`"${word}" is not HOST:PORT or unix:PATH`)
+    throw wrong(`invalid address "${word}": expected HOST:PORT or unix:PATH`)
   return word
 }
 
-/** @throws Fault options/control */
+/**
+ * Parses a control store member written as `ID=HOST:PORT`.
+ *
+ * @throws Fault options/control
+ */
 export function memberIn(word: string): MemberAddress {
   const [, id, address] = /^([^=]*)=(.*)$/.exec(word) ?? []
-  if (address === undefined) throw wrong(`"${word}" is not ID=HOST:PORT`)
+  if (address === undefined) throw wrong(`invalid member "${word}": expected ID=HOST:PORT`)
   return { id: numberIn(id), address: addressIn(address) }
 }
 
-/** @throws Fault options/control */
+/**
+ * Validates the name of a gateway group, and returns it unchanged.
+ *
+ * @throws Fault options/control
+ */
 export function frontIn(word: string): string {
   if (!/^[\w.-]{1,64}$/.test(word))
-    throw wrong('--group is 1 to 64 letters, digits, dots, dashes or underscores')
+    throw wrong('--group must consist of 1 to 64 letters, digits, dots, dashes or underscores')
   return word
 }

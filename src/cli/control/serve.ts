@@ -1,4 +1,4 @@
-/** `drover control serve`: a process that is only a member of the control store. */
+/** `drover control serve`: runs a standalone member of the control store. */
 import { defineCommand } from '#cli/shared/command.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -44,9 +44,9 @@ export const controlServeCommand = defineCommand({
     connectionsMax: { ...httpLimits.connectionsMax, value: controlMemberLimits.controlConnectionsMax.value },
   },
   async run({ values }) {
-    // A small heap costs a sixth of the CPU time under load.
+    // A small heap costs a sixth of the CPU time under load, so use one only if memory is scarce.
     if (!hasAmpleMemory(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
-    // Processes without a control store do not load its code.
+    // Imported lazily, so that processes without a control store do not load its code.
     const { prepareMember } = await import('./member.ts')
     const { runtime, start } = prepareMember(values)
     const join = joinerFor(values, runtime)

@@ -1,4 +1,7 @@
-/** `drover control members | add | remove | move-leader`. */
+/**
+ * `drover control members | add | remove | move-leader`: shows and changes the Raft membership of the
+ * built-in control store.
+ */
 import { columns } from '#cli/shared/options/shown.ts'
 import type { ControlClient } from '#control/client/client.ts'
 import type { MemberSpec, Topology } from '#control/client/requests.ts'
@@ -66,9 +69,12 @@ export const moveLeaderCommand = clientCommand({
   examples: ['drover control move-leader 3'],
   forms: ['ID'],
   run: async (control, [id]) =>
-    say([`the member ${(await own(control).admin({ kind: 'transfer', to: numberIn(id) })).leader} leads`]),
+    say([
+      `member ${(await own(control).admin({ kind: 'transfer', to: numberIn(id) })).leader} is now the leader`,
+    ]),
 })
 
+/** Narrows `control` to the built-in store, whose membership Drover manages. */
 function own(control: Control | ControlClient): ControlClient {
   if ('admin' in control) return control
   throw wrong('Drover does not manage the members of an etcd cluster: use etcdctl')
@@ -79,7 +85,7 @@ function linesOf({ term, commit, leader, members }: Topology): string[] {
     String(id),
     address,
     id === leader ? 'leader' : as,
-    isResponsive === false ? 'silent' : match === undefined ? '' : `at ${match}`,
+    isResponsive === false ? 'unresponsive' : match === undefined ? '' : `match index ${match}`,
   ])
   return [`term ${term}, commit ${commit}${leader === 0 ? ', no leader' : ''}`, ...columns(rows)]
 }

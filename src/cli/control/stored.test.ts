@@ -8,7 +8,7 @@ function optionsOf(rows: Record<string, string>, own = {}): Record<string, strin
   return storedOptions({ name: 'master', options: masterOptions }, config, own)
 }
 
-test('a role takes its own numbers and times from the store, but no path and no rule of judging', () => {
+test("storedOptions returns only the role's own shared settings, without paths, the quorum or unknown flags", () => {
   const keys = [
     'master/heartbeat-interval',
     'master/datadir',
@@ -21,7 +21,7 @@ test('a role takes its own numbers and times from the store, but no path and no 
   })
 })
 
-test('a process joins the current generation, unless it names another one or a feed', () => {
+test('storedOptions selects the current generation unless --generation or --feed is set', () => {
   const rows = {
     generation: '2',
     'generations/1': '{"feed":"a:1"}',

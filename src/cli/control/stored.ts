@@ -1,6 +1,6 @@
 /**
- * The options that a starting process takes from the control store. It keeps a copy on its disk, and starts from
- * that copy while the store is down. Of running processes only gateways need the store.
+ * Loads the options that a process takes from the control store at startup. The process caches them on disk
+ * and starts from that cache while the store is down. After startup, only gateways depend on the store.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as v from 'valibot'
@@ -23,10 +23,16 @@ export interface Role {
   readonly options: OptionTable
 }
 
-/** `feed serve` is `feed`. */
+/**
+ * Returns the name under which a role's settings are stored: the command's first word, so `feed serve` is
+ * `feed`.
+ */
 export const roleName = ({ name }: Role): string => name.replace(/ .*/, '')
 
-/** Paths, addresses, secrets and switches stay with each machine. `--master-quorum` belongs to a generation. */
+/**
+ * Returns the options of a role that can be set in the control store. Paths, addresses, secrets and switches
+ * are specific to each machine, and `--master-quorum` is stored with the generation.
+ */
 export function sharedOptions({ options }: Role): OptionSpec[] {
   return Object.values(options).filter(
     ({ type, flag }) =>
@@ -35,8 +41,12 @@ export function sharedOptions({ options }: Role): OptionSpec[] {
 }
 
 /**
- * @param withoutCopy a first start waits for the store, or a master could begin a feed with the wrong
- * settings
+ * Reads the cluster configuration from the control store, or from the local cache if the store is
+ * unavailable.
+ *
+ * @param withoutCache what to do if there is no cache either. A first start must wait for the store, or a
+ *   master could create a feed with the wrong settings
+ * @param check throws if the configuration is invalid, in which case it is not cached
  * @throws Fault options/control, handshake/*, control/*
  */
 export async function readConfig(
@@ -51,7 +61,7 @@ export async function readConfig(
     for (let attempt = 0; ; attempt++) {
       try {
         const { items } = await control.list(CONFIG)
-        check(items) // a bad row must not replace a good copy
+        check(items) // an invalid entry must not overwrite a valid cache
         copy.write(items)
         return items
       } catch (error) {
@@ -59,8 +69,8 @@ export async function readConfig(
         if (faultCode(error) !== 'control/unavailable' || (kept === undefined && withoutCopy === 'fail'))
           throw error
         const says = kept
-          ? 'the control store is down: starting with its last known settings'
-          : 'waiting for the control store'
+          ? 'control store is unavailable; starting with cached settings'
+          : 'control store is unavailable and no settings are cached; waiting'
         if (attempt === 0) log.warn(says, { error: messageOf(error) })
         if (kept !== undefined) return kept
         await sleep(RETRY_MS)
@@ -72,7 +82,9 @@ export async function readConfig(
 }
 
 /**
- * Flags and their values. A process with its own `--feed` belongs to the generation of that feed.
+ * Returns the stored options of a role, keyed by flag: its settings, and the feed and quorum of its
+ * generation. A process that sets `--feed` itself belongs to the generation of that feed.
+ *
  * @throws Fault options/control, control/invalid
  */
 export function storedOptions(
@@ -87,8 +99,8 @@ export function storedOptions(
   if (number !== undefined && plan === undefined)
     throw wrong(`the control store has no valid generation ${number}`)
   if (own.feed !== undefined && number !== ofFeed)
-    throw wrong(`--feed is not the feed of the generation ${number}: leave one of the two out`)
-  // A flag that this release does not know may be meant for the next one.
+    throw wrong(`--feed does not match the feed of generation ${number}: omit either --feed or --generation`)
+  // Ignore unknown flags: they may be meant for a newer release.
   const flags = sharedOptions(role).map(({ flag }) => flag)
   const settings = valuesUnder(`${SETTINGS}${roleName(role)}/`, config).filter(([flag]) =>
     flags.includes(flag),

@@ -1,4 +1,4 @@
-/** `drover switch`: the gateways of a front go over to another feed. */
+/** `drover switch`: switches a gateway group to another feed without moving the served head backwards. */
 import { defineCommand } from '#cli/shared/command.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
 import { switchFeed } from '#gateway/group/store.ts'
@@ -35,7 +35,7 @@ export const switchCommand = defineCommand({
   options,
   async run({ values }) {
     if ((values.generation ?? values.cluster) === undefined)
-      throw wrong('name the feed to serve: give --generation, --cluster or both')
+      throw wrong('no feed to switch to: pass --generation, --cluster or both')
     const group = frontIn(values.group)
     const { openControl } = await import('./open.ts')
     const control = openControl(values, loggerFor('switch', { logLevel: 'warn', logFormat: 'auto' }))

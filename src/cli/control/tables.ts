@@ -1,4 +1,7 @@
-/** `drover control setting | generation`: the tables of a cluster, with their checks. */
+/**
+ * `drover control setting | generation`: lists, validates and changes the role settings and generations in
+ * the control store.
+ */
 import type { Command } from '#cli/shared/command.ts'
 import { nearest } from '#cli/shared/options/nearest.ts'
 import { resolveOptions } from '#cli/shared/options/parse.ts'
@@ -17,6 +20,10 @@ import { clientCommand, say } from './client-command.ts'
 import { addressIn, numberIn, wrong } from './options.ts'
 import { type Role, roleName, sharedOptions } from './stored.ts'
 
+/**
+ * Defines `drover control setting`. `loadRoles` is called only to validate a new value against its role's
+ * options.
+ */
 export function settingCommand(loadRoles: () => Promise<readonly Role[]>): Command {
   return clientCommand({
     name: 'control setting',
@@ -45,16 +52,14 @@ function checkSetting(
   { name, flag, value }: Record<'name' | 'flag' | 'value', string>,
 ): void {
   const role = roles.find((each) => roleName(each) === name)
-  if (role === undefined) throw wrong(`the role is one of ${roles.map(roleName).join(', ')}, not "${name}"`)
+  if (role === undefined) throw wrong(`role must be one of ${roles.map(roleName).join(', ')}, not "${name}"`)
   if (flag === masterOptions.agree.flag)
-    throw wrong(
-      'a feed keeps the --master-quorum that it began with: give it to `drover control generation add`',
-    )
+    throw wrong('--master-quorum is fixed when a feed is created: pass it to `drover control generation add`')
   const flags = sharedOptions(role).map((spec) => spec.flag)
   if (!flags.includes(flag)) {
     const close = nearest(flag, flags)
     throw wrong(
-      `"${flag}" is no number, size, time or choice of drover ${role.name}${close === undefined ? '' : `; did you mean ${close}?`}`,
+      `"${flag}" is not a number, size, duration or choice option of drover ${role.name}${close === undefined ? '' : `; did you mean ${close}?`}`,
     )
   }
   resolveOptions(role.options, { args: [`--${flag}=${value}`], environment: {} })

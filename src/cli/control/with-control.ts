@@ -1,4 +1,7 @@
-/** Adds the control store as a source of a role's options. A gateway can also embed a member of that store. */
+/**
+ * Adds the control store as a source of a role's options. A role can also embed a member of that store in its
+ * process.
+ */
 import { type Command, type DefinedCommand, readSources } from '#cli/shared/command.ts'
 import { parseOptions, resolveOptions, type Written } from '#cli/shared/options/parse.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
@@ -27,6 +30,11 @@ type Values = OptionValues<typeof added & typeof memberOptions & typeof runtimeO
   readonly feed?: string
 }
 
+/**
+ * Wraps a role's command so that it accepts `--control` and `--generation`, and loads its stored options
+ * before it starts. With `embedsMember`, the command also runs a control store member if `--control-id` or
+ * `--control-datadir` is set.
+ */
 export function withControl(role: DefinedCommand, { embedsMember = false } = {}): Command {
   const ownOptions: OptionTable = { ...added, ...(embedsMember && memberOptions) }
   const options: OptionTable = { ...role.options, ...ownOptions }
@@ -37,7 +45,7 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
   ): Promise<Record<string, string>> => {
     const values = valuesIn(written)
     const { control, feed, controlGeneration: generation } = values
-    if (control === undefined && generation !== undefined) throw wrong('--generation needs --control')
+    if (control === undefined && generation !== undefined) throw wrong('--generation requires --control')
     if (control === undefined) return {}
     const check = (config: readonly Item[]): Record<string, string> => {
       const stored = storedOptions(role, config, { feed, generation })
@@ -56,7 +64,7 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
       const written = await readSources({ ...role, options }, { args }, registry)
       const values = valuesIn(written)
       await checkAddresses(ownOptions, resolveOptions(options, written), loggerFor(role.name, values))
-      // First, because the store may need this member for its quorum.
+      // Start the embedded member first, because the store may need it for a quorum.
       const stopMember =
         (values.controlId ?? values.controlDataPath) === undefined ? undefined : await carryMember(values)
       try {
@@ -68,17 +76,20 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
   }
 }
 
-/** The member has a home of its own, so that its failure does not stop the role: the feed flows without it. */
+/**
+ * Starts an embedded control store member and returns a function that stops it. The member has its own
+ * runtime, so its failure does not stop the role: the feed does not depend on the control store.
+ */
 async function carryMember(values: Values): Promise<() => Promise<void>> {
   const { prepareMember } = await import('./member.ts')
   const { runtime, start } = prepareMember(values)
   const tell = (error: unknown): void =>
-    runtime.log.error('the member of the control store has ended', {
+    runtime.log.error('embedded control store member failed; the process continues without it', {
       code: faultCode(error),
       error: messageOf(error),
     })
-  const stop = (): Promise<void> => runtime.scope.close().catch(() => {}) // `failed` tells it
-  // Told first, because closing waits for a disk that may hang.
+  const stop = (): Promise<void> => runtime.scope.close().catch(() => {}) // `failed` reports the error
+  // Log before closing, because closing waits for the disk, which may hang.
   void runtime.scope.failed.catch((error: unknown) => {
     tell(error)
     return stop()

@@ -1,4 +1,7 @@
-/** Who can open the page: every user of this machine, or, with TLS and a token, everyone who knows the token. */
+/**
+ * Access control of the dashboard. On a loopback address it may be open to every local user; any other
+ * address requires TLS and a token.
+ */
 import { secretFrom } from '#cli/shared/secret.ts'
 import { certificateFrom } from '#cli/shared/tls.ts'
 import { Fault } from '#lib/fault.ts'
@@ -6,7 +9,7 @@ import type { ServerCertificate } from '#io/net/http.ts'
 import { isLocal } from '#io/net/transport.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
-/** Of a dashboard, and of programs that read one. */
+/** Token options, shared by the dashboard and the commands that read from it. */
 export const tokenOptions = {
   dashboardToken: {
     flag: 'dashboard-token',
@@ -48,7 +51,11 @@ export interface Access {
   readonly token: string | undefined
 }
 
-/** @throws Fault dashboard/exposed, options/tls, options/secret */
+/**
+ * Loads the dashboard's certificate and token, and verifies that a non-loopback address has both.
+ *
+ * @throws Fault dashboard/exposed, options/tls, options/secret
+ */
 export function accessIn(
   values: OptionValues<typeof accessOptions> & { readonly host: string; readonly port: number },
 ): Access {
@@ -58,7 +65,7 @@ export function accessIn(
   if (!isLocal(`${host}:${port}`) && (!hasTls || token === undefined))
     throw new Fault(
       'dashboard/exposed',
-      `the page would be open to every machine that reaches ${host}: add --dashboard-cert, --dashboard-key and --dashboard-token-file, or leave --host out and put a proxy with a login before http://127.0.0.1:${port}`,
+      `the dashboard would be open to every machine that can reach ${host}: add --dashboard-cert, --dashboard-key and --dashboard-token-file, or omit --host and put an authenticating proxy in front of http://127.0.0.1:${port}`,
       { host },
     )
   return {
@@ -67,7 +74,11 @@ export function accessIn(
   }
 }
 
-/** @throws Fault options/secret */
+/**
+ * Reads the dashboard token from its option or file. Returns undefined if neither is set.
+ *
+ * @throws Fault options/secret
+ */
 export function tokenIn(values: OptionValues<typeof tokenOptions>): string | undefined {
   return secretFrom('dashboard-token', values.dashboardToken, values.dashboardTokenPath)
 }

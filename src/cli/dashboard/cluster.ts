@@ -1,4 +1,4 @@
-/** What `drover dashboard` and `drover status --watch` follow, from their options. */
+/** Builds the connections through which `drover dashboard` and `drover status --watch` monitor a cluster. */
 import { feedChainId } from '#cli/feed/address.ts'
 import { socketsByAddress } from '#cli/shared/client-address.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
@@ -16,14 +16,19 @@ import { createExecutionClient } from '#master/client/client.ts'
 
 const CLIENT_TIMEOUT_MS = 2_000
 
-/** How its processes are reached. */
+/** Options for connecting to the cluster's processes. */
 export const clusterAccess = {
   chainId: feedChainId,
   ...feedOptions,
   ...logOptions,
 } as const satisfies OptionTable
 
-/** `parts` opens what closes with the home's scope. @throws Fault options/* */
+/**
+ * Validates the options and returns the settings of the cluster monitor. `deps` creates the network clients,
+ * which close with the runtime's scope.
+ *
+ * @throws Fault options/*
+ */
 export function clusterIn(
   values: ClusterOptions & OptionValues<typeof clusterAccess>,
   runtime: Runtime,
@@ -51,13 +56,16 @@ export function clusterIn(
   }
 }
 
-/** @throws Fault options/invalid */
+/** Parses the `NAME=URL` pairs of `--metrics`. @throws Fault options/invalid */
 function addressesIn(pairs: readonly string[]): ReadonlyMap<string, string> {
   return new Map(
     pairs.map((pair) => {
       const [, name, url] = /^([^=]+)=(https?:\/\/[^/]+)\/?$/.exec(pair) ?? []
       if (name !== undefined && url !== undefined) return [name, url]
-      throw new Fault('options/invalid', `--metrics takes NAME=URL, as r1=http://127.0.0.1:8555; not ${pair}`)
+      throw new Fault(
+        'options/invalid',
+        `invalid --metrics entry "${pair}": expected NAME=URL, such as r1=http://127.0.0.1:8555`,
+      )
     }),
   )
 }
@@ -67,7 +75,10 @@ function connectTo(url: string, http: HttpClient, { clock, random, log }: Runtim
   return createExecutionClient({ url, timeoutMs: CLIENT_TIMEOUT_MS }, deps)
 }
 
-/** A client on this machine is measured from outside. The figures use the names of our own metrics. */
+/**
+ * Returns a function that samples the CPU and memory usage of an execution client on this machine from the
+ * operating system. The samples use the names of Drover's own metrics.
+ */
 function readerOf(url: string): () => ReadonlyMap<string, number> | undefined {
   let pid: number | undefined
   return () => {

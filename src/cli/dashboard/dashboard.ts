@@ -1,4 +1,4 @@
-/** `drover dashboard`: the page of a cluster. */
+/** `drover dashboard`: serves the web dashboard of a cluster. */
 import { defineCommand } from '#cli/shared/command.ts'
 import { takeOffers } from '#cli/dev/orders.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
@@ -60,12 +60,13 @@ export const dashboardCommand = defineCommand({
         handler,
       )
       const url = urlOf({ host, port }, certificate === undefined ? 'http' : 'https')
-      runtime.log.info('the page is served', { url })
+      runtime.log.info('dashboard server started', { url })
       return { url }
     })
   },
 })
 
+/** Wraps the IPC channel to the parent process, which is `drover dev` in a dev cluster. */
 function ofSupervisor(send: (message: object) => boolean) {
   return {
     send: (message: object) => void send(message),

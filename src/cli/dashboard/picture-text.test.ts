@@ -31,7 +31,7 @@ const STATUS: ClusterStatus = {
   traffic: { perSecond: [3, 20], methods: [], p50Ms: 0.84, p99Ms: 12.4, failed: 0 },
 }
 
-test('a picture has the verdict, four figures and a line for each member', () => {
+test('renderStatusView shows the verdict, four key figures and one row per member', () => {
   assert.deepEqual(pictureText(STATUS), [
     '▲ Replica r2 is down, for 3 s',
     '  1 of 2 answers.',
@@ -52,7 +52,7 @@ test('a picture has the verdict, four figures and a line for each member', () =>
   ])
 })
 
-test('where nobody knows which master publishes, none is said to stand by', () => {
+test('renderStatusView labels no master as standby while the leader is unknown', () => {
   const members = ['m1', 'm2'].map((id) => member(id, 'master', { active: false }))
   const lines = pictureText({ ...STATUS, members }).slice(-2)
   for (const line of lines) assert.match(line, /^● {2}m\d +at head /)

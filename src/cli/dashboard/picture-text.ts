@@ -1,16 +1,20 @@
-/** The document of the dashboard as lines of text: the verdict, the page's four figures, and a line for each member. */
+/** Renders the dashboard's cluster status as text for `drover status --watch`. */
 import { columns } from '#cli/shared/options/shown.ts'
 import { bar } from '#cli/shared/progress.ts'
 import type { ClusterStatus, ResourceUsage, Independence, Level, Member } from '#dashboard/contract.ts'
 
-/** The shape shows the level as well as the colour does, as on the page. */
+/** A symbol for each health level. As on the dashboard, the shape conveys the level even without colour. */
 export const MARKS = { ok: '●', warning: '▲', critical: '■' } as const satisfies Record<Level, string>
 const UNKNOWN = '–'
 
+/**
+ * Renders the verdict, the dashboard's four key figures, one row per member and the sync progress as lines of
+ * text.
+ */
 export function pictureText(status: ClusterStatus): readonly string[] {
   const { verdict, members, at } = status
   const { title, effect, advice, since } = verdict
-  // Which master publishes is known from the feed or from the masters' metrics.
+  // The leader is known only from the feed or the masters' metrics, and both are optional.
   const isLeaderKnown = members.some(({ role, active }) => role === 'master' && active)
   const rows = members.map((member) => rowOf(member, { at, isLeaderKnown }))
   return [
@@ -25,7 +29,10 @@ export function pictureText(status: ClusterStatus): readonly string[] {
   ]
 }
 
-/** A paragraph, or nothing for a cluster that began at the genesis. */
+/**
+ * Renders the sync progress of the replicas and lists what the execution client still serves. Returns no
+ * lines for a cluster that started at genesis.
+ */
 export function independenceText(independence: Independence | null): readonly string[] {
   if (independence === null) return []
   const rows = independence.syncProgress.map(({ id, what, share, leftMs }) => [
@@ -56,7 +63,7 @@ function figures({ served, blocks, traffic }: ClusterStatus): readonly (readonly
   ]
 }
 
-/** Empty if any part is unknown. */
+/** Joins the parts with spaces, or returns an empty string if any of them is unknown. */
 function note(...parts: readonly string[]): string {
   return parts.includes(UNKNOWN) ? '' : parts.join(' ')
 }
@@ -108,12 +115,15 @@ const TIMES = [
   { name: 'min', ms: 60_000 },
 ] as const
 
-/** In whole seconds. */
+/** Formats an elapsed time, rounded down to whole seconds but at least 1 s. */
 function elapsed(ms: number): string {
   return ms < 1_000 ? '1 s' : duration(Math.floor(ms / 1_000) * 1_000).replace('.0', '')
 }
 
-/** A unit is only used for values of two or more, so that 90 s does not become 2 min. */
+/**
+ * Formats a duration. Minutes and larger units are used only from two upwards, so that 90 s is not rounded to
+ * minutes.
+ */
 function duration(ms: number | undefined | null): string {
   if (ms == null) return UNKNOWN
   const unit = TIMES.find((each) => ms >= 2 * each.ms)

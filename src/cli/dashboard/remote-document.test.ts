@@ -6,7 +6,7 @@ import test from 'node:test'
 import type { ClusterStatus } from '#dashboard/contract.ts'
 import { agedDocument, followDocument } from './remote-document.ts'
 
-test('documents are read from the stream however they are cut, and also after it broke', async () => {
+test('followDashboardStatus reassembles events that span chunks, and reconnects when the stream ends', async () => {
   let streams = 0
   const server = createServer((_, response) => {
     streams++
@@ -31,7 +31,7 @@ test('documents are read from the stream however they are cut, and also after it
   }
 })
 
-test('an old "all is well" is not shown as new', () => {
+test('markIfStale replaces the verdict of a stale status', () => {
   const last = { verdict: { title: 'Healthy' } } as ClusterStatus
   assert.equal(agedDocument(last, 1_000).verdict.title, 'Healthy')
   const { title, effect } = agedDocument(last, 8_000).verdict

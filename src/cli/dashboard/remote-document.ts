@@ -1,4 +1,7 @@
-/** The document of a running `drover dashboard`: once, or each time that it changes. */
+/**
+ * Reads the cluster status from a running `drover dashboard`, either once or as a stream of server-sent
+ * events.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { ClusterStatus } from '#dashboard/contract.ts'
@@ -6,31 +9,42 @@ import { httpRequest, jsonOf, openResponse } from '#cli/shared/http-request.ts'
 
 const ANSWER_MS = 5_000
 const PAUSE_MS = 1_000
-/** The dashboard sends something each second. */
+/**
+ * Time without an event after which the stream counts as stalled. The dashboard sends at least one per
+ * second.
+ */
 const SILENT_MS = 3_000
 const EVENT = /^data: (.*)\n\n/
 
-/** @throws Fault dashboard/unreachable */
+/**
+ * Fetches the current cluster status from the dashboard at `url`.
+ *
+ * @throws Fault dashboard/unreachable
+ */
 export async function readDocument(url: string, token?: string): Promise<ClusterStatus> {
   try {
     const response = await httpRequest(new URL('/status.json', url), {
       headers: headersFor(token),
       timeoutMs: ANSWER_MS,
     })
-    if (response.status === 401) throw new Error('it wants the token of its page: add --dashboard-token-file')
+    if (response.status === 401)
+      throw new Error('missing or invalid access token: check --dashboard-token-file')
     if (response.status !== 200) throw new Error(`HTTP ${response.status} ${response.text.slice(0, 200)}`)
     return jsonOf(response) as ClusterStatus
   } catch (cause) {
     throw new Fault(
       'dashboard/unreachable',
-      `no dashboard answers at ${url}: ${messageOf(cause)}. Without --dashboard the gateway is asked`,
+      `cannot get status from the dashboard at ${url}: ${messageOf(cause)}. Omit --dashboard to query the gateway directly`,
       {},
       { cause },
     )
   }
 }
 
-/** Reads the stream until the signal is aborted, and opens it again when it ends or falls silent. */
+/**
+ * Calls `onStatus` with each streamed status until `signal` is aborted. Reconnects when the stream ends or
+ * stalls.
+ */
 export async function followDocument(
   url: string,
   told: (document: ClusterStatus) => void,
@@ -66,7 +80,10 @@ function headersFor(token: string | undefined): Record<string, string> {
   return token === undefined ? {} : { authorization: `Bearer ${token}` }
 }
 
-/** The status to show when the dashboard stops sending. A stale "all is well" is worse than no verdict. */
+/**
+ * Returns the last status, with a "disconnected" verdict if no update has arrived for too long. A stale
+ * "healthy" verdict would be worse than none.
+ */
 export function agedDocument(last: ClusterStatus, silentMs: number): ClusterStatus {
   if (silentMs < SILENT_MS) return last
   const seconds = Math.round(silentMs / 1_000)

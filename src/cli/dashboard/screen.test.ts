@@ -3,7 +3,7 @@ import { PassThrough } from 'node:stream'
 import test from 'node:test'
 import { onQuitKey, openScreen } from './screen.ts'
 
-test('a picture is cut to the terminal, which is left as it was found', () => {
+test('openScreen clips lines to the terminal size and restores the terminal on close', () => {
   let written = ''
   const terminal = { columns: 5, rows: 3, write: (text: string) => (written += text) !== '' }
   const screen = openScreen(terminal as unknown as Parameters<typeof openScreen>[0], { color: true })

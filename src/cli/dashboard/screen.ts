@@ -1,8 +1,11 @@
-/** A terminal that shows one picture after another in the same place, and is left as it was found. */
+/**
+ * Full-screen terminal output for `drover status --watch`: redraws the view in place, and restores the
+ * terminal on exit.
+ */
 import type { Readable } from 'node:stream'
 import { MARKS } from './picture-text.ts'
 
-const ENTER = '\u001b[?1049h\u001b[?25l' // the second screen, without a cursor
+const ENTER = '\u001b[?1049h\u001b[?25l' // switch to the alternate screen and hide the cursor
 const LEAVE = '\u001b[?25h\u001b[?1049l'
 const TOP = '\u001b[H'
 const END_OF_LINE = '\u001b[K'
@@ -21,11 +24,15 @@ export interface Screen {
 
 type Terminal = Pick<NodeJS.WriteStream, 'columns' | 'rows' | 'write'>
 
+/**
+ * Switches the terminal to its alternate screen until `close` is called. `draw` clips its lines to the
+ * terminal size.
+ */
 export function openScreen(terminal: Terminal, { color }: { readonly color: boolean }): Screen {
   terminal.write(ENTER)
   return {
     draw(lines) {
-      // A line that wraps or a last line that scrolls would move the picture.
+      // Clip the output, because a wrapped line or a scrolling last line would shift the view.
       const fitting = lines
         .slice(0, terminal.rows - 1)
         .map((line) => line.slice(0, terminal.columns))

@@ -68,7 +68,7 @@ async function printStatus(values: OptionValues<typeof options>): Promise<void> 
   const nextForks = await fetchNextForks(values.gatewayUrl)
   process.stdout.write(
     values.json
-      ? `${JSON.stringify({ ...statusFromGateway(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
+      ? `${JSON.stringify({ ...statusFromGateway(status, Date.now()), ...(places && { masterPositions: places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
       : `${renderStatus(status, nextForks)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
   )
   if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)

@@ -9,15 +9,15 @@ import { fetchMasterPositions, type MasterPlace } from '#cli/feed/master-place.t
 import { renderMasters, renderStatus } from './status.ts'
 
 const kept = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPlace => ({
-  ...{ kind: 'kept', url: `http://${id}:1`, id, needsFrom, conditions, seen: ['m1', 'm2', 'm3'] },
+  ...{ kind: 'ok', url: `http://${id}:1`, id, needsFrom, conditions, seen: ['m1', 'm2', 'm3'] },
   source: 'witness',
   states: { m1: 'serving', m2: 'is silent', m3: 'is 20 blocks behind' },
 })
 
-test('the status says how each master stands and from where on it needs the feed, each in one row', () => {
+test('renderMasters prints one row per master with its state and restart position', () => {
   const rows = renderMasters([
     kept('m1', 42),
-    { kind: 'silent', url: 'http://b:1', why: 'HTTP 401' },
+    { kind: 'unavailable', url: 'http://b:1', why: 'HTTP 401' },
     kept('m3', 8, ['master/client-behind']),
   ]).split('\n')
   assert.match(rows[0] ?? '', /^master +state +source +restart position +address$/)
@@ -28,7 +28,7 @@ test('the status says how each master stands and from where on it needs the feed
   assert.deepEqual(rows.slice(5), [''])
 })
 
-test('a master that nobody named is listed as such', () => {
+test('renderMasters lists a master that is missing from --master as not queried', () => {
   const rows = renderMasters([kept('m1', 42), kept('m3', 8)]).split('\n')
   assert.match(rows[3] ?? '', /^m2 +is silent +– +– +not queried: add it to --master$/)
 })
@@ -39,7 +39,7 @@ const line = (more: Partial<ReplicaSummary>): ReplicaSummary => ({
   ...{ conditions: [], recordVersion: 1, phaseSeconds: 60, hasPartialState: false, ...more },
 })
 
-test('the status of replicas tells what is wrong with them in the words of /ready', () => {
+test('renderStatus shows replica readiness and conditions as /ready reports them', () => {
   const status: GatewayStatus = {
     ...gatewayStatus({ replicas: [], masters: [] }),
     masters: [
@@ -70,7 +70,7 @@ test('the status of replicas tells what is wrong with them in the words of /read
   assert.match(text, /^ {2}r4: of\/another-release$/m)
 })
 
-test('what a master needs follows its checkpoint; one that has kept nothing needs all of the feed', async () => {
+test('fetchMasterPositions returns the position after the checkpoint, or 0 without a checkpoint', async () => {
   for (const [metric, needsFrom] of [
     [318, 319],
     [0, 0],
@@ -82,16 +82,16 @@ test('what a master needs follows its checkpoint; one that has kept nothing need
       ),
     ).listen(0, '127.0.0.1')
     const [place] = await placesAt(server)
-    assert.deepEqual(place?.kind === 'kept' && [place.id, place.needsFrom], ['m1', needsFrom])
+    assert.deepEqual(place?.kind === 'ok' && [place.id, place.needsFrom], ['m1', needsFrom])
   }
 })
 
-test('a master that has not read the feed to its end says nothing of its checkpoint', async () => {
+test('fetchMasterPositions reports a master that is still catching up with the feed as unavailable', async () => {
   const server = createServer((_, response) =>
     response.end(JSON.stringify({ master: 'm1', ready: false, open: [], masters: [], clientCare: [] })),
   ).listen(0, '127.0.0.1')
   const [place] = await placesAt(server)
-  assert.equal(place?.kind === 'silent' && place.why, 'it has not read the feed to its end yet')
+  assert.equal(place?.kind === 'unavailable' && place.why, 'still catching up with the feed')
 })
 
 async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
@@ -107,7 +107,7 @@ async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
   }
 }
 
-test('beside a running node the status says how far each copy is, and what still needs the client', () => {
+test('renderStatus shows the sync progress of an attached cluster and what the execution client still serves', () => {
   const copying = (id: string, permille: number, secondsLeft: number): ReplicaSummary =>
     line({
       id,

@@ -13,21 +13,28 @@ import type { ScheduledFork } from '#chain/fork/rules.ts'
 const TIMEOUT_MS = 5_000
 const FORKS_TIMEOUT_MS = 2_000
 
-/** @throws Fault status/no-gateway */
+/**
+ * Fetches `/status` from the gateway at `url`.
+ *
+ * @throws Fault status/no-gateway
+ */
 export async function fetchStatus(url: string): Promise<GatewayStatus> {
   try {
     return jsonOf(await httpRequest(new URL('/status', url), { timeoutMs: TIMEOUT_MS })) as GatewayStatus
   } catch (cause) {
     throw new Fault(
       'status/no-gateway',
-      `no gateway answers at ${url}: ${messageOf(cause)}. Is it running? --gateway URL names another, or its --admin-port`,
+      `cannot get status from the gateway at ${url}: ${messageOf(cause)}. Check that it is running and that --gateway is correct; if it has an --admin-port, use that port`,
       {},
       { cause },
     )
   }
 }
 
-/** Empty where no replica answers, which the status itself explains. */
+/**
+ * Fetches the chain's scheduled forks through the gateway. Returns an empty list if no replica responds; the
+ * status itself shows why.
+ */
 export async function fetchNextForks(url: string): Promise<readonly ScheduledFork[]> {
   const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
   const answer = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
@@ -42,6 +49,7 @@ function forkLine({ key, at }: ScheduledFork): string {
   return `next fork  ${key.replace(/(Time|Block)$/, '')}, ${key.endsWith('Time') ? date : `block ${at}`}`
 }
 
+/** Renders a gateway's status as text: the verdict, the served head, and tables of replicas and masters. */
 export function renderStatus(status: GatewayStatus, nextForks: readonly ScheduledFork[] = []): string {
   const first = Math.max(0, ...status.replicas.map(({ feedFirst }) => feedFirst ?? 0))
   const head =
@@ -98,7 +106,7 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
   return `${lines.join('\n')}\n`
 }
 
-/** The same verdict as at the top of the page of `drover dashboard`. */
+/** Returns the same verdict that `drover dashboard` shows at the top. */
 function verdictOf(status: GatewayStatus): string {
   const { title, effect } = statusFromGateway(status, Date.now()).verdict
   return `${title}. ${effect}`
@@ -112,7 +120,7 @@ const CLIENT_TEXTS = {
   unlinked: 'unknown (master unreachable)',
 } as const satisfies Record<MasterSummary['client'], string>
 
-/** The same state as the replica's own `/ready` reports. */
+/** Returns the state of a replica, consistent with its own `/ready` endpoint. */
 function stateOf({ phase, conditions }: ReplicaSummary): string {
   const isAway = phase === 'ready' && notReadyReason(conditions) !== undefined
   return isAway ? 'not ready' : phase
@@ -122,17 +130,19 @@ function conditionLines(id: string, conditions: readonly string[]): string[] {
   return conditions.map((code) => `  ${id}: ${conditionText(code)}`)
 }
 
+/** Renders a table of the masters with their states and the feed positions that they need to restart. */
 export function renderMasters(masters: readonly MasterPlace[]): string {
-  const answering = masters.filter((master) => master.kind === 'kept')
+  const answering = masters.filter((master) => master.kind === 'ok')
   const states: Readonly<Record<string, string>> = answering[0]?.states ?? {}
-  const silent = masters.filter((master) => master.kind === 'silent')
+  const silent = masters.filter((master) => master.kind === 'unavailable')
   const unheard = unheardMasters(masters)
-  // An unreachable master cannot report its name. If exactly one name is missing too, the two are matched.
+  // An unavailable master cannot report its ID. If exactly one master is unavailable and exactly one ID is
+  // unaccounted for, assume that they are the same.
   const [only] = silent.length === 1 && unheard.length === 1 ? unheard : []
   const where =
     unheard.length <= silent.length ? 'one of the unreachable addresses' : 'not queried: add it to --master'
   const rows = masters.map((master) =>
-    master.kind === 'kept'
+    master.kind === 'ok'
       ? [master.id, states[master.id] ?? '–', master.source ?? '–', String(master.needsFrom), master.url]
       : [only ?? '–', states[only ?? ''] ?? '–', '–', '–', `${master.url} is unavailable: ${master.why}`],
   )
@@ -144,7 +154,7 @@ export function renderMasters(masters: readonly MasterPlace[]): string {
   ].join('\n')
 }
 
-/** How long a replica may be stopped before the feed has dropped what it needs. */
+/** Formats how long a replica can be down before the feed deletes records that it needs. */
 function coverText({ feedFirst, feedCoverSeconds }: ReplicaSummary): string {
   if (feedFirst === 0) return 'complete'
   if (feedCoverSeconds === null) return '–'

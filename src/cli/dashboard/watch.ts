@@ -16,7 +16,7 @@ import { agedDocument, followDocument, readDocument } from './remote-document.ts
 import { onQuitKey, openScreen } from './screen.ts'
 
 const DRAW_EVERY_MS = 500
-/** Until rates are known: they need two readings, two seconds apart. */
+/** Delay before a single screen is printed. Rates need two samples, which are taken two seconds apart. */
 const SETTLE_MS = 3_500
 
 export const watchOptions = {
@@ -72,7 +72,12 @@ async function printOnce(values: WatchOptions, runtime: Runtime): Promise<void> 
   }
 }
 
-/** Resolves when there is something to show. @throws Fault status/no-gateway, dashboard/unreachable */
+/**
+ * Starts monitoring the cluster, directly or through a running dashboard. Resolves, once the first data has
+ * arrived, to a function that returns the latest status.
+ *
+ * @throws Fault status/no-gateway, dashboard/unreachable
+ */
 async function follow(values: WatchOptions, runtime: Runtime): Promise<() => ClusterStatus> {
   const { clock, scope } = runtime
   const { dashboardUrl } = values

@@ -1,4 +1,7 @@
-/** The files of the dashboard's page, as the package has them. They are read once: a page and its script always fit each other. */
+/**
+ * Loads the dashboard's static files from the package. They are read once at startup, so the HTML and its
+ * script always come from the same release.
+ */
 import { readdirSync, readFileSync } from 'node:fs'
 import { extname } from 'node:path'
 import type { PageFile } from '#dashboard/page/handler.ts'
@@ -12,7 +15,7 @@ const TYPES: Readonly<Record<string, string>> = {
   '.svg': 'image/svg+xml',
 }
 
-/** By path. */
+/** Reads the static files and returns them keyed by URL path. */
 export function readWebFiles(): ReadonlyMap<string, PageFile> {
   const files = readdirSync(FOLDER).flatMap((name): (readonly [string, PageFile])[] => {
     const type = TYPES[extname(name)]

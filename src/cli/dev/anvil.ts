@@ -1,5 +1,5 @@
 /**
- * Starts anvil, the dev cluster's execution client, under a keeper process. With a data folder its chain
+ * Starts anvil, the dev cluster's execution client, under a watchdog process. With `--datadir`, its chain
  * survives a restart.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
@@ -14,29 +14,34 @@ import { DEV_ACCOUNTS, DEV_CHAIN_ID } from './genesis.ts'
 import { call } from './json-rpc.ts'
 import { superviseChild } from './supervisor.ts'
 
-/** Time from the start of anvil to its first answer. */
+/** Time for anvil to respond to its first request. */
 const START_MS = 10_000
 /** Time for the watchdog to save the chain and stop anvil. */
 const STOP_MS = 30_000
 const PROBE_EVERY_MS = 30
-/** anvil calls a block final after two epochs. Its user can go back by fewer blocks (`evm_revert`). */
+/** anvil finalizes a block after two epochs. Users can revert (`evm_revert`) fewer blocks than that. */
 const EPOCH_BLOCKS = 128
-/** For the block that anvil is making. */
+/** Time for anvil to finish the block that it is mining. */
 const REST_MS = 50
 
 export interface Anvil {
   readonly http: string
   readonly webSocket: string
   /**
-   * Replaces the newest blocks. Undefined if the block time is not a whole number of seconds, because anvil's
-   * interval could not be restored.
+   * Triggers a reorg that replaces the newest `count` blocks. Undefined if the block time is not a whole
+   * number of seconds, because anvil's mining interval could not be restored afterwards.
    */
   readonly replaceBlocks: ((count: number) => Promise<void>) | undefined
   /** Makes the watchdog save the chain when anvil stops, so that the next start continues it. */
   keep(): void
 }
 
-/** @throws Fault dev/no-anvil, dev/client-failed, dev/chain-lost */
+/**
+ * Starts anvil, waits until it responds, and loads the saved chain if there is one. anvil stops when `scope`
+ * closes.
+ *
+ * @throws Fault dev/no-anvil, dev/client-failed, dev/chain-lost
+ */
 export async function startAnvil(
   options: {
     readonly dir: string
@@ -53,7 +58,7 @@ export async function startAnvil(
   const http = `http://127.0.0.1:${options.port}`
   refuseLostChain(options.dir, files.unsaved)
   const argv = [
-    fileURLToPath(new URL('./keeper.ts', import.meta.url)),
+    fileURLToPath(new URL('./watchdog.ts', import.meta.url)),
     options.dir,
     http,
     findAnvil(),
@@ -78,7 +83,8 @@ export async function startAnvil(
   })
   scope.defer(async () => {
     await child.stop()
-    if (existsSync(files.unsaved)) options.log.warn('the chain of anvil was not saved', { log: files.log })
+    if (existsSync(files.unsaved))
+      options.log.warn('anvil stopped without saving its chain', { log: files.log })
   })
   await child.ready
   await answers(http, files.log, scope.signal)
@@ -92,7 +98,7 @@ export async function startAnvil(
 }
 
 async function replaceBlocks(http: string, count: number, blockSeconds: number): Promise<void> {
-  // anvil 1.7.1 fails if it mines a block during a reorganisation.
+  // anvil 1.7.1 fails if it mines a block during a reorg.
   await call(http, 'evm_setIntervalMining', [0])
   await new Promise((resolve) => setTimeout(resolve, REST_MS))
   try {
@@ -103,8 +109,8 @@ async function replaceBlocks(http: string, count: number, blockSeconds: number):
 }
 
 /**
- * anvil keeps its chain only in memory. If the chain was not saved, a new one would contradict final blocks
- * on the feed for ever.
+ * Rejects a data directory whose chain was not saved. anvil keeps its chain only in memory, and a new chain
+ * would permanently conflict with the finalized blocks on the feed.
  */
 function refuseLostChain(dir: string, unsavedFile: string): void {
   if (!existsSync(unsavedFile)) return
@@ -121,7 +127,7 @@ async function answers(http: string, logFile: string, signal: AbortSignal): Prom
       return
     } catch (cause) {
       if (performance.now() < end) continue
-      const message = `anvil does not answer at ${http}: ${lastLines(logFile)}`
+      const message = `anvil is not responding at ${http}: ${lastLines(logFile)}`
       throw new Fault('dev/client-failed', message, {}, { cause })
     }
   }
@@ -130,5 +136,5 @@ async function answers(http: string, logFile: string, signal: AbortSignal): Prom
 /** Quotes the end of anvil's log, because a temporary data directory is gone by the time the user reads the error. */
 function lastLines(logFile: string): string {
   const lines = existsSync(logFile) ? readFileSync(logFile, 'utf8').trim().split('\n') : []
-  return lines.slice(-3).join(' ') || 'it wrote nothing'
+  return lines.slice(-3).join(' ') || 'no output from anvil'
 }

@@ -1,7 +1,7 @@
 /** The files in the data directory of `drover dev` that belong to anvil. */
 import { join } from 'node:path'
 
-/** Returns their paths. */
+/** Returns the paths of anvil's files in the data directory `dir`. */
 export function chainFiles(dir: string) {
   return {
     log: join(dir, 'anvil.log'),

@@ -1,4 +1,7 @@
-/** Starts the page of a dev cluster, and carries out what it orders: a kill, or blocks of anvil replaced. */
+/**
+ * Starts the dashboard of a dev cluster and executes its fault-injection commands: killing a member, or
+ * triggering a reorg on anvil.
+ */
 import { Fault } from '#lib/fault.ts'
 import type { DevCommand } from '#dashboard/page/dev-commands.ts'
 import { freePortFrom } from './free-port.ts'
@@ -6,15 +9,20 @@ import { offerOrders } from './orders.ts'
 import type { StartedRoles } from './roles.ts'
 import type { Child } from './supervisor.ts'
 
-/** Fewer than the blocks that anvil calls final. */
+/** Depth of a triggered reorg. It must not reach anvil's finalized block. */
 const BLOCKS_REPLACED = 3
 
-/** @returns the address of the page. @throws Fault net/port-in-use */
+/**
+ * Starts the dashboard process on the first free port at or above `options.port`.
+ *
+ * @returns the dashboard's URL
+ * @throws Fault net/port-in-use
+ */
 export async function startDevDashboard(
   place: {
     readonly port: number
     readonly gateway: string
-    /** To paste into a terminal. */
+    /** An example request to paste into a terminal. */
     readonly request: string
   },
   parts: {
@@ -28,7 +36,7 @@ export async function startDevDashboard(
   if (port === undefined)
     throw new Fault(
       'net/port-in-use',
-      `no port from ${place.port} on is free; choose another with --dashboard-port`,
+      `no free port found at or above ${place.port}: choose another with --dashboard-port`,
     )
   const members = [...roles.masters, ...roles.replicas]
   const dashboard = parts.start(

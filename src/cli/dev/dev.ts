@@ -1,6 +1,7 @@
 /**
- * `drover dev`: a real cluster on one machine. Each role is a process of its own; this one starts them in order, supervises them,
- * sends a little traffic, prints where everything is, and stops all of it in order.
+ * `drover dev`: runs a complete cluster on one machine, with each role in its own process. This process
+ * starts and supervises the roles, generates some traffic, prints their addresses, and shuts them down in
+ * order.
  */
 import { existsSync, globSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -125,11 +126,17 @@ const options = {
   logLevel: { ...logOptions.logLevel, default: 'warn' },
 } as const satisfies OptionTable
 
-/** After this time the cluster is shown to the user, even if it is still catching up. */
+/**
+ * Longest wait for the cluster to serve requests. After it, the addresses are printed even if the cluster is
+ * still catching up.
+ */
 const SERVING_MS_MAX = 8_000
-/** In the data folder of a cluster with its own anvil. */
+/** Name of the generated genesis file in the data directory of a cluster that runs its own anvil. */
 const OWN_GENESIS = 'genesis.json'
-/** After this time the start continues, and the role that finds its directory locked names the holder. */
+/**
+ * Longest wait for a previous cluster to release its locks. After it, startup continues, and a role whose
+ * directory is still locked reports the holder.
+ */
 const PREVIOUS_CLUSTER_MS_MAX = 30_000
 const PROBE_EVERY_MS = 25
 const PARENT_EVERY_MS = 500
@@ -179,20 +186,23 @@ export const devCommand = defineCommand({
   },
 })
 
-/** npm's shell does not pass a SIGTERM on. Without this check `npm start` would leave its cluster behind. */
+/**
+ * Stops the cluster when npm's shell exits. That shell does not forward SIGTERM, so stopping `npm start`
+ * would otherwise leave the cluster running.
+ */
 function endWithNpm(scope: Scope): void {
   if (process.env['npm_lifecycle_event'] === undefined) return
   const shell = process.ppid
   const looking = setInterval(() => {
     if (process.ppid === shell) return
-    clearInterval(looking) // a second signal would end the process before it has cleaned up
+    clearInterval(looking) // a second signal would kill the process before it has cleaned up
     process.kill(process.pid, 'SIGTERM')
   }, PARENT_EVERY_MS)
   scope.defer(() => clearInterval(looking))
 }
 
 interface DevCluster {
-  /** Address of the page. */
+  /** URL of the dashboard. */
   readonly page: string
   readonly gateway: string
   readonly endpoints: Endpoints
@@ -201,14 +211,17 @@ interface DevCluster {
   readonly example: string
 }
 
-/** The scope owns each part as soon as it starts, so a failed or interrupted start leaves nothing behind. */
+/**
+ * Starts all processes of the cluster. The scope owns each one as soon as it starts, so a failed or
+ * interrupted startup leaves nothing behind.
+ */
 async function startCluster(values: DevOptions, log: Logger, scope: Scope): Promise<DevCluster> {
   if (values.genesisPath !== undefined && values.clientUrl === undefined)
     throw new Fault(
       'options/invalid',
-      '--genesis is that of the chain of a client: add --client, or leave it out',
+      '--genesis applies only to an external execution client: add --client, or omit --genesis',
     )
-  parseBackfillBlocks(values) // refuses a wrong value before a role does
+  parseBackfillBlocks(values) // reject an invalid value before any role starts
   if (values.genesisPath !== undefined) {
     // Also checked here, so that an invalid file gives one clear error instead of one from each role.
     installCommittedWasm()
@@ -221,7 +234,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   if (values.clientUrl === undefined && existsSync(join(dir, 'feed')) && !existsSync(join(dir, OWN_GENESIS)))
     throw new Fault(
       'options/invalid',
-      `${dir} holds the chain of a client: give --client again, or another --datadir`,
+      `${dir} was created for an external execution client: pass --client again, or choose another --datadir`,
     )
   if (!values.json) process.stdout.write('starting the cluster …\n')
   const ports = await gatewayPorts(values)
@@ -265,15 +278,16 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   return {
     ...{ page, gateway, example },
     endpoints: { gateways, replicas: roles.replicas.map(({ url }) => url), dashboard: page },
-    note: port === values.port ? undefined : `port ${values.port} is taken, so the gateway is on ${port}`,
+    note:
+      port === values.port ? undefined : `port ${values.port} is in use, so the gateway listens on ${port}`,
     addresses: [
       ...gateways.map((url) => ['gateway', url] as const),
       ...roles.replicas.map(({ id, url }) => [id, url] as const),
-      ...roles.masters.map(({ id, url }) => [id, `${url} (for operators)`] as const),
+      ...roles.masters.map(({ id, url }) => [id, `${url} (admin and metrics)`] as const),
       ['feed', `${roles.feed} (for --feed)`],
       ['gossip', `${roles.overlay} (for --join)`],
-      ['client', anvil === undefined ? client : `${anvil.http} (anvil, with a little traffic)`],
-      ['data', values.dataPath === undefined ? `${dir} (removed at the end)` : dir],
+      ['client', anvil === undefined ? client : `${anvil.http} (anvil, with generated traffic)`],
+      ['datadir', values.dataPath === undefined ? `${dir} (removed on exit)` : dir],
     ],
   }
 }
@@ -303,13 +317,16 @@ async function gatewayPorts({ port, gateways }: DevOptions): Promise<number[]> {
   while (ports.length < gateways) {
     const free = await freePortFrom((ports.at(-1) ?? port - 1) + 1)
     if (free === undefined)
-      throw new Fault('net/port-in-use', `no port from ${port} on is free; choose another with --port`)
+      throw new Fault('net/port-in-use', `no free port found at or above ${port}: choose another with --port`)
     ports.push(free)
   }
   return ports
 }
 
-/** Such a client changes its state without a block. A replica that kept older state would not notice. */
+/**
+ * Reports whether the execution client is a dev node. A dev node can change its state without a block, which
+ * a replica that stores fetched state would miss.
+ */
 async function isForDevelopment(client: string): Promise<boolean> {
   if (client.startsWith('ipc:')) return false
   const version = await call(client.replace(/^ws/, 'http'), 'web3_clientVersion', []).catch(() => '')
@@ -317,14 +334,15 @@ async function isForDevelopment(client: string): Promise<boolean> {
 }
 
 /**
- * A role that exits during startup has wrong options, folders or chains. A restart would not help, so the
- * whole start fails.
+ * Returns the function that starts and supervises role processes. A role that exits during startup has
+ * invalid options, directories or chain data. A restart would not help, so the whole startup fails.
  */
 function childStarter(values: DevOptions, client: string, log: Logger, scope: Scope) {
   const main = fileURLToPath(new URL('../main.ts', import.meta.url))
   let isUp = false
   const members: Child[] = []
-  // The scope stops one child after another. During the start no requests need draining, so the members stop together.
+  // The scope stops children one at a time. During startup there are no requests to drain, so stop all
+  // members at once.
   scope.signal.addEventListener('abort', () => {
     if (!isUp) for (const member of members) void member.stop()
   })
@@ -336,7 +354,8 @@ function childStarter(values: DevOptions, client: string, log: Logger, scope: Sc
         [main, ...args, '--log-level', values.logLevel, '--log-format', values.logFormat],
         {
           log,
-          // The address may hold a key, and other users can read command lines.
+          // Passed in the environment, because the URL may contain an API key and other users can read
+          // command lines.
           variables: args[0] === 'master' || args[0] === 'dashboard' ? { DROVER_CLIENT: client } : {},
           restart: () => isUp,
           onExit: (reason) =>
@@ -354,7 +373,7 @@ function childStarter(values: DevOptions, client: string, log: Logger, scope: Sc
       if (args[1] !== 'serve') members.push(started)
       return started
     },
-    /** From now on a process that ends is started again. */
+    /** Marks startup as complete. From then on, a process that exits is restarted. */
     isUp(): void {
       isUp = true
     },
@@ -362,7 +381,7 @@ function childStarter(values: DevOptions, client: string, log: Logger, scope: Sc
 }
 
 function failScope(scope: Scope, fault: Fault): Fault {
-  scope.spawn('a child', () => Promise.reject(fault))
+  scope.spawn('child process', () => Promise.reject(fault))
   return fault
 }
 
@@ -372,7 +391,7 @@ async function startOwnAnvil(
   scope: Scope,
 ): Promise<Anvil> {
   const onExit = (reason: string): Fault =>
-    failScope(scope, new Fault('dev/client-failed', `anvil exited (${reason}); start drover dev again`))
+    failScope(scope, new Fault('dev/client-failed', `anvil exited (${reason}); restart drover dev`))
   const port = await anyFreePort()
   scope.signal.throwIfAborted()
   const anvil = await startAnvil(
@@ -383,7 +402,10 @@ async function startOwnAnvil(
   return anvil
 }
 
-/** A kept folder, held by this process alone, or a temporary one that is removed when everything has stopped. */
+/**
+ * Creates and locks the data directory. Without `path`, creates a temporary one that is removed after
+ * shutdown.
+ */
 function dataFolder(path: string | undefined, scope: Scope): string {
   if (path === undefined) {
     const dir = mkdtempSync(join(tmpdir(), 'drover-dev-'))
@@ -398,7 +420,7 @@ function dataFolder(path: string | undefined, scope: Scope): string {
     if (cause instanceof Fault) throw cause
     throw new Fault(
       'dev/datadir',
-      `the data folder ${dir} cannot be written: ${messageOf(cause)}`,
+      `cannot write to data directory ${dir}: ${messageOf(cause)}`,
       {},
       { cause },
     )
@@ -406,7 +428,7 @@ function dataFolder(path: string | undefined, scope: Scope): string {
   return dir
 }
 
-/** The genesis of a new dev chain, or the one that the folder already has. */
+/** Writes the genesis of a new dev chain unless the directory already has one, and returns its path. */
 function writeGenesis(dir: string): string {
   const file = join(dir, OWN_GENESIS)
   if (!existsSync(file))
@@ -418,11 +440,13 @@ function print(cluster: DevCluster): void {
   const rows = cluster.addresses.map(([what, where]) => `  ${what.padEnd(8)}${where}`)
   const note = cluster.note === undefined ? '' : `\n  ${cluster.note}\n`
   process.stdout.write(
-    `\nlook at ${cluster.page}\n\n  drover dev is running; ctrl-C stops it\n\n${rows.join('\n')}\n${note}\n  try       ${cluster.example}\n\n`,
+    `\nDashboard: ${cluster.page}\n\n  drover dev is running; press Ctrl-C to stop it\n\n${rows.join('\n')}\n${note}\n  Example request:\n  ${cluster.example}\n\n`,
   )
 }
 
-/** Waits until the cluster is ready for users: the gateway has a head, and every replica holds it. */
+/**
+ * Waits, for at most `SERVING_MS_MAX`, until the gateway has a head and a master, and all replicas are ready.
+ */
 async function untilServing(gateway: string, replicas: number): Promise<void> {
   for (const end = performance.now() + SERVING_MS_MAX; performance.now() < end; ) {
     const status = await fetchStatus(gateway).catch(() => undefined)

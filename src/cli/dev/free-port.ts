@@ -4,7 +4,10 @@ import { createServer } from 'node:net'
 /** Number of ports to try. */
 const TRIES_MAX = 50
 
-/** The first free loopback port from `wanted` on; undefined if all tried ports are taken. */
+/**
+ * Finds the first free loopback port at or above `preferred`. Returns undefined if all ports tried are in
+ * use.
+ */
 export async function freePortFrom(wanted: number): Promise<number | undefined> {
   for (let port = wanted; port < wanted + TRIES_MAX && port < 65_536; port++) {
     if (await isFree(port)) return port
@@ -12,7 +15,7 @@ export async function freePortFrom(wanted: number): Promise<number | undefined> 
   return undefined
 }
 
-/** Any free port, from the operating system. */
+/** Returns a free loopback port chosen by the operating system. The port is not reserved. */
 export async function anyFreePort(): Promise<number> {
   const { promise, resolve, reject } = Promise.withResolvers<number>()
   const server = createServer()

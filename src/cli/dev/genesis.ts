@@ -1,7 +1,8 @@
 /**
- * The genesis of the dev chain: anvil's unlocked accounts with funds, and the history contract (EIP-2935).
- * The beacon-roots contract (EIP-4788) is missing on purpose. anvil 1.7.1 does not make its system call, so
- * with the contract every block would break Ethereum's rules.
+ * The genesis of the dev chain: anvil's unlocked accounts, prefunded, and the history contract (EIP-2935).
+ *
+ * The beacon roots contract (EIP-4788) is deliberately omitted. anvil 1.7.1 does not make its system call, so
+ * with the contract every block would violate Ethereum's consensus rules.
  */
 
 /** The accounts that anvil unlocks (its well-known test mnemonic). */
@@ -19,15 +20,19 @@ const HISTORY_CONTRACT = '0x0000f90827f1c53a10cb7a02335b175320002935'
 const HISTORY_CODE =
   '0x3373fffffffffffffffffffffffffffffffffffffffe14604657602036036042575f35600143038111604257611fff81430311604257611fff9006545f5260205ff35b5f5ffd5b5f35611fff60014303065500'
 
-/** The common CREATE2 deployer. anvil adds it to the genesis state, whatever the genesis file says. */
+/** The standard CREATE2 deployer. anvil adds it to the genesis state regardless of the genesis file. */
 const DEPLOYER = '0x4e59b44847b379578588920ca78fbf26c0b4956c'
 const DEPLOYER_CODE =
   '0x7fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffe03601600081602082378035828234f58015156039578182fd5b8082525050506014600cf3'
 
-/** Ether in wei: 1,000,000. */
+/** 1,000,000 ether, in wei. */
 const RICHES = '0xd3c21bcecceda1000000'
 
-/** The genesis in geth's format. @param bornSeconds the genesis timestamp */
+/**
+ * Builds the genesis of the dev chain in geth's JSON format.
+ *
+ * @param timestampSeconds the genesis timestamp, in Unix seconds
+ */
 export function devGenesis(bornSeconds: number): unknown {
   const blocks = [
     'homestead',

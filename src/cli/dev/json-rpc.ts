@@ -5,7 +5,11 @@ export type JsonRpcUrl = string
 
 const CALL_TIMEOUT_MS = 10_000
 
-/** @throws Error with the message of the response's error object, or of the connection's */
+/**
+ * Sends one JSON-RPC request and returns its result.
+ *
+ * @throws Error if the request fails or the response contains an error
+ */
 export async function call(url: JsonRpcUrl, method: string, params: readonly unknown[]): Promise<unknown> {
   const response = await httpRequest(url, {
     body: JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }),

@@ -21,7 +21,7 @@ setProcessTitle(['watchdog', dir])
 const files = chainFiles(dir)
 const log = openSync(files.log, 'a')
 let isStopping = false
-// These come before anvil starts, so that no signal can leave it without a parent.
+// Register the handlers before anvil starts, so that no signal can orphan it.
 for (const event of ['disconnect', 'SIGTERM', 'SIGINT', 'SIGHUP']) process.on(event, () => void stop())
 process.on('exit', lockFile(files.lock))
 

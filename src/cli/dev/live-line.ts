@@ -1,6 +1,6 @@
 /**
- * The status line of `drover dev`: head, verified block, lag of each replica, requests per second. It redraws
- * itself on a terminal; elsewhere it prints a line every ten seconds.
+ * The status line of `drover dev`: head, verified block, lag of each replica and requests per second. It is
+ * redrawn in place on a terminal, and otherwise printed every ten seconds.
  */
 
 import type { GatewayStatus } from '#gateway/status/status.ts'
@@ -10,6 +10,7 @@ import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
 const TERMINAL_EVERY_MS = 250
 const ELSEWHERE_EVERY_MS = 10_000
 
+/** Polls the gateway's status at `statusUrl` and writes the status line to `out` until `stop` is called. */
 export function startLiveLine(statusUrl: string, out: NodeJS.WriteStream): { stop(): void } {
   const redraws = isStyled(out)
   let isStopped = false
@@ -19,7 +20,7 @@ export function startLiveLine(statusUrl: string, out: NodeJS.WriteStream): { sto
     try {
       line = renderLine(jsonOf(await httpRequest(statusUrl, { timeoutMs: 2_000 })) as GatewayStatus)
     } catch {
-      line = 'the gateway does not answer'
+      line = 'gateway is not responding'
     }
     if (!isStopped) out.write(redraws ? redrawn(line, out.columns) : `${line}\n`)
   }
@@ -35,8 +36,8 @@ export function startLiveLine(statusUrl: string, out: NodeJS.WriteStream): { sto
 }
 
 /**
- * Replaces the line on a terminal. A line that wraps could not be replaced, so it is cut. The cursor returns to
- * the first column, where a log line of another process can begin.
+ * Returns the text that overwrites the current terminal row with `line`, clipped because a wrapped line could
+ * not be overwritten. The cursor returns to the first column, where another process may start a log line.
  */
 export function redrawn(line: string, columns: number): string {
   return `${ERASE_LINE}${line.slice(0, columns - 1)}\r`

@@ -3,7 +3,7 @@ import test from 'node:test'
 import type { DevCommand } from '#dashboard/page/dev-commands.ts'
 import { offerOrders, type Peer, takeOffers } from './orders.ts'
 
-/** The two ends of a channel. */
+/** Returns both ends of an in-memory channel. */
 function channel(): readonly [Peer, Peer] {
   const handlers: ((message: object) => void)[] = []
   const end = (own: number): Peer => ({
@@ -15,7 +15,7 @@ function channel(): readonly [Peer, Peer] {
 
 const OFFERS = { kill: ['r1'], replaceBlocks: 3, request: 'curl' }
 
-test('an order is carried out by the dev cluster, and a refusal comes back with its reason', async () => {
+test('serveDevCommands executes a dashboard command and returns the reason for a failure', async () => {
   const [dev, dashboard] = channel()
   const control = takeOffers(dev)
   assert.equal(control(), undefined)
@@ -30,7 +30,7 @@ test('an order is carried out by the dev cluster, and a refusal comes back with 
   await assert.rejects(async () => control()?.execute({ kind: 'replaceBlocks' }), /too few blocks/)
 })
 
-test('a dashboard that was started again is made the same offers', () => {
+test('serveDevCommands sends the capabilities again to a restarted dashboard', () => {
   const [dev, dashboard] = channel()
   offerOrders(dashboard, OFFERS, async () => {})
   const control = takeOffers(dev)

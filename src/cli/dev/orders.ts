@@ -1,22 +1,26 @@
 /**
- * The channel between `drover dev` and its dashboard. The dev cluster offers faults, and the page requests
- * them. Only a child process of `drover dev` has this channel.
+ * The IPC protocol between `drover dev` and its dashboard. `drover dev` announces which faults it can inject,
+ * and the dashboard sends commands to trigger them. Only a child process of `drover dev` has this channel.
  */
 import type { DevCapabilities } from '#dashboard/contract.ts'
 import type { DevControl, DevCommand } from '#dashboard/page/dev-commands.ts'
 
 type ToDashboard =
-  | { readonly kind: 'offers'; readonly offers: DevCapabilities }
+  | { readonly kind: 'capabilities'; readonly offers: DevCapabilities }
   | { readonly kind: 'done'; readonly id: number; readonly rejection?: string }
-type FromDashboard = { readonly kind: 'order'; readonly id: number; readonly order: DevCommand }
+type FromDashboard = { readonly kind: 'command'; readonly id: number; readonly order: DevCommand }
 
-/** A process with an IPC channel: the child as its parent sees it, or the parent as the child does. */
+/** The process at the other end of an IPC channel, either the child or the parent. */
 export interface Peer {
   send(message: object): void
   onMessage(handler: (message: object) => void): void
 }
 
-/** The dashboard's end. @returns the control, once the cluster has offered it */
+/**
+ * Attaches the dashboard's end of the channel.
+ *
+ * @returns a getter for the dev controls, which are undefined until `drover dev` has sent its capabilities
+ */
 export function takeOffers(dev: Peer): () => DevControl | undefined {
   const waiting = new Map<number, (rejection: string | undefined) => void>()
   let control: DevControl | undefined
@@ -25,13 +29,13 @@ export function takeOffers(dev: Peer): () => DevControl | undefined {
     const { promise, resolve } = Promise.withResolvers<string | undefined>()
     const id = ++lastId
     waiting.set(id, resolve)
-    dev.send({ kind: 'order', id, order } satisfies FromDashboard)
+    dev.send({ kind: 'command', id, order } satisfies FromDashboard)
     const rejection = await promise
     if (rejection !== undefined) throw new Error(rejection)
   }
   dev.onMessage((received) => {
     const message = received as ToDashboard
-    if (message.kind === 'offers') control = { capabilities: message.offers, execute: carryOut }
+    if (message.kind === 'capabilities') control = { capabilities: message.offers, execute: carryOut }
     if (message.kind !== 'done') return
     waiting.get(message.id)?.(message.rejection)
     waiting.delete(message.id)
@@ -39,18 +43,21 @@ export function takeOffers(dev: Peer): () => DevControl | undefined {
   return () => control
 }
 
-/** The `drover dev` side of the channel. A restarted dashboard gets the same offers. */
+/**
+ * Attaches the `drover dev` end of the channel: sends the capabilities, again after each restart of the
+ * dashboard, and executes the commands that it receives.
+ */
 export function offerOrders(
   dashboard: Peer,
   offers: DevCapabilities,
   carryOut: (order: DevCommand) => Promise<void>,
 ): void {
   const send = (message: ToDashboard): void => dashboard.send(message)
-  send({ kind: 'offers', offers })
+  send({ kind: 'capabilities', offers })
   dashboard.onMessage((received) => {
     const message = received as FromDashboard | { readonly kind: 'ready' }
-    if (message.kind === 'ready') send({ kind: 'offers', offers })
-    if (message.kind !== 'order') return
+    if (message.kind === 'ready') send({ kind: 'capabilities', offers })
+    if (message.kind !== 'command') return
     const { id, order } = message
     void carryOut(order).then(
       () => send({ kind: 'done', id }),

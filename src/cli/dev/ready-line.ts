@@ -1,4 +1,7 @@
-/** The output of `drover dev --json`: one line that tells a script that the cluster is ready, and where it listens. */
+/**
+ * The output of `drover dev --json`: one line that signals to a script that the cluster is ready, and lists
+ * its URLs.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { httpRequest } from '#cli/shared/http-request.ts'
 import { call } from './json-rpc.ts'
@@ -6,7 +9,7 @@ import { call } from './json-rpc.ts'
 const RETRY_MS = 50
 const DASHBOARD_TIMEOUT_MS = 10_000
 
-/** HTTP URLs. */
+/** The HTTP URLs of a dev cluster. */
 export interface Endpoints {
   readonly gateways: readonly string[]
   readonly replicas: readonly string[]

@@ -11,19 +11,22 @@ export interface RolesPlan {
   readonly replicas: number
   readonly trie: boolean
   readonly dir: string
-  /** One for each gateway. */
+  /** One port per gateway. */
   readonly ports: readonly number[]
-  /** Undefined beside a living client, whose chain is followed from a recent block on. */
+  /** Undefined when attaching to a running node, whose chain is followed from a recent block. */
   readonly genesisPath: string | undefined
-  /** Replicas fetch and keep older state that users ask for. */
+  /** Whether replicas fetch missing state on demand and store it. */
   readonly keepsOlder: boolean
-  /** If so, the first replica also copies the client's whole state, and the others take it from there. */
+  /**
+   * With `fetchesMissingState`, whether the first replica also syncs the node's full state. The other
+   * replicas then sync from it.
+   */
   readonly copiesState: boolean
-  /** Options of each replica for what it copies. */
+  /** Arguments that configure each replica's state sync and backfill. */
   readonly copying: readonly string[]
 }
 
-/** A role and its HTTP address. */
+/** A running role process and its HTTP URL. */
 export interface Started {
   readonly id: string
   readonly url: string
@@ -31,7 +34,7 @@ export interface Started {
 }
 
 export interface StartedRoles {
-  /** As other processes are given it. */
+  /** The feed's address, as passed to `--feed`. */
   readonly feed: string
   /** An address for `--join`. */
   readonly overlay: string
@@ -39,19 +42,19 @@ export interface StartedRoles {
   readonly replicas: readonly Started[]
 }
 
-/** Starts feed host, masters, replicas and gateways. Resolves when all are ready. */
+/** Starts the feed host, masters, replicas and gateways, and resolves when all are ready. */
 export async function startRoles(
   plan: RolesPlan,
   { start }: { start(name: string, ...args: string[]): Child },
   scope: Scope,
 ): Promise<StartedRoles> {
   const { dir, genesisPath } = plan
-  // Not in the data folder, whose path may be too long for a Unix socket.
+  // Not in the data directory, whose path may be too long for a Unix socket.
   const sockets = mkdtempSync(join(tmpdir(), 'drover-'))
   scope.defer(() => rmSync(sockets, { recursive: true, force: true }))
 
   const feed = `unix:${join(sockets, 'feed')}`
-  const overlayOf = (name: string): string => `unix:${join(sockets, `${name}.overlay`)}`
+  const overlayOf = (name: string): string => `unix:${join(sockets, `${name}.gossip`)}`
   const overlay = overlayOf('feed')
   const member = (name: string): string[] => ['--join', overlay, '--gossip-listen', overlayOf(name)]
   const hosting = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
@@ -88,7 +91,10 @@ export async function startRoles(
   return { feed, overlay, masters, replicas }
 }
 
-/** Several gateways get a control store of one member. It holds only their head record, so it is not kept. */
+/**
+ * Starts one gateway per port. Multiple gateways share a single-member control store, which holds only their
+ * head record and is therefore temporary.
+ */
 async function startGateways(
   ports: readonly number[],
   {

@@ -1,7 +1,7 @@
 /**
- * Supervises the children of `drover dev`. Each child is a process with an IPC channel, and closing the
- * channel ends it. A child that dies is restarted with increasing delays. Each child leads its own process
- * group, so ctrl-C only reaches the supervisor, which stops the children in order.
+ * Supervises the child processes of `drover dev`. Each child has an IPC channel and exits when it closes. A
+ * child that crashes is restarted with exponential backoff. Each child leads its own process group, so Ctrl-C
+ * reaches only the supervisor, which stops the children in order.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import type { Fault } from '#lib/fault.ts'
@@ -23,12 +23,16 @@ export interface Child {
   readonly ready: Promise<unknown>
   /** Sends to the current process. The message is dropped if no process is running. */
   send(message: object): void
-  /** Messages of the child and of those that are started in its place. */
+  /** Sets the handler for messages from the child. It stays in effect across restarts. */
   onMessage(handler: (message: object) => void): void
   /** Stops the child, and resolves when it has exited. May be called repeatedly. */
   stop(): Promise<void>
 }
 
+/**
+ * Starts a Node.js child process with the arguments `argv`, and restarts it after an unexpected exit if
+ * `options.restart` allows.
+ */
 export function superviseChild(
   name: string,
   argv: readonly string[],
@@ -38,10 +42,10 @@ export function superviseChild(
     readonly variables?: Readonly<Record<string, string>>
     /** Overrides the time that a ready child has to stop. */
     readonly stopMs?: number
-    /** Decides whether to restart a child that ended unexpectedly. */
+    /** Decides whether to restart a child that exited unexpectedly. */
     readonly restart: () => boolean
     /**
-     * Called when the child ended unexpectedly and is not restarted. Returns the fault with which `ready`
+     * Called when the child exited unexpectedly and is not restarted. Returns the Fault with which `ready`
      * rejects.
      */
     readonly onExit: (reason: string) => Fault
@@ -79,7 +83,7 @@ export function superviseChild(
         return
       }
       if (performance.now() - startedMs > HEALTHY_MS) pauseMs = PAUSE_MS_FIRST
-      options.log.warn('a process ended and will be restarted', { process: name, reason, pauseMs })
+      options.log.warn('child process exited; restarting', { process: name, reason, pauseMs })
       timer = setTimeout(start, pauseMs)
       pauseMs = Math.min(PAUSE_MS_MAX, pauseMs * 2)
     })
@@ -90,12 +94,13 @@ export function superviseChild(
     if (running === undefined || running.exitCode !== null || running.signalCode !== null) return
     const exited = new Promise((resolve) => running.once('exit', resolve))
     const wasReady = isReady
-    // A child that is still loading its code would not notice the closed channel, but dies of the signal at once.
+    // A child that is still loading its code would not notice the closed channel, but the signal kills it
+    // immediately.
     if (wasReady && running.connected) running.disconnect()
     else running.kill('SIGTERM')
     const force = setTimeout(
       () => {
-        if (wasReady) options.log.warn('a process did not stop in time and was killed', { process: name })
+        if (wasReady) options.log.warn('child process did not stop in time and was killed', { process: name })
         running.kill('SIGKILL')
       },
       wasReady ? (options.stopMs ?? STOP_MS) : STOP_STARTING_MS,
@@ -109,7 +114,7 @@ export function superviseChild(
     name,
     ready: ready.promise,
     pid: () => child?.pid,
-    // Errors are ignored: `exit` reports a child that has ended.
+    // Send errors are ignored: the `exit` handler reports a child that has exited.
     send: (message) => void (child?.connected === true && child.send(message, () => {})),
     onMessage: (handler) => void (take = handler),
     stop: () => (stopping ??= stop()),

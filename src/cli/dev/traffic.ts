@@ -20,6 +20,10 @@ export interface Traffic {
   stop(): Promise<void>
 }
 
+/**
+ * Deploys the token, then sends transactions to the execution client and reads to the gateway until `stop` is
+ * called.
+ */
 export async function startTraffic(
   client: JsonRpcUrl,
   gateway: JsonRpcUrl,
@@ -53,10 +57,10 @@ export async function startTraffic(
   const running = new AbortController()
   const tasks = [
     repeat(move, options.blockTimeMs, running.signal, (error) =>
-      options.log.debug('cannot send traffic', { error }),
+      options.log.debug('cannot send generated transaction', { error }),
     ),
     repeat(read, 2_000 / READS_A_SECOND, running.signal, (error) =>
-      options.log.debug('a read failed', { error }),
+      options.log.debug('generated read request failed', { error }),
     ),
   ]
   return {
@@ -83,7 +87,7 @@ async function send(client: JsonRpcUrl, transaction: Record<string, string>): Pr
   return call(client, 'eth_sendTransaction', [{ gas: '0xf4240', ...transaction }])
 }
 
-/** 32 bytes without 0x. */
+/** Pads a hex value to a 32-byte ABI word, without the 0x prefix. */
 function word(hex: string): string {
   return hex.slice(2).padStart(64, '0')
 }

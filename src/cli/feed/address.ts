@@ -1,4 +1,4 @@
-/** How a feed is named on the command line of the commands that read one. */
+/** The `--feed` and `--chain-id` options, shared by the commands that read a feed. */
 import type { OptionTable } from '#lib/options.ts'
 
 export const FEED_FORMS = 'Feed address: host:port, unix:PATH or kafka://BROKERS/CLUSTER'
@@ -13,7 +13,7 @@ export const feedChainId = {
   help: 'Chain ID, required for a Kafka feed',
 } as const
 
-/** `--feed` and `--chain-id`. */
+/** Options of a command that operates on a single feed. */
 export const oneFeedOptions = {
   feed: { ...feedAddress, flag: 'feed', help: FEED_FORMS },
   chainId: feedChainId,

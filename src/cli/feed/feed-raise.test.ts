@@ -16,17 +16,17 @@ const master = (id: string, recordVersion: number | null): MasterSummary => ({
 const status = (replicas: readonly ReplicaSummary[], masters: readonly MasterSummary[]): GatewayStatus =>
   gatewayStatus({ replicas, masters })
 
-test('the schema of a feed is raised when every replica and master of every gateway reads the new one', () => {
+test('findUpgradeBlocker allows an upgrade only if all replicas and masters of all gateways support the new schema', () => {
   const upgraded = status([replica('r1', 2), replica('r2', 3)], [master('m1', 2)])
   assert.equal(whyNotRaise(2, 'c', [upgraded]), undefined)
-  assert.match(whyNotRaise(3, 'c', [upgraded]) ?? '', /^r1 reads schema 2 .* 3: upgrade it first/)
+  assert.match(whyNotRaise(3, 'c', [upgraded]) ?? '', /^r1 supports schemas up to 2,.* 3: upgrade it first/)
   const other = status([replica('r3', 2)], [master('m2', 1)])
-  assert.match(whyNotRaise(2, 'c', [upgraded, other]) ?? '', /^m2 reads schema 1 /)
+  assert.match(whyNotRaise(2, 'c', [upgraded, other]) ?? '', /^m2 supports schemas up to 1,/)
 })
 
-test('the schema is not raised while a member is away, no gateway is named, or one is of another cluster', () => {
-  assert.match(whyNotRaise(2, 'c', [status([replica('r1', null)], [])]) ?? '', /^r1 is away/)
-  assert.match(whyNotRaise(2, 'c', [status([], [master('m1', null)])]) ?? '', /^m1 is away/)
+test('findUpgradeBlocker rejects an unreachable member, a missing --gateway and a gateway of another cluster', () => {
+  assert.match(whyNotRaise(2, 'c', [status([replica('r1', null)], [])]) ?? '', /^r1 is unreachable/)
+  assert.match(whyNotRaise(2, 'c', [status([], [master('m1', null)])]) ?? '', /^m1 is unreachable/)
   assert.match(whyNotRaise(2, 'c', []) ?? '', /--gateway/)
-  assert.match(whyNotRaise(2, 'd', [status([replica('r1', 2)], [])]) ?? '', /serves the cluster c/)
+  assert.match(whyNotRaise(2, 'd', [status([replica('r1', 2)], [])]) ?? '', /serves cluster c/)
 })

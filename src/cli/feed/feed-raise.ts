@@ -1,6 +1,7 @@
 /**
- * `drover feed upgrade` lets the masters of a feed write the newest schema of this release. A process that cannot read the new records ends,
- * so the command refuses while a gateway knows such a process.
+ * `drover feed upgrade`: switches a feed to the newest record schema of this release. A process exits on
+ * records that it cannot read, so the command fails while any gateway reports a replica or master without
+ * support for that schema.
  */
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
@@ -39,13 +40,13 @@ export const feedRaiseCommand = defineCommand({
   examples: ['drover feed upgrade --feed 127.0.0.1:8650 --gateway http://127.0.0.1:8545'],
   options: { ...options, ...feedOptions },
   async run({ values }) {
-    installCommittedWasm() // hashes of the handshake
+    installCommittedWasm() // the handshake needs its hash functions
     const schema = RECORD_VERSIONS_WRITTEN.to
     const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
     try {
       const { cluster, schema: before } = await schemaOf(log)
       if (before >= schema) {
-        process.stdout.write(`the feed has schema ${before} already\n`)
+        process.stdout.write(`the feed already uses schema ${before}\n`)
         return
       }
       const statuses = values.override ? [] : await Promise.all((values.gateways ?? []).map(fetchStatus))
@@ -55,9 +56,7 @@ export const feedRaiseCommand = defineCommand({
       const [position] = await log.append([
         encodeRecord({ schema, cluster, ...by, body: { kind: 'schemaRaise' } }),
       ])
-      process.stdout.write(
-        `from position ${position} on the feed has schema ${schema}, before it ${before}\n`,
-      )
+      process.stdout.write(`upgraded the feed from schema ${before} to ${schema} at position ${position}\n`)
     } finally {
       await log.close()
     }
@@ -65,16 +64,19 @@ export const feedRaiseCommand = defineCommand({
 })
 
 /**
- * The cluster is that of the first record: the second may come from a cluster that lost the race for the feed. The schema is that of the last
- * record. Just after a raise a master may still append a record of the schema before; a second raise does no harm.
+ * Reads the feed's cluster ID and current schema.
+ *
+ * The cluster comes from the first record, because the second may belong to a cluster that lost the race to
+ * create the feed. The schema comes from the last record. Just after an upgrade, a master may still append a
+ * record in the old schema; upgrading a second time is harmless.
  */
 async function schemaOf(log: RecordLog): Promise<Pick<FeedRecord, 'cluster' | 'schema'>> {
   const { first, next } = await log.bounds()
   if (first === next)
-    throw new Fault('feed/raise', 'the feed is empty: its first master begins it with the newest schema')
+    throw new Fault('feed/raise', 'cannot upgrade an empty feed: its first master will use the newest schema')
   const recordAt = async (position: number): Promise<FeedRecord> => {
     const [record] = await log.read(position, { maxBytes: 1 })
-    assert(record !== undefined, 'a feed has every record within its bounds')
+    assert(record !== undefined, 'the feed must contain every record within its bounds')
     return decodeRecord(record.bytes)
   }
   const { cluster } = await recordAt(first)
@@ -82,23 +84,27 @@ async function schemaOf(log: RecordLog): Promise<Pick<FeedRecord, 'cluster' | 's
   return { cluster, schema }
 }
 
-/** The reason why a process of the cluster could not go on after the raise; undefined where all known ones could. */
+/**
+ * Checks that all replicas and masters known to the gateways can read `schema`.
+ *
+ * @returns the reason to reject the upgrade, or undefined if it is safe
+ */
 export function whyNotRaise(
   schema: number,
   cluster: string,
   statuses: readonly GatewayStatus[],
 ): string | undefined {
   if (statuses.length === 0)
-    return 'no gateway was asked which schema the replicas and masters read: name all gateways with --gateway, or add --force'
+    return 'cannot check which schemas the replicas and masters support: list all gateways with --gateway, or add --force'
   const foreign = statuses.find((status) => status.cluster !== cluster)
   if (foreign !== undefined)
-    return `a gateway serves the cluster ${foreign.cluster ?? '(not known yet)'}, but the feed belongs to ${cluster}: check --gateway`
+    return `a gateway serves cluster ${foreign.cluster ?? '(not known yet)'}, but the feed belongs to ${cluster}: check --gateway`
   const members = statuses.flatMap(({ replicas, masters }) => [...replicas, ...masters])
   const away = members.find(({ recordVersion }) => recordVersion === null)
   if (away !== undefined)
-    return `${away.id} is away, so its release is not known: start it, take it out of the gateway's members, or add --force`
+    return `${away.id} is unreachable, so its version is unknown: start it, remove it from the gateway's members, or add --force`
   const old = members.find(({ recordVersion }) => (recordVersion ?? 0) < schema)
   if (old !== undefined)
-    return `${old.id} reads schema ${old.recordVersion} at most, but the new one is ${schema}: upgrade it first`
+    return `${old.id} supports schemas up to ${old.recordVersion}, but the new schema is ${schema}: upgrade it first`
   return undefined
 }

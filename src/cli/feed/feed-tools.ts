@@ -1,4 +1,7 @@
-/** `drover feed verify` checks a feed from its first record to its last; `drover feed copy` puts one onto another, embedded or Kafka. */
+/**
+ * `drover feed verify` validates every record of a feed. `drover feed copy` copies a feed between feed hosts
+ * and Kafka, preserving record positions.
+ */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
@@ -41,13 +44,13 @@ export const feedVerifyCommand = defineCommand({
     if (oldest > 0)
       throw new Fault(
         'feed/too-old',
-        `the feed begins at position ${oldest}: what counts on it follows from its first record, which was dropped. drover feed inspect --summary shows what remains`,
+        `cannot verify a trimmed feed: it starts at position ${oldest}, but fork choice must be replayed from the first record. Run drover feed inspect --summary to see what remains`,
         { first: oldest },
       )
     const { first, next } = await readAll(log, 'records', check.take)
     await log.close()
     process.stdout.write(
-      `records ${first} to ${next - 1} hold: ${check.frames()} frames, head ${check.head()}\n`,
+      `records ${first} to ${next - 1} are valid: ${check.frames()} frames, head ${check.head()}\n`,
     )
   },
 })
@@ -61,8 +64,9 @@ export const feedCopyCommand = defineCommand({
   ],
   options: { ...stateSyncOptions, ...feedOptions },
   async run({ values }) {
-    installCommittedWasm() // hashes of the handshake
-    // One after the other: loading Kafka's client blocks this thread, and a handshake under way would time out.
+    installCommittedWasm() // the handshake needs its hash functions
+    // Open the feeds sequentially: loading the Kafka client blocks this thread, so a concurrent handshake
+    // would time out.
     const from = await feedOpener(values.from, values, {
       chainId: chainIn({ feed: values.from, chainId: values.chainId }),
       mayCreate: false,
@@ -77,11 +81,11 @@ export const feedCopyCommand = defineCommand({
       if (positions[0] !== records[0]?.position)
         throw new Fault(
           'feed/copy',
-          `another process writes the target: record ${records[0]?.position} is at ${positions[0]}`,
+          `another process is writing to the target feed: record ${records[0]?.position} was appended at position ${positions[0]}`,
         )
     }
     const { next } = await readAll(from, 'records copied', put, start)
-    process.stdout.write(`${next - start} records are copied, up to position ${next - 1}\n`)
+    process.stdout.write(`${next - start} records copied, up to position ${next - 1}\n`)
     if (values.follow)
       for await (const records of from.tail(next, new AbortController().signal)) await put(records)
     await Promise.all([from.close(), to.close()])
@@ -89,16 +93,14 @@ export const feedCopyCommand = defineCommand({
 })
 
 /**
- * The position after the last record that both feeds hold.
- * @throws Fault feed/copy if the target holds different records
+ * Returns the position at which to resume copying: the one after the target's last record.
+ *
+ * @throws Fault feed/copy if either feed was trimmed, or that record differs from the source's
  */
 async function whereToGoOn(from: RecordLog, to: RecordLog): Promise<number> {
   const [there, copied] = await Promise.all([from.bounds(), to.bounds()])
   if (there.first !== 0 || copied.first !== 0)
-    throw new Fault(
-      'feed/copy',
-      'a feed whose beginning was dropped cannot be copied: positions would differ',
-    )
+    throw new Fault('feed/copy', 'cannot copy from or to a trimmed feed: record positions would not match')
   const last = copied.next - 1
   if (last < 0) return 0
   const [ours] = await to.read(last, { maxBytes: 1 })
@@ -106,11 +108,12 @@ async function whereToGoOn(from: RecordLog, to: RecordLog): Promise<number> {
   if (ours === undefined || theirs === undefined || !equalBytes(ours.bytes, theirs.bytes))
     throw new Fault(
       'feed/copy',
-      `the target holds another feed: record ${last} differs. Copy to an empty one`,
+      `the target holds a different feed (record ${last} differs from the source): copy to an empty feed`,
     )
   return copied.next
 }
 
+/** Creates a verifier that replays records through fork choice and checks each complete frame. */
 function createCheck() {
   const machine = createFeedMachine()
   const compress = createZstd()
@@ -145,7 +148,7 @@ function createCheck() {
         } catch (error) {
           throw new Fault(
             'feed/damaged',
-            `record ${position} does not hold: ${messageOf(error)}`,
+            `record ${position} is invalid: ${messageOf(error)}`,
             { position },
             { cause: error },
           )

@@ -1,4 +1,7 @@
-/** `drover feed trim` drops the oldest records of a feed by hand, and refuses if a known member still needs them. */
+/**
+ * `drover feed trim`: manually deletes the oldest records of a feed, unless a known replica or master still
+ * needs them.
+ */
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions, generationIn, neededTrimSecret } from '#cli/shared/feed.ts'
 import { secretIn, trimSecretOptions } from '#cli/shared/secret.ts'
@@ -65,7 +68,7 @@ export const feedTrimCommand = defineCommand({
   async run({ values }) {
     const { before } = values
     const trimSecret = neededTrimSecret(values)
-    installCommittedWasm() // hashes of the handshake
+    installCommittedWasm() // the handshake needs its hash functions
     const known = {
       statuses: await Promise.all((values.gateways ?? []).map(fetchStatus)),
       masters: await fetchMasterPositions(
@@ -85,7 +88,7 @@ export const feedTrimCommand = defineCommand({
       if (other !== undefined) throw new Fault('feed/trim', other, { before })
       const { first, next } = await log.trim(before)
       process.stdout.write(
-        `${first - was.first} records are dropped; the feed is now ${first} to ${next - 1}\n`,
+        `${first - was.first} records deleted; the feed now holds positions ${first} to ${next - 1}\n`,
       )
     } finally {
       await log.close()
@@ -95,11 +98,11 @@ export const feedTrimCommand = defineCommand({
 
 interface FeedName {
   readonly cluster: string
-  /** Only the first record and an address on Kafka tell it. */
+  /** Known only from the feed's first record or from a Kafka address. */
   readonly generation: number | undefined
 }
 
-/** Undefined for an empty feed. */
+/** Determines the cluster and generation of a feed. Returns undefined if the feed is empty. */
 async function nameOf(log: RecordLog, { feed }: { readonly feed: string }): Promise<FeedName | undefined> {
   const [oldest] = await log.read((await log.bounds()).first, { maxBytes: 1 })
   if (oldest === undefined) return undefined
@@ -108,7 +111,12 @@ async function nameOf(log: RecordLog, { feed }: { readonly feed: string }): Prom
   return { cluster, generation: isKafkaAddress(feed) ? generationIn({ feed }) : undefined }
 }
 
-/** A gateway lists only the replicas of the feed that it serves, and their positions say nothing about another. */
+/**
+ * Checks that all gateways serve the given feed. A gateway lists only the replicas of its own feed, whose
+ * positions are meaningless for any other.
+ *
+ * @returns the reason to reject the trim, or undefined if all gateways match
+ */
 export function whyOtherFeed(
   name: FeedName | undefined,
   statuses: readonly GatewayStatus[],
@@ -120,7 +128,7 @@ export function whyOtherFeed(
   if (other === undefined) return undefined
   const serves =
     other.cluster === null ? 'no feed yet' : `${other.cluster}/${other.generation}, which is another feed`
-  return `a gateway serves ${serves}, so the positions of the replicas are unknown: name gateways of this feed, or add --ignore-replicas`
+  return `a gateway serves ${serves}, so the positions of the replicas are unknown: list this feed's gateways with --gateway, or add --ignore-replicas`
 }
 
 interface Known {
@@ -135,10 +143,14 @@ interface Said {
   readonly retired?: readonly string[] | undefined
 }
 
-/** The reason to refuse; undefined if no known member needs the records. */
+/**
+ * Checks that the records before position `before` can be deleted safely.
+ *
+ * @returns the reason to reject the trim, or undefined if no known member needs the records
+ */
 export function whyNotTrim(before: number, { statuses, masters }: Known, said: Said): string | undefined {
   if (!said.acceptHistoryLoss)
-    return 'a new master begins at the first record, and so does a new replica without a join point: once it is gone they cannot be started. Add --accept-history-loss if that is what you want, or let drover snapshot retain trim the feed safely'
+    return 'after a trim, new masters and new replicas without a join point can no longer start from the first record. Add --accept-history-loss to confirm, or use drover snapshot retain to trim the feed safely'
   return (
     (said.ignoreReplicas ? undefined : whyNotReplicas(before, statuses)) ??
     (said.ignoreMasters ? undefined : whyNotMasters(before, masters, said))
@@ -147,19 +159,19 @@ export function whyNotTrim(before: number, { statuses, masters }: Known, said: S
 
 function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): string | undefined {
   if (statuses.length === 0)
-    return 'the positions of the replicas are unknown: name the gateways with --gateway, or add --ignore-replicas'
+    return 'the positions of the replicas are unknown: list the gateways with --gateway, or add --ignore-replicas'
   const replicas = statuses.flatMap((status) => status.replicas)
   const unknown =
     replicas.find(({ position }) => position === null)?.id ??
     statuses.flatMap(({ unlisted = [] }) => unlisted).find((name) => !replicas.some(({ id }) => id === name))
   if (unknown !== undefined)
-    return `${unknown} is away, and its position is unknown: start it, or add --ignore-replicas and lose it`
+    return `${unknown} is unreachable, so its position is unknown: start it, or add --ignore-replicas (it may then be unable to resume)`
   const behind = replicas.find(({ position }) => nextOf(position) < before)
   if (behind !== undefined)
-    return `${behind.id} stands at ${behind.position} and needs what comes after: trim no further than ${nextOf(behind.position)}, or add --ignore-replicas and lose it`
+    return `${behind.id} is at position ${behind.position} and needs all later records: trim no further than ${nextOf(behind.position)}, or add --ignore-replicas (it will then be unable to resume)`
   const joinFrom = Math.max(0, ...replicas.map((replica) => replica.joinFrom ?? 0))
   if (joinFrom > 0 && joinFrom < before)
-    return `new replicas begin at the join point at position ${joinFrom}: trim no further than that, or wait for the next one`
+    return `new replicas start from the join point at position ${joinFrom}: trim no further than that, or wait for the next join point`
   return undefined
 }
 
@@ -169,22 +181,20 @@ function whyNotMasters(
   { retired = [] }: Said,
 ): string | undefined {
   if (masters.length === 0)
-    return 'the positions of the masters are unknown: name their HTTP ports with --master, or add --ignore-masters'
-  const silent = masters.find((master) => master.kind === 'silent')
+    return 'the positions of the masters are unknown: list their HTTP addresses with --master, or add --ignore-masters'
+  const silent = masters.find((master) => master.kind === 'unavailable')
   if (silent !== undefined)
-    return `the master at ${silent.url} does not say where it stands: ${silent.why}. Start it, or add --ignore-masters and lose it`
+    return `cannot get the position of the master at ${silent.url}: ${silent.why}. Start it, or add --ignore-masters (it may then be unable to restart)`
   const unnamed = unheardMasters(masters).find((id) => !retired.includes(id))
   if (unnamed !== undefined)
-    return `${unnamed} is a master of this feed, and its position is unknown: name its HTTP port with --master, too, or add --retired ${unnamed} and lose it`
-  const behind = masters
-    .filter((master) => master.kind === 'kept')
-    .find(({ needsFrom }) => needsFrom < before)
+    return `${unnamed} is a master of this feed, but its position is unknown: add its HTTP address to --master, or add --retired ${unnamed} if it will never restart`
+  const behind = masters.filter((master) => master.kind === 'ok').find(({ needsFrom }) => needsFrom < before)
   if (behind !== undefined)
-    return `${behind.id} would need the feed from position ${behind.needsFrom} on when it is started again: trim no further than ${behind.needsFrom}, wait until it has kept more, or add --ignore-masters and lose it`
+    return `${behind.id} needs the feed from position ${behind.needsFrom} to restart: trim no further than ${behind.needsFrom}, wait for its next checkpoint, or add --ignore-masters (it will then be unable to restart)`
   return undefined
 }
 
-/** The position after the last processed record. */
+/** Returns the position after the last processed record. */
 function nextOf(position: number | null): number {
   return (position ?? 0) + 1
 }

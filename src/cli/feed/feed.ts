@@ -69,7 +69,7 @@ export const feedServeCommand = defineCommand({
     if (secret !== undefined && secret === trimSecret)
       throw new Fault(
         'options/secret',
-        '--secret and --trim-secret are the same: every process of the cluster could trim the feed. Choose another',
+        '--trim-secret must differ from --secret, or every process of the cluster could trim the feed',
       )
     await runService(runtime, async () => {
       const disk = createDisk(values.dataPath)
@@ -82,7 +82,7 @@ export const feedServeCommand = defineCommand({
         { log: segments, transport, clock, random, logger: log, meter },
       )
       scope.defer(() => host.close())
-      // A full collection delays an append by 14 ms, one of the young generation by half a millisecond.
+      // A full garbage collection delays an append by 14 ms; a young-generation collection by only 0.5 ms.
       collectLessOften(createProcessMemory({ maxBytes: undefined }))
       scope.defer(segments.onAppend(createBufferSweeper()))
       scope.spawn('retention', (signal) =>
@@ -90,14 +90,14 @@ export const feedServeCommand = defineCommand({
       )
       await join?.({ name: 'feed', role: 'feed host', link: host.address })
       const { first, next } = segments.bounds()
-      log.info('hosting the feed', { address: host.address, first, next })
+      log.info('feed host started', { address: host.address, first, next })
       if (values.metricsPort === undefined) return { address: host.address }
       const pages = await runtime.listen(
         { kind: 'metrics', host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },
         createFeedHostEndpoints(segments, meter),
       )
       const metrics = urlOf(pages)
-      log.info('metrics are served', { metrics })
+      log.info('metrics server started', { metrics })
       return { address: host.address, metrics }
     })
   },
@@ -142,7 +142,7 @@ export const feedInspectCommand = defineCommand({
     rejectFlagsWithout('--summary', values.summary, { options: { quick: inspectOptions.quick }, origins })
     if (values.summary && [origins.from, origins.limit, origins.follow].includes('flag'))
       throw new Fault('options/invalid', '--summary cannot be combined with --from, --limit or --follow')
-    installCommittedWasm() // hashes of the handshake
+    installCommittedWasm() // the handshake needs its hash functions
     const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
     if (values.summary) {
       process.stdout.write(await summarizeFeed(log, values))
@@ -165,6 +165,9 @@ export const feedInspectCommand = defineCommand({
   },
 })
 
+/**
+ * Formats a record as one line: position, producer, epoch and content, or the error if it cannot be decoded.
+ */
 export function describeRecord({ position, bytes }: LogRecord): string {
   try {
     const { producer, epoch, schema, body } = decodeRecord(bytes)
@@ -190,14 +193,14 @@ function describeBody(body: RecordBody, schema: number): string {
     case 'heartbeat':
       return `heartbeat ${body.phase}, client at ${body.head.number} (${body.client.version})`
     case 'maintenanceLease':
-      return `asks for maintenance ${formatLeaseId(body.lease)} of client ${body.client}: ${body.reason}${body.override ? ' (override)' : ''}`
+      return `maintenance request ${formatLeaseId(body.lease)} for client ${body.client}: ${body.reason}${body.override ? ' (override)' : ''}`
     case 'maintenanceRelease':
-      return `ends maintenance ${formatLeaseId(body.lease)}`
+      return `maintenance release ${formatLeaseId(body.lease)}`
     case 'schemaRaise':
-      return `raises the schema of the feed to ${schema}`
+      return `schema upgrade to ${schema}`
     case 'fence':
-      return `fences ${body.master} from block ${body.from}`
+      return `fence of ${body.master} from block ${body.from}`
     case 'rebase':
-      return `goes on at block ${describeBlock(body.base)} after a gap above ${describeBlock(body.after)}`
+      return `rebase to block ${describeBlock(body.base)} after a gap above ${describeBlock(body.after)}`
   }
 }

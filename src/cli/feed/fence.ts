@@ -1,4 +1,7 @@
-/** `drover fence`: shuts a master out. Another master checks the fence against the feed and appends it. */
+/**
+ * `drover fence`: excludes a faulty master from the cluster. A healthy master validates the fence against the
+ * feed and appends it (docs/proof.md).
+ */
 import { defineCommand } from '#cli/shared/command.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
@@ -37,19 +40,21 @@ export const fenceCommand = defineCommand({
   async run({ values, operands }) {
     const [master, ...more] = operands
     if (master === undefined || more.length > 0)
-      throw new Fault('options/invalid', 'name one master by its id: drover fence MASTER --from N')
-    installCommittedWasm() // hashes of the proof
+      throw new Fault('options/invalid', 'expected exactly one master ID: drover fence MASTER --from N')
+    installCommittedWasm() // signing the request needs its hash functions
     const { from, masterUrl } = values
     const secret = secretIn(values)
     const { status, text } = await send({ master, from }, masterUrl, secret)
     if (status === 401)
       throw new Fault('fence/rejected', `the master at ${masterUrl} ${secretRefused(secret)}`)
-    if (status !== 200) throw new Fault('fence/rejected', `${master} is not fenced: ${text}`, { status })
-    process.stdout.write(`${master} is fenced: the other masters derive the blocks from ${from} on\n`)
+    if (status !== 200) throw new Fault('fence/rejected', `cannot fence ${master}: ${text}`, { status })
+    process.stdout.write(
+      `fenced ${master}; the other masters derive the blocks again starting at block ${from}\n`,
+    )
   },
 })
 
-/** @throws Fault fence/no-master */
+/** Posts the fence request to a master's HTTP port. @throws Fault fence/no-master */
 async function send(
   body: object,
   url: string,
@@ -58,7 +63,7 @@ async function send(
   try {
     return await askMasterPort(new URL('/fence', url), { body, secret, timeoutMs: TIMEOUT_MS })
   } catch (cause) {
-    const message = `no master at ${url} has confirmed the fence: ${messageOf(cause)}. Check --master, and run the command again`
+    const message = `the master at ${url} did not confirm the fence: ${messageOf(cause)}. Check --master and run the command again`
     throw new Fault('fence/no-master', message, {}, { cause })
   }
 }

@@ -8,7 +8,7 @@ import type { OptionTable } from '#lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
 import { jsonOf, type TextResponse } from '#cli/shared/http-request.ts'
 
-/** `--master`. */
+/** The `--master` option. */
 export const mastersOptions = {
   masters: {
     flag: 'master',
@@ -19,31 +19,35 @@ export const mastersOptions = {
   },
 } as const satisfies OptionTable
 
+/** The feed position that a master needs to restart, or the reason why it could not be queried. */
 export type MasterPlace =
   | {
-      readonly kind: 'kept'
+      readonly kind: 'ok'
       readonly url: string
       readonly id: string
       /** The position after its checkpoint: the first record that it must read after a restart. */
       readonly needsFrom: number
-      /** Masters that it has seen on the feed. */
+      /** IDs of the masters that it has seen on the feed. */
       readonly seen: readonly string[]
       /** Of each master that it has seen: `serving`, or why not. */
       readonly states: Readonly<Record<string, string>>
       /** The source of the state on which it executes blocks. */
       readonly source: MaintenanceStatus['source']
-      /** Codes of the conditions that it is in (telemetry/condition-table.ts). */
+      /** Codes of its active conditions (telemetry/condition-table.ts). */
       readonly conditions: readonly string[]
     }
-  | { readonly kind: 'silent'; readonly url: string; readonly why: string }
+  | { readonly kind: 'unavailable'; readonly url: string; readonly why: string }
 
 const TIMEOUT_MS = 5_000
-/** An importer's client: it begins at the first record each time, and keeps nothing. */
+/** The client ID of an importer, which always reads the feed from the first record and has no checkpoint. */
 const NO_CLIENT = 'file'
 /** The metric's value without a checkpoint. A checkpoint at the first record is treated the same way. */
 const KEPT_NOTHING = 0
 
-/** The place of each master, in the order of the addresses. */
+/**
+ * Queries the masters at `urls` for their feed positions, and returns them in the same order. A failed query
+ * yields an `unavailable` entry instead of an error.
+ */
 export function fetchMasterPositions(
   urls: readonly string[],
   secret: string | undefined,
@@ -54,7 +58,7 @@ export function fetchMasterPositions(
 async function fetchMasterPlace(url: string, secret: string | undefined): Promise<MasterPlace> {
   const get = async (path: string): Promise<TextResponse> => {
     const response = await askMasterPort(new URL(path, url), { secret, timeoutMs: TIMEOUT_MS })
-    if (response.status === 401) throw new Error(`it ${secretRefused(secret)}`)
+    if (response.status === 401) throw new Error(`the master ${secretRefused(secret)}`)
     if (response.status !== 200) throw new Error(`HTTP ${response.status}`)
     return response
   }
@@ -62,22 +66,24 @@ async function fetchMasterPlace(url: string, secret: string | undefined): Promis
     const { master, ready, source, masters, conditions } = jsonOf(
       await get('/maintenance'),
     ) as MaintenanceStatus
-    if (!ready) throw new Error('it has not read the feed to its end yet')
+    if (!ready) throw new Error('still catching up with the feed')
     const [, position] = POSITION.exec((await get('/metrics')).text) ?? []
-    if (position === undefined) throw new Error('its metrics have no checkpoint')
+    if (position === undefined) throw new Error('its metrics do not include a checkpoint position')
     const seen = masters.filter(({ client }) => client !== NO_CLIENT).map((one) => one.master)
     const needsFrom = Number(position) === KEPT_NOTHING ? 0 : Number(position) + 1
     const states = Object.fromEntries(masters.map((one) => [one.master, one.reason ?? 'serving']))
-    return { kind: 'kept', url, id: master, needsFrom, seen, states, source, conditions }
+    return { kind: 'ok', url, id: master, needsFrom, seen, states, source, conditions }
   } catch (error) {
-    return { kind: 'silent', url, why: messageOf(error) } // away, behind a secret, or no master
+    return { kind: 'unavailable', url, why: messageOf(error) } // unreachable, unauthorized, or not a master
   }
 }
 const POSITION = /^drover_master_checkpoint_position (\d+)$/m
 
-/** Masters that others have seen on the feed, but that did not answer themselves. */
+/**
+ * Returns the IDs of masters that other masters have seen on the feed, but that did not report a position.
+ */
 export function unheardMasters(masters: readonly MasterPlace[]): readonly string[] {
-  const answering = masters.filter((master) => master.kind === 'kept')
+  const answering = masters.filter((master) => master.kind === 'ok')
   const heard = new Set(answering.map(({ id }) => id))
   return [...new Set(answering.flatMap(({ seen }) => seen))].filter((id) => !heard.has(id))
 }

@@ -1,11 +1,16 @@
-/** Reads a feed to its end as it is now, with a bar on a terminal. */
+/** Reads a feed up to its current end, with a progress bar on a terminal. */
 import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 
 const READ_BYTES = 8_000_000
 
-/** @param what records are, after their number
- *  @param start the first record of the feed, unless said; given back as `first` */
+/**
+ * Passes the feed's records to `onRecords` in batches, up to the end that the feed had when the call began.
+ *
+ * @param label text after the record count in the progress bar
+ * @param start position to start at; defaults to the feed's first record
+ * @returns the position at which reading started, and the position that was the feed's end
+ */
 export async function readAll(
   log: RecordLog,
   what: string,

@@ -28,12 +28,13 @@ interface BlockTime {
   readonly timeMs: number
 }
 
+/** Accumulates statistics over the records of a feed. */
 interface Survey {
   take(record: LogRecord): void
-  /** Undefined if the record that began the generation was dropped. */
+  /** Describes the feed's generation. Undefined if the generation record has been trimmed. */
   generation(): string | undefined
   kinds(): ReadonlyMap<RecordBody['kind'], { readonly records: number; readonly bytes: number }>
-  /** The first and the last block that is whole. */
+  /** Returns the oldest and the newest block whose frame is complete. */
   blocks(): { readonly oldest: BlockTime; readonly newest: BlockTime } | undefined
 }
 
@@ -46,7 +47,7 @@ function createSurvey(): Survey {
     const begun = part.index === 0 ? [] : (parts.get(producer) ?? [])
     const known = [...begun, part]
     parts.set(producer, known)
-    // The first parts of a frame may have been dropped.
+    // The first parts of a frame may have been trimmed.
     if (known.length !== part.count || part.index !== part.count - 1) return
     ends = { oldest: ends?.oldest ?? known, newest: known }
     parts.delete(producer)
@@ -93,12 +94,12 @@ function describeFeed(
     line(
       'generation',
       survey.generation() ??
-        (first > 0 ? 'its record was dropped: a new master needs a snapshot' : 'none yet'),
+        (first > 0 ? 'unknown (its record was trimmed): a new master needs a snapshot' : 'none yet'),
     ),
-    line('positions', next === first ? `none, ${first} is next` : `${first} to ${next - 1}`),
+    line('positions', next === first ? `none (next is ${first})` : `${first} to ${next - 1}`),
     line(
       'on disk',
-      `${quantity(bytes, 'bytes')}${segments.length > 1 ? ` in ${segments.length} segments` : ''}${begun === undefined ? '' : `, begun ${iso(begun)}`}`,
+      `${quantity(bytes, 'bytes')}${segments.length > 1 ? ` in ${segments.length} segments` : ''}${begun === undefined ? '' : `, since ${iso(begun)}`}`,
     ),
     ...(quick || blocks === undefined
       ? []

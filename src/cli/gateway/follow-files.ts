@@ -1,11 +1,18 @@
-/** Files that an operator changes while the gateway runs. A change that cannot be used is logged, and the old value stays. */
+/**
+ * Reloads files that an operator changes while the gateway runs, such as API keys and certificates. If a
+ * changed file is invalid, the error is logged and the previous contents stay in effect.
+ */
 import { statSync } from 'node:fs'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 
 const LOOK_EVERY_MS = 1_000
 
-/** Calls `load` now and after each change. @throws what the first call throws */
+/**
+ * Calls `load` immediately, and again whenever one of the files changes. Polls once per second.
+ *
+ * @throws whatever the first call of `load` throws
+ */
 export function followFiles(
   paths: readonly string[],
   load: () => void,
@@ -13,7 +20,7 @@ export function followFiles(
 ): void {
   let seen = stampOf(paths)
   load()
-  scope.spawn(`follow ${paths.join()}`, async (signal) => {
+  scope.spawn(`watch ${paths.join()}`, async (signal) => {
     for (;;) {
       await clock.sleep(LOOK_EVERY_MS, signal)
       const stamp = stampOf(paths)
@@ -21,10 +28,13 @@ export function followFiles(
       seen = stamp
       try {
         load()
-        log.info('a changed file is in use', { paths })
+        log.info('reloaded changed file', { paths })
       } catch (error) {
         if (!(error instanceof Fault)) throw error
-        log.error('a changed file is not used', { code: error.code, error: error.message })
+        log.error('cannot reload changed file; keeping the previous version', {
+          code: error.code,
+          error: error.message,
+        })
       }
     }
   })
@@ -37,6 +47,6 @@ function stampOf(paths: readonly string[]): string {
       .map(({ ino, ctimeMs, size }) => `${ino} ${ctimeMs} ${size}`)
       .join()
   } catch (error) {
-    return messageOf(error) // `load` hits the same error and explains it
+    return messageOf(error) // `load` fails with the same error and reports it
   }
 }

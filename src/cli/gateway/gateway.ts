@@ -1,4 +1,4 @@
-/** `drover gateway`: one endpoint in front of all replicas. */
+/** `drover gateway`: runs a gateway, the JSON-RPC load balancer in front of the replicas. */
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -37,7 +37,9 @@ import { openPorts } from './ports.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { sharingFor } from '#cli/control/front.ts'
 
-/** Compressing long answers must not take a core from light reads. */
+/**
+ * Nice value of the thread pool, so that compressing large responses does not take CPU time from cheap reads.
+ */
 const COMPRESSION_NICE = 10
 
 export const gatewayCommand = defineCommand({
@@ -101,7 +103,7 @@ export const gatewayCommand = defineCommand({
       const sharing = await sharingFor(values, runtime)
       // The gateway closes after the listener, so that it can finish the requests in flight.
       const own = openScope('gateway')
-      scope.spawn('stand between users and replicas', () => own.failed)
+      scope.spawn('run the gateway', () => own.failed)
       scope.defer(() => own.close())
       const gateway = startGateway(
         { ...values, secret: runtime.secret },
@@ -123,7 +125,7 @@ export const gatewayCommand = defineCommand({
       started = gateway
       if (member !== undefined) tellTrends(member, gateway, runtime)
       const urls = await openPorts(values, gateway, runtime)
-      log.info('answering', urls)
+      log.info('JSON-RPC server started', urls)
       return urls
     }
     await runService(runtime, start, { onHangup })

@@ -1,4 +1,4 @@
-/** `drover key`: the table of API keys. */
+/** `drover key`: manages the API keys in the control store. */
 import { randomBytes } from 'node:crypto'
 import { clientCommand, say } from '#cli/control/client-command.ts'
 import { numberIn } from '#cli/control/options.ts'
@@ -80,13 +80,17 @@ export const apiKeyCommand = clientCommand({
     if (verb === 'add') await addApiKey(control, name, terms)
     if (verb === 'set') await changeApiKey(control, name, terms)
     if (verb === 'remove') await removeApiKey(control, name)
-    const keys = await listApiKeys(control, (why) => say([`left out: ${why}`]))
+    const keys = await listApiKeys(control, (why) => say([`skipping invalid API key: ${why}`]))
     say(
       columns([...keys].map(([each, { digest: _, ...own }]) => [each, Object.entries(own).flat().join(' ')])),
     )
   },
 })
 
+/**
+ * Builds a key policy from the options that were passed. The value `unset` becomes undefined, which clears
+ * the field.
+ */
 function termsIn(values: OptionValues<typeof options>): KeyPolicy {
   const terms = (Object.keys(options) as (keyof typeof options)[]).flatMap((name): [string, unknown][] => {
     const value = values[name]

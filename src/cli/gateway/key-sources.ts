@@ -1,4 +1,7 @@
-/** Where a gateway takes its API keys from: a file, or the control store with a copy on the disk. */
+/**
+ * Loads a gateway's API keys from a file or from the control store, and keeps them up to date. Keys from the
+ * control store are also cached on disk.
+ */
 import { readFileSync } from 'node:fs'
 import * as v from 'valibot'
 import type { ControlSettings } from '#cli/control/open.ts'
@@ -22,7 +25,12 @@ const entryShape = v.pipe(
   v.check(([name, key]) => validateApiKey(name, key) === undefined),
 )
 
-/** Resolves when `take` has had its first table. @throws Fault options/keys, options/control */
+/**
+ * Calls `onKeys` with the full set of API keys, at startup and after each change. Resolves once the first set
+ * has been delivered.
+ *
+ * @throws Fault options/keys, options/control
+ */
 export async function followKeys(
   values: { readonly keys: string } & Partial<ControlSettings>,
   take: (keys: ApiKeys) => void,
@@ -30,7 +38,7 @@ export async function followKeys(
 ): Promise<void> {
   const { keys: source } = values
   if (source !== 'control') return followFiles([source], () => take(readKeys(source)), runtime)
-  if (values.control === undefined) throw wrong('--keys control needs --control')
+  if (values.control === undefined) throw wrong('--keys control requires --control')
   const { cacheOf, openControl } = await import('#cli/control/open.ts')
   const settings = values as ControlSettings
   const copy = cacheOf<[string, ApiKey][]>(
@@ -48,9 +56,9 @@ export async function followKeys(
   }
   const kept = copy.read()
   if (kept !== undefined) take(new Map(kept))
-  // The copy may hold a key that has since been removed, so wait for the store first.
+  // The cache may contain a key that has since been revoked, so wait for the store until its timeout.
   const timer = kept && runtime.clock.after(settings.controlTimeoutMs, first.resolve)
-  runtime.scope.spawn('follow the API keys', (signal) => watchApiKeys(fresh, { ...runtime, control }, signal))
+  runtime.scope.spawn('watch the API keys', (signal) => watchApiKeys(fresh, { ...runtime, control }, signal))
   await first.promise
   timer?.cancel()
 }
@@ -60,15 +68,16 @@ function readKeys(path: string): ApiKeys {
   try {
     rows = JSON.parse(readFileSync(path, 'utf8'))
   } catch (error) {
-    // The message of a syntax error quotes the file.
+    // Omit the message of a syntax error: it quotes the file, which contains secrets.
     throw wrong(
       `${path} ${error instanceof SyntaxError ? 'is not JSON' : `cannot be read: ${messageOf(error)}`}`,
     )
   }
-  if (!isObject(rows)) throw wrong(`${path} must hold keys by their names: ${EXAMPLE}`)
+  if (!isObject(rows))
+    throw wrong(`${path} must contain a JSON object that maps names to keys, such as ${EXAMPLE}`)
   const keys = new Map(Object.entries(rows).map(([name, row]) => [name, keyOf(name, row)]))
   if (new Set([...keys.values()].map(({ digest }) => digest)).size < keys.size)
-    throw wrong(`${path} has one key under two names`)
+    throw wrong(`${path} contains the same key under two names`)
   return keys
 }
 
@@ -77,7 +86,7 @@ function keyOf(name: string, row: unknown): ApiKey {
   const { key: text, ...terms } = row
   const isPlain = name !== ANONYMOUS && terms['digest'] === undefined
   if (isPlain && !(typeof text === 'string' && API_KEY_PATTERN.test(text)))
-    throw wrong(`the API key ${name} needs a "key" of 16 to 128 letters, digits, dashes or underscores`)
+    throw wrong(`API key ${name} requires a "key" field of 16 to 128 letters, digits, dashes or underscores`)
   const key = isPlain ? { ...terms, digest: hashApiKey(text as string) } : row
   const why = validateApiKey(name, key)
   if (why !== undefined) throw wrong(why)
@@ -85,7 +94,12 @@ function keyOf(name: string, row: unknown): ApiKey {
   return key
 }
 
-/** A misspelt method in `deny` would be allowed. @throws Fault options/keys */
+/**
+ * Verifies that each `allow` and `deny` pattern matches a known method. Otherwise a typo in `deny` would
+ * silently leave the method allowed.
+ *
+ * @throws Fault options/keys
+ */
 export function checkMethods({ allow = [], deny = [] }: ApiKey): void {
   const unknown = [...allow, ...deny].find((pattern) => methodsMatching(pattern).length === 0)
   if (unknown !== undefined) throw wrong(`"${unknown}" matches no method: see docs/rpc.md`)

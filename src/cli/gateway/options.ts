@@ -1,4 +1,4 @@
-/** Options of the ports of a gateway (docs/edge.md). */
+/** Options of a gateway's public and admin ports: API keys, HTTPS and the audit log (docs/edge.md). */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const edgeOptions = {

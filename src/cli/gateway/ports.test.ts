@@ -17,7 +17,7 @@ type Values = Parameters<typeof openPorts>[0] & Parameters<typeof createRuntime>
 const addon = loadAddon()
 const skip = addon === undefined && 'this platform has no native addon'
 
-test("a gateway's notifications leave through the native addon", { skip }, async (t) => {
+test('openPorts sends WebSocket notifications through the native addon', { skip }, async (t) => {
   const sendAll = t.mock.method(addon ?? assert.fail(), 'sendAll')
   const values = parseOptions(gatewayCommand.options, { args: ['--port', '0'], environment: {} })
     .values as unknown as Values

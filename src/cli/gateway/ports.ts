@@ -1,4 +1,4 @@
-/** Opens the ports of a gateway: the public one behind its guard, and the one for operators. */
+/** Opens a gateway's HTTP listeners: the public port, with access control, and the optional admin port. */
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { certificateFrom } from '#cli/shared/tls.ts'
 import { loadAddon } from '#cli/shared/core.ts'
@@ -23,7 +23,12 @@ import type { EdgeOptions } from './options.ts'
 
 type Values = EdgeOptions & GatewayOptions
 
-/** @returns their URLs @throws Fault options/*, disk/failed, net/port-in-use, net/listen-failed */
+/**
+ * Starts listening on the public port, and on the admin port if one is set.
+ *
+ * @returns their URLs, as `http` and `admin`
+ * @throws Fault options/*, disk/failed, net/port-in-use, net/listen-failed
+ */
 export async function openPorts(
   values: Values,
   gateway: Gateway,
@@ -66,7 +71,7 @@ async function guardFor(values: Values, gateway: Gateway, runtime: Runtime) {
     )
   if (keys !== undefined && adminPort === undefined)
     runtime.log.warn(
-      'with --keys, /metrics and /status are served only at an --admin-port, and there is none',
+      '/metrics and /status are unavailable: with --keys they are served only on --admin-port, which is not set',
     )
   const pages = (keys ?? adminPort) === undefined ? 'all' : 'public'
   const guard = new Guard(
@@ -83,8 +88,8 @@ async function auditFor(
 ): Promise<Audit | undefined> {
   if (auditPath === undefined) return undefined
   const trouble = createProblemLog(log, {
-    message: 'the audit log loses lines',
-    resolved: 'the audit log is written again',
+    message: 'cannot write to the audit log; dropping lines',
+    resolved: 'audit log writes resumed',
   })
   const file = await openLineFile(auditPath, {
     ...{ bytesMax: auditBytesMax, queuedBytesMax: accessLimits.auditQueueBytesMax.value },
@@ -98,7 +103,10 @@ async function auditFor(
   return createAudit({ level, costs }, { clock, append: file.append })
 }
 
-/** The first certificate; undefined without HTTPS. */
+/**
+ * Loads the HTTPS certificate and calls `onLoad` after each load or reload. Returns the initial certificate,
+ * or undefined without HTTPS.
+ */
 function followCertificate(
   { httpsCertPath, httpsKeyPath }: Values,
   renewed: (certificate: ServerCertificate) => void,

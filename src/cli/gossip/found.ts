@@ -1,18 +1,29 @@
-/** Carries the addresses that a replica's member has found from the main thread to the other threads. */
+/**
+ * Broadcasts the peers that a replica has discovered through gossip from the main thread to its worker
+ * threads.
+ */
 import { BroadcastChannel } from 'node:worker_threads'
 import type { Scope } from '#lib/scope.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 
-const CHANNEL = 'found in the overlay'
+const CHANNEL = 'discovered peers'
 
-/** Call the returned function repeatedly: a thread misses messages that were sent before it started. */
+/**
+ * Returns a function that broadcasts the discovered peers. Call it repeatedly: a thread misses messages that
+ * were sent before it started.
+ */
 export function tellFound(scope: Scope): (found: DiscoveredPeers) => void {
   const channel = new BroadcastChannel(CHANNEL)
   scope.defer(() => channel.close())
   return (found) => (scope.signal.aborted ? undefined : channel.postMessage(found))
 }
 
-/** @param first undefined in a replica that is no member */
+/**
+ * Subscribes a worker thread to the broadcasts, and returns a getter for the latest peers.
+ *
+ * @param initial the peers known when the thread started. Undefined if the replica does not use gossip, in
+ *   which case the result is undefined too
+ */
 export function hearFound(
   first: DiscoveredPeers | undefined,
   scope: Scope,

@@ -1,4 +1,7 @@
-/** A gateway as a member. It finds replicas and masters, and tells what its users ask for. */
+/**
+ * Gossip integration of a gateway: discovers replicas and masters, and publishes which methods and contracts
+ * its callers use most.
+ */
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { createDirectory, type Directory, type MemberRole, type Members } from '#link/directory.ts'
 import type { Gateway } from '#gateway/gateway.ts'
@@ -8,10 +11,14 @@ import { trendOf } from '#gossip/membership/trending.ts'
 import type { Member } from '#gossip/member.ts'
 
 const TREND_EVERY_MS = 10_000
-/** A member that the overlay has forgotten stays until its link has been down for so long. */
+/** How long a member that gossip has forgotten stays in the directory after its link goes down. */
 const UNLINKED_SECONDS_MAX = 60
 
-/** @param status undefined until the gateway has started */
+/**
+ * Returns a directory of replicas and masters that tracks the gossip membership.
+ *
+ * @param status returns the gateway's status, or undefined until the gateway has started
+ */
 export function followDirectory(member: Member, status: () => GatewayStatus | undefined): Directory {
   const { membership } = member
   let members: Members = { replica: [], master: [] }
@@ -20,7 +27,8 @@ export function followDirectory(member: Member, status: () => GatewayStatus | un
     const found = directoryOf(membership)
     const known = new Set(membership.members().map(({ record }) => record.link))
     const remembered = new Set([...membership.table.rows.values()].map(({ record }) => record.link))
-    // A member with a successor stays only while its link is up: it may be a twin with the same name.
+    // A member that has been superseded stays only while its link is up: it may be a second process with the
+    // same name.
     const stays = (link: string): boolean =>
       !known.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
     const listed = (role: MemberRole): string[] => [...found[role], ...members[role].filter(stays)]
@@ -39,8 +47,9 @@ function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: n
   ].some(({ address }) => address === link)
 }
 
+/** Publishes a summary of the gateway's usage samples through gossip every ten seconds. */
 export function tellTrends(member: Member, gateway: Gateway, { clock, scope }: Runtime): void {
-  scope.spawn('tell what users ask for', async (signal) => {
+  scope.spawn('publish usage trends', async (signal) => {
     for (; ; await clock.sleep(TREND_EVERY_MS, signal))
       member.membership.setFact('trend', trendOf(gateway.takeUsageSamples()))
   })

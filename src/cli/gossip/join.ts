@@ -1,4 +1,4 @@
-/** Makes this process a member of the overlay, if its options ask for that. */
+/** Joins this process to the gossip network if `--join` or `--gossip-listen` is set. */
 import { resolve } from 'node:path'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { requireSecretUnlessLocal } from '#net/listen.ts'
@@ -15,12 +15,17 @@ const PEERS_NOTED_MAX = 8
 const ANY_HOST = /^(0\.0\.0\.0|\[::\]|::)(?=:\d+$)/
 
 export interface Join {
-  /** @throws as startMember */
+  /** Starts the gossip member with the given member record. @throws the same Faults as `startMember` */
   (card: MemberRecord, pulse?: MemberSettings['healthReport']): Promise<Member>
   readonly notes: Notes
 }
 
-/** Checks the options now. Undefined without them. @throws Fault options/gossip, handshake/secret-required */
+/**
+ * Validates the gossip options and returns a function that joins the network.
+ *
+ * @returns undefined if neither `--join` nor `--gossip-listen` is set
+ * @throws Fault options/gossip, handshake/secret-required
+ */
 export function joinerFor(
   { join: contacts, gossipListen, dataPath }: GossipOptions & { readonly dataPath?: string },
   runtime: Runtime,
@@ -33,7 +38,7 @@ export function joinerFor(
   if (far !== undefined && isLocal(listen))
     throw new Fault(
       'options/gossip',
-      `the member at ${far} could not reach this process: add --gossip-listen HOST:PORT with an address of this machine`,
+      `the member at ${far} would be unable to reach this process: add --gossip-listen HOST:PORT with an address of this machine`,
     )
   requireSecretUnlessLocal(listen, runtime.secret, 'gossip')
   const notes = openNotes(dataPath, runtime)
@@ -41,7 +46,7 @@ export function joinerFor(
     const link = own.link && advertised(own.link, listen)
     if (link !== undefined && isLocal(link) && !isLocal(listen))
       runtime.log.warn(
-        'members on other machines cannot use this process: give --link or --listen the address of this machine',
+        'advertised address is unreachable from other machines: set --link or --listen to an address of this machine',
         { link },
       )
     const { cluster, peers } = notes.before
@@ -63,7 +68,10 @@ export function joinerFor(
   return Object.assign(join, { notes })
 }
 
-/** An address of this process, as another process must write it. */
+/**
+ * Converts a listen address of this process into one that other processes can dial. A socket path becomes
+ * absolute, and a wildcard host is replaced by the host of `gossipAddress`.
+ */
 export function advertised(address: string, overlay: string): string {
   return absolute(address).replace(ANY_HOST, hostOf(overlay))
 }
@@ -72,12 +80,16 @@ function absolute(address: string): string {
   return address.replace(/(?<=^unix:).+/, (path) => resolve(path))
 }
 
-/** @throws Fault options/gossip */
+/**
+ * Verifies that `address`, the value of `flag`, is one that other members can dial.
+ *
+ * @throws Fault options/gossip for a URL, a wildcard host or a malformed address
+ */
 export function checkOverlayAddress(address: string, flag: string): void {
   if (/^\w+:\/\//.test(address) || ANY_HOST.test(address))
     throw new Fault(
       'options/gossip',
-      `${flag}: members cannot dial ${address}. Write HOST:PORT with the address of one machine, or unix:PATH`,
+      `${flag}: members cannot dial ${address}. Use HOST:PORT with the address of a specific machine, or unix:PATH`,
     )
   try {
     parseSocketAddress(address)

@@ -1,4 +1,7 @@
-/** A master as a member. It names cluster, feed and genesis, and finds the replicas that have the whole state. */
+/**
+ * Gossip integration of a master: announces the cluster, feed and genesis, and discovers the replicas that
+ * have the full state.
+ */
 import { readFileSync } from 'node:fs'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import type { Follower } from '#master/follower.ts'
@@ -7,13 +10,15 @@ import { linksOf, stateServers } from '#gossip/membership/discovery.ts'
 import type { Member } from '#gossip/member.ts'
 import { advertised, type Join } from './join.ts'
 
-/** How long a new master waits for the overlay before it concludes that no replica has the state. */
+/** How long a new master waits for gossip before it concludes that no replica has the state. */
 const PATIENCE_MS = 10_000
 const LOOK_EVERY_MS = 50
 
+/** Creates the gossip member of a master. It does not join until `run` is called. */
 export function masterMember(options: MasterOptions, join: Join, { clock, scope }: Runtime) {
-  // When a whole cluster starts again, a master may meet a gap before any replica is up. It must then wait, because
-  // every replica would lose its copy if the feed skipped the gap. So only another whole copy replaces these.
+  // When a whole cluster restarts, a master may encounter a gap before any replica is up. It must then wait,
+  // because every replica would lose its synced state if the feed skipped the gap. So this list is cached
+  // across restarts, and is replaced only when another replica with the full state is found.
   let givers = join.notes.before.givers ?? []
   let joinedMs = clock.nowMs()
   const follow = ({ membership }: Member): void => {
@@ -26,13 +31,19 @@ export function masterMember(options: MasterOptions, join: Join, { clock, scope 
     join.notes.keep({ givers: found.toSorted() })
   }
   return {
-    /** Link addresses. */
+    /**
+     * Returns the link addresses of the replicas with the full state, waiting for discovery if none is known
+     * yet.
+     */
     async findStateServers(): Promise<readonly string[]> {
       while (givers.length === 0 && clock.nowMs() - joinedMs < PATIENCE_MS)
         await clock.sleep(LOOK_EVERY_MS, scope.signal)
       return givers
     },
-    /** Joins only when the feed has told the cluster, so that a foreign overlay refuses this master. */
+    /**
+     * Joins gossip once the cluster ID has been read from the feed, so that another cluster's gossip network
+     * rejects this master.
+     */
     async run(standing: Follower['statusSource'], signal: AbortSignal): Promise<void> {
       while (standing.now() === undefined) await clock.sleep(LOOK_EVERY_MS, signal)
       const { cluster, chainId, generation } = await standing.joined
@@ -40,7 +51,7 @@ export function masterMember(options: MasterOptions, join: Join, { clock, scope 
       const card = { name, role: 'master', cluster, link, isDevNode: standing.now()?.isDevNode }
       joinedMs = clock.nowMs()
       const member = await join(card, () => ({ head: standing.now()?.clientNumber, generation }))
-      // First the genesis: a feed without one means that it began beside a living client.
+      // Announce the genesis first: a feed announced without one is assumed to be attached to a running node.
       if (genesisPath !== undefined) member.offerGenesis(readFileSync(genesisPath, 'utf8'))
       member.announce({
         feed: { address: advertised(feed, member.membership.self), chainId: Number(chainId) },

@@ -74,5 +74,8 @@ export async function printMembers(
 function settingIn(text: string): { readonly name: string; readonly value: string } {
   const [, name, value = ''] = /^([\w-]{1,32})=(\P{Cc}{0,1024})$/u.exec(text) ?? []
   if (name !== undefined) return { name, value }
-  throw new Fault('options/invalid', '--set takes NAME=VALUE, as votes=3, with at most 1,024 characters')
+  throw new Fault(
+    'options/invalid',
+    '--set expects NAME=VALUE, such as votes=3, with a value of at most 1,024 characters',
+  )
 }

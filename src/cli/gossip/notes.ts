@@ -1,4 +1,7 @@
-/** What a member with a data folder keeps for its next start, when the other members may all be down. */
+/**
+ * Caches what a member has learned through gossip in its data directory, so that it can restart while all
+ * other members are down.
+ */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as v from 'valibot'
@@ -12,12 +15,12 @@ import { boundedArray, integer } from '#lib/schema.ts'
 const FILE = 'overlay.json'
 const addresses = boundedArray(addressSchema, MEMBERS_MAX)
 const shape = v.object({
-  /** Without it, a process that starts again would belong to the first cluster that calls it. */
+  /** The cluster ID. Without it, a restarted process would join the first cluster that contacts it. */
   cluster: v.optional(text(255)),
   peers: v.optional(addresses),
-  /** Of a master: link addresses of the replicas with the whole state. */
+  /** Masters only: link addresses of the replicas with the full state. */
   givers: v.optional(addresses),
-  /** Of a replica: what masters have named. `genesis` is a hash. */
+  /** Replicas only: the chain configuration that the masters announced. `genesis` is a hash. */
   chain: v.optional(
     v.object({
       feed: v.optional(text(1_024)),
@@ -31,17 +34,24 @@ const shape = v.object({
 export type Noted = Readonly<v.InferOutput<typeof shape>>
 
 export interface Notes {
-  /** From the last life. */
+  /** The contents at startup, as the previous run saved them. */
   readonly before: Noted
-  /** Writes in the background, if anything changes or the last write has failed. */
+  /**
+   * Merges `change` into the cache. Writes the file in the background if anything changed or the last write
+   * failed.
+   */
   keep(change: Noted): void
 }
 
+/**
+ * Loads the cache from `directory`. Read and write errors are only logged. Without a directory, the cache is
+ * empty and ignores updates.
+ */
 export function openNotes(folder: string | undefined, { log, scope }: Runtime): Notes {
   if (folder === undefined) return { before: {}, keep() {} }
   const path = join(folder, FILE)
   const warn = (error: unknown): void =>
-    log.warn('the notes of the overlay cannot be used', { path, error: messageOf(error) })
+    log.warn('cannot read or write gossip cache file', { path, error: messageOf(error) })
   let noted: Noted = {}
   try {
     if (existsSync(path)) noted = parseGossip(shape, JSON.parse(readFileSync(path, 'utf8')))

@@ -18,7 +18,10 @@ import { joinAsReplica } from './replica.ts'
 
 installCommittedWasm()
 
-/** A master beside its feed host on one machine, a replica with the state on a second, and this process on a third. */
+/**
+ * Starts a master and its feed host on one machine and a replica with the full state on a second. The process
+ * under test is on a third.
+ */
 async function cluster(folder: { dataPath?: string } = {}) {
   const { clock, network, random, start } = createTestCluster()
   const at = (listen: string) => ({ listen, contacts: ['a:1'], secret: 'a secret of this test' })
@@ -97,7 +100,7 @@ async function replicaWith(options: object) {
   return [joined.options.feed, joined.found().masters, joined.found().state?.servers]
 }
 
-test('a replica finds a feed that its machine reaches, masters and state, and each of its own options wins', async () => {
+test('joinAsReplica discovers a reachable feed, masters and state servers, unless options override them', async () => {
   assert.deepEqual(await replicaWith({}), ['a:8650', ['a:8641'], ['b:8556']])
   assert.deepEqual(await replicaWith({ feed: 'x:1', stateFrom: ['x:2'] }), ['x:1', ['a:8641'], undefined])
   assert.deepEqual(await replicaWith({ masters: ['x:3'], skipStateSync: true }), [
@@ -107,7 +110,7 @@ test('a replica finds a feed that its machine reaches, masters and state, and ea
   ])
 })
 
-test('a replica looks for snapshots in the overlay, unless an option says where its state comes from', async () => {
+test('joinAsReplica discovers snapshots unless an option selects the source of the state', async () => {
   const giversWith = async (options: object, block?: number) => {
     await using stage = await cluster()
     if (block !== undefined) stage.member.announce({ snapshots: [{ generation: 1, block }] })
@@ -126,7 +129,7 @@ test('a replica looks for snapshots in the overlay, unless an option says where 
     assert.equal(await giversWith(decided, 9), undefined)
 })
 
-test('a replica with --block-history waits for a master, however long that takes', async () => {
+test('joinAsReplica with --block-history waits for a master beyond the discovery timeout', async () => {
   await using stage = await cluster()
   cutAll(stage)
   stage.clock.after(12_000, () => stage.network.heal('a:1'))
@@ -134,7 +137,7 @@ test('a replica with --block-history waits for a master, however long that takes
   assert.deepEqual(options.masters, ['a:8641'])
 })
 
-test('a gateway finds the role that its options do not name', async () => {
+test('a gateway discovers only the roles that its options do not list', async () => {
   await using stage = await cluster()
   const deps = { ...stage.runtime, found: followDirectory(stage.member, () => undefined) }
   const { directory } = openDirectory(
@@ -147,7 +150,7 @@ test('a gateway finds the role that its options do not name', async () => {
   assert.deepEqual(seen, ['x:1', 'a:8641'])
 })
 
-test('a gateway keeps a member that the overlay has forgotten, while its own link to it holds', async () => {
+test('followDirectory keeps a member that gossip has forgotten while its link is up', async () => {
   await using stage = await cluster()
   let client = 'serving'
   let listed: readonly string[] = []
@@ -162,7 +165,7 @@ test('a gateway keeps a member that the overlay has forgotten, while its own lin
   assert.deepEqual(listed, [])
 })
 
-test('a gateway drops a killed member that is back at another address, once its own link is down', async () => {
+test('followDirectory drops the old address of a restarted member once its link is down', async () => {
   await using stage = await cluster()
   let client = 'connected'
   let listed: readonly string[] = []
@@ -185,7 +188,7 @@ test('a gateway drops a killed member that is back at another address, once its 
   assert.deepEqual(listed, ['d:8641'])
 })
 
-test('members that start alone know cluster, peers, feed and givers of state from their last life', async (t) => {
+test('a member that restarts alone restores the cluster, peers, feed and state servers from its cache', async (t) => {
   const dataPath = mkdtempSync(join(tmpdir(), 'drover-notes-'))
   t.after(() => rmSync(dataPath, { recursive: true }))
   const masterIn = ({ joiner, runtime }: Stage) =>
@@ -210,7 +213,7 @@ test('members that start alone know cluster, peers, feed and givers of state fro
   assert.ok(stage.member.membership.table.rows.has('c:1'))
 })
 
-test('addresses that other members cannot dial are refused', () => {
+test('prepareJoin rejects addresses that other members cannot dial', () => {
   const wrong = [
     [{ join: ['10.0.0.1:8600'], gossipListen: undefined }, /add --gossip-listen/],
     [{ join: ['http://127.0.0.1:8545'], gossipListen: undefined }, /--join: members cannot dial/],

@@ -1,6 +1,6 @@
 /**
- * A replica as a member. It takes from the overlay what its options leave open: the feed, the genesis, the masters, and
- * the members that give the whole state or a snapshot.
+ * Gossip integration of a replica: discovers whatever its options leave unset. That can be the feed, the
+ * genesis, the masters, and the members that serve the full state or a snapshot.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
@@ -28,13 +28,13 @@ import { offerSnapshots } from './snapshots.ts'
 
 const LOOK_EVERY_MS = 50
 /**
- * After this time the wait is logged, and a replica with notes or `--feed` starts without hearing from a
- * master.
+ * After this time the wait is logged, and a replica with `--feed` or a cached feed address starts without an
+ * announcement from a master.
  */
 const PATIENCE_MS = 10_000
-/** The longest wait for the cards of all members. */
+/** Longest wait for the member records to be synced. */
 const LEVEL_MS = 3_000
-/** The best of the givers are asked for a join point, one after the other. */
+/** Number of state servers to query for a join point, one at a time and best first. */
 const JOIN_POINT_GIVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
@@ -43,12 +43,17 @@ type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 
 export interface Joined {
   readonly overlay: string
-  /** The given options, or else the found ones. */
+  /** The replica's options, with discovered values in place of unset ones. */
   readonly options: Filled
   readonly found: () => DiscoveredPeers
 }
 
-/** @throws Fault handshake/* if all contacts refuse this replica, and those of Join */
+/**
+ * Joins gossip as a replica, waits until the missing options have been discovered, and then keeps the
+ * replica's readiness, state and snapshots announced.
+ *
+ * @throws Fault handshake/* if all contacts reject this replica, and the Faults of `Join`
+ */
 export async function joinAsReplica(
   given: Given,
   { join, sharedStatus: boardMemory }: { readonly join: Join; readonly sharedStatus: SharedArrayBuffer },
@@ -97,13 +102,16 @@ export async function joinAsReplica(
     setServers: (links: readonly string[]) => (slot = links),
   }
   if (findsState && !given.stateSync)
-    runtime.scope.spawn('find a giver of state', (signal) => holdStateSlot(taker, member.taskDeps, signal))
+    runtime.scope.spawn('hold a state server slot', (signal) => holdStateSlot(taker, member.taskDeps, signal))
   const isWhole = (): boolean => sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000
   offerSnapshots({ repository: openOwnChunks(given), isWhole }, member, runtime)
   return { overlay: membership.self, options, found }
 }
 
-/** A replica looks for snapshots unless an option says where its state comes from, or it would not use all of one. */
+/**
+ * Decides whether to discover snapshots through gossip. Unless `--snapshots gossip` requests it, a replica
+ * does not if an option selects the source of its state, or if it would not use a whole snapshot.
+ */
 async function takesSnapshots(
   given: Given,
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
@@ -114,7 +122,7 @@ async function takesSnapshots(
   const isOpen = snapshots.length + stateFrom.length === 0 && !stateSync && !skipStateSync
   if (!isAsked && (!isOpen || horizon.kind === 'all' || servingOf(given).holds === 'index')) return false
   while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(LOOK_EVERY_MS, scope.signal)
-  // With a genesis, a snapshot is used only at the start, and costs a thread.
+  // With a genesis, a snapshot is useful only at startup and costs a thread, so one must be available now.
   return isAsked || given.genesisPath === undefined || snapshotServers(member.membership).length > 0
 }
 
@@ -137,14 +145,14 @@ async function fillOptions(
     if (runtime.clock.nowMs() < untilMs || (feed ?? notes.before.chain?.feed) === undefined) return undefined
     if (needsMaster && notes.before.chain === undefined) return undefined
     runtime.log.warn(
-      'no master is in the overlay: this replica goes by its options and by its last start, until its next',
+      'no master found through gossip; using the configured and cached options until the next restart',
     )
     return notes.before.chain ?? 'unknown'
   }
   const chain = isEnough
     ? 'unknown'
     : await waitFor(
-        'a master that names a feed which this machine can reach; or give --feed and --masters',
+        'a master that announces a feed reachable from this machine (or pass --feed and --masters)',
         runtime,
         look,
       )
@@ -158,11 +166,14 @@ async function fillOptions(
       (chain.genesis && (await keepGenesis({ ...given, hash: chain.genesis }, member, runtime))),
     masters: masters.length > 0 || chain.genesis !== undefined ? masters : chain.masters,
   }
-  runtime.log.info('options are completed from the overlay', filled)
+  runtime.log.info('discovered options through gossip', filled)
   return filled
 }
 
-/** Returns the path of the file. */
+/**
+ * Fetches the genesis from another member into the data directory, unless it is already there, and returns
+ * its path.
+ */
 async function keepGenesis(
   { dataPath, hash }: { readonly dataPath: string; readonly hash: string },
   member: Member,
@@ -170,14 +181,17 @@ async function keepGenesis(
 ): Promise<string> {
   const path = joinPath(dataPath, GENESIS_FILE)
   if (existsSync(path) && genesisHashOf(readFileSync(path, 'utf8')) === hash) return path
-  const text = await waitFor('a member that gives the genesis; or give --genesis', runtime, () =>
+  const text = await waitFor('a member that serves the genesis (or pass --genesis)', runtime, () =>
     fetchGenesis(discoverChain(member.membership)?.genesis ?? hash, member.taskDeps),
   )
   await createDisk(dataPath).replace(GENESIS_FILE, utf8(text))
   return path
 }
 
-/** A client for development changes its state without a block, so a replica must keep none of it. */
+/**
+ * Returns the link addresses of the masters, preferring live ones. Masters of dev nodes are excluded: a dev
+ * node can change its state without a block, so a replica must not store that state.
+ */
 function mastersOf({ membership }: Member): string[] {
   const masters = membership.members().filter(({ record }) => record.role === 'master' && !record.isDevNode)
   const alive = masters.filter(({ health }) => health === 'alive')
@@ -190,8 +204,8 @@ async function waitFor<T>(
   look: () => T | undefined | Promise<T | undefined>,
 ): Promise<T> {
   const trouble = createProblemLog(log, {
-    message: 'this replica waits for the overlay',
-    resolved: 'the wait is over',
+    message: 'waiting for gossip discovery',
+    resolved: 'gossip discovery completed',
   })
   for (const sinceMs = clock.nowMs(); ; await clock.sleep(LOOK_EVERY_MS, scope.signal)) {
     const value = await look()

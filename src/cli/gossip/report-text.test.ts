@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { GossipReport } from '#gossip/inspect.ts'
 import { reportText } from './report-text.ts'
 
-test('an avoided name that no replica or master has is pointed out', () => {
+test('reportText lists names in the avoid setting that match no replica or master', () => {
   const common = { health: 'alive', hasResponded: true, silentSeconds: 0, gossip: 'unix:a' }
   const textWith = (avoid: string): string =>
     reportText({

@@ -1,4 +1,4 @@
-/** The output of `drover status --members` for people. */
+/** Formats the human-readable output of `drover status --members`. */
 import { columns } from '#cli/shared/options/shown.ts'
 import type { Bounded } from '#gossip/membership/query-results.ts'
 import { parseNames } from '#gossip/membership/settings.ts'
@@ -7,6 +7,7 @@ import type { GossipReport } from '#gossip/inspect.ts'
 
 const RANKS_SHOWN = 5
 
+/** Renders a gossip report as a table of members, followed by a summary of the cluster. */
 export function reportText({
   members,
   replicas: { head, load },

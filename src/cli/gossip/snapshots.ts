@@ -1,4 +1,4 @@
-/** A member names the snapshots that it can give on its card, and keeps that list true. */
+/** Announces the snapshots that a member can serve in its member record, and keeps that list up to date. */
 import type { Runtime } from '#cli/shared/runtime.ts'
 import type { Member } from '#gossip/member.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
@@ -6,14 +6,19 @@ import { type SnapshotOffer, OFFERS_MAX } from '#gossip/codec/facts.ts'
 
 const LOOK_EVERY_MS = 1_000
 
-/** @param isWhole false while chunks of the repository's snapshots are missing */
+/**
+ * Polls the repository in the background and announces the newest snapshot of each generation.
+ *
+ * @param isComplete returns false while chunks of the repository's snapshots are missing; nothing is
+ *   announced then
+ */
 export function offerSnapshots(
   { repository, isWhole }: { readonly repository: Repository; readonly isWhole: () => boolean },
   member: Pick<Member, 'announce'>,
   { clock, scope }: Pick<Runtime, 'clock' | 'scope'>,
 ): void {
   scope.spawn('offer snapshots', async (signal) => {
-    // A manifest has megabytes, so it is read only when the names change.
+    // A manifest can be megabytes in size, so read the manifests only when the listing changes.
     for (let offered: string | undefined = ''; ; await clock.sleep(LOOK_EVERY_MS, signal)) {
       const listed = isWhole() ? await collectFault([], repository.first.list('manifests')) : undefined
       const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()

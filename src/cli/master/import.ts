@@ -1,4 +1,7 @@
-/** `drover import`: imports a chain file into a store, and also into a feed if one is given. */
+/**
+ * `drover import`: executes and verifies the blocks of an RLP chain file and writes them to a store. With
+ * `--feed`, it also publishes them.
+ */
 import { availableParallelism } from 'node:os'
 import { MessageChannel } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/core.ts'
@@ -93,7 +96,7 @@ export const importCommand = defineCommand({
     if (path === undefined || more.length > 0)
       throw new Fault(
         'options/missing',
-        'drover import takes one chain file: drover import chain.rlp --genesis genesis.json',
+        'expected exactly one chain file, as in: drover import chain.rlp --genesis genesis.json',
       )
     installCommittedWasm()
     const genesis = readGenesis(values.genesisPath)
@@ -153,8 +156,10 @@ export const importCommand = defineCommand({
       process.send?.({ kind: 'ready', from: start.number }, undefined, undefined, () => {})
       const head = await importChain(parts, start, stop)
       const elapsedMs = performance.now() - startedMs
-      progress.end(last === undefined ? `nothing is new: head ${head.number}` : line(last, elapsedMs))
-      log.info(stop.aborted ? 'stopped' : 'imported', {
+      progress.end(
+        last === undefined ? `no new blocks to import: head is block ${head.number}` : line(last, elapsedMs),
+      )
+      log.info(stop.aborted ? 'import interrupted' : 'import complete', {
         head: head.number,
         hash: head.hash,
         blocks: last?.blocks ?? 0,

@@ -1,4 +1,8 @@
-/** `drover maintain`: runs a command that stalls an execution client, while another one serves and no other is stalled. */
+/**
+ * `drover maintain`: runs a command that takes an execution client out of service, such as a restart. It
+ * first acquires a maintenance lease from the client's master, which ensures that another client is serving
+ * and that no other is under maintenance.
+ */
 import { columns } from '#cli/shared/options/shown.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
@@ -64,15 +68,16 @@ const options = {
 } as const satisfies OptionTable
 
 const AGAIN_MS = 1_000
-/** Request timeout. It is generous, because beginning a maintenance waits for the feed. */
+/** Request timeout. It is generous because acquiring a lease waits for the feed. */
 const ANSWER_MS = 30_000
+/** How long to keep retrying while the master restarts. */
 const MASTER_BACK_MS = 120_000
 const SHELL_SIGNAL_CODE = 128
 
 interface Master {
-  /** Returns the master's answer or its refusal. */
+  /** Sends a maintenance request, and returns the master's result or its reason for rejecting it. */
   post(body: object): Promise<{ readonly ok: true; readonly value: Record<string, string> } | Refused>
-  /** @param lease tells the master that the work under this lease is still running */
+  /** Fetches the maintenance status. Passing `lease` also reports that the work under it is still running. */
   status(lease?: string): Promise<MaintenanceStatus>
 }
 
@@ -92,7 +97,7 @@ export const maintainCommand = defineCommand({
   ],
   options: { ...options, ...secretOptions },
   async run({ values, operands }) {
-    installCommittedWasm() // hashes of the proof
+    installCommittedWasm() // authentication needs its hash functions
     const master = openMaster(values.masterUrl, secretIn(values))
     if (values.status) {
       process.stdout.write(renderStatus(await master.status()))
@@ -104,7 +109,7 @@ export const maintainCommand = defineCommand({
       return
     }
     if (operands.length === 0)
-      throw new Fault('options/missing', 'what shall be done? drover maintain --master URL -- COMMAND')
+      throw new Fault('options/missing', 'no command to run; usage: drover maintain --master URL -- COMMAND')
     const { others, alarmAfterMs, override } = values
     const reason = values.reason ?? operands.join(' ').slice(0, 200)
     const lease = await begin(
@@ -117,13 +122,17 @@ export const maintainCommand = defineCommand({
   },
 })
 
-/** The lease. @throws Fault maintain/rejected, maintain/no-master */
+/**
+ * Requests a maintenance lease, retrying for up to `waitMs`, and returns its ID.
+ *
+ * @throws Fault maintain/rejected, maintain/no-master
+ */
 async function begin(master: Master, wish: object, waitMs: number): Promise<string> {
   const untilMs = performance.now() + waitMs
   for (let told = ''; ; ) {
     const answer = await master.post(wish).catch((error: unknown) => {
       if (faultCode(error) !== 'maintain/no-master') throw error
-      return error as Fault // it may be restarting; it revokes a lease whose holder never reports
+      return error as Fault // the master may be restarting; it revokes a lease whose holder never reports
     })
     const lease = !(answer instanceof Fault) && answer.ok ? answer.value['lease'] : undefined
     if (lease !== undefined) return lease
@@ -136,10 +145,10 @@ async function begin(master: Master, wish: object, waitMs: number): Promise<stri
 }
 
 function whyOf(answer: Awaited<ReturnType<Master['post']>>): string {
-  return answer.ok ? `the answer names no lease: ${JSON.stringify(answer.value)}` : answer.why
+  return answer.ok ? `master response contains no lease: ${JSON.stringify(answer.value)}` : answer.why
 }
 
-/** Runs the command and returns its exit code. Meanwhile it reports on the other clients. */
+/** Runs the command and returns its exit code. Meanwhile, it warns if no other client is serving. */
 async function carryOut(
   [command, ...args]: readonly string[],
   lease: string,
@@ -148,20 +157,20 @@ async function carryOut(
   const child = spawn(command as string, args, { stdio: 'inherit' })
   const { promise, resolve } = Promise.withResolvers<number>()
   child.once('error', (error) => {
-    process.stderr.write(`${command} was not started: ${error.message}\n`)
+    process.stderr.write(`cannot start ${command}: ${error.message}\n`)
     resolve(SHELL_SIGNAL_CODE - 1)
   })
   child.once('exit', (code, signal) => resolve(code ?? SHELL_SIGNAL_CODE + (signal === null ? 0 : 1)))
-  // A terminal's ctrl-C reaches the command, too; the lease must be given back after it.
+  // Ctrl-C on a terminal also reaches the command. This process must outlive it to release the lease.
   const ignore = (): void => {}
   process.on('SIGINT', ignore)
   let isOver = false
   let wasAlone = false
   const watch = (async () => {
     while (!isOver) {
-      const status = await master.status(lease).catch(() => undefined) // it may be restarted meanwhile
+      const status = await master.status(lease).catch(() => undefined) // the master may be restarting
       const isAlone = status?.open.some((one) => one.tooFewClients && one.lease === lease) === true
-      if (isAlone && !wasAlone) process.stderr.write('alarm: no other client serves now\n')
+      if (isAlone && !wasAlone) process.stderr.write('warning: no other execution client is serving\n')
       wasAlone = isAlone
       await Promise.race([promise, sleep(AGAIN_MS, undefined, { ref: false })])
     }
@@ -173,11 +182,12 @@ async function carryOut(
   return code
 }
 
+/** Ends the maintenance, and waits until the client serves again and the lease is closed. */
 async function end(lease: string, master: Master): Promise<void> {
   await untilThere(() => master.status(lease))
   const ended = await untilThere(() => master.post({ action: 'end', lease }))
   if (!ended.ok)
-    process.stderr.write(`${ended.why}: another operator has ended it, or the master was restarted\n`)
+    process.stderr.write(`${ended.why}: another operator released the lease, or the master restarted\n`)
   for (let told = false; ; told = true) {
     const status = await untilThere(() => master.status())
     if (!status.open.some((one) => one.lease === lease)) return
@@ -186,7 +196,11 @@ async function end(lease: string, master: Master): Promise<void> {
   }
 }
 
-/** Retries, because the maintenance may have restarted the master too. @throws Fault maintain/no-master */
+/**
+ * Retries a request, because the maintenance may have restarted the master too.
+ *
+ * @throws Fault maintain/no-master
+ */
 async function untilThere<T>(ask: () => Promise<T>): Promise<T> {
   for (const untilMs = performance.now() + MASTER_BACK_MS; ; ) {
     try {
@@ -205,7 +219,12 @@ function openMaster(url: string, secret: string | undefined): Master {
     try {
       response = await askMasterPort(place, { ...(body && { body }), secret, timeoutMs: ANSWER_MS })
     } catch (cause) {
-      throw new Fault('maintain/no-master', `no master answers at ${url}: ${messageOf(cause)}`, {}, { cause })
+      throw new Fault(
+        'maintain/no-master',
+        `cannot reach master at ${url}: ${messageOf(cause)}`,
+        {},
+        { cause },
+      )
     }
     if (response.status === 401)
       throw new Fault('maintain/no-master', `the master at ${url} ${secretRefused(secret)}`)
@@ -224,16 +243,23 @@ function openMaster(url: string, secret: string | undefined): Master {
       const response = await ask('', body)
       const { text } = response
       if (response.status !== 200 && response.status !== 409)
-        throw new Fault('maintain/no-master', `${url} answers ${response.status}: ${text.slice(0, 200)}`)
+        throw new Fault(
+          'maintain/no-master',
+          `${url} responded with HTTP ${response.status}: ${text.slice(0, 200)}`,
+        )
       const value = bodyOf(response) as Record<string, string>
       return response.status === 200 ? { ok: true, value } : { ok: false, why: value['error'] ?? 'rejected' }
     },
     async status(lease) {
       const response = await ask(lease === undefined ? '' : `?lease=${lease}`)
-      if (response.status !== 200) throw new Fault('maintain/no-master', `${url} answers ${response.status}`)
+      if (response.status !== 200)
+        throw new Fault('maintain/no-master', `${url} responded with HTTP ${response.status}`)
       const status = bodyOf(response) as MaintenanceStatus
       if (!status.ready)
-        throw new Fault('maintain/no-master', `the master at ${url} has not read the feed to its end yet`)
+        throw new Fault(
+          'maintain/no-master',
+          `the master at ${url} is still catching up with the feed: try again shortly`,
+        )
       return status
     },
   }

@@ -1,4 +1,7 @@
-/** `drover master`: one process with a follower (this thread) and an executor thread. */
+/**
+ * `drover master`: wires up a master process. The main thread follows the execution client, publishes to the
+ * feed and serves the link. An executor thread executes and verifies blocks.
+ */
 import { readFileSync } from 'node:fs'
 import { MessageChannel } from 'node:worker_threads'
 import { clientIdIn, hostOf, socketsByAddress } from '#cli/shared/client-address.ts'
@@ -95,7 +98,7 @@ export const masterCommand = defineCommand({
       })
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const place of values.snapshots) kindOfPlace(place)
-    openerFor(0n) // refuses wrong options now; the chain's id may come from the client only
+    openerFor(0n) // validates the feed options early; the chain ID may only be known from the client
     const join = joinerFor(values, runtime)
     const member = join && masterMember(values, join, runtime)
     await runService(runtime, async () => {
@@ -108,7 +111,8 @@ export const masterCommand = defineCommand({
       const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
         createExecutionClient({ ...clientAt, timeoutMs }, { ...clientDeps, log: to })
       const client = watchClient(connect(), clock)
-      // Over HTTP no call waits for the bytes of another.
+      // Large responses get their own connection, so that they do not block other calls. HTTP does not need
+      // one.
       const heavy = genesis === undefined && !isHttp ? connect() : undefined
       const connectBriefly = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
       const brief = createBestEffortCalls(connectBriefly, { isPersistent: !isHttp, clock })
@@ -151,7 +155,8 @@ export const masterCommand = defineCommand({
           transfer: [channel.port2, meterPort],
         })
       }
-      // With snapshots it waits for the feed, which says whether the store must be restored first.
+      // With snapshots, the executor starts only once the feed is open, because the feed determines whether
+      // the store must be restored first.
       let isRestored = values.snapshots.length === 0
       if (isRestored) await startExecutor()
       requireSecretUnlessLocal(values.link, secret, 'link')
@@ -173,7 +178,7 @@ export const masterCommand = defineCommand({
         },
         {
           client,
-          // Only a master with a store can make all payloads for a client that lags.
+          // Only a master with a store can build all payloads for a lagging client.
           engine: genesis && engine,
           executor: createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
           source:
@@ -207,7 +212,7 @@ export const masterCommand = defineCommand({
       const pending = createPendingSource(
         createPendingListener({ ...clientAt, timeoutMs: values.clientTimeoutMs }, { ...clientDeps, client }),
         { clock, metrics },
-        (task) => scope.spawn('hear pending transactions', task),
+        (task) => scope.spawn('receive pending transactions', task),
       )
       startMasterLink(
         { id: values.id, link: values.link, secret },
@@ -225,26 +230,28 @@ export const masterCommand = defineCommand({
         scope,
       )
       if (member !== undefined)
-        scope.spawn('be a member', (signal) => member.run(follower.statusSource, signal))
-      if (heavy !== undefined) scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
+        scope.spawn('run gossip member', (signal) => member.run(follower.statusSource, signal))
+      if (heavy !== undefined) scope.spawn('fetch witnesses', (signal) => heavy.run(() => {}, signal))
       scope.spawn('follow the client', (signal) => follower.run(signal))
       const url = urlOf(listener)
-      log.info('standing beside its client', { client: redactUrl(values.clientUrl), http: url })
+      log.info('master started', { client: redactUrl(values.clientUrl), http: url })
       return { http: url }
     })
   },
 })
 
-/** @throws Fault options/invalid */
+/** Rejects `--trie` for a master that has no genesis file. @throws Fault options/invalid */
 function refuseTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
   if (trie)
     throw new Fault(
       'options/invalid',
-      '--trie needs a store that begins at the genesis: add --genesis FILE, or leave --trie out',
+      '--trie requires a store that starts at genesis: add --genesis FILE, or remove --trie',
     )
 }
 
-/** @throws Fault master/engine-secret */
+/**
+ * Creates the Engine API client, or returns undefined without `--engine`. @throws Fault master/engine-secret
+ */
 function engineIn(
   values: Pick<MasterOptions, 'engineUrl' | 'engineJwtPath' | 'clientTimeoutMs'>,
   deps: Parameters<typeof createEngineClient>[1],
@@ -257,14 +264,22 @@ function engineIn(
     const token = (issuedAtSeconds: number): string => jsonWebToken(secret, issuedAtSeconds)
     return createEngineClient({ url, token, timeoutMs }, deps)
   }
-  const what = path === undefined ? 'give --engine-jwt FILE' : `${path} has ${text.length} characters`
-  throw new Fault('master/engine-secret', `--engine needs the client's JWT secret, 64 hex digits: ${what}`)
+  const what = path === undefined ? 'set --engine-jwt FILE' : `${path} has ${text.length} characters`
+  throw new Fault(
+    'master/engine-secret',
+    `--engine requires the client's JWT secret (64 hex digits): ${what}`,
+  )
 }
 
 function readSecret(path: string): string {
   try {
     return readFileSync(path, 'utf8').trim()
   } catch (cause) {
-    throw new Fault('master/engine-secret', `${path} cannot be read: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault(
+      'master/engine-secret',
+      `cannot read JWT secret file ${path}: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
   }
 }

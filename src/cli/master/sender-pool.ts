@@ -11,10 +11,11 @@ import type { Scope } from '#lib/scope.ts'
 import { startThread } from '#cli/shared/worker.ts'
 
 export interface SenderPool {
-  /** n × 20 bytes; undefined if a signature is invalid. */
+  /** Returns the concatenated 20-byte sender addresses, or undefined if a signature is invalid. */
   recover(transactions: SenderlessBlock['transactions'], fork: Fork): Promise<Uint8Array | undefined>
 }
 
+/** Starts `threads` worker threads, which take blocks round-robin and stop with the scope. */
 export async function startSenderPool(threads: number, scope: Scope): Promise<SenderPool> {
   const waiting = new Map<number, (senders: Uint8Array | undefined) => void>()
   const mailboxes = await Promise.all(

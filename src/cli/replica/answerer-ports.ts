@@ -1,9 +1,15 @@
-/** The message ports between a thread that stays and the answer threads, which come and go. */
+/**
+ * Manages the message ports between a long-lived thread (the applier or state sync) and the RPC threads,
+ * which can be replaced at any time.
+ */
 import type { MessagePort } from 'node:worker_threads'
 import type { Scope } from '#lib/scope.ts'
 import type { ThreadOrder } from '#cli/shared/worker.ts'
 
-/** Returns the handler of a thread's orders. It passes each port to `take`, and closes all with the scope. */
+/**
+ * Returns a command handler that passes the port of each new RPC thread to `onPort`. All ports are closed
+ * with the scope.
+ */
 export function takeAnswerers(take: (port: MessagePort) => void, scope: Scope): (order: ThreadOrder) => void {
   const ports = new Set<MessagePort>()
   // Open message ports would keep the thread alive.

@@ -1,4 +1,7 @@
-/** `drover check`: is a store's state what its block's header says? */
+/**
+ * `drover check`: recomputes the state root of a stopped store from its flat state, and compares it with the
+ * block header.
+ */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Header } from '#chain/header/header.ts'
@@ -46,7 +49,7 @@ export const checkCommand = defineCommand({
     if (!existsSync(path))
       throw new Fault(
         'check/empty',
-        `${values.dataPath} has no store: give the --datadir of a replica. Those of \`drover dev\` are r1, r2, … in its folder`,
+        `no store in ${values.dataPath}: set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
       )
     await using scope = openScope('check')
     const kv = openLmdb({ path, mode: 'writer', durable: true })
@@ -54,9 +57,9 @@ export const checkCommand = defineCommand({
     const copy = openCopyReads(values, scope)
     const store = openStore(kv, { compress: createZstd(), copy })
     if (store.identity() === undefined)
-      throw new Fault('check/empty', `the store in ${values.dataPath} has not been filled yet`)
+      throw new Fault('check/empty', `the store in ${values.dataPath} is still empty`)
     if (store.identity()?.holds === 'index')
-      throw new Fault('store/part', 'a store of --serve index has no state to check')
+      throw new Fault('store/part', 'nothing to check: a replica with --serve index stores no state')
     if (!store.hasPartialState()) store.flushDiffLayers()
     const progress = startProgress(process.stderr)
     const startedMs = performance.now()
@@ -74,7 +77,7 @@ export const checkCommand = defineCommand({
   },
 })
 
-/** For a store that stands on a snapshot. @throws Fault snapshot/* */
+/** Checks a store whose base layer is a snapshot. @throws Fault snapshot/* */
 async function checkOnChunks(
   store: Store,
   deps: Omit<StateDeps, 'copy' | 'step'>,
@@ -99,12 +102,12 @@ function report(verdict: CheckResult, seconds: number): void {
     const { what, expected, computed } = verdict
     throw new Fault(
       'check/mismatch',
-      `the store is not what it says: ${what} is ${expected}, and the flat state gives ${computed}. Remove its folder, it is filled again`,
+      `store is inconsistent: ${what} is ${expected}, but the flat state yields ${computed}; delete the data directory to resync`,
       { what, expected, computed },
     )
   }
   const { block, root, accounts, slots } = verdict
   process.stdout.write(
-    `block ${block}: ${accounts} accounts and ${slots} slots have the state root of the header, ${toHex(root)} (${seconds.toFixed(1)} s)\n`,
+    `block ${block}: ${accounts} accounts and ${slots} slots match the header's state root ${toHex(root)} (${seconds.toFixed(1)} s)\n`,
   )
 }

@@ -1,6 +1,7 @@
 /**
- * State from before the feed, for a replica that attached to a running client. The main thread asks masters
- * for the keys that other threads missed. It is the only writer of the base (`base` in the data folder).
+ * Fetches missing state on demand, for a replica whose feed was attached to a running node and so lacks the
+ * state from before the start block. The main thread requests the keys that other threads missed from
+ * masters. It is the only writer of the base store (`base` in the data directory).
  */
 import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -16,25 +17,29 @@ import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-suppl
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
 
-/** Answers of masters are collected in these. */
+/** Size and number of the pooled buffers that hold responses from masters. */
 const CHUNK_BYTES = 65_536
 const CHUNKS_MAX = 64
 
 export interface ColdState {
-  /** A port on which one thread reports missing keys. The thread closes it. */
+  /** Creates a port on which one thread reports missing keys. That thread must close it. */
   connect(): MessagePort
-  /** For one trace, which waits for what it misses. */
+  /** Creates the state supplier for one trace, which waits for the state that it is missing. */
   readonly supply: () => StateSupplier
 }
 
-/** Undefined without `--masters`: then a gateway asks a master each time. */
+/**
+ * Opens the base store and starts fetching missing keys into it.
+ *
+ * @returns undefined without `--masters`. Gateways then forward every such call to a master.
+ */
 export function startColdState(
   replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters'>,
   { clock, log, meter, random, scope, secret, transport }: Runtime,
   mastersNow = (): readonly string[] => replica.masters,
 ): ColdState | undefined {
   if (replica.masters.length === 0) return undefined
-  // After a crash of the machine it begins empty: calls fill it again.
+  // Not durable: after a machine crash the store starts empty, and calls refill it.
   const kv = openRefillable({ path: basePath(replica), mode: 'writer', durable: false })
   scope.defer(() => kv.close())
   const ask = createMasterClient(
@@ -70,7 +75,7 @@ export function startColdState(
   }
 }
 
-/** For the other threads, once the main thread has opened it. */
+/** Opens the base store read-only for a worker thread. The main thread must have opened it first. */
 export function openBaseReads(
   replica: Pick<ReplicaOptions, 'dataPath'>,
   defer: (close: () => Promise<void>) => void,

@@ -1,4 +1,4 @@
-/** `drover drain`: a replica ends, or renews its answer threads, and no request fails. */
+/** `drover drain`: stops a running replica, or restarts its RPC threads, without failing any request. */
 import { sendOrder } from './replica-orders.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
@@ -26,6 +26,6 @@ export const drainCommand = defineCommand({
   options,
   async run({ values }) {
     await sendOrder(values.dataPath, values.threadsOnly ? 'renew' : 'drain')
-    process.stdout.write(values.threadsOnly ? 'the answer threads are new\n' : 'the replica has ended\n')
+    process.stdout.write(values.threadsOnly ? 'RPC threads restarted\n' : 'replica stopped\n')
   },
 })

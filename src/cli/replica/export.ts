@@ -1,4 +1,4 @@
-/** `drover export`: the blocks of a store as a chain file. */
+/** `drover export`: writes a store's blocks to an RLP chain file, in the format of `geth export`. */
 import { basename, dirname, join } from 'node:path'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
@@ -14,7 +14,7 @@ import { openStore } from '#store/open-store.ts'
 import type { Store } from '#store/store.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 
-/** Blocks that are read from one snapshot and written together. */
+/** Number of blocks that are read from one store snapshot and written together. */
 const BLOCKS_AT_ONCE = 64
 
 const options = {
@@ -40,7 +40,7 @@ export const exportCommand = defineCommand({
     if (path === undefined || more.length > 0)
       throw new Fault(
         'options/missing',
-        'drover export takes one file to write: drover export chain.rlp --datadir ./r1',
+        'expected exactly one output file, as in: drover export chain.rlp --datadir ./r1',
       )
     installCommittedWasm()
     const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'reader', durable: false })
@@ -48,7 +48,10 @@ export const exportCommand = defineCommand({
     try {
       const store = openStore(kv, { compress: createZstd() })
       if (store.identity()?.holds === 'state')
-        throw new Fault('store/part', 'a store of --serve state has no transactions: export another one')
+        throw new Fault(
+          'store/part',
+          'cannot export blocks: a replica with --serve state stores no transactions; use another store',
+        )
       const { first, head } = reach(store)
       const to = Math.min(values.to ?? head, head)
       const whole = await lastIn(file, store)
@@ -69,7 +72,7 @@ export const exportCommand = defineCommand({
         )
       }
       await file.sync()
-      progress.end(`${path} holds the blocks up to ${Math.max(to, from - 1)}`)
+      progress.end(`exported blocks up to ${Math.max(to, from - 1)} to ${path}`)
     } finally {
       await file.close()
       await kv.close()
@@ -93,9 +96,13 @@ function read(store: Store, from: number, to: number): Uint8Array[] {
     for (let number = from; number <= to; number++) {
       const block = snapshot.block(number)
       if (block === undefined)
-        throw new Fault('export/reorg', `block ${number} left the chain while it was written: run it again`, {
-          number,
-        })
+        throw new Fault(
+          'export/reorg',
+          `block ${number} was removed by a reorg during the export: run the command again`,
+          {
+            number,
+          },
+        )
       blocks.push(encodeBlock(block))
     }
     return blocks
@@ -105,7 +112,8 @@ function read(store: Store, from: number, to: number): Uint8Array[] {
 }
 
 /**
- * The last block that the file shares with the store, and its end offset. The rest of the file is rewritten.
+ * Finds the last block that the file has in common with the store, and the offset at which it ends. The
+ * export resumes there and overwrites the rest.
  */
 async function lastIn(
   file: DiskFile,
@@ -126,7 +134,7 @@ async function lastIn(
   if (last.number === undefined && (await file.size()) > 0)
     throw new Fault(
       'export/foreign',
-      'the file holds something else than blocks of this store: give another name',
+      'the output file exists and does not contain blocks of this store: choose another file name',
     )
   return last
 }

@@ -1,4 +1,7 @@
-/** A replica's store, as its answer threads and its compute threads read it. Both must give the same answers. */
+/**
+ * Opens a replica's store read-only. RPC threads and compute threads share this code, so that both see the
+ * same state and return the same results.
+ */
 import { join } from 'node:path'
 import { openChunkReads } from '#cli/snapshot/support/places.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -11,8 +14,10 @@ import { openBaseReads } from './cold-state.ts'
 import { openCopyReads } from './state-copy.ts'
 
 /**
- * Returns the function that opens the store, once the applier has created it. The scope closes it.
- * @param hasBase the replica asks masters for state from before its feed
+ * Returns a function that opens the store. Call it once the applier has created the store, which is then
+ * closed with the scope.
+ *
+ * @param hasBase whether the replica fetches missing state from masters into a base store
  */
 export function storeOpener(
   options: ReplicaOptions & RepositoryOptions,

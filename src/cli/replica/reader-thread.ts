@@ -17,22 +17,27 @@ import { type RestartDeps, withRestarts } from '#replica/sync/read-ahead/restart
 import { openThread } from '#cli/shared/worker.ts'
 
 /**
- * Two are enough: while they work, the applier needs only a quarter of a core. While the applier writes
- * state, they fill the read-ahead buffer.
+ * Two readers are enough: while they work, the applier needs only a quarter of a CPU core, and while the
+ * applier writes state, they fill the read-ahead buffer.
  */
 const READERS_MAX = 2
-/** Read-ahead bytes for each thread, about the size of its heap. With less, one thread is enough. */
+/** Minimum read-ahead bytes per thread, about the size of its heap. With less, one thread is enough. */
 const READER_BYTES_MIN = 24_000_000
 /**
- * Limits of the young generation. In a small one, a frame's objects live through two collections, and then
- * need a full one. A large one costs about twice its size, because used arrays wait for its collection.
+ * Bounds on the size of V8's young generation. If it is too small, a frame's objects survive two minor
+ * collections and then need a full one. A large one costs about twice its size, because dead array buffers
+ * are freed only when it is collected.
  */
 const YOUNG_MB = { least: 8, most: 48 }
-/** Bytes that all readers may read ahead, for each MB of a young generation. */
+/** Total read-ahead bytes per MB of young generation. */
 const AHEAD_BYTES_A_YOUNG_MB = 5_000_000
-/** Records that one thread reads before it is the next thread's turn: a few MB on a busy chain. */
+/** Consecutive records that each thread reads in its turn: a few MB on a busy chain. */
 const RUN_RECORDS = 128
 
+/**
+ * Returns a function that starts reader threads for a range of the feed, and restarts them if they stop
+ * early.
+ */
 export function readerStarter(
   options: ReaderThreadData['options'],
   chainId: bigint,
@@ -74,6 +79,6 @@ function startOne(
     thread.kill()
     await thread.gone
   }
-  // News that the thread sent before its end has arrived by then, or the records are read again.
+  // Batches that the thread sent before it exited have arrived by then, or else their records are read again.
   return connectReader(createMailbox<ReaderAck, ReaderBatch>(port1), { ended: thread.gone, end }, signal)
 }

@@ -1,7 +1,7 @@
 /**
- * Orders to a running replica, without an open port. The sender writes the order to a file beside the store
- * and sends SIGUSR2, so it needs the right to signal the process. A lock file there names the process. So an
- * order never reaches another process that reuses the pid.
+ * Sends admin commands to a running replica without opening a port. The sender writes the command to a file
+ * in the data directory and sends SIGUSR2, so it needs permission to signal the process. The pid comes from a
+ * lock file that the replica holds, so the signal never reaches another process that has reused the pid.
  */
 import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,17 +11,17 @@ import { lockHolderPid, lockFile } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
 
 export const REPLICA_ORDERS = ['drain', 'renew'] as const
-/** `drain`: finish all requests, take no new ones, end. `renew`: replace the answer threads with new ones. */
+/** `drain`: stop accepting requests, finish the open ones, and exit. `renew`: restart the RPC threads. */
 export type ReplicaOrder = (typeof REPLICA_ORDERS)[number]
 
 const SIGNAL = 'SIGUSR2'
-/** Longer than the longest order: notice, drain and stop. */
+/** Longer than the slowest command takes: the drain notice, the drain itself and the shutdown. */
 const DONE_WITHIN_MS = 120_000
 const LOOK_EVERY_MS = 50
-/** Prefix of the order file's content after a failure. */
+/** If a command fails, the replica overwrites the command file with this prefix and the error. */
 const FAILED = 'failed: '
 
-/** Carries out orders, one at a time, until the process ends. The data folder must exist. */
+/** Executes incoming commands one at a time until the process exits. The data directory must exist. */
 export function takeOrders(
   dataPath: string,
   carryOut: (order: ReplicaOrder) => Promise<void>,
@@ -31,25 +31,27 @@ export function takeOrders(
   let last = Promise.resolve()
   const take = async (): Promise<void> => {
     const order = REPLICA_ORDERS.find((one) => one === readOrder(file))
-    if (order === undefined) return log.warn('ignored a signal without an order', { signal: SIGNAL, file })
-    log.info('received an order', { order })
+    if (order === undefined)
+      return log.warn('ignoring signal: no admin command is pending', { signal: SIGNAL, file })
+    log.info('received admin command', { command: order })
     try {
       await carryOut(order)
       rmSync(file, { force: true })
     } catch (error) {
-      log.error('an order failed', { order, error: messageOf(error) })
+      log.error('admin command failed', { command: order, error: messageOf(error) })
       writeFileSync(file, FAILED + messageOf(error))
     }
   }
-  rmSync(file, { force: true }) // an order to an earlier process
-  // Never removed: without a handler the signal would end the process.
+  rmSync(file, { force: true }) // discards a command that was meant for an earlier process
+  // The handler is never removed, because the signal would otherwise terminate the process.
   process.on(SIGNAL, () => void (last = last.then(take)))
   const release = lockFile(lockPath(dataPath))
   process.once('exit', release)
 }
 
 /**
- * Resolves when the replica has carried out the order.
+ * Sends a command to the replica that runs on `dataPath`, and waits until it has been executed.
+ *
  * @throws Fault drain/no-replica, drain/failed, drain/timeout
  */
 export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<void> {
@@ -57,7 +59,7 @@ export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<
   if (pid === undefined)
     throw new Fault(
       'drain/no-replica',
-      `no replica runs on ${dataPath}: give the folder that it was started with (--datadir)`,
+      `no replica is running on ${dataPath}: use the --datadir that the replica was started with`,
       { dataPath },
     )
   const file = orderFile(dataPath)
@@ -66,7 +68,7 @@ export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<
     renameSync(`${file}.new`, file)
     process.kill(pid, SIGNAL)
   } catch (cause) {
-    const message = `the replica (pid ${pid}) cannot be reached: ${messageOf(cause)}. Run this command as the replica's user`
+    const message = `cannot signal the replica (pid ${pid}): ${messageOf(cause)}; run this command as the replica's user`
     throw new Fault('drain/failed', message, { pid }, { cause })
   }
   for (const end = performance.now() + DONE_WITHIN_MS; performance.now() < end; await sleep(LOOK_EVERY_MS)) {
@@ -74,19 +76,23 @@ export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<
     const left = readOrder(file)
     if (left?.startsWith(FAILED)) {
       rmSync(file, { force: true })
-      throw new Fault('drain/failed', `the replica reports: ${left.slice(FAILED.length)}`, { pid })
+      throw new Fault('drain/failed', `the replica reported an error: ${left.slice(FAILED.length)}`, { pid })
     }
     if (order === 'drain' ? isGone : left === undefined) return
     if (isGone)
       throw new Fault(
         'drain/failed',
-        `the replica (pid ${pid}) ended before it finished the order; see its log`,
+        `the replica (pid ${pid}) exited before completing the command; see its log`,
         { pid },
       )
   }
-  throw new Fault('drain/timeout', `the replica (pid ${pid}) did not finish the order in time; see its log`, {
-    pid,
-  })
+  throw new Fault(
+    'drain/timeout',
+    `timed out waiting for the replica (pid ${pid}) to complete the command; see its log`,
+    {
+      pid,
+    },
+  )
 }
 
 function readOrder(file: string): string | undefined {

@@ -1,8 +1,9 @@
 /**
- * Starts and connects the threads of one replica: the applier, the copier, the compute threads and the answer threads.
- * Each answer thread has its own link, a mailbox to the applier, one to the queue of heavy calls, and a
- * port for its metrics. When an answer thread is replaced in order, it keeps answering until its successor
- * listens on the same port, so no request is refused.
+ * Starts and connects the threads of a replica: the applier, state sync, compute and RPC threads.
+ *
+ * Each RPC thread has its own link, a mailbox to the applier, a mailbox to the compute queue, and a port for
+ * its metrics. During a graceful restart, an RPC thread keeps serving until its successor listens on the same
+ * port, so no request is rejected.
  */
 import { availableParallelism } from 'node:os'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -34,9 +35,12 @@ import { usesSnapshots } from '#cli/snapshot/support/places.ts'
 
 const ANSWER_THREADS_MAX = 8
 const COMPUTER_HEAP_MB = 512
-/** V8 would grow it to 64 MB during long answers, and keep the buffers of dead objects until it is full. */
+/**
+ * V8 would grow the young generation to 64 MB during large responses, and keep the buffers of dead objects
+ * until it is full.
+ */
 const COMPUTER_YOUNG_MB = 3
-/** Room for the leaves of a page. V8 would take four times as much. */
+/** Enough for one page of state leaves. V8 would use four times as much. */
 const COPIER_YOUNG_MB = 48
 
 export interface ReplicaThreadsOptions {
@@ -49,19 +53,20 @@ export interface ReplicaThreadsOptions {
 }
 
 export interface ReplicaThreads {
-  /** Finishes all requests, takes no new ones, and ends all answer threads. */
+  /** Stops accepting requests, finishes the open ones, and stops all RPC threads. */
   drain(noticeMs: number): Promise<void>
-  /** Replaces the answer threads with new ones, one at a time. @throws Fault replica/port-not-shared */
+  /** Restarts the RPC threads one at a time. @throws Fault replica/port-not-shared */
   renew(): Promise<void>
 }
 
-/** Resolves when all threads have started. */
+/** Starts all threads of a replica, and resolves once they are running. They stop with the scope. */
 export async function startReplicaThreads(
   options: ReplicaThreadsOptions,
   { log, clock, meter, scope }: Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'>,
 ): Promise<ReplicaThreads> {
   const deps = { clock, log, restarts: countRestarts(clock) }
-  // Users' heavy calls run there: one that needs too much memory must not end the process, however often it comes.
+  // Compute threads are restarted indefinitely. They run callers' heavy calls, and a call that runs out of
+  // memory must not bring down the process, however often it is repeated.
   const patiently = { clock, log, restarts: countRestarts(clock, Number.POSITIVE_INFINITY) }
   const { replica, sharedStatus } = options
   const streams = options.port.canShare ? rpcThreads(replica) : 1
@@ -69,8 +74,8 @@ export async function startReplicaThreads(
   emptyTraceSpools(replica)
   const pool = createPool(scope)
 
-  // All threads start in parallel, which takes a third of the time. But the writer must open the store first
-  // (store/lmdb), so the others wait for its message.
+  // All threads start in parallel, which cuts the startup time to a third. LMDB's writer must open the store
+  // first (store/lmdb), so the other threads wait for its message.
   const data = { options: replica, sharedStatus, memory: options.memory }
   const holdWriter = (plan: Omit<ThreadPlan, 'data'>, copierPort?: MessagePort): Thread => {
     const meterPort = meter.connectThread()
@@ -93,7 +98,7 @@ export async function startReplicaThreads(
     { name: 'applier', entry: threadFile('applier') },
     copier && takesState ? portTo(copier) : undefined,
   )
-  await copier?.started // the writer of the copy
+  await copier?.started // it is the writer of the synced state, and must open it first
 
   const beginComputer = (): Promise<Thread> =>
     pool.begin(() => computerPlan(options, queue, meter.connectThread()))
@@ -113,7 +118,7 @@ export async function startReplicaThreads(
     openThreadSlot(`rpc ${slot}`, () => begin(slot, true), deps, scope),
   )
   const computing = Array.from({ length: replica.computeThreads }, (_, i) =>
-    openThreadSlot(`computer ${i}`, beginComputer, patiently, scope),
+    openThreadSlot(`compute ${i}`, beginComputer, patiently, scope),
   )
   const [slots] = await Promise.all([Promise.all(answering), applier.started, ...computing])
   return {
@@ -126,30 +131,30 @@ export async function startReplicaThreads(
       if (!options.port.canShare)
         throw new Fault(
           'replica/port-not-shared',
-          'this system cannot share a port between threads: restart the process',
+          'cannot restart RPC threads: this platform cannot share a port between threads; restart the process instead',
         )
       for (const [index, slot] of slots.entries()) {
         await renewOne(slot, () => begin(index, false))
-        log.info('an answer thread was replaced', { slot: index })
+        log.info('restarted RPC thread', { slot: index })
       }
     },
   }
 }
 
-/** For a new thread that asks this one. */
+/** Creates a channel to `thread`, and returns the end for a new thread that will send it requests. */
 function portTo(thread: Thread): MessagePort {
   const { port1, port2 } = new MessageChannel()
   thread.order({ kind: 'addRpcThread', port: port1 }, [port1])
   return port2
 }
 
-/** The new thread answers before the old one stops. The old one finishes its requests. */
+/** Replaces one RPC thread. The new thread starts serving before the old one drains. */
 async function renewOne(slot: ThreadSlot, begin: () => Promise<Thread>): Promise<void> {
   const old = slot.thread()
   const young = await begin()
   slot.put(young)
   old.order({ kind: 'drain', noticeMs: 0 })
-  await Promise.race([old.heard('linkLeft'), old.gone])
+  await Promise.race([old.heard('linkReleased'), old.gone])
   young.order({ kind: 'openLink' })
   await old.gone
 }
@@ -157,11 +162,11 @@ async function renewOne(slot: ThreadSlot, begin: () => Promise<Thread>): Promise
 interface Planned extends ThreadPlan {
   /** Called when the thread has started. */
   readonly started?: (thread: Thread) => void
-  /** Called when the thread has ended. */
+  /** Called when the thread has exited. */
   readonly gone: () => void
 }
 
-/** Tracks the running threads and ends them with the scope. */
+/** Tracks the running threads and stops them with the scope. */
 function createPool(scope: Scope) {
   const alive = new Set<Thread>()
   scope.defer(async () => {
@@ -170,7 +175,7 @@ function createPool(scope: Scope) {
   })
   return {
     async begin(plan: () => Planned): Promise<Thread> {
-      scope.signal.throwIfAborted() // a closing scope would not end a new thread
+      scope.signal.throwIfAborted() // a scope that is already closing would not stop a new thread
       const planned = plan()
       const thread = openThread(planned)
       alive.add(thread)

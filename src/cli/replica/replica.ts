@@ -1,4 +1,7 @@
-/** `drover replica`: one process with an applier thread and answer threads. */
+/**
+ * `drover replica`: validates the options and starts a replica process, in which an applier thread follows
+ * the feed and RPC threads serve JSON-RPC.
+ */
 import { configIn } from '#cli/shared/genesis-path.ts'
 import { chainIn, feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
@@ -39,9 +42,12 @@ import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/snapshot/suppor
 import { baseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 
-/** Mostly for the sync of the store, without which a reboot loses it. */
+/** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
-/** Optimising and marking can wait a few milliseconds. A new block and a request cannot. */
+/**
+ * Nice value of V8's helper threads. JIT compilation and GC marking can wait a few milliseconds; blocks and
+ * requests cannot.
+ */
 const HELPERS_NICE = 10
 
 export const replicaCommand = defineCommand({
@@ -109,7 +115,9 @@ export const replicaCommand = defineCommand({
       scope.defer(() => claim.release())
       await checkLinkIsFree(values.link, runtime.transport)
       if (!claim.canShare)
-        log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
+        log.warn('this platform cannot share a port between threads: using a single RPC thread', {
+          port: claim.port,
+        })
       const joined = join && (await joinAsReplica(values, { join, sharedStatus }, runtime))
       const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
       if (
@@ -135,7 +143,7 @@ export const replicaCommand = defineCommand({
         },
         runtime,
       )
-      collectLessOften(processMemory) // not before the threads load: a flag invalidates the compile cache
+      collectLessOften(processMemory) // only after the threads have loaded, because a V8 flag invalidates the compile cache
       void lowerPriority(V8_HELPERS, HELPERS_NICE)
       const carryOut = async (order: ReplicaOrder): Promise<void> => {
         if (order === 'renew') return threads.renew()
@@ -149,7 +157,7 @@ export const replicaCommand = defineCommand({
   },
 })
 
-/** @throws Fault options/invalid where an option needs a part that the replica does not hold */
+/** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
 function checkPart(values: ReplicaOptions & StateSyncOptions & BackfillOptions): void {
   const { holds } = servingOf(values)
   const given = {
@@ -159,13 +167,15 @@ function checkPart(values: ReplicaOptions & StateSyncOptions & BackfillOptions):
   }[holds]
   const [flag] = Object.entries(given).find(([, isGiven]) => isGiven) ?? []
   if (flag !== undefined)
-    throw new Fault(
-      'options/invalid',
-      `--${flag} needs more than --serve ${holds} holds: leave one of the two out`,
-    )
+    throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)
 }
 
-/** Checked here too, so that a wrong file or feed is one clear line and not a thread's failure. @throws Fault options/* */
+/**
+ * Validates the options on the main thread, so that a wrong file or feed is reported in one clear line and
+ * not as a thread failure.
+ *
+ * @throws Fault options/*
+ */
 function checked<V extends ReplicaOptions & StateSyncOptions & BackfillOptions & FeedSettings>(
   values: V,
 ): V & { readonly feed: string } {
@@ -181,7 +191,7 @@ function checked<V extends ReplicaOptions & StateSyncOptions & BackfillOptions &
   if (parseBackfillBlocks(values) > 0 && values.masters.length === 0)
     throw new Fault(
       'options/invalid',
-      '--block-history takes its blocks through masters: give their link addresses with --masters',
+      '--block-history fetches blocks through masters: set their link addresses with --masters',
     )
   return { ...values, feed }
 }

@@ -17,7 +17,11 @@ export function copyPath({ dataPath }: Place): string {
   return join(dataPath, 'synced-state')
 }
 
-/** Whether the replica needs a copier. @throws Fault options/invalid, peer/address */
+/**
+ * Validates the state sync options, and returns whether they enable state sync.
+ *
+ * @throws Fault options/invalid, peer/address
+ */
 export function wantsCopier({
   stateSync,
   stateSyncEnode,
@@ -25,19 +29,21 @@ export function wantsCopier({
   masters,
 }: StateSyncOptions & ReplicaOptions): boolean {
   if (stateSyncEnode !== undefined && !stateSync)
-    throw new Fault('options/invalid', '--state-sync-enode needs --state-sync')
+    throw new Fault('options/invalid', '--state-sync-enode requires --state-sync')
   if (stateSyncEnode !== undefined) parseEnode(stateSyncEnode)
   else if (stateSync && masters.length === 0)
     throw new Fault(
       'options/invalid',
-      '--state-sync needs a way to the execution client: add --masters or --state-sync-enode',
+      '--state-sync needs to reach an execution client: add --masters or --state-sync-enode',
     )
   return stateSync || stateFrom.length > 0
 }
 
 /**
- * A copy takes hours, so it is durable. Its keys are hashes, so the system does not read ahead in it.
- * @throws Fault state-sync/format, and those of openLmdb
+ * Opens the database of synced state until the scope closes. It is durable because a sync takes hours, and OS
+ * read-ahead is off because its keys are hashes.
+ *
+ * @throws Fault state-sync/format, and the faults of `openLmdb`
  */
 export function openCopy(place: Place, mode: 'writer' | 'reader', scope: Pick<Scope, 'defer'>): KeyValue {
   const kv = openLmdb({ path: copyPath(place), mode, durable: true, cacheBytes: 0 })
@@ -46,7 +52,12 @@ export function openCopy(place: Place, mode: 'writer' | 'reader', scope: Pick<Sc
   return kv
 }
 
-/** For the other threads, once the copier has started. A copy is also read where no option asks for one. */
+/**
+ * Opens the synced state read-only, even if state sync is no longer enabled. In a replica, call it after the
+ * state sync thread has started.
+ *
+ * @returns undefined if the database does not exist
+ */
 export function openCopyReads(place: Place, scope: Pick<Scope, 'defer'>): KeyValue | undefined {
   return existsSync(dataFile(copyPath(place))) ? openCopy(place, 'reader', scope) : undefined
 }

@@ -11,7 +11,7 @@ import type { Thread } from '#cli/shared/worker.ts'
 const FIRST_PAUSE_MS = 50
 const MAX = replicaRpcLimits.threadRestartsMax.value
 
-/** A fake thread. The test decides when it ends. */
+/** Creates a fake thread that exits when the test makes it. */
 function thread() {
   const ended = Promise.withResolvers<void>()
   const gone = Promise.withResolvers<void>()
@@ -63,7 +63,7 @@ async function world() {
   }
 }
 
-test('a failed thread is replaced after an increasing delay', async () => {
+test('a thread slot restarts a failed thread with exponential backoff', async () => {
   const { clock, close, slot, threads, last } = await world()
   for (let pauseMs = FIRST_PAUSE_MS, times = 1; times <= MAX; times++, pauseMs *= 2) {
     last().fail('out of memory')
@@ -76,7 +76,7 @@ test('a failed thread is replaced after an increasing delay', async () => {
   await close()
 })
 
-test('too many failures within a minute end the process with the last reason; old failures do not count', async () => {
+test('a thread slot fails its scope after too many failures within a minute, ignoring older ones', async () => {
   const { clock, close, scope, last } = await world()
   for (let times = 0; times < MAX; times++) {
     last().fail('early')
@@ -90,11 +90,11 @@ test('too many failures within a minute end the process with the last reason; ol
   assert.ok(!scope.signal.aborted)
   last().fail('the last')
   await clock.advance(0)
-  await assert.rejects(scope.failed, /6 threads failed within a minute\. The last reason: the last/)
+  await assert.rejects(scope.failed, /6 threads failed within a minute; last error: the last/)
   await assert.rejects(close())
 })
 
-test('a failure that a new thread would repeat ends the process at once', async () => {
+test('a thread slot fails its scope immediately on an error that a restart would repeat', async () => {
   const { clock, close, scope, threads, last } = await world()
   last().fail('127.0.0.1:8556 is taken', 'net/port-in-use')
   await clock.advance(10_000)
@@ -103,7 +103,7 @@ test('a failure that a new thread would repeat ends the process at once', async 
   await assert.rejects(close())
 })
 
-test('a failed start is retried, and counts as a failure', async () => {
+test('a thread slot retries a failed start and counts it as a failure', async () => {
   const { clock, close, slot, last, threads, failBeginnings } = await world()
   failBeginnings(2)
   last().fail('once')
@@ -113,7 +113,7 @@ test('a failed start is retried, and counts as a failure', async () => {
   await close()
 })
 
-test('a thread is not replaced if it was told to end or already has a successor', async () => {
+test('a thread slot does not restart a thread that was stopped or already replaced', async () => {
   const { clock, close, slot, threads, last } = await world()
   const young = thread()
   slot.put(young.one)
@@ -128,7 +128,7 @@ test('a thread is not replaced if it was told to end or already has a successor'
   await close()
 })
 
-test('a replacement thread is replaced in turn when it fails', async () => {
+test('a thread slot restarts a replacement thread that fails', async () => {
   const { clock, close, slot, threads, last } = await world()
   const young = thread()
   slot.put(young.one)
@@ -141,7 +141,7 @@ test('a replacement thread is replaced in turn when it fails', async () => {
   await close()
 })
 
-test('threads for heavy calls are replaced however often they fail, after a bounded delay', () => {
+test('countRestarts without a limit allows any number of restarts and caps the delay', () => {
   const restarts = countRestarts(createVirtualClock(), Number.POSITIVE_INFINITY)
   const pauses = Array.from({ length: 3 * MAX }, () => restarts.next('out of memory'))
   assert.equal(pauses[0], FIRST_PAUSE_MS)

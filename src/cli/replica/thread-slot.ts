@@ -1,7 +1,9 @@
 /**
- * Keeps one thread running. A failed thread is replaced after an increasing delay. If too many threads fail
- * in a short time, the process ends with the last reason. Some failures would hit a new thread too, such as a
- * taken port or a damaged store. They have their own fault codes, and they end the process at once.
+ * Supervises one worker thread, and restarts it with exponential backoff when it fails.
+ *
+ * If too many threads fail within a minute, the process exits with the last error. Failures that a restart
+ * would only repeat, such as a port in use or a corrupt store, have their own fault codes and stop the
+ * process immediately.
  */
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -10,7 +12,7 @@ import type { Scope } from '#lib/scope.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { Thread } from '#cli/shared/worker.ts'
 
-/** Code of a thread that ended by itself: a bug, a trap or a lack of memory. */
+/** Fault code of a thread that crashed: a bug, a WebAssembly trap, or out of memory. */
 const LOST = 'thread/failed'
 const RESTARTS_MAX = replicaRpcLimits.threadRestartsMax.value
 const RESTARTS_WITHIN_MS = 60_000
@@ -18,9 +20,9 @@ const PAUSE_MS_FIRST = 50
 
 export interface ThreadSlot {
   thread(): Thread
-  /** Puts a new thread into the slot. The caller ends the old one. */
+  /** Puts a new thread into the slot. The caller must stop the old one. */
   put(thread: Thread): void
-  /** Stops replacing the thread when it ends. */
+  /** Stops supervising, so that the thread is not restarted when it exits. */
   leave(): void
 }
 
@@ -30,7 +32,11 @@ export interface ThreadSlotDeps {
   readonly restarts: Restarts
 }
 
-/** Resolves when the first thread has started. @throws the reason if it does not start */
+/**
+ * Starts a supervised thread, and resolves once it is running.
+ *
+ * @throws the startup error of the first thread, which is not retried
+ */
 export async function openThreadSlot(
   name: string,
   begin: () => Promise<Thread>,
@@ -44,7 +50,7 @@ export async function openThreadSlot(
     for (let reason = cause; ; ) {
       if ((faultCode(reason) ?? LOST) !== LOST) throw reason
       const pauseMs = restarts.next(reason)
-      log.error('a thread failed and is replaced', { thread: name, reason: messageOf(reason), pauseMs })
+      log.error('thread failed: restarting it', { thread: name, reason: messageOf(reason), pauseMs })
       await clock.sleep(pauseMs, scope.signal)
       try {
         current = await begin()
@@ -61,10 +67,10 @@ export async function openThreadSlot(
         await thread.ended
       } catch (error) {
         await thread.gone
-        // If `put` has already replaced this thread, it needs no successor.
+        // A thread that `replace` has already swapped out needs no restart.
         if (!left && !signal.aborted && current === thread) await replaceFailed(error)
       }
-      if (current === thread) return // it was told to end and has no successor
+      if (current === thread) return // it was stopped on purpose and has no successor
     }
   })
   return {
@@ -80,8 +86,9 @@ export interface Restarts {
 }
 
 /**
- * One counter for threads that fail for the same reasons.
- * @param max failures within a minute that are not too many
+ * Creates a restart counter, to be shared by threads that fail for the same reasons.
+ *
+ * @param max the number of failures tolerated within a minute
  */
 export function countRestarts(clock: Clock, max: number = RESTARTS_MAX): Restarts {
   const times: number[] = []
@@ -93,7 +100,7 @@ export function countRestarts(clock: Clock, max: number = RESTARTS_MAX): Restart
       if (times.length <= max) return PAUSE_MS_FIRST * 2 ** Math.min(times.length - 1, RESTARTS_MAX)
       throw new Fault(
         'thread/failed',
-        `${times.length} threads failed within a minute. The last reason: ${messageOf(cause)}`,
+        `${times.length} threads failed within a minute; last error: ${messageOf(cause)}`,
         {},
         { cause },
       )

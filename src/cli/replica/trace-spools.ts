@@ -1,4 +1,7 @@
-/** The folder `spool` of a replica: long traces on their way from compute threads to answer threads. */
+/**
+ * Spool files that carry large traces from compute threads to RPC threads (`spool` in a replica's data
+ * directory).
+ */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { createSpools } from '#io/node/disk/spools.ts'
@@ -8,6 +11,7 @@ import type { ReplicaOptions } from '#replica/rpc/options.ts'
 
 const FOLDER = 'spool'
 
+/** Opens the spool directory with the replica's size and age limits. */
 export function traceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spools {
   return createSpools(join(dataPath, FOLDER), {
     bytesMax: replicaRpcLimits.spoolsBytesMax.value,
@@ -17,7 +21,7 @@ export function traceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spo
   })
 }
 
-/** Before the threads start: drops the files of an earlier process. */
+/** Deletes the spool files of an earlier process. Call it before the threads start. */
 export function emptyTraceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): void {
   rmSync(join(dataPath, FOLDER), { recursive: true, force: true })
 }

@@ -97,7 +97,7 @@ for (const [option, [prefix, accepted, wanted]] of Object.entries(CASES))
     assert.deepEqual(hostWarnings, [], 'a probe is not logged as a rejected caller')
   })
 
-test("checkAddresses gives a replica's link port in place of its HTTP port", async () => {
+test("checkAddresses suggests a replica's link port when it finds the HTTP port", async () => {
   await assert.rejects(check('link', [addresses.replica]), /--link \(port 8556\)$/)
 })
 

@@ -1,11 +1,11 @@
-/** The address of an execution client, as `--client` gives it. */
+/** Helpers for the address of an execution client (`--client`): its transport, its host and its identity. */
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { createIpcClient } from '#io/node/net/ipc-client.ts'
 import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
 
-/** `ipc:PATH` is a Unix socket, any other address a WebSocket. */
+/** Creates a socket client that dials `ipc:PATH` as a Unix socket, and any other address as a WebSocket. */
 export function socketsByAddress(): WebSocketClient {
   const [webSocket, textSocket] = [createWebSocketClient(), createIpcClient()]
   return {
@@ -13,12 +13,15 @@ export function socketsByAddress(): WebSocketClient {
   }
 }
 
-/** A client with a Unix socket is on this machine. */
+/** Returns the host of an execution client. For an IPC socket, that is the loopback address. */
 export function hostOf(clientUrl: string): string {
   return clientUrl.startsWith('ipc:') ? '127.0.0.1' : new URL(clientUrl).hostname
 }
 
-/** Assumes that all masters of one client run on one machine, or use the same address for it. */
+/**
+ * Returns the configured ID of an execution client, or derives one from its address. A derived ID assumes
+ * that all masters of one client run on the same machine or use the same address for it.
+ */
 export function clientIdIn({
   clientId,
   clientUrl,

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { readConfigFile } from './config-file.ts'
 
-test('the error for a file that is not JSON names the place if it is known, and quotes nothing', () => {
+test('readConfigFile reports the position of a syntax error if known, without quoting the file', () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-config-'))
   const path = join(dir.path, 'config.json')
   for (const [text, place] of [
@@ -13,7 +13,7 @@ test('the error for a file that is not JSON names the place if it is known, and 
     ['{\n"secret": "hunter2",}', ' (line 2 column 21)'],
   ] as const) {
     writeFileSync(path, text)
-    const message = `the config file ${path} cannot be read as JSON${place}`
+    const message = `cannot read config file ${path} as JSON${place}`
     assert.throws(() => readConfigFile(path), { message })
   }
 })

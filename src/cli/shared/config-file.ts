@@ -11,17 +11,17 @@ export function readConfigFile(path: string): Record<string, unknown> {
   try {
     parsed = JSON.parse(readFileSync(path, 'utf8'))
   } catch (error) {
-    // The message of a syntax error may quote the file, and so a secret.
+    // The message of a syntax error may quote the file, which can contain secrets.
     const isSyntax = error instanceof SyntaxError
     const why = isSyntax
       ? (/\(line \d+ column \d+\)$/.exec(error.message)?.[0] ?? '')
       : `(${messageOf(error)})`
-    throw new Fault('options/config-file', `the config file ${path} cannot be read as JSON ${why}`.trimEnd())
+    throw new Fault('options/config-file', `cannot read config file ${path} as JSON ${why}`.trimEnd())
   }
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) {
     throw new Fault(
       'options/config-file',
-      `the config file ${path} must hold one JSON object: flag names and values`,
+      `config file ${path} must contain one JSON object of flag names and values`,
     )
   }
   return parsed as Record<string, unknown>

@@ -12,7 +12,7 @@ const MIB = 1024 * 1024
 const addon = loadAddon()
 const skip = addon === undefined && 'this platform has no native addon'
 
-test('freed buffers between living ones go back to the system', { skip }, async () => {
+test('returnFreedMemory returns freed buffers between live ones to the OS', { skip }, async () => {
   assert.ok(addon !== undefined)
   const due = Promise.withResolvers<void>()
   const sleeps = [due.promise]
@@ -20,7 +20,7 @@ test('freed buffers between living ones go back to the system', { skip }, async 
   void returnFreedMemory({ allocator: addon, clock: { sleep } }, new AbortController().signal)
   let buffers = Array.from({ length: 256 }, () => Buffer.alloc(MIB, 1))
   buffers = buffers.filter((_, i) => i % 8 === 7)
-  // V8 frees the bytes in another thread, and waits for that at its next collection.
+  // V8 frees the buffers on another thread, and waits for that at its next collection.
   collectGarbage()
   await nextTurn()
   collectGarbage()
@@ -30,11 +30,11 @@ test('freed buffers between living ones go back to the system', { skip }, async 
   await nextTurn()
 
   const returnedMib = (keptBytes - ownUsage().memoryBytes) / MIB
-  assert.ok(returnedMib > 150, `${returnedMib} of 224 MiB went back`)
+  assert.ok(returnedMib > 150, `${returnedMib} of 224 MiB were returned`)
   assert.equal(buffers.length, 32)
 })
 
-test('the table of descriptors has room for all connections before the first one', { skip }, () => {
+test('reserveDescriptors grows the file descriptor table before the first connection', { skip }, () => {
   assert.ok(addon !== undefined)
   const entries = () => Number(/^FDSize:\s+(\d+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1])
   const wanted = Math.min(20_000, openFilesMax())

@@ -1,6 +1,7 @@
 /**
- * Loads the committed WebAssembly core into this thread, and the best native code that this platform has:
- * Drover's addon, else the package `secp256k1`, else none. Only the speed differs (decision 18).
+ * Loads the WebAssembly module (revm) into a thread, together with the fastest native code available on this
+ * platform: Drover's addon, else the `secp256k1` package, else none. Results are the same in all three cases;
+ * only the speed differs (decision 18 in docs/decisions).
  */
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -19,19 +20,31 @@ export function installCommittedWasm(): void {
   installNativeCode(loadAddon() ?? loadSecp256k1())
 }
 
-/** All precompiles, keccak-256, and some calls of the system. */
+/**
+ * Loads Drover's native addon, which provides all precompiles, keccak-256 and some system calls.
+ *
+ * @returns undefined if the addon is not available on this platform
+ */
 export function loadAddon(): (NativeCode & Allocator & DescriptorTable & BatchSender) | undefined {
   return optional(`${CRATES}/native/${process.platform}-${process.arch}.node`)
 }
 
 interface Secp256k1 {
-  /** 0x04 ‖ x 32 ‖ y 32. @throws Error where the signature is invalid */
+  /**
+   * Returns the uncompressed public key: 0x04 ‖ x (32 bytes) ‖ y (32 bytes). @throws Error if the signature
+   * is invalid
+   */
   ecdsaRecover(signature: Uint8Array, parity: number, hash: Uint8Array, isCompressed: false): Uint8Array
 }
 
-/** Only `ecrecover`, for valid signatures. */
+/**
+ * Loads the `secp256k1` package as a fallback that accelerates only `ecrecover`, and only for valid
+ * signatures.
+ *
+ * @returns undefined if its native bindings are not available
+ */
 export function loadSecp256k1(): NativeCode | undefined {
-  // Not the package's main file, which falls back to JavaScript that is slower than the core.
+  // Avoid the package's entry point, whose JavaScript fallback is slower than the WebAssembly module.
   const library = optional<Secp256k1>('secp256k1/bindings')
   if (library === undefined) return undefined
   return {
@@ -47,14 +60,14 @@ export function loadSecp256k1(): NativeCode | undefined {
   }
 }
 
-/** @param input hash 32 ‖ v 32 ‖ r 32 ‖ s 32 */
+/** Recovers the signer's public key. @param input hash ‖ v ‖ r ‖ s, 32 bytes each */
 function signersKey(library: Secp256k1, input: Uint8Array): Uint8Array | undefined {
   const [v, ...more] = trimZeros(input.subarray(32, 64))
   if ((v !== 27 && v !== 28) || more.length > 0) return undefined
   try {
     return library.ecdsaRecover(input.subarray(64, 128), v - 27, input.subarray(0, 32), false)
   } catch {
-    // The core judges the signature again.
+    // The WebAssembly module checks the signature again.
     return undefined
   }
 }
@@ -63,7 +76,8 @@ function optional<T>(name: string): T | undefined {
   try {
     return createRequire(import.meta.url)(name) as T
   } catch {
-    // No file for this platform, another C library, or `node --no-addons`. The core does the work then.
+    // No binary for this platform, a different C library, or `node --no-addons`. The WebAssembly module takes
+    // over.
     return undefined
   }
 }

@@ -9,7 +9,7 @@ const END = join(import.meta.dirname, 'end.ts')
 const wordsOf = (code: string): string[] => [
   '--input-type=module',
   '-e',
-  `import { dieOf, endSoon, endWithReader } from ${JSON.stringify(END)}; ${code}`,
+  `import { exitOnBrokenPipe, exitWhenIdle, raiseSignal } from ${JSON.stringify(END)}; ${code}`,
 ]
 const run = (code: string) => {
   const { status, signal, stdout } = spawnSync(process.execPath, wordsOf(code), {
@@ -18,37 +18,39 @@ const run = (code: string) => {
   return { status, signal, stdout }
 }
 
-test('a process ends with its exit code and complete output, even if a timer is still open', () => {
+test('exitWhenIdle exits with the exit code and complete output, even if a timer is pending', () => {
   const { status, stdout } = run(
-    `process.stdout.write('x'.repeat(300_000)); process.exitCode = 75; endSoon()`,
+    `process.stdout.write('x'.repeat(300_000)); process.exitCode = 75; exitWhenIdle()`,
   )
   assert.deepEqual([status, stdout.length], [75, 300_000])
-  assert.equal(run('process.exitCode = 2; setInterval(() => {}, 1_000); endSoon()').status, 2)
+  assert.equal(run('process.exitCode = 2; setInterval(() => {}, 1_000); exitWhenIdle()').status, 2)
 })
 
-test('a slow reader gets the whole output', () => {
-  const words = wordsOf(`process.stdout.write('x'.repeat(300_000)); setInterval(() => {}, 1_000); endSoon()`)
+test('exitWhenIdle lets a slow reader receive the whole output', () => {
+  const words = wordsOf(
+    `process.stdout.write('x'.repeat(300_000)); setInterval(() => {}, 1_000); exitWhenIdle()`,
+  )
   // The first byte shows that the process has started.
   const reader = '"$0" "$@" | { dd bs=1 count=1 2>/dev/null; sleep 1; cat; }'
   const { stdout } = spawnSync('sh', ['-c', reader, process.execPath, ...words], { timeout: 120_000 })
   assert.equal(stdout.length, 300_000)
 })
 
-test('a process ends if its reader has left', () => {
-  const code = `process.stdout.on('error', () => {}).write('x'.repeat(300_000)); setInterval(() => {}, 1_000); endSoon()`
+test('exitWhenIdle exits if the reader has closed the pipe', () => {
+  const code = `process.stdout.on('error', () => {}).write('x'.repeat(300_000)); setInterval(() => {}, 1_000); exitWhenIdle()`
   const words = ['-c', '"$0" "$@" | head -c 1', process.execPath, ...wordsOf(code)]
   assert.equal(spawnSync('sh', words, { timeout: 120_000 }).status, 0)
 })
 
-test('a command that writes without end dies quietly when its reader has left', () => {
-  const code = `endWithReader(); setInterval(() => process.stdout.write('line\\n'), 1)`
+test('exitOnBrokenPipe quietly terminates a command that writes forever', () => {
+  const code = `exitOnBrokenPipe(); setInterval(() => process.stdout.write('line\\n'), 1)`
   const words = ['-c', '{ "$0" "$@"; echo $? >&2; } | head -n 1', process.execPath, ...wordsOf(code)]
   const { stdout, stderr } = spawnSync('sh', words, { encoding: 'utf8', timeout: 120_000 })
   assert.deepEqual([stdout, stderr], ['line\n', '141\n'])
 })
 
-test('an open IPC channel to a supervisor does not delay the end of a process', async () => {
-  const code = `process.on('disconnect', () => {}); process.on('beforeExit', () => console.log('by itself')); endSoon()`
+test('exitWhenIdle does not wait for an open IPC channel to a supervisor', async () => {
+  const code = `process.on('disconnect', () => {}); process.on('beforeExit', () => console.log('by itself')); exitWhenIdle()`
   const child = spawn(process.execPath, wordsOf(code), { stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })
   let printed = ''
   child.stdout?.on('data', (bytes: Buffer) => (printed += bytes.toString()))
@@ -56,10 +58,10 @@ test('an open IPC channel to a supervisor does not delay the end of a process', 
   assert.equal(printed, 'by itself\n')
 })
 
-test('a process can die of a signal that it has handlers for', () => {
+test('raiseSignal terminates a process that has handlers for the signal', () => {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGKILL']) {
     const { signal: of } = run(
-      `process.on('SIGINT', () => {}); process.on('SIGTERM', () => {}); setInterval(() => {}, 1_000); dieOf('${signal}')`,
+      `process.on('SIGINT', () => {}); process.on('SIGTERM', () => {}); setInterval(() => {}, 1_000); raiseSignal('${signal}')`,
     )
     assert.equal(of, signal)
   }

@@ -1,23 +1,29 @@
 /**
- * Ends a process without the deadlock of process.exit() (nodejs/node#54918). process.exit() waits for V8's
- * helper threads. A helper that compiles code for this thread may itself wait for this thread's garbage
- * collection, which never comes.
+ * Exits a process without risking the deadlock in process.exit() (nodejs/node#54918). process.exit() waits
+ * for V8's helper threads, while a helper that is compiling code for this thread may be waiting for this
+ * thread's next garbage collection, which never comes.
  */
 
 /**
- * Once the output is read, an open socket or timer delays the end by at most this time. By then no
+ * Once stdout is flushed, an open socket or timer delays the exit by at most this long. By then no
  * compilation is running, so process.exit() is safe.
  */
 const LINGER_MS = 200
 
-/** Ends this process with `process.exitCode`, as soon as its output is read and no handle is open. */
+/**
+ * Exits with `process.exitCode` once stdout is flushed and no handle is open, or `LINGER_MS` later if one is.
+ */
 export function endSoon(): void {
   process.channel?.unref() // the channel to a supervisor must not keep the process alive
-  // A pager may take any time. Logs go to stderr, so a stalled collector of logs does not keep a service alive.
+  // Wait for stdout indefinitely, since it may be a pager. Logs go to stderr, so a stalled log collector does
+  // not keep a service alive.
   setInterval(() => process.stdout.writableLength > 0 || process.exit(), LINGER_MS).unref()
 }
 
-/** From now on this process ends quietly when its output has no reader, as in `drover feed inspect | head`. */
+/**
+ * Makes the process exit quietly when the reader of stdout closes the pipe, as in `drover feed inspect |
+ * head`.
+ */
 export function endWithReader(): void {
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code !== 'EPIPE') throw error
@@ -26,7 +32,7 @@ export function endWithReader(): void {
   })
 }
 
-/** Dies of the signal immediately, as if it had no handlers. */
+/** Terminates the process with the signal immediately, bypassing its handlers. */
 export function dieOf(signal: NodeJS.Signals): void {
   process.removeAllListeners(signal)
   process.kill(process.pid, signal)

@@ -1,4 +1,7 @@
-/** The feed of a command: the embedded one through its host, or a topic of Kafka; nothing else in the product knows which. */
+/**
+ * Opens the feed from command-line options: an embedded feed through its feed host, or a Kafka topic. The
+ * rest of the code sees the same record log interface for both.
+ */
 import { readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import type { Role } from '#net/handshake-machine.ts'
@@ -18,7 +21,7 @@ import type { TrimmableLog } from '#io/record-log/record-log.ts'
 import { secretIn, secretOptions, trimSecretIn, type TrimSecretSettings } from './secret.ts'
 import { tlsOptions, transportFor } from './tls.ts'
 
-/** Of every command that opens a feed, beside `--feed`. */
+/** Options of every command that opens a feed, in addition to `--feed`. */
 export const feedOptions = {
   ...secretOptions,
   ...tlsOptions,
@@ -58,15 +61,17 @@ export const feedOptions = {
 
 export type FeedSettings = OptionValues<typeof feedOptions>
 
-/** Opens the feed at an address. Its user calls it again when the feed is lost. */
+/** Opens a connection to the feed. Call it again to reconnect. */
 export type FeedOpener = () => Promise<TrimmableLog>
 
 /**
- * An embedded feed needs the core in this thread.
- * @param mayCreate a master's: the topic is made where it is missing
- * @param role of this process, for the feed host's log
- * @param trimSecret of an operator that trims an embedded feed
- * @param warn is told of a topic that is taken, and could be safer
+ * Validates the feed options and returns a function that connects to the feed. An embedded feed requires
+ * `loadWasm` in this thread.
+ *
+ * @param mayCreate whether to create a missing Kafka topic, as masters do
+ * @param role the role of this process, for the feed host's log
+ * @param trimSecret authorizes an operator to trim an embedded feed
+ * @param warn called if a topic is accepted although its configuration could be safer
  * @throws Fault options/feed, options/secret, options/tls
  */
 export function feedOpener(
@@ -114,19 +119,27 @@ export function feedOpener(
   }
 }
 
-/** The secret that an embedded feed asks for before it is trimmed. @throws Fault options/secret */
+/**
+ * Returns the secret that authorizes trimming an embedded feed, or undefined for Kafka.
+ *
+ * @throws Fault options/secret if it is missing
+ */
 export function neededTrimSecret(values: TrimSecretSettings & { readonly feed: string }): string | undefined {
   if (isKafkaAddress(values.feed)) return undefined
   const secret = trimSecretIn(values)
   if (secret === undefined)
     throw new Fault(
       'options/secret',
-      'a feed host lets only operators trim: give the secret that it was started with (--trim-secret-file, or DROVER_TRIM_SECRET)',
+      "trimming an embedded feed requires the feed host's trim secret: set --trim-secret-file or DROVER_TRIM_SECRET",
     )
   return secret
 }
 
-/** The cluster named by the option or by the feed's address. @throws Fault options/feed */
+/**
+ * Returns the cluster name from `--cluster` or from a Kafka feed address.
+ *
+ * @throws Fault options/feed if the two differ
+ */
 export function clusterIn({
   feed,
   cluster,
@@ -136,11 +149,18 @@ export function clusterIn({
 }) {
   const named = clusterOf(feed)
   if (named !== undefined && cluster !== undefined && named !== cluster)
-    throw wrong(`--feed names the cluster ${named}, and --cluster ${cluster}: name one`)
+    throw wrong(
+      `--feed names cluster ${named}, but --cluster is ${cluster}: make them match, or remove --cluster`,
+    )
   return named ?? cluster
 }
 
-/** An embedded feed knows its chain; a topic's name holds it. @throws Fault options/feed */
+/**
+ * Returns the chain ID needed to open the feed. Kafka requires it because it is part of the topic name. An
+ * embedded feed does not, so the default is 0.
+ *
+ * @throws Fault options/feed
+ */
 export function chainIn({
   feed,
   chainId,
@@ -149,11 +169,13 @@ export function chainIn({
   readonly chainId?: number | undefined
 }): number {
   if (chainId === undefined && isKafkaAddress(feed))
-    throw wrong('a feed on Kafka is that of a chain: add --chain-id')
+    throw wrong('a Kafka feed requires the chain ID: add --chain-id')
   return chainId ?? 0
 }
 
-/** The number that a new feed gets: that in the control store, or that in the address of a feed on Kafka. */
+/**
+ * Returns the generation number for a new feed: the configured one, else the one in a Kafka address, else 1.
+ */
 export function generationIn({
   feed,
   controlGeneration,
@@ -164,15 +186,14 @@ export function generationIn({
   return controlGeneration ?? (isKafkaAddress(feed) ? parseKafkaAddress(feed).generation : 1)
 }
 
-/** The cluster that an address names; undefined where it names none. */
+/** Returns the cluster name in a Kafka address, or undefined for an embedded feed. */
 function clusterOf(address: string): string | undefined {
   return isKafkaAddress(address) ? parseKafkaAddress(address).cluster : undefined
 }
 
 function securityOf(settings: FeedSettings): KafkaSecurity {
   const path = settings.kafkaAuthoritiesPath
-  if (path !== undefined && !settings.kafkaTls)
-    throw wrong('--kafka-ca says what TLS is checked with: add --kafka-tls')
+  if (path !== undefined && !settings.kafkaTls) throw wrong('--kafka-ca requires TLS: add --kafka-tls')
   return {
     tlsAuthorities: settings.kafkaTls ? (path === undefined ? '' : readAuthorities(path)) : undefined,
     sasl: saslOf(settings),
@@ -182,10 +203,10 @@ function securityOf(settings: FeedSettings): KafkaSecurity {
 function saslOf({ kafkaSasl, kafkaUser, kafkaPassword }: FeedSettings): KafkaSasl | undefined {
   if (kafkaSasl === 'none') {
     if (kafkaUser === undefined && kafkaPassword === undefined) return undefined
-    throw wrong('--kafka-user and --kafka-password need --kafka-sasl, which says how they are given')
+    throw wrong('--kafka-user and --kafka-password require a SASL mechanism: add --kafka-sasl')
   }
   if (kafkaUser === undefined || kafkaPassword === undefined)
-    throw wrong(`--kafka-sasl ${kafkaSasl} needs --kafka-user and --kafka-password`)
+    throw wrong(`--kafka-sasl ${kafkaSasl} requires --kafka-user and --kafka-password`)
   const mechanism = kafkaSasl.toUpperCase() as KafkaSasl['mechanism']
   return { mechanism, username: kafkaUser, password: kafkaPassword }
 }
@@ -194,7 +215,7 @@ function readAuthorities(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch (error) {
-    throw wrong(`--kafka-ca ${path} cannot be read: ${messageOf(error)}`)
+    throw wrong(`cannot read --kafka-ca ${path}: ${messageOf(error)}`)
   }
 }
 

@@ -6,7 +6,11 @@ import type { ChainConfig } from '#chain/fork/rules.ts'
 import { PRESET_NAMES } from '#chain/fork/presets.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 
-/** @throws Fault options/genesis, chain/genesis, chain/unsupported-rules */
+/**
+ * Reads and parses a genesis file in geth's format.
+ *
+ * @throws Fault options/genesis, chain/genesis, chain/unsupported-rules
+ */
 export function readGenesis(path: string): Genesis {
   let text: string
   if (PRESET_NAMES.includes(path) && !existsSync(path))
@@ -20,7 +24,7 @@ export function readGenesis(path: string): Genesis {
   } catch (cause) {
     throw new Fault(
       'options/genesis',
-      `the genesis file ${path} cannot be read: ${messageOf(cause)}`,
+      `cannot read genesis file ${path}: ${messageOf(cause)}`,
       { path },
       { cause },
     )
@@ -28,7 +32,7 @@ export function readGenesis(path: string): Genesis {
   if (text.trim() === '')
     throw new Fault(
       'options/genesis',
-      `the genesis file ${path} is empty: give the chain's genesis.json in geth's format`,
+      `genesis file ${path} is empty: use the chain's genesis.json in geth's format`,
       { path },
     )
   try {
@@ -39,7 +43,11 @@ export function readGenesis(path: string): Genesis {
   }
 }
 
-/** The chain's rules, where a genesis file is given. @throws as readGenesis */
+/**
+ * Reads the chain configuration from `--genesis`, or returns undefined if that option is not set.
+ *
+ * @throws the faults of `readGenesis`
+ */
 export function configIn({
   genesisPath,
 }: {

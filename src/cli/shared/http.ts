@@ -6,21 +6,25 @@ import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpServer } from '#io/net/http.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 
-/** Responses being compressed at once, four of them in parallel; further ones are sent uncompressed. */
+/**
+ * Maximum number of responses being compressed at once, four of them in parallel. Further ones are sent
+ * uncompressed.
+ */
 const COMPRESSIONS_MAX = 32
 /** Smaller responses are not compressed, because the fixed cost of 100 µs would save little. */
 const COMPRESSION_BYTES_MIN = 16_384
 
 export interface HttpSettings {
-  /** Of a role that must hold fewer connections than the usual limit. */
+  /** Overrides the default connection limit, for a role that must hold fewer. */
   readonly httpConnectionsMax?: number
 }
 
-/** Its long answers are compressed for clients that accept it. */
+/** Creates an HTTP server that compresses large responses for callers that accept it. */
 export function httpServerFor({
   httpConnectionsMax = httpLimits.connectionsMax.value,
 }: HttpSettings = {}): HttpServer {
-  // Without a free descriptor, the system drops each new connection, and no link to a member can be opened.
+  // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
+  // be opened.
   const connectionsMax = Math.min(httpConnectionsMax, Math.floor(0.9 * openFilesMax()))
   const server = createOwnHttpServer({ connectionsMax })
   const compressing = {

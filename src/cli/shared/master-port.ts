@@ -1,4 +1,7 @@
-/** Requests of operators' commands to a master's HTTP port. A master with a secret asks for a proof of it, and the command gives the proof. */
+/**
+ * HTTP client for a master's admin endpoints. A master that has a cluster secret responds with a challenge,
+ * and the request is then repeated with a signature.
+ */
 import { signRequest } from '#net/admin-auth.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { httpRequest, type TextResponse } from './http-request.ts'
@@ -10,14 +13,18 @@ export interface MasterRequest {
   readonly timeoutMs: number
 }
 
-/** Explains an answer with status 401. */
+/** Explains an HTTP 401 response. The text completes a sentence such as "the master at URL …". */
 export function secretRefused(secret: string | undefined): string {
   return secret === undefined
-    ? 'needs the secret of the cluster: give it with --secret-file or DROVER_SECRET'
-    : 'has another secret: check --secret-file or DROVER_SECRET'
+    ? 'requires the cluster secret: set --secret-file or DROVER_SECRET'
+    : 'rejected the cluster secret: check --secret-file or DROVER_SECRET'
 }
 
-/** Needs the core in this thread. @throws as `httpRequest` */
+/**
+ * Sends a request to a master's HTTP port, and signs it if challenged. Requires `loadWasm` in this thread.
+ *
+ * @throws the faults of `httpRequest`
+ */
 export async function askMasterPort(
   url: URL,
   { body, secret, timeoutMs }: MasterRequest,

@@ -11,7 +11,7 @@ import { openDirectory } from './members.ts'
 const naming = (...replicas: string[]): string => JSON.stringify({ replicas })
 const none = { replicas: [], masters: [], membersPath: undefined }
 
-test('the members of a file are followed; a file with an error changes nothing', async () => {
+test('openDirectory reloads the members file and ignores invalid versions', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-members-'))
   const membersPath = join(dir, 'members.json')
   const clock = createVirtualClock()
@@ -41,14 +41,14 @@ test('the members of a file are followed; a file with an error changes nothing',
   }
 })
 
-test('a URL in place of a link address is refused with what to write', () => {
+test('openDirectory rejects a URL as a link address, and missing or conflicting options', () => {
   const deps = { clock: createVirtualClock(), log: silent }
   const open = (values: Partial<Parameters<typeof openDirectory>[0]>) => () =>
     openDirectory({ ...none, ...values }, deps, openScope('test'))
   assert.throws(
     open({ replicas: ['a:1'], masters: ['http://127.0.0.1:8640'] }),
-    /Write the link address .*--link/,
+    /use the link address .*--link/,
   )
-  assert.throws(open({}), /a gateway needs a replica/)
-  assert.throws(open({ replicas: ['a:1'], membersPath: '/x' }), /give one/)
+  assert.throws(open({}), /a gateway needs at least one replica/)
+  assert.throws(open({ replicas: ['a:1'], membersPath: '/x' }), /cannot be combined/)
 })

@@ -1,6 +1,7 @@
 /**
- * The members that a gateway talks to: a fixed list from its options, or a file that an operator edits at
- * runtime. The file is checked every second and on SIGHUP. If it is invalid, the previous members stay.
+ * The static membership of a gateway: a fixed list of replicas and masters from its options, or a file that
+ * an operator can edit at runtime. The file is reloaded every second and on SIGHUP. If it is invalid, the
+ * previous members are kept.
  */
 import { readFileSync } from 'node:fs'
 import * as v from 'valibot'
@@ -18,11 +19,16 @@ const membersFile = v.strictObject({ replicas: addresses, masters: v.optional(ad
 
 export interface OpenedDirectory {
   readonly directory: Directory
-  /** Reads the file now; undefined where there is none. */
+  /** Reloads the members file immediately. Undefined if there is no file. */
   readonly readAgain: (() => void) | undefined
 }
 
-/** `found` is the overlay's directory, for a role that no option names. @throws Fault options/members */
+/**
+ * Creates a gateway's member directory from `--replicas` and `--masters`, or from `--members-file`.
+ *
+ * @param found the members discovered through gossip, used for any role that the options leave empty
+ * @throws Fault options/members
+ */
 export function openDirectory(
   { replicas, masters, membersPath }: Pick<GatewayOptions, 'replicas' | 'masters' | 'membersPath'>,
   {
@@ -40,7 +46,7 @@ export function openDirectory(
     return { directory: { watch }, readAgain: undefined }
   }
   if (replicas.length + masters.length > 0)
-    throw new Fault('options/members', '--members-file takes the place of --replicas and --masters: give one')
+    throw new Fault('options/members', '--members-file cannot be combined with --replicas or --masters')
   let text = readText(membersPath)
   const directory = createDirectory(parseMembers(text, membersPath))
   let told = ''
@@ -51,15 +57,16 @@ export function openDirectory(
       const members = parseMembers(now, membersPath)
       text = now
       told = ''
-      log.info('the members have changed', { replicas: members.replica, masters: members.master })
+      log.info('reloaded members file', { replicas: members.replica, masters: members.master })
       directory.set(members)
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      if (error.message !== told) log.error('the members stay as they were', { error: error.message })
+      if (error.message !== told)
+        log.error('cannot reload members file: keeping the previous members', { error: error.message })
       told = error.message
     }
   }
-  scope.spawn('follow the members file', async (signal) => {
+  scope.spawn('watch the members file', async (signal) => {
     for (;;) {
       await clock.sleep(LOOK_EVERY_MS, signal)
       readAgain()
@@ -72,17 +79,17 @@ function readText(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch (cause) {
-    throw new Fault('options/members', `${path} cannot be read: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault('options/members', `cannot read members file ${path}: ${messageOf(cause)}`, {}, { cause })
   }
 }
 
-/** @throws Fault options/members */
+/** Parses and validates the contents of a members file. @throws Fault options/members */
 export function parseMembers(text: string, path: string): Members {
   let value: unknown
   try {
     value = JSON.parse(text)
   } catch (cause) {
-    throw new Fault('options/members', `${path} is not JSON: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault('options/members', `${path} is not valid JSON: ${messageOf(cause)}`, {}, { cause })
   }
   if (!v.is(membersFile, value)) throw wrongShape(path)
   return checked({ replica: value.replicas, master: value.masters ?? [] }, path)
@@ -90,23 +97,28 @@ export function parseMembers(text: string, path: string): Members {
 
 function wrongShape(path: string): Fault {
   const example = '{"replicas": ["127.0.0.1:8556"], "masters": ["127.0.0.1:8641"]}'
-  return new Fault('options/members', `${path} must hold lists of link addresses: ${example}`)
+  return new Fault('options/members', `${path} must contain lists of link addresses, as in ${example}`)
 }
 
 function checked(members: Members, from: string, found?: Directory): Members {
   const { replica, master } = members
   if (replica.length === 0 && found === undefined)
-    throw new Fault('options/members', `${from}: a gateway needs a replica`)
+    throw new Fault('options/members', `${from}: a gateway needs at least one replica`)
   for (const address of [...replica, ...master]) checkLinkAddress(address, from)
   return { replica: [...new Set(replica)], master: [...new Set(master)] }
 }
 
-/** @param from the option or file, for the message. @throws Fault options/members */
+/**
+ * Checks that `address` is a link address: `host:port` or `unix:PATH`.
+ *
+ * @param from the option or file that it came from, for the error message
+ * @throws Fault options/members
+ */
 export function checkLinkAddress(address: string, from: string): void {
   if (/^https?:/.test(address))
     throw new Fault(
       'options/members',
-      `${from}: ${address} is a URL. Write the link address of the replica or master, its --link: host:port or unix:PATH`,
+      `${from}: ${address} is a URL; use the link address (--link) of the replica or master, as host:port or unix:PATH`,
     )
   try {
     parseSocketAddress(address)

@@ -5,7 +5,7 @@ import type { Meter } from '#io/meter.ts'
 import { ownRelease } from './release.ts'
 
 const READ_EVERY_MS = 1_000
-/** A folder may hold thousands of files. */
+/** The data directory is measured less often, because it may hold thousands of files. */
 const FOLDER_EVERY_MS = 15_000
 
 /** Updates the gauges until the signal is aborted. @param dataPath the data directory, if the process has one */

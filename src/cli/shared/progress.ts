@@ -11,10 +11,11 @@ const BAR_CELLS = 24
 export interface Progress {
   /** Prints the line, unless the last one is too recent. */
   show(line: () => string): void
-  /** Prints the last line in any case. */
+  /** Prints the final line unconditionally. */
   end(line: string): void
 }
 
+/** Creates a rate-limited progress display that writes to `out`. */
 export function startProgress(out: NodeJS.WriteStream): Progress {
   const redraws = isStyled(out)
   const everyMs = redraws ? TERMINAL_EVERY_MS : ELSEWHERE_EVERY_MS
@@ -33,16 +34,16 @@ export function startProgress(out: NodeJS.WriteStream): Progress {
   }
 }
 
-/** `[#####     ] 52 %`. */
+/** Renders a progress bar such as `[#####     ] 52 %`. */
 export function bar(done: number, of: number): string {
   const part = of === 0 ? 1 : Math.min(done / of, 1)
   const cells = Math.round(part * BAR_CELLS)
   return `[${'#'.repeat(cells)}${' '.repeat(BAR_CELLS - cells)}] ${Math.floor(part * 100)} %`
 }
 
-/** The remaining time at the average rate so far, in words. */
+/** Estimates the remaining time from the average rate so far, and formats it in seconds, minutes or hours. */
 export function timeLeft(done: number, of: number, elapsedMs: number): string {
-  if (done === 0) return 'some time'
+  if (done === 0) return 'unknown time'
   const seconds = Math.round((elapsedMs * (of - done)) / done / 1_000)
   if (seconds < 120) return `${seconds} s`
   return seconds < 7_200 ? `${Math.round(seconds / 60)} min` : `${(seconds / 3_600).toFixed(1)} h`

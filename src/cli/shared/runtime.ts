@@ -1,10 +1,12 @@
 /**
- * What every process of a cluster has, whatever its role: a log, a clock, randomness, connections to other
- * processes, meters, the cluster's secret, an HTTP server, and a scope that ends with the process.
+ * The runtime: the services that every process has, whatever its role. These are a logger, a clock,
+ * randomness, a transport to other members, metrics, the cluster secret, an HTTP server, and a scope that
+ * lasts as long as the process.
  *
- * A command makes its home first and then checks its own options, so that a wrong option is one plain line.
- * `runService` (service.ts) runs the role in the home's scope. A new role is a folder in `src/roles` and a
- * command that gives it parts of its home. A service that every process needs has its place here too.
+ * A command creates its runtime first and then validates its own options, so that an invalid option is
+ * reported in one plain line. `runService` (service.ts) then runs the role in the runtime's scope. A new role
+ * is a directory in `src` plus a command that passes it the services it needs. A service that every process
+ * needs belongs here.
  */
 import { installCommittedWasm, loadAddon } from './core.ts'
 import { httpServerFor, type HttpSettings } from './http.ts'
@@ -24,7 +26,7 @@ import type { Random } from '#io/random.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { measureProcess } from './own-meters.ts'
 
-/** For requests under way when the process stops. */
+/** Grace period for in-flight HTTP requests when the process stops. */
 const CLOSE_GRACE_MS = 2_000
 
 export interface Runtime {
@@ -33,16 +35,18 @@ export interface Runtime {
   readonly random: Random
   readonly transport: Transport
   readonly meter: ProcessMeter
-  /** The cluster's, where there is one. */
+  /** The cluster secret, if one is configured. */
   readonly secret: string | undefined
   readonly scope: Scope
-  /** An HTTP server that closes with the scope. @throws Fault net/port-in-use, net/listen-failed */
+  /** Opens an HTTP listener that closes with the scope. @throws Fault net/port-in-use, net/listen-failed */
   readonly listen: HttpServer['listen']
 }
 
 /**
- * Also installs the core, which hashes, in this thread.
- * @param name of the process in its log
+ * Creates the runtime of a process, and loads the WebAssembly module, which provides hashing, into this
+ * thread.
+ *
+ * @param name the name of the process in its log
  * @throws Fault options/secret, options/tls
  */
 export function createRuntime(

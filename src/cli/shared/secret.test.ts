@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { trimSecretIn, type TrimSecretSettings } from './secret.ts'
 
-test('the secret to trim has at least 16 characters, and comes from one option only', (t) => {
+test('resolveTrimSecret requires at least 16 characters and a single source', (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-secret-'))
   t.after(() => rmSync(dir, { recursive: true }))
   const inFile = (secret: string): TrimSecretSettings => {
@@ -24,5 +24,5 @@ test('the secret to trim has at least 16 characters, and comes from one option o
     refuses({ trimSecret: short }, /at least 16/)
     refuses(inFile(short), /at least 16/)
   }
-  refuses({ ...inFile(enough), trimSecret: enough }, /are both given/)
+  refuses({ ...inFile(enough), trimSecret: enough }, /are mutually exclusive/)
 })

@@ -1,4 +1,7 @@
-/** The shared secrets of a cluster's inner doors, from an option, the environment, or a file that the process list does not show. */
+/**
+ * Options for the shared secrets that authenticate connections within a cluster. A secret comes from a flag,
+ * or from the environment or a file, which keep it out of the process list.
+ */
 import { readFileSync } from 'node:fs'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
@@ -6,7 +9,7 @@ import type { OptionTable } from '#lib/options.ts'
 /** An attacker who captures one handshake could guess a shorter secret. */
 const SECRET_CHARACTERS_MIN = 16
 
-/** Of every process that calls another one of the cluster, or is called. */
+/** Options of every process that connects to other members or accepts their connections. */
 export const secretOptions = {
   secret: {
     flag: 'secret',
@@ -25,7 +28,7 @@ export const secretOptions = {
   },
 } as const satisfies OptionTable
 
-/** Of a feed host, and of an operator that trims. */
+/** Options of a feed host, and of the commands that trim its feed. */
 export const trimSecretOptions = {
   trimSecret: {
     flag: 'trim-secret',
@@ -53,28 +56,32 @@ export interface TrimSecretSettings {
   readonly trimSecretPath?: string | undefined
 }
 
-/** @throws Fault options/secret */
+/** Returns the cluster secret, or undefined if none is configured. @throws Fault options/secret */
 export function secretIn({ secret, secretPath }: SecretSettings): string | undefined {
   return secretFrom('secret', secret, secretPath)
 }
 
-/** @throws Fault options/secret */
+/** Returns the trim secret, or undefined if none is configured. @throws Fault options/secret */
 export function trimSecretIn({ trimSecret, trimSecretPath }: TrimSecretSettings): string | undefined {
   return secretFrom('trim-secret', trimSecret, trimSecretPath)
 }
 
-/** @param flag whose value it is, or that of `${flag}-file`. @throws Fault options/secret */
+/**
+ * Returns the secret from `--FLAG` or `--FLAG-file`, or undefined if neither is set.
+ *
+ * @throws Fault options/secret if both are set, the file cannot be read, or the secret is too short
+ */
 export function secretFrom(
   flag: string,
   given: string | undefined,
   path: string | undefined,
 ): string | undefined {
   if (given !== undefined && path !== undefined)
-    throw wrong(`--${flag} and --${flag}-file are both given: give one`)
+    throw wrong(`--${flag} and --${flag}-file are mutually exclusive: set only one`)
   const secret = path === undefined ? given : readSecret(flag, path)
   if (secret !== undefined && secret.length < SECRET_CHARACTERS_MIN)
     throw wrong(
-      `the secret of --${flag} has ${secret.length} characters: take at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
+      `--${flag} has only ${secret.length} characters: use at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
     )
   return secret
 }
@@ -83,7 +90,7 @@ function readSecret(flag: string, path: string): string {
   try {
     return readFileSync(path, 'utf8').trim()
   } catch (error) {
-    throw wrong(`--${flag}-file ${path} cannot be read: ${messageOf(error)}`)
+    throw wrong(`cannot read --${flag}-file ${path}: ${messageOf(error)}`)
   }
 }
 

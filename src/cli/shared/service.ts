@@ -1,6 +1,7 @@
 /**
- * Runs a long-running command. It starts in its scope and reports when it is ready. ctrl-C, SIGTERM, SIGHUP or
- * a closed channel to its supervisor stops it in order. A second signal ends it at once.
+ * Lifecycle of a long-running command: starts it in a scope and reports readiness to its supervisor. Ctrl-C,
+ * SIGTERM, SIGHUP or a closed IPC channel to the supervisor triggers a graceful shutdown. A second signal
+ * terminates the process immediately.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
@@ -9,20 +10,24 @@ import type { Scope } from '#lib/scope.ts'
 import { dieOf } from './end.ts'
 import { reportFatal } from './fatal.ts'
 
-/** Time for a service to stop in order. After that the process exits anyway. */
+/** Timeout for a graceful shutdown, after which the process is killed. */
 const STOP_MS = 8_000
 /** The stop timeout for a service that first stops other services, one after another. */
 export const STOP_ALL_MS = 60_000
 
-/** A terminal, systemd and bin/drover.mjs all tell a process to stop, some of them twice at once. Such signals count as one. */
+/**
+ * Signals within this window count as one. A terminal, systemd and bin/drover.mjs may all signal the process
+ * at once, some of them twice.
+ */
 const SAME_WORD_MS = 1_000
 
 /**
- * Runs until told to stop, and closes the scope.
- * @param onHangup runs at SIGHUP, which then ends nothing
- * @param stopMs after this time the process exits, whatever has not stopped
- * @param report when a failure is printed. `atOnce` suits a stop that may hang. `afterStop` suits a service that owns
- *   the screen, or whose child processes write to the same output
+ * Starts a service, runs it until it is signalled or fails, and then closes its scope.
+ *
+ * @param onHangup handles SIGHUP, which then no longer stops the service
+ * @param stopMs the shutdown timeout, after which the process is killed
+ * @param report when to print a failure. `atOnce` suits a shutdown that may hang. `afterStop` suits a service
+ *   that owns the screen, or whose child processes write to the same output.
  * @throws the error that made the service fail
  */
 export async function runService(
@@ -47,19 +52,19 @@ export async function runService(
   }
   process.on('SIGINT', onSignal)
   process.on('SIGTERM', onSignal)
-  process.on('SIGHUP', onHangup ?? onSignal) // else the terminal was closed
+  process.on('SIGHUP', onHangup ?? onSignal) // by default, SIGHUP means that the terminal was closed
   if (process.send !== undefined) {
-    process.on('disconnect', () => stop.resolve('supervisor gone'))
-    if (!process.connected) stop.resolve('supervisor gone') // the supervisor ended while this process was loading
+    process.on('disconnect', () => stop.resolve('supervisor exited'))
+    if (!process.connected) stop.resolve('supervisor exited') // it exited while this process was loading
   }
 
   let failure: unknown
   try {
-    // A start that still waits for other processes can be stopped too.
+    // A startup that is still waiting for other processes can be interrupted too.
     const early = stop.promise.then(() => undefined)
     const facts = await Promise.race([start(), scope.failed.then(() => undefined), early])
     collectAfterLoading()
-    // Errors are ignored here: `disconnect` reports a supervisor that has ended.
+    // Send errors are ignored, because `disconnect` already reports a supervisor that has exited.
     if (facts !== undefined) process.send?.({ kind: 'ready', ...facts }, undefined, undefined, () => {})
     const reason = await Promise.race([stop.promise, scope.failed.then(() => 'closed')])
     log.info('stopping', { reason })

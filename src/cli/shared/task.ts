@@ -1,12 +1,16 @@
 /**
- * Runs a command that does one long task and ends. ctrl-C, SIGTERM, SIGHUP or the end of its supervisor stops
- * it in order; a second signal ends it at once. Finished work is kept, and the same command continues from
- * there.
+ * Lifecycle of a command that runs one long task and exits. Ctrl-C, SIGTERM, SIGHUP or the exit of its
+ * supervisor stops it gracefully, and a second signal terminates it immediately. Completed work is kept, so
+ * running the command again resumes it.
  */
 import { openScope, type Scope } from '#lib/scope.ts'
 import { dieOf } from './end.ts'
 
-/** @throws the error that made the task or its scope fail */
+/**
+ * Runs `task` in a new scope, with a signal that aborts when the process is asked to stop.
+ *
+ * @throws the error that made the task or its scope fail
+ */
 export async function runTask(
   name: string,
   task: (scope: Scope, stop: AbortSignal) => Promise<void>,
@@ -18,7 +22,7 @@ export async function runTask(
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, onSignal)
   if (process.send !== undefined) process.on('disconnect', () => onSignal('SIGTERM'))
-  if (process.send !== undefined && !process.connected) stop.abort() // the supervisor exited during the start
+  if (process.send !== undefined && !process.connected) stop.abort() // the supervisor exited during startup
   const scope = openScope(name)
   const failed = new Promise<never>((_resolve, reject) => void scope.failed.catch(reject))
   try {

@@ -39,7 +39,7 @@ for (const [name, write] of Object.entries(WRITERS))
     }
   })
 
-test('the screen of status --watch can do without colors', () => {
+test('the screen of status --watch renders without colors', () => {
   let output = ''
   const terminal = { columns: 9, rows: 9, write: (text: string) => (output += text) !== '' }
   openScreen(terminal as Parameters<typeof openScreen>[0], { color: false }).draw(['● good'])

@@ -7,7 +7,7 @@ import { makeAuthority } from '#test/support/certificates.ts'
 import { needs } from '#test/support/needs.ts'
 import { type TlsSettings, transportFor } from './tls.ts'
 
-test('files that are missing, wrong or do not belong together are one clear fault', needs('openssl'), (t) => {
+test('transportFor rejects missing, invalid and mismatched TLS files', needs('openssl'), (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-tls-'))
   t.after(() => rmSync(dir, { recursive: true }))
   const authority = makeAuthority(dir, 'cluster')
@@ -18,10 +18,10 @@ test('files that are missing, wrong or do not belong together are one clear faul
 
   transportFor({})
   transportFor(all)
-  refuses({ ...all, tlsKeyPath: undefined }, /belong together: add --tls-key$/)
-  refuses({ tlsCaPath: own.ca }, /belong together: add --tls-cert$/)
-  refuses({ ...all, tlsCaPath: join(dir, 'nothing') }, /--tls-ca \S+nothing cannot be used: ENOENT/)
-  refuses({ ...all, tlsCertPath: own.key }, /--tls-cert \S+ cannot be used: /)
-  refuses({ ...all, tlsKeyPath: own.cert }, /--tls-key \S+ cannot be used: /)
-  refuses({ ...all, tlsKeyPath: other.key }, /--tls-key \S+ is not the key of --tls-cert/)
+  refuses({ ...all, tlsKeyPath: undefined }, /must be set together: add --tls-key$/)
+  refuses({ tlsCaPath: own.ca }, /must be set together: add --tls-cert$/)
+  refuses({ ...all, tlsCaPath: join(dir, 'nothing') }, /cannot load --tls-ca \S+nothing: ENOENT/)
+  refuses({ ...all, tlsCertPath: own.key }, /cannot load --tls-cert \S+: /)
+  refuses({ ...all, tlsKeyPath: own.cert }, /cannot load --tls-key \S+: /)
+  refuses({ ...all, tlsKeyPath: other.key }, /--tls-key \S+ does not match --tls-cert/)
 })

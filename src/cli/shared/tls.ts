@@ -1,4 +1,7 @@
-/** The TLS identity of a process at the inner doors of its cluster, from three files. */
+/**
+ * TLS options: loads the certificate, key and CA for mutual TLS between members, and the certificates of
+ * public servers.
+ */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { createSecureContext } from 'node:tls'
@@ -9,7 +12,7 @@ import type { ServerCertificate } from '#io/net/http.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { OptionTable } from '#lib/options.ts'
 
-/** Of every process that has a door for others of the cluster, or calls one. */
+/** Options of every process that connects to other members or accepts their connections. */
 export const tlsOptions = {
   tlsCertPath: {
     flag: 'tls-cert',
@@ -40,7 +43,11 @@ export interface TlsSettings {
   readonly tlsCaPath?: string | undefined
 }
 
-/** Connections to other processes of the cluster, with TLS where it is asked for. @throws Fault options/tls */
+/**
+ * Creates the transport for connections between members, with mutual TLS if it is configured.
+ *
+ * @throws Fault options/tls
+ */
 export function transportFor(settings: TlsSettings): Transport {
   return createTransport(identityIn(settings))
 }
@@ -48,34 +55,43 @@ export function transportFor(settings: TlsSettings): Transport {
 function identityIn({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIdentity | undefined {
   if (tlsCertPath === undefined && tlsKeyPath === undefined && tlsCaPath === undefined) return undefined
   const together =
-    "for TLS inside the cluster (a gateway's HTTPS is --https-cert), --tls-cert, --tls-key and --tls-ca belong together"
+    "for TLS inside the cluster (a gateway's HTTPS uses --https-cert), --tls-cert, --tls-key and --tls-ca must be set together"
   const parse = (pem: string): X509Certificate => new X509Certificate(pem)
   const cert = readPem('tls-cert', tlsCertPath, { parse, together })
   const key = readPem('tls-key', tlsKeyPath, { parse: createPrivateKey, together })
   const ca = readPem('tls-ca', tlsCaPath, { parse, together })
   if (!cert.parsed.checkPrivateKey(key.parsed))
-    throw wrong(`--tls-key ${tlsKeyPath} is not the key of --tls-cert ${tlsCertPath}`)
+    throw wrong(`--tls-key ${tlsKeyPath} does not match --tls-cert ${tlsCertPath}`)
   return { cert: cert.pem, key: key.pem, ca: ca.pem }
 }
 
-/** Of a server for users, from the flags `--NAME-cert` and `--NAME-key`. @throws Fault options/tls */
+/**
+ * Loads the certificate and key of a public server from `--NAME-cert` and `--NAME-key`.
+ *
+ * @throws Fault options/tls if a file is missing or invalid, or the two do not match
+ */
 export function certificateFrom(
   name: string,
   certPath: string | undefined,
   keyPath: string | undefined,
 ): ServerCertificate {
-  const together = `--${name}-cert and --${name}-key belong together`
+  const together = `--${name}-cert and --${name}-key must be set together`
   const parse = (pem: string): X509Certificate => {
-    createSecureContext({ cert: pem }) // reads the whole chain
+    createSecureContext({ cert: pem }) // validates the whole chain
     return new X509Certificate(pem)
   }
   const cert = readPem(`${name}-cert`, certPath, { parse, together })
   const key = readPem(`${name}-key`, keyPath, { parse: createPrivateKey, together })
   if (cert.parsed.checkPrivateKey(key.parsed)) return { cert: cert.pem, key: key.pem }
-  throw wrong(`--${name}-key ${keyPath} is not the key of --${name}-cert ${certPath}`)
+  throw wrong(`--${name}-key ${keyPath} does not match --${name}-cert ${certPath}`)
 }
 
-/** @param options.together for a person, where `flag` is missing. @throws Fault options/tls */
+/**
+ * Reads and parses the PEM file that `flag` names.
+ *
+ * @param options.together states which flags must be set together, for the error if `flag` is missing
+ * @throws Fault options/tls
+ */
 export function readPem<T>(
   flag: string,
   path: string | undefined,
@@ -86,7 +102,7 @@ export function readPem<T>(
     const pem = readFileSync(path, 'utf8')
     return { pem, parsed: parse(pem) }
   } catch (error) {
-    throw wrong(`--${flag} ${path} cannot be used: ${messageOf(error)}`)
+    throw wrong(`cannot load --${flag} ${path}: ${messageOf(error)}`)
   }
 }
 

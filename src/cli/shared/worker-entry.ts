@@ -1,4 +1,7 @@
-/** Runs a thread's entry file in a scope. It reports the start to the parent, and stops on request. */
+/**
+ * The child side of a worker thread (see worker.ts): runs the thread's code in a scope, reports its startup
+ * or failure to the parent, and stops on request.
+ */
 import { parentPort } from 'node:worker_threads'
 import { assert } from '#lib/assert.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -7,19 +10,24 @@ import { openScope, type Scope } from '#lib/scope.ts'
 import { ownRelease } from './release.ts'
 import type { ThreadNews, ThreadOrder, ThreadSays } from './worker.ts'
 
-/** The interface between a thread and its entry file. */
+/** What `runThread` provides to a thread's entry file. */
 export interface ThreadLife {
   readonly scope: Scope
-  /** Receives all orders except `stop`, from the first one on. */
+  /** Sets the handler for all commands except `stop`. Commands that arrived earlier are replayed to it. */
   onOrder(take: (order: ThreadOrder) => void): void
+  /** Sends an event to the parent thread. */
   say(kind: ThreadSays): void
-  /** Ends the thread in order, like a `stop` from the parent. */
+  /** Stops the thread gracefully, like a `stop` from the parent. */
   end(): void
 }
 
+/**
+ * Calls `start`, and keeps the thread running until it is stopped or its scope fails. Errors are sent to the
+ * parent, not thrown.
+ */
 export async function runThread(name: string, start: (life: ThreadLife) => Promise<void>): Promise<void> {
   const parent = parentPort
-  assert(parent !== null, 'a thread entry runs in a thread')
+  assert(parent !== null, 'runThread must be called in a worker thread')
   const scope = openScope(name)
   const told = Promise.withResolvers<void>()
   const early: ThreadOrder[] = []
@@ -54,10 +62,15 @@ export async function runThread(name: string, start: (life: ThreadLife) => Promi
   }
 }
 
-/** Threads share memory and a store, whose layouts may change with each release. @throws Fault thread/release-mismatch */
+/**
+ * Checks that this thread loaded the same release as its process. Threads share memory and a store, whose
+ * layouts may change between releases.
+ *
+ * @throws Fault thread/release-mismatch
+ */
 function assertRelease(running: string | undefined): void {
   const installed = ownRelease()
   if (installed === running) return
-  const message = `release ${installed} was installed over the files of this process (${running}): start it again`
+  const message = `release ${installed} was installed over the files of this running process (${running}): restart it`
   throw new Fault('thread/release-mismatch', message)
 }

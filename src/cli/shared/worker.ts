@@ -1,6 +1,6 @@
 /**
- * A worker thread of this process. It starts from an entry file with plain data, receives orders, and can be
- * stopped in order or killed.
+ * The parent side of a worker thread (see worker-entry.ts). A thread starts from an entry file with plain
+ * data, receives commands, and can be stopped gracefully or killed.
  */
 import { type MessagePort, type ResourceLimits, Worker } from 'node:worker_threads'
 import { Fault } from '#lib/fault.ts'
@@ -16,23 +16,23 @@ export interface ThreadPlan {
 }
 
 export interface Thread {
-  /** @throws the reason if the thread does not start */
+  /** Resolves when the thread has started, and rejects with its error if it fails first. */
   readonly started: Promise<void>
-  /** Resolves when the thread has ended on request. @throws Fault of the thread, or thread/failed */
+  /** Resolves when the thread has stopped on request. Rejects with its Fault, or thread/failed, otherwise. */
   readonly ended: Promise<void>
-  /** Resolves when the thread is gone, whatever ended it. */
+  /** Resolves when the thread has exited, for any reason. */
   readonly gone: Promise<void>
-  /** Resolves when the thread sends this message. */
+  /** Resolves once the thread has emitted this event. */
   heard(kind: ThreadSays): Promise<void>
   order(order: ThreadOrder, transfer?: readonly MessagePort[]): void
-  /** Lets the thread stop in order. */
+  /** Requests a graceful stop. */
   stop(): void
-  /** Ends the thread immediately. That counts as a failure. */
+  /** Terminates the thread immediately, which counts as a failure. */
   kill(): void
 }
 
-/** Messages from threads, other than `started` and `failed`. */
-export type ThreadSays = 'linkLeft'
+/** Events that a thread can emit, other than `started` and `failed`. */
+export type ThreadSays = 'linkReleased'
 export type ThreadNews =
   | { readonly kind: 'started' }
   | { readonly kind: 'failed'; readonly code?: string; readonly message: string }
@@ -40,19 +40,20 @@ export type ThreadNews =
 export type ThreadOrder =
   | { readonly kind: 'stop' }
   /**
-   * To an answer thread: take no new requests from gateways, and after `noticeMs` none at all. The thread
-   * ends when all requests are answered.
+   * To an RPC thread: stop accepting requests from gateways, and after `noticeMs` from anyone. The thread
+   * exits once all open requests are served.
    */
   | { readonly kind: 'drain'; readonly noticeMs: number }
-  /** To an answer thread: the link's address is free now. */
+  /** To an RPC thread: its predecessor has released the link address. */
   | { readonly kind: 'openLink' }
-  /** To the applier and the copier: the port of a new answer thread. */
+  /** To the applier and the state sync thread: the port of a new RPC thread. */
   | { readonly kind: 'addRpcThread'; readonly port: MessagePort }
 
 const FIRST_FILE = new URL('../main.ts', import.meta.url)
-/** A thread loads the files that are installed at its start. It compares their release with this one. */
+/** A thread loads whichever files are installed when it starts, and compares their release with this one. */
 const RELEASE = ownRelease()
 
+/** Starts a worker thread. The caller must watch it and stop it. */
 export function openThread({ name, entry, data, transfer = [], resourceLimits }: ThreadPlan): Thread {
   const worker = new Worker(FIRST_FILE, {
     argv: [entry.href, RELEASE],
@@ -85,7 +86,7 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
     fail(
       new Fault(
         'thread/failed',
-        `the thread ${name} failed: ${String(error)}`,
+        `thread ${name} failed: ${String(error)}`,
         { thread: name },
         { cause: error },
       ),
@@ -94,9 +95,10 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
   worker.on('exit', (code) => {
     gone.resolve()
     if (stopping) ended.resolve()
-    else fail(new Fault('thread/failed', `the thread ${name} ended (code ${code})`, { thread: name }))
+    else
+      fail(new Fault('thread/failed', `thread ${name} exited unexpectedly (code ${code})`, { thread: name }))
   })
-  // A rejection without a waiter is not an error.
+  // Nobody has to await these promises, so suppress unhandled rejections.
   for (const one of [started, ended]) one.promise.catch(() => {})
   const order: Thread['order'] = (what, ports = []) => {
     if (what.kind === 'stop' || what.kind === 'drain') stopping = true
@@ -113,7 +115,7 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
   }
 }
 
-/** Starts a thread whose failure fails the scope. Closing the scope ends the thread. */
+/** Starts a thread that is tied to the scope: its failure fails the scope, and closing the scope stops it. */
 export function holdThread(scope: Scope, plan: ThreadPlan): Thread {
   const thread = openThread(plan)
   scope.spawn(plan.name, () => thread.ended)
@@ -124,7 +126,7 @@ export function holdThread(scope: Scope, plan: ThreadPlan): Thread {
   return thread
 }
 
-/** Resolves when the thread has started. */
+/** Starts a thread like `spawnThread`, and waits until it is running. */
 export async function startThread(scope: Scope, plan: ThreadPlan): Promise<Thread> {
   const thread = holdThread(scope, plan)
   await thread.started

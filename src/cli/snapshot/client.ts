@@ -1,4 +1,6 @@
-/** `drover snapshot client`: keeps the folder of an execution client with the snapshots. */
+/**
+ * `drover snapshot client`: backs up the data directory of an execution client into the snapshot repository.
+ */
 import { defineCommand } from '#cli/shared/command.ts'
 import { socketsByAddress } from '#cli/shared/client-address.ts'
 import { copyClient, isPrivate, pathsIn, runShell } from '#cli/snapshot/support/client-files.ts'
@@ -65,21 +67,25 @@ export const clientCommand = defineCommand({
       }
       const awayMs = Date.now() - takenAtMs
       await verifyClient({ files }, task).catch(async (error: unknown) => {
-        // Or the next copy would rely on the same chunk.
+        // Delete the damaged chunk, or the next backup would reuse it.
         if (error instanceof Fault && error.detail['hash'])
           await repository.first.remove(chunkName(String(error.detail['hash'])))
         throw error
       })
       lock.check()
       const copy = await repository.publish('clients', { name, takenAtMs, head, files })
-      say(`left out: ${pathsIn(clientPath).filter(isPrivate).join(', ') || 'nothing'}`)
+      say(`excluded private files: ${pathsIn(clientPath).filter(isPrivate).join(', ') || 'none'}`)
       say(
-        `copy ${shortId(copy)} of the client is verified: ${files.length} files, ${sizeText(bytesOf(blobsOfClient(copy)))} (copied in ${timeText(awayMs)})`,
+        `created and verified client backup ${shortId(copy)}: ${files.length} files, ${sizeText(bytesOf(blobsOfClient(copy)))} (copied in ${timeText(awayMs)})`,
       )
     }),
 })
 
-/** @throws Fault snapshot/client where the name belongs to another chain, master/client-* */
+/**
+ * Queries the execution client for its chain ID and head.
+ *
+ * @throws Fault snapshot/client if backups with this name belong to another chain, master/client-*
+ */
 async function headOf(url: string, name: string, task: Task): Promise<ClientBackup['head']> {
   await using scope = openScope('client')
   const http = createHttpClient()
@@ -100,15 +106,15 @@ async function headOf(url: string, name: string, task: Task): Promise<ClientBack
   if (found.some((copy) => copy.name === name && (copy.head?.chainId ?? chainId) !== chainId))
     throw new Fault(
       'snapshot/client',
-      `the copies "${name}" are of another chain: give each chain its own --snapshots`,
+      `the existing backups named "${name}" belong to another chain: use a separate --snapshots for each chain`,
     )
   return { chainId, number: Number(number), atMs: 1_000 * Number(timestamp) }
 }
 
-/** @throws Fault snapshot/damaged, snapshot/storage */
+/** Verifies a client backup by reading all of its chunks. @throws Fault snapshot/damaged, snapshot/storage */
 export function verifyClient(copy: Pick<ClientBackup, 'files'>, { repository, step }: Task): Promise<void> {
   const blobs = blobsOfClient(copy)
   return inParallel(blobs.entries(), ([i, blob]) =>
-    step("verifying the client's copy", i / blobs.length).then(() => repository.get(blob)),
+    step('verifying the client backup', i / blobs.length).then(() => repository.get(blob)),
   )
 }

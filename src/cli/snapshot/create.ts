@@ -1,4 +1,7 @@
-/** `drover snapshot create`: a process of its own beside a replica, so that the replica's threads and memory stay its own. */
+/**
+ * `drover snapshot create`: takes a snapshot of a replica's store. It runs as a separate process, so that it
+ * uses none of the replica's threads or memory.
+ */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { getPriority, setPriority } from 'node:os'
@@ -30,7 +33,7 @@ import { keepOption, pruneAndSay } from './repository.ts'
 import { commonOptions, openFeed, runRounds, shortId, someOptions, type Task } from './task.ts'
 
 const LOWEST_PRIORITY = 19
-/** Between two holds, the replica gets this time to take the last snapshot as its base. */
+/** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
 const FOLD_MS = 1_500
 
 const options = {
@@ -95,11 +98,11 @@ export const createCommand = defineCommand({
       else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
       const faults: Fault[] = []
       await collectFault(faults, create(values, task))
-      // Also after a failure, whose chunks may have filled the disk.
+      // Prune even after a failure, because its chunks may have filled the disk.
       if (values.keep !== undefined && !task.scope.signal.aborted)
         await pruneAndSay({ keep: values.keep }, task).catch((error: unknown) => {
           if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
-          say(`nothing is pruned this time: ${messageOf(error)}`)
+          say(`skipped pruning: ${messageOf(error)}`)
         })
       if (faults[0] !== undefined) throw faults[0]
     }),
@@ -111,7 +114,7 @@ async function create(values: Values, task: Task): Promise<void> {
   const path = join(values.dataPath, 'store')
   if (!existsSync(path))
     throw notReady(
-      `${values.dataPath} has no store. Give the --datadir of a replica; those of drover dev are r1, r2, … in its folder`,
+      `no store in ${values.dataPath}: set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
     )
   const kv = openLmdb({ path, mode: 'reader', durable: false })
   scope.defer(() => kv.close())
@@ -132,14 +135,17 @@ async function create(values: Values, task: Task): Promise<void> {
   const blobs = blobsOf(snapshot)
   const sizes = `${sizeText(bytesOf(blobs))}, of which ${sizeText(bytesOf(blobs.filter((one) => !wasThere(one))))} are new`
   say(
-    `snapshot ${shortId(snapshot)} of block ${snapshot.block.number} is verified: ${sizes} (${timeText(clock.nowMs() - startedMs)})`,
+    `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${timeText(clock.nowMs() - startedMs)})`,
   )
-  if (feed === undefined) say('without --feed it serves new replicas only, and does not count for retention')
+  if (feed === undefined)
+    say('without --feed, this snapshot can only start replicas, and does not count for retention')
 }
 
 /**
- * Chooses where to begin reading the feed before the state is read. So a missing checkpoint does not cost hours of
- * work, and the file of a running master does not pass the snapshot meanwhile.
+ * Chooses the checkpoint from which to read the feed, and returns a function that advances it to the
+ * snapshot. This happens before the state is read, so that a missing checkpoint does not waste hours of work,
+ * and a running master's checkpoint file cannot move past the snapshot in the meantime.
+ *
  * @throws Fault feed/foreign, snapshot/not-ready
  */
 async function checkpoints(
@@ -151,11 +157,11 @@ async function checkpoints(
     identity: view.identity(),
     position: view.position,
   }))
-  // The state may take hours, so each use has a connection of its own.
+  // Reading the state may take hours, so each use opens a new connection.
   const connect = async (): Promise<RecordLog> => {
     const feed = await openFeed(values, identity, scope)
     if ((await feed.identity()) === identity.feed) return feed
-    throw new Fault('feed/foreign', 'the replica follows another feed than --feed')
+    throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
   }
   const { first } = await (await connect()).bounds()
   const { checkpointPath: path } = values
@@ -179,13 +185,16 @@ async function checkpoints(
     if (from?.identity === identity.feed && from.position + 1 >= first) return beginAt(from)
   }
   if (first === 0) return beginAt(undefined)
-  const why = path === undefined ? '' : `, and ${path} cannot be read, is too old or is of another feed`
+  const why = path === undefined ? '' : `, and ${path} is unreadable, too old or from another feed`
   throw notReady(
-    `the feed has dropped its beginning${why}: give --checkpoint with the file feed-checkpoint of a running master`,
+    `the feed has been trimmed${why}: set --checkpoint to the feed-checkpoint file of a running master`,
   )
 }
 
-/** The replica stops with the round. No gateway knows it. */
+/**
+ * Starts a temporary replica and waits until it is synced. It stops at the end of the run, and no gateway
+ * routes to it.
+ */
 async function syncReplica(values: Values, more: readonly string[], task: Task): Promise<void> {
   const [port, link] = [await anyFreePort(), await anyFreePort()]
   const place = [

@@ -1,4 +1,4 @@
-/** `drover plan`: availability, machines, disk and cost of N independent clusters. */
+/** `drover plan`: estimates the availability, machines, disk space and cost of N independent clusters. */
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { columns } from '#cli/shared/options/shown.ts'
@@ -81,7 +81,7 @@ const options = {
   ...commonOptions,
 } as const satisfies OptionTable
 
-/** The times are those of Ether Cattle's example, and the sizes about mainnet's. */
+/** Default inputs. The times are from Ether Cattle's example, and the sizes are roughly mainnet's. */
 const ASSUMED: PlanInputs = {
   ...{ mtbfMs: 14 * 86_400_000, mttrMs: 45 * 60_000, clusters: 2, replicas: 2 },
   ...{ clientBytes: 1.2e12, snapshotBytes: 120e9, feedBytes: 3e9, machineCost: 100, terabyteCost: 80 },
@@ -122,7 +122,7 @@ export const planCommand = defineCommand({
       ...[timeText(plan.downMsAYear), `${plan.machines}`, sizeText(plan.diskBytes), plan.cost.toFixed(0)],
     ])
     const table = columns([
-      ['clusters', 'availability', 'down a year', 'machines', 'disk', 'cost a month'],
+      ['clusters', 'availability', 'downtime/year', 'machines', 'disk', 'cost/month'],
       ...plans,
     ])
     say(
@@ -131,7 +131,7 @@ export const planCommand = defineCommand({
         '',
         ...table,
         '',
-        'Failures that clusters share (a feed, a region, a release) are not in these figures.',
+        'These figures exclude failures that clusters share, such as a feed, a region or a release.',
       ].join('\n'),
     )
   },
@@ -168,7 +168,8 @@ async function measure(values: OptionValues<typeof options>): Promise<Partial<Pl
       clusters && { clusters, replicas: Math.max(1, Math.ceil(status.replicas.length / clusters)) }),
     ...(snapshotBytes && { snapshotBytes }),
     ...(clientBytes && { clientBytes }),
-    // A client's folder comes at the rate of the last trial. The time to notice a failure is not known.
+    // Assumes that a client backup restores at the rate of the last test restore. The time to detect a
+    // failure is unknown, and so not included.
     ...(trial &&
       snapshotBytes && { mttrMs: trial.restoreMs * Math.max(1, (clientBytes ?? 0) / snapshotBytes) }),
     ...(segments && { feedBytes: segments.reduce((sum, { bytes }) => sum + bytes, 0) }),

@@ -1,6 +1,8 @@
 /**
- * `drover refresh`: starts the next generation beside the served one, and switches to it. The operator's supervisor owns
- * the new processes, so a killed refresh takes nothing with it. Each step can be repeated, and the feed names the refresh.
+ * `drover refresh`: starts the next generation alongside the served one, and switches the gateways to it.
+ *
+ * The operator's supervisor owns the new processes, so they survive if this command is killed. Every step is
+ * idempotent, and the new feed's address identifies the refresh, so running the command again resumes it.
  */
 import { defineCommand } from '#cli/shared/command.ts'
 import { clientOptions } from '#cli/control/client-command.ts'
@@ -79,7 +81,7 @@ export const refreshCommand = defineCommand({
   async run({ values }) {
     const wrong = values.readyUrls.find((url) => !/^https?:\/\//.test(url))
     if (wrong !== undefined)
-      throw new Fault('options/invalid', `--ready: ${wrong} is no URL of a replica's --port`)
+      throw new Fault('options/invalid', `--ready: ${wrong} is not the URL of a replica's HTTP port (--port)`)
     const group = frontIn(values.group)
     const { openControl } = await import('#cli/control/open.ts')
     const control = openControl(values, loggerFor('refresh', { logLevel: 'warn', logFormat: 'auto' }))
@@ -93,7 +95,7 @@ async function refresh(values: Values, control: Control): Promise<void> {
     ...{ DROVER_CONTROL: values.control, DROVER_CLUSTER: cluster },
     ...{ DROVER_GENERATION: `${number}`, DROVER_FEED: feeds.get(number)?.feed ?? values.newFeed },
   })
-  say(`starting generation ${generation} beside ${old}, with --master-quorum ${agree}`)
+  say(`starting generation ${generation} alongside ${old}, with --master-quorum ${agree}`)
   await runShell(values.start, variablesOf(generation))
   const step = createSteps(AbortSignal.timeout(values.timeoutMs))
   for (const url of values.readyUrls) await untilWhole(url, step, `${cluster}/${generation}`)
@@ -102,32 +104,36 @@ async function refresh(values: Values, control: Control): Promise<void> {
     { ...values, cluster, generation },
     { control, clock: createClock(), onWaiting: waits },
   )
-  say(`the gateways serve ${feed}`)
+  say(`switch complete: the gateways serve ${feed}`)
   if (values.stop !== undefined) await runShell(values.stop, variablesOf(old))
 }
 
-/** Adds the generation, unless an earlier run has. @throws Fault switch/no-group, control/* */
+/**
+ * Adds the new generation to the control store, unless an earlier run already has.
+ *
+ * @throws Fault switch/no-group, control/*
+ */
 async function planned({ group, newFeed, agree }: Values, control: Control) {
   const [, cluster, number] =
     /^(.*)\/(\d+)$/.exec((await readGroup(control, group)).record?.floor.feed ?? '') ?? []
   if (cluster === undefined)
     throw new Fault(
       'switch/no-group',
-      `no gateway has served the front "${group}": start the gateways with this --control`,
+      `no gateway has served in group "${group}": start the gateways with this --control`,
     )
   const [served, { plans: feeds }] = [Number(number), parseGenerations((await control.list(CONFIG)).items)]
   const plan = feeds.get(served)
   if (plan === undefined)
     throw new Fault(
       'control/invalid',
-      `the control store lacks the served generation ${served}: add its feed with drover control generation add`,
+      `served generation ${served} is missing from the control store: add its feed with drover control generation add`,
     )
   const [earlier, next = { feed: newFeed, agree: agree ?? plan.agree }] =
     [...feeds].find(([, { feed }]) => feed === newFeed) ?? []
   if (agree !== undefined && agree !== (next.agree ?? 1))
     throw new Fault(
       'control/invalid',
-      `generation ${earlier} has this feed with --master-quorum ${next.agree ?? 1}, which cannot be changed: name a new feed`,
+      `generation ${earlier} already uses this feed with --master-quorum ${next.agree ?? 1}, which cannot be changed: choose another --new-feed`,
     )
   const generation = earlier ?? (await addGeneration(control, next))
   const key = `groups/${group}/before/${generation}`
@@ -136,7 +142,7 @@ async function planned({ group, newFeed, agree }: Values, control: Control) {
   if (old === undefined)
     throw new Fault(
       'control/invalid',
-      `${newFeed} is the feed of generation ${generation}, and ${served} is served: name a new feed`,
+      `${newFeed} already belongs to generation ${generation}, and generation ${served} is being served: choose another --new-feed`,
     )
   return { cluster, old: Number(old.value), generation, feeds, agree: next.agree ?? 1 }
 }

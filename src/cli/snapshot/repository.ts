@@ -43,7 +43,7 @@ export const listCommand = defineCommand({
       if (kindOfPlace(address) === 'folder' && !existsSync(address))
         throw new Fault(
           'snapshot/none',
-          `there is no folder ${address}: check --snapshots, or create a first snapshot`,
+          `directory ${address} does not exist: check --snapshots, or create a first snapshot`,
         )
       const whyNot =
         feed !== undefined && found[0]
@@ -60,13 +60,13 @@ export const listCommand = defineCommand({
         sizeText(one.bytes),
       ]
       const rows = [
-        ['snapshot', 'age', 'size', 'generation', 'block', 'position', 'layers', 'starts'],
+        ['snapshot', 'age', 'size', 'generation', 'block', 'position', 'layers', 'restores'],
         ...snapshots.map((one) => [
           ...cells(one),
           ...[one.generation, one.block.number, one.position, one.layers].map(String),
           one.whyNot ? `nothing: ${one.whyNot}` : one.startsMasters ? 'replicas and masters' : 'replicas',
         ]),
-        ...clients.map((one) => [...cells(one), '', '', '', '', `the execution client "${one.name}"`]),
+        ...clients.map((one) => [...cells(one), '', '', '', '', `execution client "${one.name}"`]),
       ]
       say(values.json ? JSON.stringify({ snapshots, clients }, null, 2) : columns(rows).join('\n'))
       const [fault] = [...faults, ...copies.faults]
@@ -97,12 +97,12 @@ export const verifyCommand = defineCommand({
       const copy = id && (await repository.list('clients')).found.find((one) => one.id.startsWith(id))
       if (copy)
         return verifyClient(copy, task).then(() =>
-          say(`all ${copy.files.length} files of ${shortId(copy)} are whole`),
+          say(`verified client backup ${shortId(copy)}: all ${copy.files.length} files are intact`),
         )
       const snapshot = await chooseSnapshot(repository, id)
       const { accounts, slots, codes } = await verifySnapshot(snapshot, task)
       say(
-        `snapshot ${shortId(snapshot)} is whole: ${accounts} accounts, ${slots} slots and ${codes} codes have the state root of block ${snapshot.block.number}, ${snapshot.stateRoot}`,
+        `verified snapshot ${shortId(snapshot)}: ${accounts} accounts, ${slots} slots and ${codes} codes match the state root of block ${snapshot.block.number}, ${snapshot.stateRoot}`,
       )
     }),
 })
@@ -136,6 +136,7 @@ export const pruneCommand = defineCommand({
   run: ({ values }) => runRounds(values, (task) => pruneAndSay(values, task)),
 })
 
+/** Prunes the repository under its lock, and prints a summary. */
 export async function pruneAndSay(options: PruneOptions, task: Task): Promise<void> {
   await using lock = await lockRepository(task.repository.first, 'prune', task)
   const { removed, kept, freedBytes } = await prune(task.repository, options, lock)

@@ -1,4 +1,7 @@
-/** `drover snapshot restore`: fills a replica's folder before its start. `drover replica --snapshots` does the same while it serves. */
+/**
+ * `drover snapshot restore`: restores a snapshot into a replica's data directory before the replica starts.
+ * `drover replica --snapshots` does the same while it serves.
+ */
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
 import { claimOwnChunks, FREE_BYTES_MIN, openOwnChunks } from '#cli/snapshot/support/places.ts'
@@ -42,12 +45,16 @@ export const restoreCommand = defineCommand({
       if (!snapshot.hasPlainKeys) claimOwnChunks(values, task.scope)
       await restoreWhole(snapshot, values, { ...task, kv, base: openOwnChunks(values, FREE_BYTES_MIN) })
       say(
-        `${values.dataPath} has snapshot ${shortId(snapshot)}: a replica goes on there after block ${snapshot.block.number}`,
+        `restored snapshot ${shortId(snapshot)} to ${values.dataPath}: a replica there will resume after block ${snapshot.block.number}`,
       )
     }),
 })
 
-/** With all chunks and blocks. @throws Fault snapshot/*, store/* */
+/**
+ * Restores a snapshot into a store with all of its chunks and blocks, resuming an interrupted restore.
+ *
+ * @throws Fault snapshot/*, store/*
+ */
 export async function restoreWhole(
   snapshot: Manifest,
   options: { readonly trie: boolean },
@@ -61,7 +68,7 @@ export async function restoreWhole(
   )
     throw new Fault(
       'snapshot/not-empty',
-      'the folder has another store: remove it, or choose another --datadir',
+      'the data directory already contains a different store: delete it, or choose another --datadir',
     )
   if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, task)
   if (feed === undefined) await restoreStore(snapshot, options, task)
@@ -73,7 +80,7 @@ export async function restoreWhole(
       { ...task, store, commit, base: task.base.withFallback(task.repository) },
       task.scope.signal,
     )
-    if (missing !== undefined) throw new Fault('snapshot/damaged', `${missing} cannot be read`)
+    if (missing !== undefined) throw new Fault('snapshot/damaged', `cannot read ${missing}`)
   }
   return store
 }

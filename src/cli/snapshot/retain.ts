@@ -1,6 +1,7 @@
 /**
- * `drover snapshot retain`: trims a feed, embedded or on Kafka. Each round restores a snapshot on this machine first, and
- * drops only records from before it. So there is no state to keep, and any failure leaves the feed as it is.
+ * `drover snapshot retain`: trims an embedded or Kafka feed safely. Each run first test-restores a snapshot
+ * on this machine, and then deletes only records that precede it. The command keeps no state, and any failure
+ * leaves the feed untouched.
  */
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
@@ -44,7 +45,7 @@ import {
 
 /** Some hundred blocks, with the heartbeats between them. */
 const TRIAL_RECORDS = 5_000
-/** Clocks differ, and the head of a copied client may be unknown. */
+/** Safety margin for client backups, because clocks differ and the client's head may be unknown. */
 const CLIENT_MARGIN_MS = 600_000
 
 const options = {
@@ -87,7 +88,7 @@ async function retain(values: Values, task: Task): Promise<void> {
   const trimSecret = neededTrimSecret(values)
   const { chainId } = await chooseSnapshot(repository)
   await using lock = await lockRepository(repository.first, 'write', task)
-  // A trial may take hours, so each use has a connection of its own.
+  // A test restore may take hours, so each use opens a new connection.
   const connect = (): Promise<TrimmableLog> => openFeed(values, { chainId, trimSecret }, scope)
   const usable = await usableSnapshots((await repository.list('manifests')).found, await connect())
   const [newest] = usable
@@ -95,7 +96,7 @@ async function retain(values: Values, task: Task): Promise<void> {
   const trial: Trial = { id: newest.id, atMs: Date.now(), restoreMs }
   await repository.first.put(TRIAL, utf8(JSON.stringify(trial)))
   say(
-    `snapshot ${shortId(newest)} of block ${newest.block.number} was restored in ${timeText(restoreMs)}, and is verified`,
+    `restored and verified snapshot ${shortId(newest)} of block ${newest.block.number} (restored in ${timeText(restoreMs)})`,
   )
   const feed = await connect()
   await usableSnapshots([newest], feed)
@@ -105,11 +106,15 @@ async function retain(values: Values, task: Task): Promise<void> {
   lock.check()
   const [was, { first }] = [await feed.bounds(), await feed.trim(before)]
   say(
-    `${first - was.first} records are dropped; the feed begins at ${first}, and is kept from ${before} on for ${why}`,
+    `trimmed ${first - was.first} records: the feed now starts at ${first}, and records from ${before} on are kept for ${why}`,
   )
 }
 
-/** @throws Fault snapshot/none */
+/**
+ * Returns the snapshots from which both a replica and a master can join the feed, newest first.
+ *
+ * @throws Fault snapshot/none
+ */
 async function usableSnapshots(
   all: readonly Manifest[],
   feed: RecordLog,
@@ -120,11 +125,16 @@ async function usableSnapshots(
   const why = (all[0] && whyNot(all[0])) ?? 'it was created without --feed'
   throw new Fault(
     'snapshot/none',
-    `nothing is dropped, because the newest snapshot does not count: ${why}. Create a new one`,
+    `feed not trimmed because the newest snapshot is not usable: ${why}; create a new snapshot`,
   )
 }
 
-/** Returns the milliseconds of the restore alone. */
+/**
+ * Restores and verifies a snapshot in a scratch directory, and checks that a replica and a master can follow
+ * the feed from it.
+ *
+ * @returns the duration of the restore alone, in milliseconds
+ */
 async function tryOut(
   snapshot: Manifest,
   values: Values,
@@ -146,7 +156,7 @@ async function tryOut(
   if (from === undefined)
     throw new Fault(
       'snapshot/schema',
-      "the master's part of the snapshot is of another release: create a new one",
+      "the snapshot's master checkpoint was written by another release: create a new snapshot",
     )
   await readAsMaster({ from, end: (await feed.bounds()).next }, { feed, step })
   return restoreMs
@@ -172,7 +182,11 @@ async function applySome(store: Store, feed: RecordLog, task: Task): Promise<voi
     throw new Fault('snapshot/unproven', `the restored store cannot follow the feed: ${why}`)
 }
 
-/** Each with the first position that it needs. */
+/**
+ * Lists what limits trimming: the kept snapshots, `--retention-time`, and the client backups.
+ *
+ * @returns pairs of a description and the first feed position that it needs
+ */
 export async function reasonsToKeep(
   kept: readonly Manifest[],
   { retainAgeMs }: Pick<Values, 'retainAgeMs'>,
@@ -184,10 +198,10 @@ export async function reasonsToKeep(
   reasons.push(['--retention-time', await positionAt(feed, Date.now() - retainAgeMs)])
   const isThere = await repository.inventory()
   for (const [name, copies] of Map.groupBy(found, (copy) => copy.name)) {
-    // A restore falls back to an older copy too.
+    // Use the newest complete backup, because a restore falls back to an older one in the same way.
     const copy = copies.find((one) => blobsOfClient(one).every(isThere)) ?? (copies.at(-1) as ClientBackup)
     const atMs = Math.min(copy.takenAtMs, copy.head?.atMs ?? copy.takenAtMs)
-    reasons.push([`the newest copy "${name}" of a client`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
+    reasons.push([`the newest client backup "${name}"`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
   }
   return reasons
 }

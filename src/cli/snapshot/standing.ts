@@ -1,4 +1,7 @@
-/** The lines of `drover status` about snapshots: whether new members can join, and for how long. */
+/**
+ * The snapshot section of `drover status`: the newest snapshot, the last test restore, and whether new
+ * members can still join the feed.
+ */
 import type { FeedSettings } from '#cli/shared/feed.ts'
 import { openRepository, type LocationSettings } from '#cli/snapshot/support/places.ts'
 import { timeText } from '#cli/snapshot/support/steps.ts'
@@ -9,15 +12,17 @@ import { collectFault, type Repository } from '#snapshot/repository/repository.t
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openFeed, shortId } from './task.ts'
 
+/** Name of the repository object that records the last test restore. */
 export const TRIAL = 'trials/last'
 
-/** The last restore by `drover snapshot retain`. It only informs people. */
+/** The last test restore by `drover snapshot retain`. It is informational only. */
 export interface Trial {
   readonly id: string
   readonly atMs: number
   readonly restoreMs: number
 }
 
+/** Reads the record of the last test restore. Returns undefined if it is missing or malformed. */
 export async function lastTrial({ first }: Repository): Promise<Trial | undefined> {
   const text = new TextDecoder().decode(await collectFault([], first.get(TRIAL)))
   return /^\{"id":"\w+","atMs":[1-9]\d*,"restoreMs":[1-9]\d*\}$/.test(text)
@@ -25,6 +30,9 @@ export async function lastTrial({ first }: Repository): Promise<Trial | undefine
     : undefined
 }
 
+/**
+ * Renders the snapshot section as lines of text. With a feed, it also checks who can join from a snapshot.
+ */
 export async function snapshotLines(
   values: LocationSettings & FeedSettings & { readonly feed: string | undefined },
 ): Promise<string[]> {

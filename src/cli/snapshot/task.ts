@@ -1,4 +1,7 @@
-/** What the commands of `drover snapshot` share: options, the repository, the feed, and schedules. */
+/**
+ * Code shared by the `drover snapshot` commands: their options, access to the repository and the feed, and
+ * scheduled runs.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { FEED_FORMS } from '#cli/feed/address.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
@@ -44,7 +47,7 @@ export const someOptions = {
 
 export interface Task {
   readonly repository: Repository
-  /** Ends with one round. */
+  /** Closes at the end of each run. */
   readonly scope: Scope
   readonly step: ProgressCallback
   readonly compress: Compressor
@@ -57,7 +60,10 @@ type Settings = LocationSettings &
   Partial<MetricsOptions> &
   LogSettings & { readonly everyMs?: number | undefined; readonly loadPercent?: number }
 
-/** Runs one round, or with `--interval` one after another until it is told to stop. */
+/**
+ * Calls `run` once, or with `--interval` repeatedly until the process is stopped. A scheduled run that fails
+ * with a Fault is logged and retried, unless the options are invalid.
+ */
 export function runRounds(values: Settings, round: (task: Task) => Promise<void>): Promise<void> {
   installCommittedWasm()
   const { everyMs, loadPercent = 100 } = values
@@ -83,7 +89,7 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
       } catch (error) {
         if (everyMs === undefined || !(error instanceof Fault) || error.code.startsWith('options/'))
           throw error
-        if (!stop.aborted) deps.log.error('this round has failed', { code: error.code, error: error.message })
+        if (!stop.aborted) deps.log.error('scheduled run failed', { code: error.code, error: error.message })
         nextMs = performance.now() + Math.min(everyMs, RETRY_MS)
         outcome = 'failed'
       }
@@ -95,7 +101,7 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
   })
 }
 
-/** It is closed with the scope. */
+/** Opens a connection to the feed that closes with the scope. */
 export async function openFeed(
   { feed, ...settings }: FeedSettings & { readonly feed: string },
   { chainId, trimSecret }: { readonly chainId: bigint | string; readonly trimSecret?: string | undefined },
@@ -106,11 +112,11 @@ export async function openFeed(
   return log
 }
 
-/** The snapshot with this id prefix, or the newest if no prefix is given. @throws Fault snapshot/* */
+/** Returns the snapshot with this ID prefix, or the newest one by default. @throws Fault snapshot/* */
 export async function chooseSnapshot(repository: Repository, id = ''): Promise<Manifest> {
   const { found, faults } = await repository.list('manifests')
   const chosen = found.find((one) => one.id.startsWith(id))
-  // The manifest that cannot be read may be the newest.
+  // An unreadable manifest might be the newest one.
   if (faults[0] !== undefined && (id === '' || chosen === undefined)) throw faults[0]
   if (chosen !== undefined) return chosen
   throw new Fault(

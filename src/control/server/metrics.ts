@@ -3,7 +3,7 @@ import type { RenderMetrics, ScrapableMeter } from '#io/meter.ts'
 import { totalBytes } from './disk/snapshots.ts'
 import type { Member } from './member/member.ts'
 
-/** Returns a function that updates the member's gauges and renders all metrics. */
+/** Declares a member's gauges, and returns a function that updates them and renders all metrics. */
 export function controlMetrics(member: Member, meter: ScrapableMeter): RenderMetrics {
   const leader = meter.gauge(
     'drover_control_leader_id',

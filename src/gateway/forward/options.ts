@@ -1,4 +1,4 @@
-/** Options that decide where a gateway sends a call. */
+/** Routing options of a gateway: upstreams, private relays and the response cache. */
 import type { OptionTable } from '#lib/options.ts'
 
 export const routeOptions = {

@@ -1,4 +1,6 @@
-/** Options of gateways that share one head. They have an effect only with `--control`. */
+/**
+ * Options of a gateway group, whose gateways share one served head. They take effect only with `--control`.
+ */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const gatewayGroupOptions = {
@@ -54,7 +56,7 @@ export const gatewayGroupOptions = {
 
 export interface GroupSettings extends OptionValues<typeof gatewayGroupOptions> {
   readonly groupListen: string
-  /** The gateway's id. */
+  /** The gateway's ID. */
   readonly id: string
   readonly secret: string | undefined
 }
@@ -68,8 +70,8 @@ export function timesOf(leaseDurationMs: number) {
     /** A coordinator that does not respond within this time is suspected of having failed. */
     silenceMs: leaseDurationMs / 8,
     /**
-     * One read of the head record gives authority for this long. Gateways of all releases must agree on this
-     * share.
+     * How long one read of the group's record authorises the coordinator. Gateways of all releases must agree
+     * on this fraction.
      */
     authorityMs: 0.3 * leaseDurationMs,
     /** Upper bound on the duration of a coordinator failover. */

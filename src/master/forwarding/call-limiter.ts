@@ -7,7 +7,7 @@ import { RoundRobinQueue } from '#lib/fairness/round-robin-queue.ts'
 import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import { masterLimits } from '#master/limits.ts'
 
-/** Forwarded reads, or transactions, in flight. Below USERS_IN_FLIGHT_MAX, so neither starves the other. */
+/** Forwarded reads, or transactions, in flight. Below FORWARDED_IN_FLIGHT_MAX, so neither starves the other. */
 const FORWARDS_IN_FLIGHT_MAX = 20
 
 export class CallLimiter {

@@ -210,7 +210,10 @@ export const replicaOptions = {
 
 export type ReplicaOptions = OptionValues<typeof replicaOptions>
 
-/** The two things that `--serve` says. */
+/**
+ * Splits `--serve` into its two settings: whether only verified blocks are served, and which data the replica
+ * stores.
+ */
 export function servingOf({ serve }: { readonly serve: string }): {
   serve: 'eager' | 'verified'
   holds: Part

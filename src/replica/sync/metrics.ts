@@ -1,9 +1,9 @@
-/** Metrics of the applier. */
+/** Metrics and health conditions of a replica's sync from the feed. */
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import type { Meter } from '#io/meter.ts'
 
-/** The conditions that a replica can be in. `/ready` names the first of them. */
+/** The health conditions that a replica can enter. `/ready` reports the first active one. */
 export const REPLICA_CONDITIONS = [
   'store/disk-low',
   'replica/bad-frame',
@@ -22,6 +22,7 @@ export const REPLICA_CONDITIONS = [
 ] as const satisfies readonly ConditionCode[]
 export type ReplicaCondition = (typeof REPLICA_CONDITIONS)[number]
 
+/** Declares the applier's metrics on `meter`, and returns their instruments. */
 export function createApplierMetrics(meter: Meter) {
   return {
     blocksApplied: meter.counter('drover_replica_blocks_applied_total', 'Blocks applied to the store.'),

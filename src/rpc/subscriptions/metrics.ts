@@ -1,12 +1,13 @@
 /** WebSocket and subscription metrics, shared by gateways and replicas. */
 import type { Meter } from '#io/meter.ts'
 
-/** Why a WebSocket was closed at this end. */
+/** Reasons for which the server closes a WebSocket. */
 const CLOSE_REASONS = ['slow', 'missed', 'failed', 'draining', 'malformed'] as const
 export type CloseReason = (typeof CLOSE_REASONS)[number]
 
 export type EventMetrics = ReturnType<typeof createEventMetrics>
 
+/** Declares the WebSocket and subscription metrics on `meter`, and returns their instruments. */
 export function createEventMetrics(meter: Meter) {
   return {
     connections: meter.additiveGauge('drover_websocket_connections', 'Open WebSocket connections.'),

@@ -1,6 +1,6 @@
 /**
- * The size of a run and its faults. Missing options are drawn from the seed, so that one number replays a run
- * exactly.
+ * Options of a simulation run: the size of the cluster and the duration of its faults. Unspecified options
+ * are drawn from the seed, so that the seed alone replays a run exactly.
  */
 import type { Prng } from '#lib/prng.ts'
 import type { ScenarioName } from '#sim/fault/probabilities.ts'
@@ -12,7 +12,7 @@ export interface ScenarioOptions {
   /** Block time in milliseconds. */
   readonly blockMs?: number | undefined
   readonly users: number
-  /** Length of the first phase, in simulated time. */
+  /** Duration of the fault injection phase, in simulated time. */
   readonly faultsMs: number
 }
 
@@ -43,7 +43,7 @@ export interface Tries {
   readonly replicas: readonly boolean[]
 }
 
-/** Share of the runs that have state tries, by scenario. */
+/** The fraction of runs that have state tries, by scenario. */
 const TRIES_CHANCE: Partial<Record<ScenarioName, number>> = { tries: 1, mixed: 0.2, 'deep-reorgs': 0.25 }
 
 /**
@@ -90,23 +90,30 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   'faulty-replicas': 6_000,
 }
 
+/**
+ * Returns the duration of the fault phase: the requested one, or the scenario's minimum if that is longer.
+ */
 export function faultsMsOf({ scenario, faultsMs }: ScenarioOptions): number {
   return Math.max(faultsMs, FAULTS_MS_MIN[scenario] ?? 0)
 }
 
 /**
- * Block times for the maintenance scenario: the length of a maintenance does not depend on the block time.
+ * Block times for the maintenance scenario, in which the length of a maintenance window does not depend on
+ * the block time.
  */
 const MAINTAINED_BLOCK_MS = [250, 2_000, 12_000]
 
-/** Two masters must be left to agree when a third is fenced. */
+/**
+ * Minimum number of masters, by scenario. In `liars`, two must remain to form a quorum after a third is
+ * fenced.
+ */
 const MASTERS_MIN: Partial<Record<ScenarioName, number>> = {
   maintenance: 2,
   'paused-masters': 2,
   'dishonest-master': 3,
 }
 
-/** Draws the missing sizes: 1 to 3 masters and 1 to 3 replicas. */
+/** Draws the sizes that the options leave unspecified: 1 to 3 masters and 1 to 3 replicas. */
 export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   const { scenario, masters, replicas, blockMs } = options
   const drawn = { masters: random.between(1, 3), replicas: random.between(1, 3) }

@@ -1,7 +1,7 @@
 /**
- * The baseline: it writes the same rows in the same transactions, and reads and computes nothing. To find
- * the rows, the production code applies the block to a separate store. In the measured store that would load
- * all affected pages into memory.
+ * The baseline of the apply benchmark: it writes the same rows in the same transactions as the applier, but
+ * reads and computes nothing. The rows are recorded while the production code applies the block to a separate
+ * store, because doing so in the measured store would load all affected pages into memory.
  */
 import type { KeyValue, Table, WriteTx } from '#io/storage/key-value.ts'
 
@@ -16,7 +16,7 @@ interface RowChange {
 
 type Transactions = readonly (readonly RowChange[])[]
 
-/** A store that tells which rows some work has written to it. */
+/** Wraps a store so that `rowsOf` returns the rows that `work` writes, grouped by transaction. */
 export function recording(kv: KeyValue): { kv: KeyValue; rowsOf(work: () => void): Transactions } {
   const transactions: RowChange[][] = []
   const write: KeyValue['write'] = (each) => {
@@ -33,6 +33,7 @@ export function recording(kv: KeyValue): { kv: KeyValue; rowsOf(work: () => void
   }
 }
 
+/** Replays recorded transactions on a store. */
 export function writeRows(kv: KeyValue, transactions: Transactions): void {
   for (const rows of transactions)
     kv.write((tx) => {

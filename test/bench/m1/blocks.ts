@@ -1,6 +1,7 @@
 /**
- * Blocks of profile M1: 250 transactions, 620 accounts, 900 slot writes (35 % written a short time ago, 38 %
- * new, 27 % old), 550 logs. Their links, hashes and blooms are valid, but they were never executed.
+ * Generates synthetic blocks. The default profile, M1, models a mainnet block: 250 transactions, 620
+ * accounts, 550 logs and 900 slot writes (35 % to recently written slots, 38 % to new ones, 27 % to old
+ * ones). Parent hashes, block hashes and blooms are valid, but the blocks are never executed.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { logsBloom } from '#chain/transaction/bloom.ts'
@@ -19,13 +20,13 @@ import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { concatBytes, fromHex, toHex, trimZeros } from '#lib/bytes.ts'
 import { addressOf, codeHashOf, createRandom, slotKey, slotValue, type World, zipf } from './world.ts'
 
-/** Numbers for each block. */
+/** The contents of each block, as counts. */
 export interface Profile {
   readonly transactions: number
   readonly accounts: number
   readonly slots: number
   readonly logs: number
-  /** Data of each log: 32 unless said. */
+  /** Bytes of data per log. Default: 32 */
   readonly logBytes?: number
 }
 export const M1: Profile = { transactions: 250, accounts: 620, slots: 900, logs: 550 }
@@ -34,7 +35,7 @@ const NEW = 0.38
 /** Recently written slots and accounts to remember: about seven blocks' worth. */
 const HOT_KEPT_PER_SLOT = 6_000 / M1.slots
 const NEW_ACCOUNTS = 0.1
-/** Number of different first topics. The first one is Transfer. */
+/** Number of distinct first topics. Topic 0 stands for the ERC-20 Transfer event. */
 const EVENTS = 300
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 
@@ -43,8 +44,8 @@ export function firstHeader(): Header {
 }
 
 /**
- * Returns a function that gives the next block at each call, without end. `rootOf` computes the state root
- * after a block, if the benchmark needs it.
+ * Creates an endless generator that returns the next block on each call. `rootOf` computes the state root
+ * after a block, for benchmarks that need a valid one.
  */
 export function createBlocks(
   world: World,
@@ -159,7 +160,7 @@ function makeLog(world: World, random: () => number, bytes?: number): Log {
   }
 }
 
-/** Bytes that do not shrink when they are compressed. */
+/** Generates incompressible bytes. */
 function noise(random: () => number, bytes: number): Uint8Array {
   const words = Uint32Array.from({ length: Math.ceil(bytes / 4) }, () => random() * 2 ** 32)
   return new Uint8Array(words.buffer, 0, bytes)
@@ -175,7 +176,7 @@ function receiptsOf(transactions: readonly Transaction[], logs: readonly Log[]):
   }))
 }
 
-/** A call with some data. Its signature is never checked, because the sender is part of the frame. */
+/** Builds a call with some calldata. Its signature is never checked, because the frame carries the sender. */
 function transaction(number: number, index: number, random: () => number): Transaction {
   const signature = (n: number, m: number): Uint8Array => trimZeros(slotKey(n, m))
   return decodeTransaction(

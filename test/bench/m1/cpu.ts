@@ -1,12 +1,12 @@
 /**
- * Measures the CPU time of work in this thread, as medians and tails of many runs. Wall time is unreliable on
- * a shared machine.
+ * Measures the CPU time of operations in this thread, and reports p50, p99 and the maximum over many runs.
+ * Wall-clock time is unreliable on a shared machine.
  */
 import type { BenchRow } from '#test/bench/bench.ts'
 
 export interface Meters {
   time(what: string, server: string, work: () => void): void
-  /** One row for each pair of work and server, in the order of their first run. */
+  /** Returns one row for each pair of operation and server, in the order of their first run. */
   rows(): BenchRow[]
 }
 
@@ -34,7 +34,8 @@ export function createMeters(): Meters {
           p99_us: at(0.99),
           max_us: at(1),
           mean_us: Math.round(us.reduce((sum, one) => sum + one, 0) / us.length),
-          // The kernel's share of the mean. Most of it is for the first write to a page after its last sync.
+          // System time within the mean. Most of it is spent on the first write to a page after its last
+          // sync.
           system_us: Math.round(systemUs / us.length),
           times: us.length,
         }
@@ -43,7 +44,8 @@ export function createMeters(): Meters {
 }
 
 function threadCpu(since?: NodeJS.CpuUsage): NodeJS.CpuUsage {
-  // Linux counts a thread's time at its ticks, every 4 ms. Asking for the process brings it up to date.
+  // Linux updates a thread's CPU time only at scheduler ticks, every 4 ms. Querying the process's usage
+  // forces an update.
   process.cpuUsage()
   return process.threadCpuUsage(since)
 }

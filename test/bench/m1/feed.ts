@@ -1,4 +1,6 @@
-/** A feed of M1 blocks in another process, as in production: an embedded feed host or a Kafka broker. */
+/**
+ * Starts a feed of M1 blocks in another process, as in production: an embedded feed host or a Kafka broker.
+ */
 import { join } from 'node:path'
 import type { Frame } from '#chain/block/frame.ts'
 import { feedOpener } from '#cli/shared/feed.ts'
@@ -49,7 +51,7 @@ export async function startM1Feed(options: M1FeedOptions): Promise<M1Feed> {
   }
 }
 
-/** The preloaded store was created with the identity of a feed in memory. */
+/** Overrides a feed's identity with that of the in-memory feed, for which the preloaded store was created. */
 function asPreloaded(log: RecordLog): RecordLog {
   return {
     append: (records) => log.append(records),

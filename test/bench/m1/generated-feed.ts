@@ -1,4 +1,7 @@
-/** A feed without a client: what a master appends for each block of a generator, from the genesis on. */
+/**
+ * Generates feed records without an execution client: the records that a master would append for each
+ * synthetic block, starting at genesis.
+ */
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -13,18 +16,19 @@ const FINAL_BELOW_HEAD = 64
 
 export interface GeneratedFeed {
   readonly generation: Uint8Array
-  /** Returns the records of the next block, without end. */
+  /** Returns the records of the next block. The chain never ends. */
   next(): Uint8Array[]
 }
 
 interface GeneratedState {
-  /** The state root after a block: for replicas that keep a trie. */
+  /** Computes the state root after a block, for replicas that keep a trie. */
   readonly rootOf?: (frame: Frame) => Uint8Array
-  /** Called with each block that was made. */
+  /** Called with each generated block. */
   readonly made?: (frame: Frame) => void
   readonly slots?: number
 }
 
+/** Creates a generator of feed records for blocks of the given profile on top of `genesis`. */
 export function generateFeed(
   genesis: Genesis,
   profile: Profile,

@@ -1,6 +1,7 @@
 /**
- * Provides a store with the world's state before the first block. The production store code creates it once
- * for each size, with the rows in key order. It stays in the temp folder, and each run works on a copy.
+ * Provides stores that are preloaded with the synthetic state (world.ts) before the first block. The
+ * production store code creates a template once for each size, with the rows in key order. The template stays
+ * in the temporary directory, and each run works on a copy.
  */
 import {
   closeSync,
@@ -32,7 +33,7 @@ import { addressOf, codeHashOf, createWorld, inOrder, slotKey, slotValue, type W
 import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
 
 export const CHAIN_ID = 31_337n
-/** Size of a block in the result of `stat`. */
+/** The unit of the `blocks` field of `stat`. */
 const BLOCK_BYTES = 512
 const PAGE_BYTES = 4_096
 const COPIED_AT_ONCE = 1 << 20
@@ -65,7 +66,7 @@ export const identity: StoreIdentity = {
   feed: 'memory',
 }
 
-/** Copies the preloaded store, each time into its own folder below `folder`. */
+/** Copies the preloaded store once for each name, into subdirectories of a new temporary directory. */
 export async function preloadedStores(
   slots: number,
   names: readonly string[],
@@ -90,9 +91,9 @@ export async function preloadedStores(
 }
 
 /**
- * Not copyFile, because the file is as long as its map: a terabyte of holes. And page by page, as LMDB itself
- * writes. After larger writes the kernel caches large folios, and the first write to one page then costs as
- * much as all pages of the folio.
+ * Copies a store's file page by page, as LMDB itself writes. After larger writes the kernel caches large
+ * folios, and the first write to one page then costs as much as all pages of its folio. `copyFile` is
+ * unsuitable because the file is sparse, and as long as its memory map: a terabyte.
  */
 function copyPages(from: string, to: string): void {
   const [source, target] = [openSync(from, 'r'), openSync(to, 'w')]

@@ -1,4 +1,4 @@
-/** Runs the production applier on a preloaded store. The benchmark passes it the records of the feed. */
+/** Runs the production applier on a preloaded store, with feed records that the benchmark supplies. */
 import { refOf, type Frame } from '#chain/block/frame.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -44,7 +44,7 @@ export function generation(): Uint8Array {
   })
 }
 
-/** The records that a master appends for a block: the frame's parts, then the head event. */
+/** Builds the records that a master appends for a block: the frame's parts, then the head event. */
 export function recordsOf(frame: Frame, finalized: Frame | undefined, compress: Compressor): Uint8Array[] {
   const { header } = frame.block
   const parts = splitFrame({
@@ -61,22 +61,25 @@ export function recordsOf(frame: Frame, finalized: Frame | undefined, compress: 
 
 export interface BenchReplica {
   take(records: readonly Uint8Array[]): void
-  /** Takes final blocks in large groups, as long as there are some. */
+  /** Applies finalized blocks in large batches until none is left. */
   catchUp(): Promise<void>
-  /** Takes the rest of the feed, or stops when the head reaches block `until`. */
+  /** Applies the rest of the feed, or stops when the head reaches block `until`. */
   gather(until?: number): Promise<void>
   head(): number
-  /** Does all the work that waits for an idle moment. */
+  /** Runs all the work that a replica defers until it is idle. */
   tidy(): void
-  /** One transaction of that work; false if there was none. A block that comes meanwhile waits for its end. */
+  /**
+   * Runs one transaction of the deferred work, which a new block would have to wait for. Returns false if
+   * there was none.
+   */
   tidyOnce(): boolean
   snapshot(): Snapshot
 }
 
-/** Bytes of one read from the feed: a few blocks. */
+/** Size of one read from the feed: a few blocks. */
 const READ_BYTES = 1_000_000
 
-/** Show warnings, because their causes (a refused frame, a dead thread) distort the figures. */
+/** Prints warnings and errors, because their causes (a rejected frame, a dead thread) distort the results. */
 const warnings: Logger = { ...silent, error: console.error, warn: console.error }
 
 export async function startReplica(

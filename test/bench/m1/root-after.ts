@@ -6,7 +6,10 @@ import type { Compressor } from '#io/compress.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { openStore } from '#store/open-store.ts'
 
-/** Finds the root by asking the store, which refuses a block with a wrong root and names the right one. */
+/**
+ * Creates a function that finds a block's state root by applying the block to a store with a trie. The store
+ * rejects the block's placeholder root, and reports the correct one in its error.
+ */
 export function rootAfter(kv: KeyValue, compress: Compressor): (frame: Frame) => Uint8Array {
   const store = openStore(kv, { compress })
   return (frame) => {
@@ -17,6 +20,6 @@ export function rootAfter(kv: KeyValue, compress: Compressor): (frame: Frame) =>
         return fromHex(String(error.detail['computed']))
       throw error
     }
-    throw new Error('the store accepted an invented root')
+    throw new Error('the store accepted a placeholder state root')
   }
 }

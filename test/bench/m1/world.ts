@@ -1,7 +1,7 @@
 /**
- * The state for profile M1, which follows mainnet at 60 M gas. The popularity of contracts follows Zipf's
- * law. Slots and accounts are computed from their numbers. So ten million of them need no memory, and a block
- * can use an old slot without reading the store.
+ * The synthetic state for profile M1, which models mainnet at 60 M gas. The popularity of contracts follows
+ * Zipf's law. Slots and accounts are derived from their indices, so ten million of them take no memory, and a
+ * block can write an old slot without reading the store.
  */
 import { assert } from '#lib/assert.ts'
 
@@ -36,7 +36,7 @@ export function slotKey(contract: number, slot: number): Uint8Array {
   return fill(new Uint8Array(32), KEY_SEED + contract, slot)
 }
 
-/** Half of all values are small numbers, half are addresses or words. */
+/** Derives a slot's value. Half of all values are small numbers, and half are addresses or full words. */
 export function slotValue(contract: number, slot: number, version: number): Uint8Array {
   const out = fill(new Uint8Array(32), VALUE_SEED + contract + version, slot)
   const length =
@@ -50,9 +50,9 @@ export function codeHashOf(contract: number): Uint8Array {
   return fill(new Uint8Array(32), 1, contract)
 }
 
-/** Numbers 0 to `count` − 1, in the order of the bytes that `first` computes for them. */
+/** Yields the indices 0 to `count` − 1, sorted by the key that `first` derives from each. */
 export function* inOrder(count: number, first: (i: number) => Uint8Array): Generator<number> {
-  assert(count <= 2 ** 22, 'a number and its first 30 bits fit a double')
+  assert(count <= 2 ** 22, 'an index and 30 bits of its key fit in a double')
   const order = Float64Array.from({ length: count }, (_, i) => {
     const bytes = first(i)
     return (new DataView(bytes.buffer).getUint32(0) >>> 2) * 2 ** 22 + i
@@ -60,7 +60,7 @@ export function* inOrder(count: number, first: (i: number) => Uint8Array): Gener
   for (const each of order) yield each % 2 ** 22
 }
 
-/** A seeded random generator with numbers in [0, 1). */
+/** Creates a seeded generator of random numbers in [0, 1). */
 export function createRandom(seed: number): () => number {
   let state = seed
   return () => {

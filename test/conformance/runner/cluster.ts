@@ -71,7 +71,7 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
     await feed.start()
     const importArgs = ['--feed', address, '--datadir', join(dir, 'import')]
     const imported = await DroverProcess.run('import', join(suite, 'chain.rlp'), ...genesis, ...importArgs)
-    const head = /"message":"imported".*"hash":"(0x[0-9a-f]{64})"/.exec(imported.output)?.[1]
+    const head = /"message":"import complete".*"hash":"(0x[0-9a-f]{64})"/.exec(imported.output)?.[1]
     if (imported.code !== 0 || head === undefined) throw new Error(`the import failed: ${imported.output}`)
     await replica.start()
     const url = `http://127.0.0.1:${port}`

@@ -66,7 +66,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     'an attached data directory without --client',
     ['dev', '--datadir', attachedDir],
     2,
-    /give --client again/,
+    /pass --client again/,
   ],
   [
     'a block history that is not a number',
@@ -90,7 +90,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     'a check of a directory without a store',
     ['check', '--datadir', join(dir, 'typo')],
     1,
-    /typo has no store/,
+    /no store in \S+typo/,
   ],
   ['a missing config file', ['gateway', '--config', join(dir, 'none.json')], 2, /config file .*none\.json/],
   [
@@ -162,7 +162,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     'a secret that is easily guessed',
     ['feed', 'serve', '--datadir', join(dir, 'f3'), '--secret', 'hunter2'],
     2,
-    /has 7 characters: take at least 16/,
+    /has only 7 characters: use at least 16/,
   ],
   [
     'the same secret for all permissions',
@@ -174,19 +174,19 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     'a missing secret file',
     ['feed', 'inspect', '--feed', '127.0.0.1:1', '--secret-file', join(dir, 'no.secret')],
     2,
-    /--secret-file .*no\.secret cannot be read/,
+    /cannot read --secret-file .*no\.secret/,
   ],
   [
     'trimming a feed without permission',
     ['feed', 'trim', '--feed', '127.0.0.1:1', '--before', '1'],
     2,
-    /lets only operators trim/,
+    /requires the feed host's trim secret/,
   ],
   [
     'the status of an unreachable gateway',
     ['status', '--gateway', '127.0.0.1:1'],
     1,
-    /no gateway answers at http:\/\/127\.0\.0\.1:1: connection refused/,
+    /cannot get status from the gateway at http:\/\/127\.0\.0\.1:1: connection refused/,
   ],
   [
     'inspecting an unreachable feed',

@@ -58,7 +58,7 @@ test('the child process exits when the launcher is killed, and shuts down cleanl
     // The child holds the log pipe. Once that closes, the log is complete and the directory is unlocked.
     await once(killed.child, 'close', { signal: AbortSignal.timeout(scaled(WAIT_MS)) })
     assert.ok(!existsSync(join(dir, 'socket')))
-    assert.match(killed.log(), /supervisor gone/)
+    assert.match(killed.log(), /supervisor exited/)
 
     const signalled = await startHost(oldNode as string, dir)
     started.push(signalled.child)

@@ -116,10 +116,7 @@ test('remote access to the dashboard requires TLS and a token', {
   for (const args of rejections) {
     const { code, output } = await DroverProcess.run('dashboard', ...args)
     assert.notEqual(code, 0)
-    assert.match(
-      output,
-      /add --dashboard-cert, --dashboard-key and --dashboard-token-file, or leave --host out/,
-    )
+    assert.match(output, /add --dashboard-cert, --dashboard-key and --dashboard-token-file, or omit --host/)
   }
   const port = String(await freePort())
   const dashboard = new DroverProcess(

@@ -43,5 +43,5 @@ for (const [name, args] of Object.entries(ROLES))
     role.disconnect()
     assert.equal(await role.waitForExit(), 0, role.log)
     await start
-    await role.waitForLog(/supervisor gone/)
+    await role.waitForLog(/supervisor exited/)
   })

@@ -58,7 +58,7 @@ test('drover maintain retries until --wait expires if the master closes the conn
       ...COMMAND,
     )
     assert.equal(code, 3, output)
-    assert.match(output, /waiting: no master answers at/)
+    assert.match(output, /waiting: cannot reach master at/)
     assert.deepEqual(asked.slice(0, 3), ['begin', 'begin', 'begin'])
     assert.ok(asked.includes('end'))
   }))
@@ -67,7 +67,7 @@ test('drover maintain without --wait fails immediately and does not run the comm
   withMaster(1, async (url, asked) => {
     const { code, output } = await DroverProcess.run('maintain', '--master', url, ...COMMAND)
     assert.equal(code, 1, output)
-    assert.match(output, /no master answers at .*maintain\/no-master/)
+    assert.match(output, /cannot reach master at .*maintain\/no-master/)
     assert.deepEqual(asked, ['begin'])
   }))
 
@@ -77,7 +77,7 @@ test('drover maintain does not run the command if the response contains no lease
     async (url, asked) => {
       const { code, output } = await DroverProcess.run('maintain', '--master', url, ...COMMAND)
       assert.equal(code, 75, output)
-      assert.match(output, /names no lease/)
+      assert.match(output, /contains no lease/)
       assert.deepEqual(asked, ['begin'])
     },
     { status: 200, body: '{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"invalid request"}}' },
@@ -89,7 +89,7 @@ test('drover maintain names the option to set if the master requires a secret', 
     async (url) => {
       const { code, output } = await DroverProcess.run('maintain', '--master', url, '--status')
       assert.equal(code, 1, output)
-      assert.match(output, /needs the secret of the cluster: give it with --secret-file/)
+      assert.match(output, /requires the cluster secret: set --secret-file/)
     },
     { status: 401, body: '' },
   ))

@@ -78,7 +78,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
     writeFileSync(manifest, readFileSync(manifest, 'utf8').replace(`"${ownRelease()}"`, '"99.0.0"'))
     await assert.rejects(
       run(dir, 'npx', ...DROVER, 'drain', '--threads-only', '--datadir=own/r1'),
-      /release 99\.0\.0 was installed over the files of this process/,
+      /release 99\.0\.0 was installed over the files of this running process/,
     )
   })
 

@@ -34,7 +34,7 @@ test('one picture of a cluster is printed, whichever member is asked', {
     assert.equal(closed.code, 1)
     assert.match(
       closed.output,
-      /^drover: no dashboard answers at .*connection refused.* \[dashboard\/unreachable\]$/m,
+      /^drover: cannot get status from the dashboard at .*connection refused.* \[dashboard\/unreachable\]$/m,
     )
   } finally {
     await dev.stop()

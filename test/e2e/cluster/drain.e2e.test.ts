@@ -106,7 +106,7 @@ test('no request fails while replicas leave and return', rigNeeds(), async (t) =
       const { code, output } = await DroverProcess.run('drain', '--threads-only', '--datadir', folder(0))
       assert.equal(code, 0, output)
       assert.equal(replicas[0]?.process.pid, pid)
-      await replicas[0]?.process.waitForLog(/an answer thread was replaced/)
+      await replicas[0]?.process.waitForLog(/restarted RPC thread/)
       await allReady(gateway.url)
       await noneFailed()
     })
@@ -121,7 +121,7 @@ test('no request fails while replicas leave and return', rigNeeds(), async (t) =
     await t.test('`drover drain` reports a directory without a running replica', async () => {
       const { code, output } = await DroverProcess.run('drain', '--datadir', join(rig.dir, 'nobody'))
       assert.equal(code, 1)
-      assert.match(output, /no replica runs on .*nobody: give the folder/)
+      assert.match(output, /no replica is running on .*nobody: use the --datadir/)
     })
   } finally {
     for (const client of clients) await client.stop()

@@ -164,7 +164,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       },
     )
     await t.test('an invalid maintenance request gets an error that names the mistake', async () => {
-      assert.match((await maintain(first)).output, /what shall be done/)
+      assert.match((await maintain(first)).output, /no command to run/)
       assert.match((await maintain(first, '--release', 'x')).output, /16 hex digits/)
       assert.match((await maintain('http://127.0.0.1:9', '--status')).output, /maintain\/no-master/)
       const asPage = await fetch(`${first}/maintenance`, { method: 'POST', body: '{"action":"end"}' })

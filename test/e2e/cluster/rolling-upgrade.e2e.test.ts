@@ -111,7 +111,7 @@ test('a cluster keeps serving through rolling upgrades', {
         await replace([gateway.process, ...replicas], next)
         const { code, output } = await DroverProcess.runFrom(next, ...raise)
         assert.notEqual(code, 0)
-        assert.match(output, /m1 reads schema \d+ at most, but the new one is \d+: upgrade it first/)
+        assert.match(output, /m1 supports schemas up to \d+, but the new schema is \d+: upgrade it first/)
         await replace([...masters, feed], next)
       },
     )

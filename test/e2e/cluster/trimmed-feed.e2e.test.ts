@@ -103,14 +103,14 @@ test('a cluster survives feed retention and killed masters', {
       await waitFor('each master to know the other', WAIT_MS, async () => {
         const checkpoints = await fetchMasterPositions(operators, undefined)
         return (
-          checkpoints.every((checkpoint) => checkpoint.kind === 'kept' && checkpoint.seen.length === 2) ||
+          checkpoints.every((checkpoint) => checkpoint.kind === 'ok' && checkpoint.seen.length === 2) ||
           undefined
         )
       })
       const { first, next } = await bounds(cluster)
       const faraway = 1_000 * next // whatever the masters keep meanwhile
       assert.match(await trim(1, operators[0] as string), /m2 is a master of this feed/)
-      assert.match(await trim(faraway, all), /m[12] would need the feed from position \d+ on/)
+      assert.match(await trim(faraway, all), /m[12] needs the feed from position \d+ to restart/)
       assert.equal((await bounds(cluster)).first, first)
     })
 
@@ -124,7 +124,7 @@ test('a cluster survives feed retention and killed masters', {
         )
       }
       await bothRanked()
-      assert.match(await trim(1, all), /^\d+ records are dropped/m)
+      assert.match(await trim(1, all), /^\d+ records deleted/m)
       const asked = ['--gateway', gateway.url, '--master', `${all},http://127.0.0.1:1`]
       const { output } = await DroverProcess.run('status', ...asked)
       for (const [index, id] of ['m1', 'm2'].entries()) {

@@ -27,7 +27,7 @@ test('drover control commands work with the address of one member', async (t) =>
         return lines.length < count ? undefined : lines.map((line): unknown => JSON.parse(line))
       })
     const refused = await run('set', 'colour', 'red', '--if-revision=0')
-    assert.match(refused.output, /exists already/)
+    assert.match(refused.output, /already exists/)
     assert.equal(refused.code, 1)
     await printed(1)
     const deleted = revisionIn(await runOk('delete', 'colour', `--if-revision=${written}`))
@@ -38,7 +38,7 @@ test('drover control commands work with the address of one member', async (t) =>
     assert.equal(await watch.kill('SIGTERM'), 0)
   })
   await t.test('transfer and remove say what they have done', async () => {
-    assert.equal(await runOk('move-leader', '2'), 'the member 2 leads\n')
+    assert.equal(await runOk('move-leader', '2'), 'member 2 is now the leader\n')
     assert.deepEqual((await runOk('remove', '1')).match(/^\s*\d(?= .*(voter|leader))/gm)?.map(Number), [2, 3])
   })
   await t.test(

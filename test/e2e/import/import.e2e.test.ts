@@ -66,7 +66,7 @@ test(
         await feed.start()
         const { code, output } = await runImport(dir, CHAIN, GENESIS, '--feed', address)
         assert.equal(code, 0, output)
-        assert.match(output, /"message":"imported".*"head":54.*"blocks":54/)
+        assert.match(output, /"message":"import complete".*"head":54.*"blocks":54/)
         await replica.start()
         const url = `http://127.0.0.1:${port}`
         // The last block becomes safe and finalized in a later record than the one that makes it the head.
@@ -83,7 +83,7 @@ test(
         )
         const again = await runImport(dir, CHAIN, GENESIS, '--feed', address)
         assert.equal(again.code, 0, again.output)
-        assert.match(again.output, /"message":"imported".*"blocks":0/)
+        assert.match(again.output, /"message":"import complete".*"blocks":0/)
       } finally {
         await replica.stop()
         await feed.stop()
@@ -134,7 +134,7 @@ test('a killed import resumes, and a file that is truncated within a block is re
     await killed.kill('SIGKILL')
     const rest = await runImport(dir, CHAIN, GENESIS)
     assert.equal(rest.code, 0, rest.output)
-    assert.match(rest.output, new RegExp(`"message":"imported".*"head":54,"hash":"${HEAD}"`))
+    assert.match(rest.output, new RegExp(`"message":"import complete".*"head":54,"hash":"${HEAD}"`))
 
     const data = ['--datadir', join(dir, 'import')]
     const out = join(dir, 'out.rlp')
@@ -147,9 +147,6 @@ test('a killed import resumes, and a file that is truncated within a block is re
 
     const checked = await DroverProcess.run('check', ...data)
     assert.equal(checked.code, 0, checked.output)
-    assert.match(
-      checked.output,
-      /^block 54: \d+ accounts and \d+ slots have the state root of the header, 0x/m,
-    )
+    assert.match(checked.output, /^block 54: \d+ accounts and \d+ slots match the header's state root 0x/m)
   }),
 )

@@ -34,8 +34,7 @@ test('a feed can be copied from an embedded host to Kafka and back', {
     const to = `kafka://${broker.address}/moved`
     const chain = ['--chain-id', String(DEV_CHAIN_ID)]
     const run = (...words: readonly string[]) => DroverProcess.run('feed', ...words, ...chain)
-    const count = (output: string): number =>
-      Number(/(\d+) records are copied/.exec(output)?.[1] ?? Number.NaN)
+    const count = (output: string): number => Number(/(\d+) records copied/.exec(output)?.[1] ?? Number.NaN)
 
     await waitForNewBlocks(cluster.gateway.url, 1) // a master is ready before it has written its first record
     const first = await run('copy', '--from', cluster.feedAddress, '--to', to)
@@ -55,7 +54,7 @@ test('a feed can be copied from an embedded host to Kafka and back', {
       run('verify', '--feed', cluster.feedAddress),
       run('verify', '--feed', to),
     ])
-    assert.match(onHost.output, /records 0 to \d+ hold: \d+ frames, head \d+/)
+    assert.match(onHost.output, /records 0 to \d+ are valid: \d+ frames, head \d+/)
     assert.equal(onKafka.output, onHost.output)
 
     const other = new DroverProcess(
@@ -79,20 +78,20 @@ test('a feed can be copied from an embedded host to Kafka and back', {
     assert.match(shown.output, /framePart +\d+ records/)
     const trim = ['trim', '--feed', to, '--before', '5'] as const
     const refused = await run(...trim)
-    assert.match(refused.output, /they cannot be started/)
+    assert.match(refused.output, /can no longer start from the first record/)
     assert.notEqual(refused.code, 0)
     const unknown = await run(...trim, '--accept-history-loss')
     assert.match(unknown.output, /the positions of the replicas are unknown/)
     const unnamed = await run(...trim, '--accept-history-loss', '--ignore-replicas')
     assert.match(unnamed.output, /the positions of the masters are unknown/)
     const trimmed = await run(...trim, '--accept-history-loss', '--ignore-replicas', '--ignore-masters')
-    assert.match(trimmed.output, /5 records are dropped; the feed is now 5 to \d+/)
+    assert.match(trimmed.output, /5 records deleted; the feed now holds positions 5 to \d+/)
     assert.match(
       (await run('inspect', '--summary', '--feed', to, '--quick')).output,
-      /its record was dropped/,
+      /its record was trimmed/,
     )
     const unproven = await run('verify', '--feed', to)
-    assert.match(unproven.output, /begins at position 5/)
+    assert.match(unproven.output, /starts at position 5/)
     assert.notEqual(unproven.code, 0)
 
     const missing = await DroverProcess.run('feed', 'verify', '--feed', to)

@@ -137,7 +137,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     corruptLastByte(baseChunk('snapshots'))
     assert.match((await DroverProcess.run(...retain)).output, /^drover: .*snapshot\/damaged/m)
     corruptLastByte(baseChunk('snapshots'))
-    assert.match(await drover(...retain), /^([1-9]\d*) records are dropped; the feed begins at \1,/m)
+    assert.match(await drover(...retain), /^trimmed ([1-9]\d*) records: the feed now starts at \1,/m)
   })
   await t.test('a new master and a new replica start on the trimmed feed', async () => {
     await pool.master.process.kill('SIGKILL')
@@ -230,7 +230,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       await assertAsTwin(r3.url, rig)
       await untilLogged(r3.process, 'replaced a damaged chunk')
       await r3.process.stop()
-      assert.match(await drover('check', '--datadir', path('r3')), /have the state root of the header/)
+      assert.match(await drover('check', '--datadir', path('r3')), /match the header's state root/)
     },
   )
 })

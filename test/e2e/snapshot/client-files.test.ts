@@ -41,7 +41,7 @@ test('a client backup excludes private files and follows no symlink', async (t) 
     ['geth/chaindata/1.sst'],
   )
   symlinkSync(tmpdir(), join(from, 'geth', 'ancient'))
-  await assert.rejects(copyClient(from, parts), { message: /is a link/ })
+  await assert.rejects(copyClient(from, parts), { message: /is a symbolic link/ })
 })
 
 test('a killed restore keeps its downloaded pieces, and starting the client is retried until it succeeds once', async (t) => {
@@ -60,7 +60,7 @@ test('a resumed restore changes nothing if other files have appeared since it wa
   await assert.rejects(restore({ step: fail }))
   writeFileSync(join(to, 'geth/chaindata/2.sst'), '')
   const before = pathsIn(to)
-  await assert.rejects(restore({}), { message: /2\.sst has come since/ })
+  await assert.rejects(restore({}), { message: /2\.sst was added after/ })
   assert.deepEqual(pathsIn(to), before)
 })
 
@@ -71,7 +71,7 @@ test('a restore rejects a backup that names a key file or an outside path, and f
     files: [{ path, mode: 0o600, blobs: [{ hash: '0'.repeat(64), bytes: 1 }] }],
   })
   for (const path of ['keystore/a', '../a', 'a/../../b', '/a'])
-    await assert.rejects(restore({ copies: [naming(path)] }), { message: /no copy may have/ })
+    await assert.rejects(restore({ copies: [naming(path)] }), { message: /forbidden path/ })
   await restore({ copies: [naming('lost'), copy] })
   assert.deepEqual(pathsIn(to), ['geth/chaindata/1.sst'])
 })

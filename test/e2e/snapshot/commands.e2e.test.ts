@@ -110,7 +110,7 @@ test('a failed create with --keep deletes unreferenced chunks, and still fails',
   const own = ['--datadir', path('none'), '--snapshots', path('snapshots'), '--keep', '1']
   const { code, output } = await DroverProcess.run('snapshot', 'create', ...own)
   assert.notEqual(code, 0)
-  assert.match(output, /has no store/)
+  assert.match(output, /no store in/)
   assert.deepEqual(await repository.first.list('chunks'), [])
 })
 
@@ -129,7 +129,7 @@ test('an unreadable checkpoint is rejected before the wait for finality', async 
     '--wait',
     '1s',
   )
-  assert.ok(output.includes(`${path('none')} cannot be read`), output)
+  assert.ok(output.includes(`${path('none')} is unreadable`), output)
 })
 
 test('a replica that cannot reach the head serves finalized blocks, but is not ready', async (t) => {

@@ -1,4 +1,6 @@
-/** Deliberate bugs in the control store, by the world of its simulation that must find them. */
+/**
+ * Mutants (deliberate bugs) of the control store, grouped by the simulation scenario that must detect them.
+ */
 import type { Mutant, TestedMutant } from './mutants.ts'
 
 type Row = readonly [name: string, file: string, find: string, replace: string]
@@ -11,7 +13,10 @@ function mutantsOf(world: string, folder: string, rows: readonly Row[]): Mutant[
   }))
 }
 
-/** For an order of events that seeds meet too rarely. */
+/**
+ * Defines a mutant that a unit test must detect, because seeds too rarely produce the necessary order of
+ * events.
+ */
 function tested(words: string, [name, file, find, replace]: Row): TestedMutant {
   return {
     name: `control: ${name}`,
@@ -24,53 +29,53 @@ function tested(words: string, [name, file, find, replace]: Row): TestedMutant {
 
 export const controlMutants: readonly (Mutant | TestedMutant)[] = [
   ...mutantsOf('machines', 'src/control/raft/', [
-    ['a member votes for every candidate of a term', 'leader-election', '!isFree || ', ''],
+    ['a member votes for several candidates in one term', 'leader-election', '!isFree || ', ''],
     ['a member votes for a candidate with an older log', 'leader-election', ' || !isUpToDate', ''],
-    ['the longer log wins, whatever its term', 'leader-election', 'request.last.term - own.term || ', ''],
-    ['a vote is not remembered', 'leader-election', '  raft.vote = from\n', ''],
+    ['the longer log wins regardless of its term', 'leader-election', 'request.last.term - own.term || ', ''],
+    ['a vote is not recorded', 'leader-election', '  raft.vote = from\n', ''],
     ['a vote is not synced', 'effects', 'mustSync = hasVoted || ', 'mustSync = '],
-    ['a restart forgets the vote', 'state', 'vote: hardState.vote', 'vote: NO_MEMBER'],
-    ['a vote leaves before its sync', 'state', "['voteReply', ", '['],
+    ['a restart loses the vote', 'state', 'vote: hardState.vote', 'vote: NO_MEMBER'],
+    ['a vote is sent before it is synced', 'state', "['voteReply', ", '['],
     ['an append is acknowledged before its sync', 'state', "'appended', 'mismatch'", "'mismatch'"],
     [
-      'a trial vote counts as a vote',
+      'a PreVote counts as a vote',
       'leader-election',
       "if (isPreVote !== (body.kind === 'preVoteReply')) return",
       '',
     ],
     [
-      'a follower votes during a lease',
+      'a follower votes during the leader lease',
       'leader-election',
       '!request.isTransfer && isInLeaderLease(raft, term)',
       'false',
     ],
     [
-      'a lease lasts three times as long',
+      'a leader lease lasts three times too long',
       'follower',
       'sentMs + raft.options.leaseMs',
       'sentMs + 3 * raft.options.leaseMs',
     ],
-    ['a lease outlives a transfer', 'reads', ' || leader.hasSentTimeoutNow', ''],
+    ['a leader lease outlives a leadership transfer', 'reads', ' || leader.hasSentTimeoutNow', ''],
     [
-      'a leader reads before it has committed in its term',
+      'a leader serves reads before it has committed in its term',
       'reads',
       'log.termAt(log.commit) === term',
       'true',
     ],
     [
-      'a read takes the round of heartbeats before it',
+      'a read is confirmed by an earlier heartbeat round',
       'reads',
       'round: leader.round }',
       'round: leader.round - 1 }',
     ],
     [
-      'a heartbeat commits what the follower may lack',
+      'a heartbeat commits entries that the follower may lack',
       'reads',
       'Math.min(progress.match, raft.log.commit)',
       'raft.log.commit',
     ],
     [
-      'an entry of an old term commits by its count',
+      'an entry of an old term is committed by counting replicas',
       'replication',
       ' || raft.log.termAt(index) !== raft.term',
       '',
@@ -88,17 +93,17 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
       'true',
     ],
     [
-      'an append ignores the term before it',
+      'an append ignores the term of the previous entry',
       'follower',
       '!log.has(previous)',
       'previous.index > log.lastIndex',
     ],
-    ['a late append cuts the log', 'follower', 'if (!log.has(entry)) ', ''],
+    ['a delayed append truncates the log', 'follower', 'if (!log.has(entry)) ', ''],
     ['a follower keeps a conflicting entry', 'follower', '!log.has(entry)', 'entry.index > log.lastIndex'],
-    ['a snapshot does not bring its membership', 'follower', 'raft.membership = mark.membership', ''],
+    ['a snapshot does not restore its membership', 'follower', 'raft.membership = mark.membership', ''],
     ['a replaced entry is not stored', 'log', 'this.storing = Math.min(this.storing, this.lastIndex)', ''],
     [
-      'messages of old terms count',
+      'messages from old terms are accepted',
       'raft',
       'if (term < raft.term) return replyWithNewerTerm(raft, message)',
       '',
@@ -110,39 +115,39 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
       '[voters, outgoing].every',
       '[voters].every',
     ],
-    ['several voters change without a joint membership', 'membership', 'moved.length > 1', 'false'],
-    ['two changes of membership are under way', 'proposals', 'leader.changeIndex <= log.applied && ', ''],
+    ['several voters change without joint consensus', 'membership', 'moved.length > 1', 'false'],
+    ['two membership changes run concurrently', 'proposals', 'leader.changeIndex <= log.applied && ', ''],
     [
-      'a candidate learns nothing from a removed leader',
+      'a candidate ignores the vote rejection of a removed leader',
       'raft',
       '!body.isGranted) learnFromRejection',
       'false) learnFromRejection',
     ],
   ]),
   ...mutantsOf('members', 'src/control/server/', [
-    ['a repeated write runs again', 'store/store', 'if (session.number === last) return remembered', ''],
-    ['one guard that fails does not stop a write', 'store/store', '?? 0) !== revision', '?? 0) < revision'],
-    ['a restore forgets the keys of leases', 'store/store', 'table === this.keys', 'false'],
+    ['a retried write is applied twice', 'store/store', 'if (session.number === last) return remembered', ''],
+    ['a failed guard does not stop a write', 'store/store', '?? 0) !== revision', '?? 0) < revision'],
+    ['a restore loses the keys attached to leases', 'store/store', 'table === this.keys', 'false'],
     [
-      'an increment lacks deletions',
+      'an incremental snapshot omits deletions',
       'store/table',
       'this.changed.set(row.key, row)',
       'if (row.revision > 0) this.changed.set(row.key, row)',
     ],
     ['a watch repeats its last change', 'store/history', 'revision <= after', 'revision < after - 1'],
-    ['a watch skips changes that are gone', 'store/history', 'if (after < this.#floor) return undefined', ''],
-    ['a watch stays silent', 'store/history', 'key.startsWith(prefix)', 'false'],
+    ['a watch skips compacted changes', 'store/history', 'if (after < this.#floor) return undefined', ''],
+    ['a watch reports no changes', 'store/history', 'key.startsWith(prefix)', 'false'],
     ['a watch misses deletions', 'store/store', 'this.history.add(', 'if (value !== null) this.history.add('],
-    ['a lease ends early', 'member/writes', 'Number(row.value) * DRIFT', 'Number(row.value) / 2'],
+    ['a lease expires early', 'member/writes', 'Number(row.value) * DRIFT', 'Number(row.value) / 2'],
     ['a deposed leader responds with the results of another', 'member/driver', 'this.writes.abandon()', ''],
     [
-      'a read does not wait for its index',
+      'a read does not wait for its read index',
       'member/reads',
       'raft.log.applied < batch.index',
       'batch.index === Infinity',
     ],
-    ['a stale read has any age', 'member/reads', ' < read.staleMs', ' < Infinity'],
-    ['a client misses its own write', 'member/reads', ' || store.revision < atLeast', ''],
+    ['a stale read has no age limit', 'member/reads', ' < read.staleMs', ' < Infinity'],
+    ['a client does not read its own write', 'member/reads', ' || store.revision < atLeast', ''],
     [
       'a member responds before its journal is synced',
       'member/persistence',
@@ -152,28 +157,38 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['a replay keeps replaced entries', 'disk/journal', 'entries.length = Math.max(offset, 0)', ''],
     ['the journal is trimmed beyond the snapshot', 'disk/journal', 'this.#records[0]?.position ?? ', ''],
     ['a snapshot is not synced', 'disk/snapshots', 'await sync()\n      return end', 'return end'],
-    ['the name of a snapshot is not synced', 'disk/snapshots', 'await this.#deps.disk.syncDirectory()', ''],
+    [
+      'the directory entry of a snapshot is not synced',
+      'disk/snapshots',
+      'await this.#deps.disk.syncDirectory()',
+      '',
+    ],
   ]),
   ...mutantsOf('etcd', 'src/control/', [
-    ['a client of etcd forgets what it has read', 'etcd/client', 'trackRevision(revision)', ''],
+    ['the etcd client does not track its last read revision', 'etcd/client', 'trackRevision(revision)', ''],
     [
-      'a retry takes a new number',
+      'a retry gets a new sequence number',
       'client/session',
       'number: session.number }',
       'number: ++session.number }',
     ],
-    ['etcd does not compare the number of a session', 'etcd/writes', 'compare: isNew', 'compare: []'],
-    ['each read of etcd may be stale', 'etcd/client', "serializable: read === 'any'", 'serializable: true'],
-    ['a watch of etcd resumes one revision late', 'etcd/watch', 'after + 1', 'after + 2'],
+    ['an etcd write does not check the sequence number', 'etcd/writes', 'compare: isNew', 'compare: []'],
+    ['every etcd read may be stale', 'etcd/client', "serializable: read === 'any'", 'serializable: true'],
+    ['an etcd watch resumes one revision late', 'etcd/watch', 'after + 1', 'after + 2'],
   ]),
   tested('no further', [
-    'a follower commits beyond the append',
+    'a follower commits beyond the appended entries',
     'follower',
     'Math.min(commit, index)',
     'Math.min(commit, log.lastIndex)',
   ]),
   tested('late snapshot', ['a snapshot drops matching entries', 'follower', 'raft.log.has(mark)', 'false']),
-  tested('just started', ['a restart forgets a lease', 'state', 'hardState.term > 0', 'false']),
+  tested('just started', [
+    'a restarted member ignores the leader lease',
+    'state',
+    'hardState.term > 0',
+    'false',
+  ]),
   tested('previous incarnation', [
     'a vote for a lost log counts',
     'leader-election',
@@ -186,9 +201,14 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ' || !role.votes.has(raft.options.id)',
     '',
   ]),
-  tested('put back', ['the receipt of an old term counts', 'effects', ' || term !== raft.term', '']),
+  tested('put back', [
+    'a storage acknowledgement from an old term counts',
+    'effects',
+    ' || term !== raft.term',
+    '',
+  ]),
   tested('not campaign', [
-    'an old membership campaigns',
+    'a member campaigns with an outdated membership',
     'leader-election',
     'log.applied, log.commit',
     '0, 0',

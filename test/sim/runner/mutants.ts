@@ -1,28 +1,28 @@
 /**
- * Deliberate bugs in the production code. The simulation must detect each of them, which proves that its
- * checkers can fail. `find` must occur exactly once in the file, so that a mutant is updated when its code
- * changes.
+ * Mutation testing for the simulation. A mutant is a deliberate bug in the production code, and the
+ * simulation must detect each one, which proves that its checkers can fail. `find` must occur exactly once in
+ * the file, so that a mutant has to be updated when its code changes.
  */
 export interface Mutant {
   readonly name: string
   readonly file: string
   readonly find: string
   readonly replace: string
-  /** The promises that this bug may break first. */
+  /** The guarantees, any of which may be the first that this bug violates. */
   readonly caughtBy: readonly string[]
   readonly scenario: string
-  /** For a bug that few seeds meet. */
+  /** The minimum number of seeds to run, for a bug that few seeds trigger. */
   readonly seedsMin?: number
 }
 
 export interface TestedMutant extends Pick<Mutant, 'name' | 'file' | 'find' | 'replace'> {
-  /** A file of tests, and words in the name of the test that must fail. */
+  /** The test file, and a part of the name of the test that must fail. */
   readonly test: readonly [file: string, words: string]
 }
 
 export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
-    name: 'a reorganisation does not undo the old branch',
+    name: 'a reorg does not undo the old branch',
     file: 'src/store/progress/commit-plan.ts',
     find: 'plan.undo.find((block) => sameBlock(block, head))',
     replace: 'plan.undo.find(() => false)',
@@ -46,7 +46,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dishonest-master',
   },
   {
-    name: 'trust: one client votes twice',
+    name: 'trust: one execution client votes twice',
     file: 'src/feed/fork-choice/disputes/agreement.ts',
     find: 'vote.client === client || ',
     replace: '',
@@ -62,7 +62,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dishonest-master',
   },
   {
-    name: 'trust: a fence begins a block too late',
+    name: 'trust: a fence starts one block too late',
     file: 'src/feed/fork-choice/disputes/fence.ts',
     find: 'Math.max(fence.from,',
     replace: 'Math.max(fence.from + 1,',
@@ -70,7 +70,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dishonest-master',
   },
   {
-    name: 'trust: a fenced master goes on',
+    name: 'trust: a fenced master is not excluded',
     file: 'src/feed/fork-choice/disputes/fence.ts',
     find: 'master === id',
     replace: 'false',
@@ -78,7 +78,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dishonest-master',
   },
   {
-    name: 'trust: a fence keeps the frames beside the chain',
+    name: 'trust: a fence keeps side-chain frames',
     file: 'src/feed/fork-choice/disputes/fence.ts',
     find: '...tree.dropSide(), ',
     replace: '',
@@ -86,7 +86,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dishonest-master',
   },
   {
-    name: 'trust: the head steps back after a fence',
+    name: 'trust: the head moves backwards after a fence',
     file: 'src/feed/fork-choice/head-selection.ts',
     find: 'event.head.number < state.head.number) return []',
     replace: 'path.blocks.length === 0) return []',
@@ -94,7 +94,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dishonest-master',
   },
   {
-    name: 'trust: a replica keeps a void block that comes again',
+    name: 'trust: a replica keeps a void block that is published again',
     file: 'src/replica/sync/reorg/pending-head-change.ts',
     find: ' && !isVoid',
     replace: '',
@@ -110,7 +110,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'dishonest-master',
   },
   {
-    name: 'trust: a master takes void frames for published',
+    name: 'trust: a master treats void frames as published',
     file: 'src/master/feed/read-back.ts',
     find: 'this.#frames.keepOnly(this.canonical())',
     replace: '',
@@ -130,11 +130,11 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/store/diff-layers/undo-delta.ts',
     find: 'putLatest(tx, tagged, before, context)',
     replace: 'if (tagged[0] !== Tag.slot || before.length > 0) putLatest(tx, tagged, before, context)',
-    caughtBy: ['P1', 'live', 'bug'], // a bug where the delta of an undone block then has another hash
+    caughtBy: ['P1', 'live', 'bug'], // `bug` if the delta of an undone block then has a different hash
     scenario: 'reorgs',
   },
   {
-    name: 'history forgets the old value of a slot',
+    name: 'state history loses the previous value of a slot',
     file: 'src/store/diff-layers/merge.ts',
     find: 'history.add(tagged, change.block.number, value)',
     replace:
@@ -151,7 +151,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'an undone block is not kept beside the chain',
+    name: 'an undone block is not kept in the side-chain store',
     file: 'src/replica/sync/reorg/undo-apply.ts',
     find: '!dropped.has(block.hash)',
     replace: 'false',
@@ -159,7 +159,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'the position is stored one record too low',
+    name: 'the feed position is stored one record too low',
     file: 'src/replica/sync/follow/commit-writer.ts',
     find: 'writer.setMachine(position, ',
     replace: 'writer.setMachine(position - 1, ',
@@ -167,7 +167,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'crashes',
   },
   {
-    name: 'the position is not committed with the block',
+    name: 'the feed position is not committed with the block',
     file: 'src/replica/sync/follow/commit-writer.ts',
     find: 'this.#sideChain.write(writer, pending.obsoleteAfter())',
     replace:
@@ -176,7 +176,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'crashes',
   },
   {
-    name: 'a lower head is served without a hold',
+    name: 'a reorg to a lower head is not deferred',
     file: 'src/replica/sync/reorg/reorg-hold.ts',
     find: 'const HOLD_BLOCK_TIMES = 2',
     replace: 'const HOLD_BLOCK_TIMES = 0',
@@ -237,7 +237,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'disk',
   },
   {
-    name: 'a higher head wins while the leader lives',
+    name: 'a higher head wins while the leader is alive',
     file: 'src/feed/fork-choice/head-selection.ts',
     find: '(head.number > state.head.number && isLeaderDown(state)) || // 4c',
     replace: 'head.number > state.head.number || // 4c',
@@ -245,7 +245,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'a client that lost its state drags the cluster back',
+    name: 'an execution client that lost its state rewinds the cluster',
     file: 'src/feed/fork-choice/head-selection.ts',
     find: 'if (!state.allowRewind || id !== state.leader) return false',
     replace: 'if (id !== state.leader) return false',
@@ -254,7 +254,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     seedsMin: 400,
   },
   {
-    name: 'safe goes down when a master reports a lower block',
+    name: 'the safe head moves backwards when a master reports a lower block',
     file: 'src/feed/fork-choice/head-selection.ts',
     find: 'else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe',
     replace: 'else if (onChain(event.safe)) state.safe',
@@ -262,7 +262,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'finalized goes down',
+    name: 'the finalized head moves backwards',
     file: 'src/feed/fork-choice/head-selection.ts',
     find: 'if (onChain(event.finalized) && event.finalized.number > state.finalized.number)',
     replace: 'if (onChain(event.finalized))',
@@ -305,7 +305,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'calm',
   },
   {
-    name: "a block of another branch is taken for the master's own",
+    name: 'a master mistakes a block of another branch for its own',
     file: 'src/master/client/chain-walker.ts',
     find: "(await this.#deps.executor.request('hashAt', { number: ref.number })) === ref.hash",
     replace: 'true',
@@ -313,7 +313,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'the block of a transaction is shown whatever the served head is',
+    name: 'a transaction is shown in its block regardless of the served head',
     file: 'src/gateway/forward/transaction-lookup.ts',
     find: "return { kind: 'result', json: JSON.stringify(pendingObject(found)) }",
     replace: 'return response',
@@ -321,7 +321,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'the first replica to speak of a position decides it',
+    name: 'the first replica to report a position decides its head',
     file: 'src/gateway/head/machine/claims.ts',
     find: 'const vote = countVotes(voters, byVoter)',
     replace: 'const vote = countVotes(new Set(byVoter.keys()), byVoter)',
@@ -355,7 +355,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'the gateway has no limit on running requests',
+    name: 'the gateway does not limit requests in flight',
     file: 'src/gateway/routing/admission.ts',
     find: 'const mustWait = open >= openMax && !hasShare(client)',
     replace: 'const mustWait = open < 0',
@@ -387,7 +387,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'deep-reorgs',
   },
   {
-    name: 'the horizon is one block too near',
+    name: 'the state history window is one block too short',
     file: 'src/replica/sync/follow/state-history.ts',
     find: 'return head - horizon.blocks',
     replace: 'return head - horizon.blocks + 1',
@@ -403,7 +403,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'one stretch more is pruned than reported',
+    name: 'one more history segment is pruned than reported',
     file: 'src/store/history/pruning.ts',
     find: 'Math.min(status.historyFrom, mergedTo(status))',
     replace: 'Math.min(status.historyFrom + 16, mergedTo(status))',
@@ -411,7 +411,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'deep-reorgs',
   },
   {
-    name: 'a restarted replica does not finish its switch',
+    name: 'a restarted replica does not finish its head change',
     file: 'src/replica/sync/follow/starting-point.ts',
     find: 'const plan = readPlan(snapshot)',
     replace: 'const plan = snapshot.position < 0 ? readPlan(snapshot) : undefined',
@@ -427,7 +427,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'lagging',
   },
   {
-    name: 'a transaction that nobody took is said to be taken',
+    name: 'a transaction that no node accepted is reported as accepted',
     file: 'src/gateway/transactions/submit.ts',
     find: 'const response = ofLeading() ?? best(responses)',
     replace:
@@ -444,7 +444,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'calm',
   },
   {
-    name: 'a lease is granted while another is open',
+    name: 'a maintenance lease is granted while another is open',
     file: 'src/feed/fork-choice/leases.ts',
     find: 'if (open !== undefined)\n      return `${open.holder} is under',
     replace: 'if (open !== undefined && others > 1)\n      return `${open.holder} is under',
@@ -460,7 +460,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'maintenance',
   },
   {
-    name: 'a restarted master forgets its open lease',
+    name: 'a restarted master does not resume its open lease',
     file: 'src/master/maintenance/maintenance.ts',
     find: 'if (holder === this.#session.options.id && !this.#pendingDecisions.has(id)) this.#resume(id)',
     replace: '',
@@ -476,7 +476,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'maintenance',
   },
   {
-    name: 'a view beside the chain lacks the newest block of its branch',
+    name: 'a side-chain view lacks the newest block of its branch',
     file: 'src/store/branch-snapshot.ts',
     find: 'stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)',
     replace: 'stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from), pace)',
@@ -484,7 +484,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'a view beside the chain is built on the head, not on the fork block',
+    name: 'a side-chain view is built on the head instead of the fork block',
     file: 'src/store/branch-snapshot.ts',
     find: 'stateAfter(snapshot.stateAt(from - 1), ',
     replace: 'stateAfter(snapshot.stateAt(snapshot.heads.head.number), ',
@@ -548,7 +548,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'tries',
   },
   {
-    name: 'the trie of an old block is the newest trie',
+    name: 'the trie of an old block is read from the head',
     file: 'src/store/trie/proofs.ts',
     find: 'if (position.number === position.head) return trieReader(tx)',
     replace: 'if (position.number <= position.head) return trieReader(tx)',
@@ -556,7 +556,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'tries',
   },
   {
-    name: 'the trie beside the chain lacks the newest block of its branch',
+    name: 'a side-chain trie lacks the newest block of its branch',
     file: 'src/store/branch-snapshot.ts',
     find: 'return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)',
     replace: 'return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from), pace)',
@@ -564,7 +564,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'tries',
   },
   {
-    name: 'one block more of trie history is pruned than reported',
+    name: 'one more block of trie history is pruned than reported',
     file: 'src/store/history/pruning.ts',
     find: "'trieChanges', status.historyFrom)",
     replace: "'trieChanges', status.historyFrom + 1)",
@@ -572,7 +572,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'tries',
   },
   {
-    name: 'undoing a block takes its keys from a store without a first state',
+    name: 'undoing a block deletes its keys from a partial-state store',
     file: 'src/store/diff-layers/undo-delta.ts',
     find: 'if (valueBeforeLayers(older, tagged) === undefined)\n        tx.insert(',
     replace: 'tx.remove(',
@@ -580,7 +580,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'attached',
   },
   {
-    name: 'the value before a block is taken from the values after it',
+    name: 'the value before a block is read from the values after it',
     file: 'src/store/diff-layers/apply-delta.ts',
     find: 'slotRow({ values: previous.slotValues }, i)',
     replace: 'slotRow(slots, i)',
@@ -588,7 +588,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'attached',
   },
   {
-    name: 'state from before the feed is kept from a block that is not applied here',
+    name: 'missing state is fetched at a block that this replica has not applied',
     file: 'src/replica/rpc/state-fetch/state-fetcher.ts',
     find: `    const proof = await request('eth_getProof', [address, slotList, at])
       if (proof === undefined) return false
@@ -609,7 +609,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'attached',
   },
   {
-    name: 'state that was kept for another feed is used',
+    name: 'base state that was stored for another feed is used',
     file: 'src/store/base-state/base.ts',
     find: 'return nameIn(tx) === nameOf(first) ? bind(tx) : bindEmpty(tx)',
     replace: "return nameIn(tx) === '' ? bindEmpty(tx) : bind(tx)",
@@ -617,7 +617,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'attached',
   },
   {
-    name: 'a store keeps its old state where the feed goes on behind a gap',
+    name: 'a store keeps its old state when the feed resumes after a gap',
     file: 'src/store/initialise.ts',
     find: "  emptyTables(kv, 'meta')",
     replace: '',
@@ -625,7 +625,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'attached',
   },
   {
-    name: 'subscribers hear again of the block where two branches join',
+    name: 'subscribers are notified again of the common ancestor of a reorg',
     file: 'src/rpc/subscriptions/machine/served-move.ts',
     find: '...added.map(',
     replace: '...(removed.length > 0 ? [join, ...added] : added).map(',
@@ -633,8 +633,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    // Two bugs together: a read at the served head would not find the block. The head hears each status
-    // 30 ms late, which is no bug, and widens the window.
+    // This combines two bugs, because a read at the served head would not find the block. The head tracker
+    // also receives each status 30 ms late, which is not a bug but widens the window.
     name: 'subscribers follow the fastest replica instead of the served head',
     file: 'src/gateway/gateway.ts',
     find: 'const events = createChainEvents({ request: createReader(true), clock, log, metrics: eventMetrics }, scope)',
@@ -657,7 +657,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'subscribers hear of each head twice',
+    name: 'subscribers are notified of each head twice',
     file: 'src/rpc/subscriptions/machine/subscriptions.ts',
     find: 'for (const block of heads)',
     replace: 'for (const block of [...heads, ...heads.slice(-1)])',
@@ -665,7 +665,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'subscribers miss the head that a reorganisation brings',
+    name: 'subscribers miss the new head after a reorg',
     file: 'src/rpc/subscriptions/machine/subscriptions.ts',
     find: 'for (const block of heads)',
     replace: 'for (const block of moved.change.removed.length > 0 ? [] : heads)',

@@ -1,7 +1,7 @@
 /**
- * Applies one mutant after another to a copy of the tree, and runs seeds there until one fails. The run fails
- * if a mutant survives all its seeds or breaks an unexpected promise. Then a checker is blind, or the mutant
- * has no effect.
+ * Runs the mutants. Each one is applied in turn to a copy of the source tree, where seeds run until one
+ * fails. The run fails if a mutant survives all its seeds or violates an unexpected guarantee, which means
+ * that a checker misses the bug or that the mutant has no effect.
  */
 import { execFile } from 'node:child_process'
 import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -30,9 +30,9 @@ const COPIED = [
 const RUN_MS_MAX = 1_800_000
 
 export interface Chosen {
-  /** A part of the mutant's name; undefined for all mutants. */
+  /** Selects the mutants whose name contains this text, or all of them if undefined. */
   readonly only: string | undefined
-  /** Number of mutants to skip at the beginning, to split a long run. */
+  /** The number of mutants to skip at the start, for splitting a long run. */
   readonly skip: number
 }
 
@@ -41,7 +41,7 @@ interface Seeds {
   readonly seeds: number
 }
 
-/** Returns whether every mutant was caught by an expected promise. */
+/** Runs the selected mutants, and returns whether each was caught by an expected guarantee or by its test. */
 export async function runMutants(
   { only, skip }: Chosen,
   { jobs, ...seeds }: Seeds & { readonly jobs: number },
@@ -92,7 +92,7 @@ async function judge(mutant: Mutant | TestedMutant, folder: string, seeds: Seeds
   if (whole.split(mutant.find).length !== 2) {
     return {
       isCaught: false,
-      line: `STALE     ${mutant.name}: its text does not occur exactly once in ${mutant.file}`,
+      line: `STALE     ${mutant.name}: its search text does not occur exactly once in ${mutant.file}`,
     }
   }
   writeFileSync(
@@ -113,7 +113,7 @@ async function byTest({ name, test: [file, words] }: TestedMutant, folder: strin
   ])
   const missing = /# SKIP (.*)/.exec(stdout)?.[1]
   if (missing !== undefined) return { isCaught: false, line: `NOT RUN   ${name}: ${missing}` }
-  // A mutant that does not even load fails under the name of the file.
+  // Match the test's name, because a mutant that breaks loading fails under the name of the file.
   const failed = new RegExp(`^not ok \\d+ - (.*${words}.*)`, 'm').exec(stdout)?.[1]
   return {
     isCaught: failed !== undefined,
@@ -138,7 +138,7 @@ async function bySeeds(mutant: Mutant, folder: string, { from, ...asked }: Seeds
   return { isCaught, line }
 }
 
-/** Returns the output, whatever the exit code. */
+/** Runs Node in `folder` and returns its output, regardless of the exit code. */
 function run(folder: string, args: readonly string[]): Promise<{ stdout: string; stderr: string }> {
   const { promise, resolve } = Promise.withResolvers<{ stdout: string; stderr: string }>()
   const env = { ...process.env, DROVER_TEST_DATA: TEST_DATA } // as an absolute path

@@ -29,7 +29,7 @@ export async function runWorlds(
   const all = Object.keys(worlds)
   const names = all.filter((name) => scenario === subject || scenario === `${subject}-${name}`)
   if (names.length === 0)
-    refuse('sim', `--scenario is one of ${[subject, ...all].join(`, ${subject}-`)}, not ${scenario}`)
+    refuse('sim', `--scenario: expected one of ${[subject, ...all].join(`, ${subject}-`)}, got ${scenario}`)
   const drive = createDriver()
   const sums = new Map(names.map((name) => [name, new Map<string, number>()]))
   Error.stackTraceLimit = verbosity === 'full' ? 10 : 0

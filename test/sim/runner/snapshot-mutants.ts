@@ -9,7 +9,7 @@ const SWEEP = {
 export const snapshotMutants: readonly TestedMutant[] = [
   {
     ...SWEEP,
-    name: 'snapshot: a row with another value is swept',
+    name: 'snapshot: a row that differs from the snapshot is swept',
     find: ' && equalBytes(below, row.value)',
     replace: '',
   },
@@ -26,7 +26,7 @@ export const snapshotMutants: readonly TestedMutant[] = [
     replace: 'marker.sweptAt',
   },
   {
-    name: 'snapshot: keys that later blocks delete are left out',
+    name: 'snapshot: keys that later blocks delete are omitted',
     file: 'src/snapshot/create/read-state.ts',
     find: 'while (!hasPartialState && ',
     replace: 'while (hasPartialState && ',

@@ -1,4 +1,7 @@
-/** Deliberate bugs in the copy of the state, which has a simulation of its own. */
+/**
+ * Mutants (deliberate bugs) of state sync and backfill. Tests must detect them, mostly those of the state
+ * syncer's own simulation.
+ */
 import type { TestedMutant } from './mutants.ts'
 
 const TESTS = 'src/replica/state-sync/syncer.sim.test.ts'

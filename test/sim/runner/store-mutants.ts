@@ -1,4 +1,7 @@
-/** Deliberate bugs in waiting blocks and sorted runs. The rules are those of src/store/diff-layers/README.md. */
+/**
+ * Mutants (deliberate bugs) of the store's diff layers and sorted runs. The rule numbers refer to
+ * src/store/diff-layers/README.md.
+ */
 import type { TestedMutant } from './mutants.ts'
 
 const TESTS = 'src/store/diff-layers/diff-layers.test.ts'
@@ -8,14 +11,14 @@ const TRIE = [TESTS, 'a trie'] as const
 
 export const storeMutants: readonly TestedMutant[] = [
   {
-    name: 'store: rule 1: only the last step writes history',
+    name: 'store: rule 1: only the last merge step writes history',
     file: 'src/store/diff-layers/merge.ts',
     find: '  addToRun(tx,',
     replace: '  if (change === undefined) addToRun(tx,',
     test: WHOLE,
   },
   {
-    name: 'store: rule 2: blocks stop waiting after the first step',
+    name: 'store: rule 2: diff layers are dropped after the first merge step',
     file: 'src/store/diff-layers/merge.ts',
     find: 'merge: change && { to, next: change.key } }\n  if (change === undefined) for',
     replace: 'merge: undefined }\n  for',
@@ -29,42 +32,42 @@ export const storeMutants: readonly TestedMutant[] = [
     test: WHOLE,
   },
   {
-    name: 'store: rule 4: a view takes the waiting blocks of another snapshot',
+    name: 'store: rule 4: a view uses the diff layers of another snapshot',
     file: 'src/store/diff-layers/diff-layers.ts',
     find: 'offset === 0 && known.length === blocks',
     replace: 'known.length === blocks',
     test: WHOLE,
   },
   {
-    name: 'store: rule 5: a block is dropped from under its merge',
+    name: 'store: rule 5: a diff layer is dropped during its merge',
     file: 'src/store/diff-layers/undo-delta.ts',
     find: 'if (status.diffLayers.merge?.to === number) mergeAll(tx, status, context)',
     replace: '',
     test: WHOLE,
   },
   {
-    name: 'store: rule 6: waiting blocks are pruned',
+    name: 'store: rule 6: unmerged blocks are pruned',
     file: 'src/store/history/pruning.ts',
     find: 'Math.min(status.historyFrom, mergedTo(status))',
     replace: 'status.historyFrom',
     test: WHOLE,
   },
   {
-    name: 'store: rule 7: a cleared storage keeps its waiting slots',
+    name: 'store: rule 7: cleared storage keeps its slots in diff layers',
     file: 'src/store/diff-layers/apply-delta.ts',
     find: 'context.cache.at(tx, status)',
     replace: '[]',
     test: WHOLE,
   },
   {
-    name: 'store: rule 8: any number of blocks may wait',
+    name: 'store: rule 8: the number of diff layers is unbounded',
     file: 'src/store/diff-layers/merge.ts',
     find: 'diffLayers.blocks >= blocksMax || ',
     replace: '',
     test: [TESTS, 'within their limits'],
   },
   {
-    name: 'store: rule 8: any number of changes may wait',
+    name: 'store: rule 8: the number of unmerged changes is unbounded',
     file: 'src/store/diff-layers/merge.ts',
     find: ' || diffLayers.changes + changes > changesMax',
     replace: '',
@@ -85,7 +88,7 @@ export const storeMutants: readonly TestedMutant[] = [
     test: TRIE,
   },
   {
-    name: 'store: rule 11: a filter forgets a key',
+    name: 'store: rule 11: a filter returns a false negative',
     file: 'src/store/diff-layers/diff-layer.ts',
     find: '(filter[word] as number) | bitsOf(hash)',
     replace: 'bitsOf(hash)',
@@ -99,28 +102,28 @@ export const storeMutants: readonly TestedMutant[] = [
     test: WHOLE,
   },
   {
-    name: 'store: rule 12: catching up writes under waiting blocks',
+    name: 'store: rule 12: catch-up writes below unmerged diff layers',
     file: 'src/store/bulk/bulk-apply.ts',
     find: 'if (this.#last === this.#options.head) flushDiffLayers(this.#kv, this.#context)',
     replace: '',
     test: WHOLE,
   },
   {
-    name: 'store: rule 12: the trie reads the tables alone',
+    name: 'store: rule 12: the trie ignores the diff layers',
     file: 'src/store/writer.ts',
     find: 'cache.at(tx, status)',
     replace: '[]',
     test: TRIE,
   },
   {
-    name: 'store: rule 12: another replica does not get waiting keys',
+    name: 'store: rule 12: rows sent to another replica omit the diff layers',
     file: 'src/store/base-state/local-layer.ts',
     find: ', ...keysInLayers(diffLayers, from, rowsMax + 1)',
     replace: '',
     test: BASE,
   },
   {
-    name: 'store: rule 12: a list of slots lacks waiting ones',
+    name: 'store: rule 12: a storage range omits slots in diff layers',
     file: 'src/store/history/next-slot.ts',
     find: 'slotIn(keysInLayers(position.diffLayers, tagged, 1)[0]),',
     replace: '',
@@ -141,14 +144,14 @@ export const storeMutants: readonly TestedMutant[] = [
     test: BASE,
   },
   {
-    name: 'store: undo keeps a value of an older waiting block',
+    name: 'store: undo keeps a value of an older diff layer',
     file: 'src/store/diff-layers/undo-delta.ts',
     find: 'if (valueBeforeLayers(older, tagged) === undefined)',
     replace: '',
     test: BASE,
   },
   {
-    name: 'store: a stretch is pruned one block early',
+    name: 'store: a history segment is pruned one block early',
     file: 'src/store/history/segments.ts',
     find: 'segmentOf(block + 1, level)',
     replace: 'segmentOf(block + 2, level)',
@@ -162,7 +165,7 @@ export const storeMutants: readonly TestedMutant[] = [
     test: ['src/store/history/segments.test.ts', 'every step'],
   },
   {
-    name: 'store: an undone block stays in a wide run of the index',
+    name: 'store: an undone block stays in a wide run of the log index',
     file: 'src/store/log-index/log-postings.ts',
     find: 'of RUN_BLOCKS.keys()',
     replace: 'of [0, 1]',

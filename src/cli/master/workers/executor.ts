@@ -1,4 +1,7 @@
-/** Entry file of a master's executor thread. It executes and proves blocks on the master's own store, or without one. */
+/**
+ * Entry file of a master's executor thread. It executes and verifies blocks against the master's own store,
+ * or statelessly if there is no genesis file.
+ */
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/core.ts'
@@ -23,7 +26,9 @@ export interface ExecutorThreadData {
   readonly follower: MessagePort
   /** Absent if the process serves no metrics. */
   readonly meterPort?: MessagePort
-  /** False: a power loss may destroy the store, which is then rebuilt. A kill does no harm. */
+  /**
+   * If false, a power loss may corrupt the store, which is then rebuilt. Killing the process is always safe.
+   */
   readonly durable?: boolean
 }
 

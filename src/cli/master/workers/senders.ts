@@ -9,7 +9,7 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 
 export interface SendersAsked {
   readonly id: number
-  /** Canonical bytes, which were already decoded successfully. */
+  /** Transactions in their canonical encoding. The caller has already checked that they decode. */
   readonly raw: readonly Uint8Array[]
   readonly fork: Fork
 }

@@ -1,4 +1,4 @@
-/** Entry file of a replica's applier thread, the only writer of its store. */
+/** Entry file of a replica's applier thread. It applies the feed, and is the only writer of the store. */
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/core.ts'
@@ -52,7 +52,9 @@ export interface ApplierThreadData {
   readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
   readonly memory: SharedArrayBuffer
-  /** Undefined without a copier, and in the copier itself. */
+  /**
+   * Port to the state sync thread. Undefined if the replica syncs no state, and in that thread's own data.
+   */
   readonly copier?: MessagePort | undefined
 }
 
@@ -135,18 +137,24 @@ await runThread('applier', async ({ scope, onOrder }) => {
   )
 })
 
-/** A snapshot or the feed fills a store that was discarded. */
+/**
+ * Opens the store for writing. One that a machine crash may have corrupted is discarded, and then refilled
+ * from a snapshot or the feed.
+ */
 function openTrusted(path: string, log: Logger): LmdbKeyValue {
   const cacheBytes = Math.max(0, freeBytes(readShared(memory)))
   const onUnsynced = (): void =>
     log.warn(
-      'the store was not synced in time: start and stop the replica again before a reboot, or it is rebuilt',
+      'timed out flushing the store to disk: start and stop the replica again before rebooting, or the store will be rebuilt',
       { path },
     )
   return openRefillable({ path, mode: 'writer', durable: false, cacheBytes, onUnsynced }, () =>
-    log.warn('the machine crashed while the store was being written: the store is rebuilt from the feed', {
-      code: 'store/unclean',
-      path,
-    }),
+    log.warn(
+      'unclean shutdown: the machine crashed while the store was being written; rebuilding it from the feed',
+      {
+        code: 'store/unclean',
+        path,
+      },
+    ),
   )
 }

@@ -1,6 +1,6 @@
 /**
- * Entry file of a replica's compute thread. It runs heavy calls, one at a time, with a lower priority than
- * the answer threads.
+ * Entry file of a replica's compute thread. It runs heavy calls one at a time, at a lower priority than the
+ * RPC threads.
  */
 import { getPriority, setPriority } from 'node:os'
 import { type MessagePort, workerData } from 'node:worker_threads'
@@ -33,13 +33,13 @@ export interface ComputerThreadData {
   readonly meterPort: MessagePort
   readonly cancelled: SharedArrayBuffer
   readonly queue: MessagePort
-  /** As in AnswererThreadData. */
+  /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
   readonly cold: MessagePort | undefined
 }
 
 /** A nice value. It only affects this thread. */
 const PRIORITY = 10
-/** Node has no `sched_yield`. The shortest sleep does the same. */
+/** Node has no `sched_yield`, but a minimal sleep has the same effect. */
 const GIVE_WAY_MS = 0.01
 
 const neverSet = new Int32Array(new SharedArrayBuffer(4))
@@ -47,7 +47,8 @@ const data = workerData as ComputerThreadData
 const { options, queue } = data
 
 await runThread('compute', async ({ scope }) => {
-  // After the start, for which the whole replica waits. Only root could raise a priority that is lower already.
+  // Lower the priority only after startup, which the whole replica waits for. If it is already lower, keep
+  // it: only root may raise a priority.
   setImmediate(() => setPriority(Math.max(PRIORITY, getPriority())))
   installCommittedWasm()
   // Open message ports would keep the thread alive.

@@ -1,4 +1,7 @@
-/** `--block-history`: the copy of older blocks runs in the applier's thread, because that is the only writer of the store. */
+/**
+ * Starts the block backfill (`--block-history`). It runs in the applier thread, because that is the only
+ * writer of the store.
+ */
 import { statfsSync } from 'node:fs'
 import type { FeedSettings } from '#cli/shared/feed.ts'
 import { secretIn } from '#cli/shared/secret.ts'
@@ -13,10 +16,14 @@ import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfil
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type DiscoveredPeers, createBackfillFetcher } from '#replica/state-sync/sources.ts'
 
-/** Answers of masters are collected in these. */
+/** Size and number of the pooled buffers that hold responses from masters. */
 const CHUNK_BYTES = 65_536
 const CHUNKS_MAX = 64
 
+/**
+ * Backfills older blocks from other replicas and from masters, in the background. Does nothing if
+ * `--block-history` requests none.
+ */
 export function startOlderBlocks(
   options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings,
   deps: Omit<BackfillDeps, 'clients' | 'hasFreeSpace'> & {
@@ -38,7 +45,7 @@ export function startOlderBlocks(
     const { bavail, bsize } = statfsSync(options.dataPath)
     return bavail * bsize > options.freeDiskBytesMin
   }
-  scope.spawn('copy older blocks', (signal) =>
+  scope.spawn('backfill blocks', (signal) =>
     runBackfill(
       { blocks, loadPercent: options.syncDutyCyclePercent },
       { ...deps, clients, members, hasFreeSpace },

@@ -1,5 +1,6 @@
 /**
- * Entry file of a replica's answer thread. It serves HTTP and the gateways' link from snapshots of the store.
+ * Entry file of a replica's RPC thread. It serves JSON-RPC from snapshots of the store, to callers over HTTP
+ * and WebSocket and to gateways over the link.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm, loadAddon } from '#cli/shared/core.ts'
@@ -48,14 +49,15 @@ export interface AnswererThreadData {
   readonly memory: SharedArrayBuffer
   readonly meterPort: MessagePort
   readonly applier: MessagePort
-  /** For members that ask for state; undefined without a copier. */
+  /** Relays other members' state requests to the state sync thread. Undefined without that thread. */
   readonly copier: MessagePort | undefined
-  /** Port to the queue of heavy calls; undefined without compute threads. */
+  /** Port to the compute queue, for heavy calls. Undefined without compute threads. */
   readonly compute: MessagePort | undefined
-  /** For state from before the feed that calls miss; undefined without masters. */
+  /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
   readonly cold: MessagePort | undefined
   /**
-   * The link's address, the number of links, and whether the address is free or still used by another thread.
+   * This thread's link address, the replica's number of links, and whether the address is free or still held
+   * by the thread that this one replaces.
    */
   readonly link: { readonly address: string; readonly streams: number; readonly isFree: boolean }
   /** True if other threads listen on the same port. */
@@ -64,8 +66,8 @@ export interface AnswererThreadData {
 
 const CLOSE_GRACE_MS = 2_000
 /**
- * An idle connection may just be sending its next request. That request is still answered, with a notice to
- * close the connection.
+ * Grace period for idle connections during a drain. A request may already be in flight on one; it is still
+ * served, and the response closes the connection.
  */
 const DRAIN_IDLE_MS = 1_000
 /** How long a draining RPC thread may take to finish its requests. */
@@ -139,14 +141,14 @@ await runThread('rpc', async ({ scope, onOrder, say, end }) => {
     },
     scope,
   )
-  // If the replica is already serving, wait for the store: otherwise this thread would refuse requests that
-  // the others answer.
+  // If the replica is already serving, wait for the store. Otherwise this thread would reject requests that
+  // the others serve.
   if (sharedStatus.isReady()) await serving.storeOpened
   const close = await listen(serving, scope)
 
   const drain = async (noticeMs: number): Promise<void> => {
     const draining = serving.drain()
-    void draining.closed.then(() => say('linkLeft'))
+    void draining.closed.then(() => say('linkReleased'))
     await clock.sleep(noticeMs, scope.signal)
     const tooLong = clock.sleep(DRAIN_TIMEOUT_MS, scope.signal)
     await Promise.all([
@@ -159,12 +161,15 @@ await runThread('rpc', async ({ scope, onOrder, say, end }) => {
     if (order.kind === 'openLink') linkFree.resolve()
     if (order.kind === 'drain') scope.spawn('drain', () => drain(order.noticeMs))
   })
-  log.info('answering', { http: urlOf(options), link: link.address })
+  log.info('JSON-RPC server started', { http: urlOf(options), link: link.address })
 })
 
 type Close = HttpListener['close']
 
-/** Returns a function that closes the server: it takes no new connections and gives open ones time to end. */
+/**
+ * Starts the HTTP server. The returned function stops accepting connections and gives open ones time to
+ * finish.
+ */
 async function listen(serving: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}

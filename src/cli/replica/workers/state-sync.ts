@@ -1,4 +1,7 @@
-/** Entry file of a replica's copier thread, which writes its copy of the state and the chunks of its snapshot. */
+/**
+ * Entry file of a replica's state sync thread. It downloads the full state and the chunks of the replica's
+ * snapshot, and serves both to other members.
+ */
 import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
@@ -76,6 +79,6 @@ function requireFreeSpace(): void {
   if (bavail * bsize >= options.freeDiskBytesMin) return
   throw new Fault(
     'state-sync/disk-low',
-    `the disk of ${copyPath(options)} has ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: make room, or lower --min-free-disk`,
+    `low disk space: only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free for ${copyPath(options)}; free some space, or lower --min-free-disk`,
   )
 }

@@ -17,7 +17,7 @@ function parse(spec: OptionSpec, text: string): string {
   return String(parseOptions({ spec }, { args: [`--${spec.flag}=${text}`], environment: {} }).values.spec)
 }
 
-test('every option that takes an address says what it connects to, or sets a known listener', () => {
+test('every address option declares what it connects to, or configures a known listener', () => {
   // These name the execution client's devp2p port, where a probe would use up geth's allowance of inbound dials.
   const unchecked = ['state-sync-enode', 'peer-host']
   const unknown = options

@@ -31,7 +31,7 @@ const faultOf = (act: () => unknown): Fault => {
   throw new Error('nothing was thrown')
 }
 
-test('a flag beats the environment, which beats the file, which beats the default', () => {
+test('parseOptions prefers a flag to the environment, that to the file, and that to the default', () => {
   const file = { port: 1, 'block-time': '3s', datadir: 'c' }
   const environment = { DROVER_PORT: '2', DROVER_BLOCK_TIME: '250ms' }
   const { values, origins } = parse({ args: ['--port', '3'], environment, file })
@@ -45,7 +45,7 @@ test('a flag beats the environment, which beats the file, which beats the defaul
   )
 })
 
-test('a list is separated by commas or repeats its flag; a switch needs no value', () => {
+test('parseOptions accepts comma-separated or repeated lists, and switches without a value', () => {
   const { values, operands } = parse({ args: ['--masters', 'a,b', '--masters=c', '--quiet', 'operand'] })
   assert.deepEqual(values.masters, ['a', 'b', 'c'])
   assert.equal(values.quiet, true)
@@ -60,14 +60,14 @@ test('--no-NAME overrides a switch that the environment sets', () => {
   assert.equal(parse({ args: ['--no-quiet'], environment }).values.quiet, false)
 })
 
-test('an unknown flag gets a suggestion, and its value is not quoted', () => {
+test('parseOptions suggests a name for an unknown flag, without quoting its value', () => {
   for (const args of [['--prot', 'SECRET'], ['--prot=SECRET']]) {
     const { code, message } = faultOf(() => parse({ args }))
     assert.deepEqual([code, message], ['options/unknown', "unknown option '--prot'; did you mean --port?"])
   }
 })
 
-test('a ratio is a number from 0 to 1', () => {
+test('parseOptions accepts a ratio only from 0 to 1', () => {
   const ratios = { share: { flag: 'share', type: 'ratio', help: '' } } as const
   const read = (text: string) =>
     parseOptions(ratios, { args: ['--share', text], environment: {} }).values.share
@@ -75,7 +75,7 @@ test('a ratio is a number from 0 to 1', () => {
   for (const text of ['100', '-0.5', '1%', '']) assert.throws(() => read(text), /from 0 to 1/)
 })
 
-test('the error for an invalid value names the valid ones', () => {
+test('parseOptions names the valid values when it rejects one', () => {
   const cases: [string[], RegExp][] = [
     [['--port', 'x'], /whole number/],
     [['--port', '0'], /at least 1/],
@@ -90,7 +90,7 @@ test('the error for an invalid value names the valid ones', () => {
   for (const [args, message] of cases) assert.match(faultOf(() => parse({ args })).message, message)
 })
 
-test('the error for a missing required option says how to set it', () => {
+test('parseOptions explains how to set a missing required option', () => {
   const needed = {
     client: { flag: 'client', type: 'text', required: true, help: 'the execution client' },
   } as const
@@ -99,7 +99,7 @@ test('the error for a missing required option says how to set it', () => {
   assert.match(fault.message, /--client .*DROVER_CLIENT/)
 })
 
-test('a malformed URL is refused, also in a list, and its key is not shown', () => {
+test('parseOptions rejects a malformed URL, also in a list, without showing its key', () => {
   const urls = {
     client: { flag: 'client', type: 'text', address: 'client', secret: 'url', help: '' },
     upstreams: { flag: 'upstreams', type: 'list', address: 'json-rpc', secret: 'url', help: '' },

@@ -10,6 +10,7 @@ import { normalizeAddress } from './address.ts'
 
 export type Origin = 'flag' | 'environment' | 'config file' | 'control store' | 'default' | 'absent'
 
+/** The raw sources from which options are resolved. */
 export interface Written {
   /** Arguments after the command's name. */
   readonly args: readonly string[]

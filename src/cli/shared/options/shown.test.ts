@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { quantity, shownValue } from './shown.ts'
 
-test('a secret is hidden, and a secret URL shows only scheme, host and port', () => {
+test('formatValue redacts a secret, and shows only the scheme, host and port of a secret URL', () => {
   const secret = { flag: 'secret', type: 'text', secret: 'value', help: '' } as const
   const masters = { flag: 'masters', type: 'list', secret: 'url', help: '' } as const
   assert.equal(shownValue(secret, 'tell nobody'), '••••')
@@ -13,7 +13,7 @@ test('a secret is hidden, and a secret URL shows only scheme, host and port', ()
   )
 })
 
-test('quantities are exact, in the largest unit that leaves no fraction', () => {
+test('formatQuantity uses the largest unit that leaves no fraction', () => {
   const cases = [
     [5 * 1024 * 1024, 'bytes', '5 MiB'],
     [8_000_000, 'bytes', '8,000,000 B'],

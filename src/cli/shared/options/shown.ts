@@ -1,9 +1,9 @@
-/** Formats option values for people: hides secrets and writes quantities with units. */
+/** Formats option values for display: redacts secrets, adds units to quantities, and aligns tables. */
 import type { Horizon, OptionSpec } from '#lib/options.ts'
 import type { LimitUnit } from '#lib/limit.ts'
 import { REDACTED, redactUrl } from '#lib/url-format.ts'
 
-/** An option's value as text; empty if it has none. */
+/** Formats an option's value, with secrets redacted. Returns an empty string if the option is not set. */
 export function shownValue(spec: OptionSpec, value: unknown): string {
   if (value === undefined) return ''
   if (spec.secret === 'value') return REDACTED
@@ -42,7 +42,7 @@ const MILLISECONDS = [
   [1_000, 's'],
 ] as const
 
-/** The exact quantity, in the largest unit that leaves no fraction. */
+/** Formats a quantity exactly, in the largest unit that leaves no fraction. */
 export function quantity(value: number, unit: LimitUnit): string {
   if (unit !== 'bytes' && unit !== 'ms') return `${value.toLocaleString('en')} ${unit}`
   const found = (unit === 'bytes' ? BYTES : MILLISECONDS).find(
@@ -53,7 +53,7 @@ export function quantity(value: number, unit: LimitUnit): string {
     : `${value / found[0]}${unit === 'ms' ? '' : ' '}${found[1]}`
 }
 
-/** Rows as text, each column as wide as its widest cell, with two spaces between: cells never touch. */
+/** Aligns rows into lines of text. Each column is as wide as its widest cell, plus two spaces. */
 export function columns(rows: readonly (readonly string[])[]): string[] {
   const widths: number[] = []
   for (const row of rows)

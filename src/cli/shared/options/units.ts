@@ -1,4 +1,4 @@
-/** Parses durations, sizes and horizons as people write them. */
+/** Parses human-readable durations, sizes and history limits. */
 import type { Horizon } from '#lib/options.ts'
 
 const MILLISECONDS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 }
@@ -12,12 +12,17 @@ const BYTES: Record<string, number> = {
   GiB: 1_073_741_824,
 }
 
-/** `250ms`, `2s`, `1.5m` → milliseconds; undefined if it is not a duration. */
+/**
+ * Parses a duration such as `250ms`, `2s` or `1.5m` into milliseconds. Returns undefined if it is malformed.
+ */
 export function parseDuration(text: string): number | undefined {
   return scaled(/^(\d+(?:\.\d+)?)(ms|s|m|h|d)$/.exec(text), MILLISECONDS)
 }
 
-/** `900KB`, `64MiB` → bytes. A bare number is bytes. Undefined if it is not a size. */
+/**
+ * Parses a size such as `900KB` or `64MiB` into bytes. A bare number is bytes. Returns undefined if it is
+ * malformed.
+ */
 export function parseBytes(text: string): number | undefined {
   return scaled(
     /^(\d+(?:\.\d+)?)(B|KB|MB|GB|KiB|MiB|GiB)$/.exec(/^\d+$/.test(text) ? `${text}B` : text),
@@ -25,7 +30,7 @@ export function parseBytes(text: string): number | undefined {
   )
 }
 
-/** `128`, `12h`, `20GB` or `all`. A bare number is blocks. Undefined if it is none of these. */
+/** Parses a history limit: `128` (blocks), `12h`, `20GB` or `all`. Returns undefined if it is malformed. */
 export function parseHorizon(text: string): Horizon | undefined {
   if (text === 'all') return { kind: 'all' }
   if (/^\d{1,15}$/.test(text)) return { kind: 'blocks', blocks: Number(text) }

@@ -1,4 +1,4 @@
-/** Roles that a command starts and waits for. */
+/** Starts a role as a child process of a command, and waits for a replica to finish syncing. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { superviseChild } from '#cli/dev/supervisor.ts'
@@ -12,7 +12,10 @@ import { httpRequest } from '#cli/shared/http-request.ts'
 const [LOOK_EVERY_MS, ANSWER_MS] = [1_000, 5_000]
 const MAIN = fileURLToPath(new URL('../../main.ts', import.meta.url))
 
-/** Texts, lists and switches as environment variables, because other users can read a command line. */
+/**
+ * Converts text, list and switch options to environment variables for a child process. Flags would expose
+ * secrets, because other users can read a command line.
+ */
 export function passedOn<T extends OptionTable>(
   table: T,
   values: Readonly<Record<keyof T, unknown>>,
@@ -27,7 +30,10 @@ export function passedOn<T extends OptionTable>(
   )
 }
 
-/** It stops with the scope. `check` and `ready` throw Fault dev/role-failed once it has ended. */
+/**
+ * Starts `drover ARGS…` as a child process that stops with the scope. Once it has exited, `ready` and `check`
+ * throw Fault dev/role-failed.
+ */
 export function startRole(
   name: string,
   words: readonly string[],
@@ -40,7 +46,7 @@ export function startRole(
   const { variables, log, scope } = deps
   let failure: Fault | undefined
   const onExit = (reason: string): Fault =>
-    (failure = new Fault('dev/role-failed', `${name} has ended (${reason}): its own message stands above`))
+    (failure = new Fault('dev/role-failed', `${name} exited (${reason}): see its output above`))
   const child = superviseChild(name, [MAIN, ...words], { log, restart: () => false, onExit, variables })
   scope.defer(() => child.stop())
   return {
@@ -52,12 +58,13 @@ export function startRole(
 }
 
 /**
- * Waits until the replica at an HTTP address is ready, and has all the state that it copies.
+ * Waits until the replica at an HTTP address is ready and has finished state sync.
+ *
  * @param feed `CLUSTER/GENERATION`, which the replica must follow
  * @throws Fault options/invalid if it follows another feed
  */
 export async function untilWhole(url: string, step: ProgressCallback, feed?: string): Promise<void> {
-  // Twice in a row, because the copier begins a moment after the replica is ready.
+  // Require two successes in a row, because state sync starts shortly after the replica becomes ready.
   for (let times = 0; ; await sleep(LOOK_EVERY_MS)) {
     const ready = await httpRequest(new URL('/ready', url), { timeoutMs: ANSWER_MS }).catch(messageOf)
     const isReady = typeof ready !== 'string' && ready.status === 200 && (await follows(url, feed))
@@ -72,7 +79,7 @@ export async function untilWhole(url: string, step: ProgressCallback, feed?: str
   }
 }
 
-/** False while the replica does not say which feed it follows. */
+/** Checks that the replica follows `feed`. Returns false until the replica reports which feed it follows. */
 async function follows(url: string, feed: string | undefined): Promise<boolean> {
   if (feed === undefined) return true
   const status = await textAt(url, '/', JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' }))
@@ -81,7 +88,7 @@ async function follows(url: string, feed: string | undefined): Promise<boolean> 
   if (`${cluster}/${generation}` === feed) return true
   throw new Fault(
     'options/invalid',
-    `--ready: ${url} follows ${cluster}/${generation}, and the new generation is ${feed}. Name replicas of the new generation, and run the command again`,
+    `--ready: ${url} follows ${cluster}/${generation}, but the new generation is ${feed}; list replicas of the new generation and run the command again`,
   )
 }
 
@@ -89,7 +96,7 @@ function resultIn(text = ''): { readonly cluster?: string; readonly generation?:
   try {
     return JSON.parse(text).result
   } catch {
-    return undefined // no replica has answered
+    return undefined // the response did not come from a replica
   }
 }
 

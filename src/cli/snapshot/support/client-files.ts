@@ -1,6 +1,8 @@
 /**
- * The folder of an execution client as chunks. The client must have stopped cleanly: geth opens a copy of its living folder
- * at its last flush, and drops all later blocks. Most files of a database never change, so a later copy writes few chunks.
+ * Backs up and restores the data directory of an execution client as content-addressed chunks.
+ *
+ * The client must have stopped cleanly: given a copy of a live data directory, geth rewinds to its last flush
+ * and drops all later blocks. Most database files never change, so later backups write few chunks.
  */
 import { spawn } from 'node:child_process'
 import { existsSync, lstatSync, readdirSync, readFileSync } from 'node:fs'
@@ -18,9 +20,15 @@ import type { Blob } from '#store/chunks/chunk.ts'
 import { bytesOf } from '#store/chunks/manifest.ts'
 
 const { O_APPEND, O_CREAT, O_NOFOLLOW, O_RDONLY, O_RDWR } = constants
-/** Paths of keys, passwords, hidden files and geth's console history. Every member can read a copy. */
+/**
+ * Paths that are never backed up, because every member can read a backup: keys, passwords, hidden files and
+ * geth's console history.
+ */
 const PRIVATE = /jwt|secret|nodekey|keystore|passw|(^|\/)\.|(^|[/.])(key|pem|toml)$|^history$|^lost\+found/i
-/** The first mark lists the files that a restore writes. It becomes the second, which stays until the client has started. */
+/**
+ * Marker files. The first lists the files that a restore is writing. On completion it is renamed to the
+ * second, which remains until the client has started.
+ */
 const [UNFINISHED, UNSTARTED] = ['.drover-is-restoring', '.drover-has-restored']
 
 interface Deps {
@@ -28,12 +36,17 @@ interface Deps {
   readonly step: ProgressCallback
 }
 
-/** @throws Fault snapshot/client, snapshot/storage */
+/**
+ * Stores all non-private files of a stopped client's data directory in the repository, and returns their
+ * list.
+ *
+ * @throws Fault snapshot/client, snapshot/storage
+ */
 export function copyClient(folder: string, { repository, step }: Deps): Promise<ClientBackup['files']> {
   return explained(folder, async () => {
-    if (existsSync(join(folder, UNFINISHED))) throw new Error('a restore was interrupted there')
+    if (existsSync(join(folder, UNFINISHED))) throw new Error('it contains an interrupted restore')
     const before = filesIn(folder)
-    if (before.length === 0) throw new Error('it has no files')
+    if (before.length === 0) throw new Error('it contains no files')
     refuseLocked(folder)
     const [isThere, allBytes] = [
       await repository.inventory(),
@@ -46,19 +59,21 @@ export function copyClient(folder: string, { repository, step }: Deps): Promise<
       for (let at = 0, { size } = await file.stat(); at < size; at += CHUNK_BYTES_MAX) {
         const piece = await readFully(file, at, Math.min(CHUNK_BYTES_MAX, size - at))
         blobs.push(await repository.put(piece, isThere))
-        await step("copying the client's folder", (doneBytes += piece.length) / allBytes)
+        await step("copying the client's data directory", (doneBytes += piece.length) / allBytes)
       }
     })
     if (JSON.stringify(filesIn(folder)) !== JSON.stringify(before))
-      throw new Error('it changed meanwhile: stop the client first')
+      throw new Error('it changed during the backup: stop the client first')
     return files
   })
 }
 
 /**
- * Fills a folder that has only private files, or whose restore was interrupted. A folder with other files stays as it is.
- * @param find gives copies, which are tried in turn
- * @param start runs after a restore, and at each later call until it has succeeded
+ * Restores a backup into a data directory that contains only private files, or an interrupted restore. A
+ * directory with any other files is left untouched.
+ *
+ * @param find returns the candidate backups, which are tried in order
+ * @param start runs after a restore, and on every later call until it has succeeded
  * @throws Fault snapshot/*
  */
 export function restoreClient(
@@ -98,7 +113,7 @@ async function fill(folder: string, copy: ClientBackup, { repository, step }: De
       O_RDWR | O_CREAT | O_APPEND | O_NOFOLLOW,
       (mode & 0o777) | 0o600,
     )
-    // Keeps the pieces that an earlier attempt has written.
+    // Keep the chunks that an earlier attempt already wrote.
     let kept = 0
     for (let at = 0; kept < blobs.length; at += (blobs[kept++] as Blob).bytes) {
       const { hash, bytes } = blobs[kept] as Blob
@@ -107,7 +122,7 @@ async function fill(folder: string, copy: ClientBackup, { repository, step }: De
     await file.truncate(bytesOf(blobs.slice(0, kept)))
     for (const [i, blob] of blobs.entries()) {
       if (i >= kept) await file.writeFile(await repository.get(blob))
-      await step("restoring the client's folder", (doneBytes += blob.bytes) / allBytes)
+      await step("restoring the client's data directory", (doneBytes += blob.bytes) / allBytes)
     }
     await file.sync()
   })
@@ -116,17 +131,17 @@ async function fill(folder: string, copy: ClientBackup, { repository, step }: De
   await createDisk(folder).syncDirectory()
 }
 
-/** Removes only files that an earlier attempt has written. */
+/** Prepares the directory and writes the marker. It deletes only files that an earlier attempt wrote. */
 async function beginFilling(folder: string, paths: ReadonlySet<string>): Promise<void> {
   const wrong = [...paths].find((path) => isPrivate(path) || path.startsWith(sep))
-  if (wrong !== undefined) throw new Error(`the copy names ${wrong}, which no copy may have`)
+  if (wrong !== undefined) throw new Error(`the backup contains the forbidden path ${wrong}`)
   const mark = join(folder, UNFINISHED)
   const written = new Set(existsSync(mark) ? readFileSync(mark, 'utf8').split('\0') : [])
   const there = filesIn(folder).map(({ path }) => path)
   const foreign = there.find((path) => !written.has(path))
   if (foreign !== undefined)
     throw new Error(
-      `a restore was interrupted there, and ${foreign} has come since. Empty the folder, or remove ${mark} to keep it as it is`,
+      `${foreign} was added after an interrupted restore; empty the directory, or delete ${mark} to keep it as it is`,
     )
   refuseLocked(folder)
   for (const path of there) if (!paths.has(path)) await rm(join(folder, path))
@@ -135,7 +150,10 @@ async function beginFilling(folder: string, paths: ReadonlySet<string>): Promise
 
 export const isPrivate = (path: string): boolean => PRIVATE.test(path)
 
-/** Relative paths of files and links. A private folder counts as one file. */
+/**
+ * Lists the relative paths of all files and symbolic links under `root`. A private directory counts as one
+ * entry.
+ */
 export function pathsIn(root: string, folder = root): string[] {
   return readdirSync(folder, { withFileTypes: true })
     .flatMap((entry) => {
@@ -146,26 +164,31 @@ export function pathsIn(root: string, folder = root): string[] {
     .sort()
 }
 
-/** The client's user could point a link at files that only the user of this command may read. */
+/**
+ * Lists the non-private files with their metadata. Symbolic links are rejected, because the client's user
+ * could point one at a file that only the user of this command may read.
+ */
 function filesIn(root: string) {
   return pathsIn(root)
     .filter((path) => !isPrivate(path))
     .map((path) => {
       const stats = lstatSync(join(root, path))
       if (stats.isSymbolicLink())
-        throw new Error(`${path} is a link, and links are not followed: mount its target there`)
+        throw new Error(`${path} is a symbolic link, which is not followed: mount its target there instead`)
       return { path, mode: stats.mode & 0o777, size: stats.size, ino: stats.ino, mtimeMs: stats.mtimeMs }
     })
 }
 
-/** A database holds a lock on one of its files while it runs. */
+/** Detects a running client by the file lock that its database holds. */
 function refuseLocked(folder: string): void {
   const locks = existsSync('/proc/locks') ? readFileSync('/proc/locks', 'utf8') : ''
   const locked = filesIn(folder).find(
     ({ path, ino }) => /lock|\.lck$/i.test(basename(path)) && locks.includes(`:${ino} `),
   )
   if (locked !== undefined)
-    throw new Error(`a process holds ${locked.path}: stop the client first, and wait until it has ended`)
+    throw new Error(
+      `${locked.path} is locked by another process: stop the client first, and wait for it to exit`,
+    )
 }
 
 async function explained<T>(folder: string, work: () => Promise<T>): Promise<T> {
@@ -175,7 +198,7 @@ async function explained<T>(folder: string, work: () => Promise<T>): Promise<T> 
     if (cause instanceof Fault) throw cause
     throw new Fault(
       'snapshot/client',
-      `the client's folder ${folder} cannot be used: ${messageOf(cause)}`,
+      `cannot use client data directory ${folder}: ${messageOf(cause)}`,
       {},
       { cause },
     )
@@ -186,7 +209,7 @@ async function explained<T>(folder: string, work: () => Promise<T>): Promise<T> 
 export function runShell(command: string, variables: Readonly<Record<string, string>> = {}): Promise<void> {
   return new Promise((done, fail) => {
     const failed = (why: unknown): void =>
-      fail(new Fault('snapshot/command', `"${command}" has failed: ${messageOf(why)}`))
+      fail(new Fault('snapshot/command', `command "${command}" failed: ${messageOf(why)}`))
     spawn(command, {
       shell: true,
       stdio: ['ignore', 'inherit', 'inherit'],

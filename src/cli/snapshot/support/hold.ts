@@ -1,6 +1,7 @@
 /**
- * A file by which `drover snapshot create` asks a replica to keep its base. While the command reads the top, the file has
- * the oldest block whose history is needed. The command renews it, so the hold of a killed command lapses.
+ * The hold file, with which `drover snapshot create` stops a replica from rebasing while a snapshot is taken.
+ * While the command reads the local layer, the file also names the oldest block whose state history it needs.
+ * The command keeps renewing the file, so the hold expires if the command is killed.
  */
 import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
@@ -20,7 +21,12 @@ const LOOK_EVERY_MS = 500
 
 const holdFile = (dataPath: string): string => join(dataPath, 'snapshot.hold')
 
-/** Holds until the scope ends. The function returns when a replica has had time to see a new block. */
+/**
+ * Keeps a hold on the replica until the scope closes.
+ *
+ * @returns a function that sets the oldest block whose history is needed, or clears it. After setting a
+ *   block, it waits long enough for the replica to notice.
+ */
 export function holdReplica(dataPath: string, scope: Scope): (from: number | undefined) => Promise<void> {
   const file = holdFile(dataPath)
   let text = ''
@@ -29,11 +35,11 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
       writeFileSync(`${file}.new`, text)
       renameSync(`${file}.new`, file)
     } catch (cause) {
-      throw new Fault('disk/not-writable', `${file} cannot be written: ${messageOf(cause)}`, {}, { cause })
+      throw new Fault('disk/not-writable', `cannot write ${file}: ${messageOf(cause)}`, {}, { cause })
     }
   }
   scope.spawn('renew the hold', async (signal) => {
-    for (;;) await sleep(LIFE_MS / 12, undefined, { signal }).then(() => collectFault([], write())) // a hold that lapses is noticed
+    for (;;) await sleep(LIFE_MS / 12, undefined, { signal }).then(() => collectFault([], write())) // an expired hold is detected later
   })
   scope.defer(() => rmSync(file, { force: true }))
   return async (from) => {
@@ -43,7 +49,12 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
   }
 }
 
-/** In the applier's thread. Returns what the command still reads. */
+/**
+ * Polls the hold file and pins the state history that it requests, up to a size limit. Runs in the applier
+ * thread.
+ *
+ * @returns a function that reports which layer is held, if any
+ */
 export function obeyHolds(
   dataPath: string,
   {
@@ -58,9 +69,9 @@ export function obeyHolds(
   scope: Scope,
 ): RebaseDeps['held'] {
   let hold: { readonly text: string; bytesMax: number } | undefined
-  scope.spawn('obey holds', async (signal) => {
+  scope.spawn('watch snapshot holds', async (signal) => {
     for (; ; await sleep(LOOK_EVERY_MS, undefined, { signal })) {
-      const text = await readHold(holdFile(dataPath)).catch(() => undefined) // there is none
+      const text = await readHold(holdFile(dataPath)).catch(() => undefined) // no hold file
       signal.throwIfAborted()
       const bytes = text ? store.historyBytes() : 0
       if (text !== hold?.text)
@@ -70,7 +81,7 @@ export function obeyHolds(
             : { text, bytesMax: bytes + snapshotLimits.snapshotHistoryBytesMax.value }
       if (hold?.bytesMax && bytes > hold.bytesMax) {
         log.warn(
-          'a snapshot needs too much history: it is pruned. Raise --duty-cycle of drover snapshot create',
+          'snapshot creation is holding too much state history: pruning it; raise --duty-cycle of drover snapshot create',
         )
         hold.bytesMax = 0
       }

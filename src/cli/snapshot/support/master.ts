@@ -1,4 +1,7 @@
-/** A master's part of a snapshot: what it knows of the feed, its store where it has one, and its client's folder. */
+/**
+ * Snapshot support for masters: builds and restores the feed checkpoint, and restores the master's store (if
+ * it has one) and its execution client's data directory.
+ */
 import { join } from 'node:path'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { Fault } from '#lib/fault.ts'
@@ -29,7 +32,10 @@ import { restoreClient, runShell } from './client-files.ts'
 import { openOwnChunks, openRepository, type LocationSettings } from './places.ts'
 import { createSteps } from './steps.ts'
 
-/** A master reads no older blocks in its store than the feed's machine remembers. */
+/**
+ * Recent blocks to restore. A master never reads blocks from its store that are older than fork choice
+ * remembers.
+ */
 const MASTER_BLOCKS = 2_048
 
 export const clientOptions = {
@@ -61,11 +67,15 @@ export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
 
 type Settings = MasterOptions & LocationSettings & OptionValues<typeof clientOptions>
 
-/** @throws Fault snapshot/*, options/missing */
+/**
+ * Restores the newest client backup into `--client-datadir` if that is empty, and then runs `--client-start`.
+ *
+ * @throws Fault snapshot/*, options/missing
+ */
 export async function restoreMastersClient(options: Settings, { log, scope }: Runtime): Promise<void> {
   const { clientPath, clientName, clientStart, snapshots } = options
   if (clientPath === undefined) return
-  if (snapshots.length === 0) throw new Fault('options/missing', '--client-datadir needs --snapshots')
+  if (snapshots.length === 0) throw new Fault('options/missing', '--client-datadir requires --snapshots')
   const repository = await openRepository(options, scope.signal)
   const find = async (): Promise<ClientBackup[]> => {
     const { found, faults } = await repository.list('clients')
@@ -75,18 +85,23 @@ export async function restoreMastersClient(options: Settings, { log, scope }: Ru
       faults[0] ??
       new Fault(
         'snapshot/none',
-        `there is no copy "${clientName}" of a client: take one with drover snapshot client`,
+        `no client backup named "${clientName}": create one with drover snapshot client`,
       )
     )
   }
   const start = async (): Promise<void> => {
-    log.info("the client's folder is restored", { path: clientPath })
+    log.info('restored execution client data directory', { path: clientPath })
     if (clientStart !== undefined) await runShell(clientStart)
   }
   await restoreClient(clientPath, { find, start }, { repository, step: createSteps(scope.signal, { log }) })
 }
 
-/** Before the executor opens the store. The checkpoint is written last, so a kill repeats everything. @throws Fault snapshot/* */
+/**
+ * Restores a master's store and feed checkpoint from a snapshot, if it needs one to join the feed. Call it
+ * before the executor opens the store. The checkpoint is written last, so an interrupted restore starts over.
+ *
+ * @throws Fault snapshot/*
+ */
 export async function restoreMaster(
   options: Settings,
   openFeed: () => Promise<RecordLog>,
@@ -117,7 +132,10 @@ export async function restoreMaster(
 }
 
 /**
- * Reads the feed as a master does, from an earlier checkpoint or from the first record, up to but without `end`.
+ * Replays the feed as a master does, from an earlier checkpoint or from the first record, up to but excluding
+ * `end`.
+ *
+ * @returns the encoded checkpoint at that position
  * @throws Fault feed/too-old
  */
 export async function readAsMaster(
@@ -133,6 +151,6 @@ export async function readAsMaster(
   }
   const checkpoint = createCheckpoint(await feed.identity(), readBack) ?? from
   if (checkpoint === undefined) throw new Fault('feed/foreign', 'the feed is empty: check --feed')
-  // The snapshot has no frame that a fence made void.
+  // The snapshot contains no frame that a fence invalidated.
   return encodeCheckpoint({ ...checkpoint, state: { ...checkpoint.state, redo: undefined } })
 }

@@ -1,4 +1,4 @@
-/** What the commands for snapshots that keep running show at `--metrics-port`. */
+/** Metrics of the snapshot commands that run on a schedule, served on `--metrics-port`. */
 import { httpServerFor } from '#cli/shared/http.ts'
 import { urlOf } from '#lib/url-format.ts'
 import type { Logger } from '#io/logger.ts'
@@ -8,7 +8,11 @@ import type { Scope } from '#lib/scope.ts'
 import type { MetricsOptions } from '#snapshot/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 
-/** Does nothing without `--metrics-port`. The port closes with the scope. @throws Fault net/port-in-use, net/listen-failed */
+/**
+ * Serves metrics until the scope closes. Does nothing without `--metrics-port`.
+ *
+ * @throws Fault net/port-in-use, net/listen-failed
+ */
 export async function serveMetrics(
   { metricsHost: host = '127.0.0.1', metricsPort: port }: Partial<MetricsOptions>,
   { meter, log, scope }: { readonly meter: ScrapableMeter; readonly log: Logger; readonly scope: Scope },
@@ -19,9 +23,10 @@ export async function serveMetrics(
     createMetricsPages(() => meter.render()),
   )
   scope.defer(() => pages.close({ graceMs: 0 }))
-  log.info('metrics are served', { metrics: urlOf(pages) })
+  log.info('serving metrics', { metrics: urlOf(pages) })
 }
 
+/** Registers the metrics for scheduled runs and for the newest snapshot. */
 export function createRoundMetrics(meter: Meter) {
   const runs = meter.counter('drover_snapshot_runs_total', 'Scheduled snapshot runs, by outcome.', {
     outcome: ['succeeded', 'failed'],
@@ -33,11 +38,11 @@ export function createRoundMetrics(meter: Meter) {
   )
   return {
     runs,
-    /** Reads the repository, so that a restart does not hide an old snapshot. */
+    /** Updates the gauges from the repository, so that a stale snapshot stays visible after a restart. */
     async measureNewest(repository: Repository): Promise<void> {
       const { found, faults } = await repository.list('manifests')
       const [newest] = found
-      if (newest === undefined && faults.length > 0) return // the round reports them
+      if (newest === undefined && faults.length > 0) return // the run itself reports the faults
       block.set(newest?.block.number ?? 0)
       time.set(Math.floor((newest?.takenAtMs ?? 0) / 1_000))
     },

@@ -1,4 +1,7 @@
-/** The places of `--snapshots`, and a replica's own folder of chunks (`snapshot` in its data folder). */
+/**
+ * Opens the storage locations that `--snapshots` names (a directory, S3 or a peer), and a replica's local
+ * chunk directory (`snapshot` in its data directory).
+ */
 import { existsSync, mkdirSync, readdirSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -22,35 +25,43 @@ import { Repository } from '#snapshot/repository/repository.ts'
 import { openLookups, type ReadKey } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 
-/** A replica removes all other snapshots from a folder with this file. */
+/** Marks a directory as owned by a replica, which deletes all other snapshots from it. */
 const OWN_MARK = 'owned-by-replica'
-const WANTED_CHANNEL = 'wanted chunks'
+const WANTED_CHANNEL = 'missing chunks'
 const WANTED_AGAIN_MS = 1_000
-/** A folder of snapshots may share its disk with a store. */
+/** Free space to leave, because a snapshot directory may share its disk with a store. */
 export const FREE_BYTES_MIN = 64 << 20
 
 export type LocationSettings = RepositoryOptions & SecretSettings & TlsSettings
 type Owner = { readonly dataPath: string }
 
-/** Not for the place `gossip`. @throws Fault options/* */
+/**
+ * Validates and classifies a `--snapshots` location. `gossip` is rejected, so callers that support it must
+ * check for it first.
+ *
+ * @throws Fault options/*
+ */
 export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
   if (place === GOSSIP_LOCATION)
     throw new Fault(
       'options/invalid',
-      '--snapshots gossip is for a replica with --join. For a folder of that name, write ./gossip',
+      '--snapshots gossip is only valid for a replica with --join; for a directory of that name, use ./gossip',
     )
   if (/^s3:\/\/[^/]/.test(place)) return 's3'
   if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(place))
     throw new Fault(
       'options/invalid',
-      `--snapshots: ${place} is no folder, s3://BUCKET/PREFIX or peer:ADDRESS`,
+      `--snapshots: ${place} is not a directory, s3://BUCKET/PREFIX or peer:ADDRESS`,
     )
   if (!place.startsWith('peer:')) return 'folder'
   checkLinkAddress(place.slice('peer:'.length), '--snapshots')
   return 'peer'
 }
 
-/** Its connections end with the signal. @throws Fault options/* */
+/**
+ * Opens a repository over all `--snapshots` locations. The signal closes its connections. @throws Fault
+ * options/*
+ */
 export async function openRepository(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
   const places = await Promise.all(settings.snapshots.map((place) => openPlace(place, settings, signal)))
   return new Repository(places, { sha256, checksum })
@@ -58,6 +69,7 @@ export async function openRepository(settings: LocationSettings, signal: AbortSi
 
 type Opening = LocationSettings & { readonly taker?: string }
 
+/** Opens one location as an object store. @throws Fault options/* */
 export async function openPlace(place: string, settings: Opening, signal: AbortSignal): Promise<ObjectStore> {
   const kind = kindOfPlace(place)
   if (kind === 'folder') return openDirectoryStorage(place, FREE_BYTES_MIN)
@@ -65,6 +77,7 @@ export async function openPlace(place: string, settings: Opening, signal: AbortS
   return (await import('#snapshot/storage/s3.ts')).openS3(place, settings.s3Endpoint, signal)
 }
 
+/** Opens a `peer:ADDRESS` location, which reads objects from another replica over its link. */
 export function openPeer(place: string, settings: Opening, signal: AbortSignal): ObjectStore {
   const call = { address: place.slice('peer:'.length), name: processName(), secret: secretIn(settings) }
   const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
@@ -75,33 +88,42 @@ export function openPeer(place: string, settings: Opening, signal: AbortSignal):
 
 export const processName = (): string => `${hostname()}/${process.pid}`
 
-/** For a command that changes or judges a repository. @throws Fault options/* */
+/**
+ * Opens a repository with exactly one location, for commands that modify or verify it. @throws Fault
+ * options/*
+ */
 export function openOnePlace(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
   const [place, other] = settings.snapshots
   if (place === undefined || other !== undefined)
     throw new Fault(
       'options/missing',
-      '--snapshots must name one place: a folder, s3://BUCKET/PREFIX or peer:ADDRESS',
+      '--snapshots must name exactly one location: a directory, s3://BUCKET/PREFIX or peer:ADDRESS',
     )
   if (existsSync(join(place, OWN_MARK)))
     throw new Fault(
       'options/invalid',
-      `--snapshots: ${place} belongs to a replica, which removes other snapshots there`,
+      `--snapshots: ${place} belongs to a replica, which would delete other snapshots in it; choose another directory`,
     )
   return openRepository(settings, signal)
 }
 
 export const ownChunksPath = ({ dataPath }: Owner): string => join(dataPath, 'snapshot')
 
-/** Also true if the option has since been removed. */
+/**
+ * Checks whether the replica has a local chunk directory, which stays in use even if `--snapshots` is
+ * removed.
+ */
 export const usesSnapshots = (owner: Owner): boolean => existsSync(ownChunksPath(owner))
 
+/** Opens the replica's local chunk directory as a repository. */
 export function openOwnChunks(owner: Owner, freeBytesMin = 0): Repository {
   return new Repository([openDirectoryStorage(ownChunksPath(owner), freeBytesMin)], { sha256, checksum })
 }
 
 /**
- * Makes and locks the folder. `--base-datadir` becomes a link, so that other commands need only `--datadir`.
+ * Creates and locks the replica's local chunk directory. With `--base-datadir`, the data directory gets a
+ * symbolic link to it, so that other commands need only `--datadir`.
+ *
  * @throws Fault options/invalid, store/locked
  */
 export function claimOwnChunks(
@@ -114,15 +136,15 @@ export function claimOwnChunks(
     for (const folder of [owner.dataPath, path]) mkdirSync(folder, { recursive: true })
     const isShared = owner.snapshots.some((place) => resolve(place) === path)
     if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWN_MARK))))
-      throw new Error('it is a repository. Give each replica an empty folder')
+      throw new Error('it is a snapshot repository; each replica needs its own empty directory')
     if (!existsSync(link)) symlinkSync(path, link)
     if (realpathSync(link) !== realpathSync(path))
-      throw new Error(`move the files of ${link} there, and remove that folder or link`)
+      throw new Error(`move the files of ${link} there, and delete that directory or link`)
     writeFileSync(join(path, OWN_MARK), '')
   } catch (cause) {
     throw new Fault(
       'options/invalid',
-      `${path} cannot hold the replica's snapshot: ${messageOf(cause)}`,
+      `cannot use ${path} for the replica's snapshot: ${messageOf(cause)}`,
       {},
       { cause },
     )
@@ -130,7 +152,10 @@ export function claimOwnChunks(
   scope.defer(lockDirectory(path, { code: 'store/locked', what: 'snapshot' }))
 }
 
-/** For a thread that reads state. A chunk that has not come yet is read in place, where `--snapshots` is a folder. */
+/**
+ * Opens snapshot lookups for a thread that reads state. A chunk that has not been downloaded yet is read
+ * directly from any `--snapshots` location that is a directory.
+ */
 export function openChunkReads(
   owner: Owner & Pick<RepositoryOptions, 'snapshots'>,
   scope: Pick<Scope, 'defer'>,
@@ -144,6 +169,10 @@ export function openChunkReads(
   return openLookups({ locations, checksum, onMissing: tellWanted(scope) })
 }
 
+/**
+ * Returns a function that reports a missing chunk to the chunk fetcher's thread, at most about once a second
+ * per chunk.
+ */
 export function tellWanted(scope: Pick<Scope, 'defer'>): (name: string) => void {
   let channel: BroadcastChannel | undefined = new BroadcastChannel(WANTED_CHANNEL)
   scope.defer(() => {
@@ -159,6 +188,7 @@ export function tellWanted(scope: Pick<Scope, 'defer'>): (name: string) => void 
   }
 }
 
+/** Returns a live set of the chunks that other threads have reported missing. */
 export function hearWanted(scope: Scope): Set<string> {
   const [wanted, channel] = [new Set<string>(), new BroadcastChannel(WANTED_CHANNEL)]
   channel.onmessage = ({ data }) => wanted.add(data as string)

@@ -1,4 +1,7 @@
-/** The places of a replica. Unlike a command, it waits for a slot at its peers, and it can ask the overlay's members. */
+/**
+ * Opens the snapshot locations of a replica. Unlike a command, a replica waits for a download slot at busy
+ * peers, and can discover peers through gossip.
+ */
 import { Fault } from '#lib/fault.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { sha256 } from '#io/node/checksum/sha256.ts'
@@ -21,8 +24,9 @@ export interface PlaceDeps {
 }
 
 /**
- * Its connections and waits end with the signal.
- * @param settings with `pausesMax`, the pauses of one read after which it throws Fault snapshot/no-slot
+ * Opens a repository over the replica's locations. The signal closes its connections and cancels its waits.
+ *
+ * @param settings.pausesMax how often one read waits for a slot before it throws Fault snapshot/no-slot
  * @throws Fault options/*
  */
 export async function openReplicaRepository(
@@ -47,7 +51,7 @@ export async function openReplicaRepository(
     if (pauses >= settings.pausesMax) return false
     if (clock.nowMs() - toldMs > TELL_WAIT_EVERY_MS) {
       toldMs = clock.nowMs()
-      log.info('the peers with this snapshot give it to other replicas first: this one waits')
+      log.info('all peers with this snapshot are busy serving other replicas: waiting for a slot')
     }
     await clock.sleep(SLOT_PAUSE_MS * (1 + random.unit()), signal)
     return true
@@ -56,23 +60,26 @@ export async function openReplicaRepository(
   return new Repository({ now, pause }, { sha256, checksum })
 }
 
-/** True if no option names a place, and the replica looks in the overlay by itself. */
+/** Checks whether the replica falls back to gossip discovery because `--snapshots` is not set. */
 export function usesOverlayUnasked({ snapshots }: LocationSettings, found: PlaceDeps['found']): boolean {
   return snapshots.length === 0 && found?.().snapshots !== undefined
 }
 
-/** Members come and go. So one that is away offers nothing, and does not keep a replica from the others. */
+/**
+ * Treats an unreachable member as having no snapshots, so that it does not block the replica from using the
+ * others.
+ */
 function asMember(peer: ObjectStore, log: Logger): ObjectStore {
   const none = (error: unknown): [] => {
     if (!(error instanceof Fault)) throw error
-    log.warn('a member does not list its snapshots', { reason: error.message })
+    log.warn('cannot list snapshots of a member', { reason: error.message })
     return []
   }
   return { ...peer, list: (folder) => peer.list(folder).catch(none) }
 }
 
 const refuse = (): Promise<never> =>
-  Promise.reject(new Fault('snapshot/storage', 'no member of the overlay gives a snapshot now'))
+  Promise.reject(new Fault('snapshot/storage', 'no gossip member currently serves a snapshot'))
 const NO_MEMBER: ObjectStore = {
   address: GOSSIP_LOCATION,
   list: async () => [],

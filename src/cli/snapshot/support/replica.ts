@@ -1,4 +1,7 @@
-/** Snapshots in the threads of a replica. The applier restores and folds, and the copier keeps and gives the chunks. */
+/**
+ * Snapshot support in a replica's threads. The applier restores the store and rebases it onto newer
+ * snapshots. The state sync thread downloads the chunks and serves them to peers.
+ */
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openDirectoryFiles } from '#snapshot/storage/directory.ts'
 import { anySignal } from '#lib/abort.ts'
@@ -39,7 +42,12 @@ interface Deps extends PlaceDeps {
   readonly sharedStatus: SharedStatus
 }
 
-/** Returns what the applier does with its feed before it opens the store to readers. */
+/**
+ * Starts the applier's snapshot tasks: watching holds and rebasing.
+ *
+ * @returns a function that restores the store from a snapshot if needed, which the applier calls before it
+ *   opens the store to readers. Undefined if the replica uses no snapshots.
+ */
 export function startApplierPart(
   options: Settings,
   deps: Deps & Pick<RebaseDeps, 'commit'> & { readonly kv: KeyValue; readonly store: Store },
@@ -50,7 +58,7 @@ export function startApplierPart(
   if (!usesSnapshots(options)) return undefined
   const all = { ...deps, held, base: openOwnChunks(options), compress: createZstd() }
   const reads = { chunks: openChunkReads(options, scope), wanted: tellWanted(scope) }
-  scope.spawn('fold the top', async (signal) => {
+  scope.spawn('rebase onto snapshots', async (signal) => {
     while (!sharedStatus.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
     if (store.hasPartialState()) await runRebaseLoop({ ...all, ...reads }, signal)
   })
@@ -58,10 +66,10 @@ export function startApplierPart(
     if (sharedStatus.sequence() > 0) return
     if (options.horizon.kind === 'all')
       return log.info(
-        'an archive restores no snapshot by itself, because that has no history: see drover snapshot restore',
+        'archive replica skips automatic restore because snapshots have no state history: see drover snapshot restore',
       )
     const done = new AbortController()
-    // A restore that gave up its wait would begin again.
+    // Wait for a slot indefinitely, because a restore that gave up would have to start over.
     const patient = { ...options, pausesMax: Number.POSITIVE_INFINITY }
     const places = await openReplicaRepository(patient, deps, anySignal(scope.signal, done.signal))
     const repository = all.base.withFallback(places)
@@ -80,7 +88,7 @@ export function startApplierPart(
   }
 }
 
-/** Returns the answers to peers. */
+/** Starts the chunk fetcher in the state sync thread, and returns the handlers that serve chunks to peers. */
 export function startCopierPart(
   options: Settings,
   deps: Deps & Pick<ChunkFetcherDeps, 'onStalled'> & { readonly openStore: () => Store },
@@ -92,7 +100,7 @@ export function startCopierPart(
   ]
   scope.defer(files.close)
   if (usesSnapshots(options))
-    scope.spawn('keep the snapshot', async (signal) => {
+    scope.spawn('fetch snapshot chunks', async (signal) => {
       const wanted = hearWanted(scope)
       const pausesMax = BUSY_RETRIES_MAX
       const repository = await openReplicaRepository({ ...options, pausesMax }, deps, signal)

@@ -1,4 +1,7 @@
-/** Progress, pauses and the end of long work on snapshots. */
+/**
+ * Progress reporting, throttling and cancellation for long snapshot operations, and helpers to print their
+ * results.
+ */
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { Fault } from '#lib/fault.ts'
@@ -10,7 +13,13 @@ import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
 const LOG_EVERY_MS = 10_000
 const WORK_MS_MIN = 10
 
-/** Without a log it draws a bar. @param loadPercent share of the time that is work */
+/**
+ * Creates the callback that a long operation calls between steps. It logs the progress, or draws a bar if
+ * there is no logger, and sleeps to keep to the duty cycle. Once the signal aborts, it throws Fault
+ * snapshot/stopped.
+ *
+ * @param loadPercent the duty cycle, in percent
+ */
 export function createSteps(
   signal: AbortSignal,
   { log, loadPercent = 100 }: { readonly log?: Logger | undefined; readonly loadPercent?: number } = {},
@@ -22,12 +31,12 @@ export function createSteps(
     const nowMs = performance.now()
     if (what !== phase.what) phase = { what, share, atMs: (resumedMs = nowMs) }
     const left = (): string => timeLeft(share - phase.share, 1 - phase.share, nowMs - phase.atMs)
-    // The cursor goes back, so that the next output replaces the bar.
+    // The carriage return lets the next output overwrite the bar.
     if (log === undefined)
       progress.show(() => `${bar(share, 1)}  ${what}, ${left()} left${isStyled(process.stderr) ? '\r' : ''}`)
     else if (nowMs - loggedMs >= LOG_EVERY_MS) {
       loggedMs = nowMs
-      log.info('working on a snapshot', { what, percent: Math.floor(100 * share), left: left() })
+      log.info('snapshot operation in progress', { what, percent: Math.floor(100 * share), left: left() })
     }
     if (nowMs - resumedMs >= WORK_MS_MIN) {
       const pauseMs = pauseAfter(nowMs - resumedMs, loadPercent)
@@ -35,16 +44,17 @@ export function createSteps(
       resumedMs = performance.now()
     }
     if (signal.aborted)
-      throw new Fault('snapshot/stopped', `stopped while ${what}: the same command can be run again`)
+      throw new Fault('snapshot/stopped', `interrupted while ${what}: it is safe to run the command again`)
   }
 }
 
-/** Prints a result in place of the bar. */
+/** Prints a line to stdout, after erasing the progress bar. */
 export function say(line: string): void {
   if (isStyled(process.stderr)) process.stderr.write(ERASE_LINE)
   process.stdout.write(`${line}\n`)
 }
 
+/** Formats a size in decimal units, such as `1.5 GB`. */
 export function sizeText(bytes: number): string {
   const power = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3))
   return power === 0
@@ -52,6 +62,7 @@ export function sizeText(bytes: number): string {
     : `${(bytes / 1_000 ** power).toFixed(1)} ${'KMGT'[power - 1]}B`
 }
 
+/** Formats a duration in seconds, minutes, hours or days. */
 export function timeText(ms: number): string {
   return ms >= 2 * 86_400_000 ? `${(ms / 86_400_000).toFixed(1)} d` : timeLeft(1, 2, Math.max(0, ms))
 }

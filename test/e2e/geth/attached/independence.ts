@@ -177,7 +177,7 @@ async function fillGap(context: Context): Promise<string> {
   await waitForSync(context)
   await waitFor("the master's next checkpoint, which the trimmed feed has", WAIT_MS, async () => {
     const [checkpoint] = await fetchMasterPositions([pool.master.url], undefined)
-    return (checkpoint?.kind === 'kept' && checkpoint.needsFrom >= context.trimmedTo) || undefined
+    return (checkpoint?.kind === 'ok' && checkpoint.needsFrom >= context.trimmedTo) || undefined
   })
   await pool.master.process.kill('SIGKILL')
   await rig.network.reorg(3)
@@ -234,7 +234,7 @@ async function checkRoots({ rig, replicas }: Context): Promise<string> {
   for (const { process, dataPath } of replicas) {
     assert.equal(await process.kill('SIGTERM'), 0)
     line = (await DroverProcess.run('check', '--datadir', dataPath)).output.trim()
-    assert.match(line, new RegExp(`have the state root of the header, ${stateRoot}`))
+    assert.match(line, new RegExp(`match the header's state root ${stateRoot}`))
   }
   return line
 }
