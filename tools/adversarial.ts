@@ -8,7 +8,7 @@
  * chain as chain.rlp and genesis.json.
  */
 import { runAdversarial } from '#test/e2e/geth/adversarial/run.ts'
-import { readFlags, refuse, wholeFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag } from './flags.ts'
 
 const values = readFlags('adversarial', {
   blocks: { type: 'string', default: '1000' },
@@ -17,10 +17,11 @@ const values = readFlags('adversarial', {
   out: { type: 'string' },
 })
 const { fork } = values
-if (fork !== 'osaka' && fork !== 'amsterdam') refuse('adversarial', '--fork must be osaka or amsterdam')
+if (fork !== 'osaka' && fork !== 'amsterdam')
+  exitWithError('adversarial', '--fork must be osaka or amsterdam')
 const outcome = await runAdversarial({
-  blocks: wholeFlag(values, 'blocks', 1_000),
-  seed: wholeFlag(values, 'seed', 1, 0),
+  blocks: integerFlag(values, 'blocks', 1_000),
+  seed: integerFlag(values, 'seed', 1, 0),
   fork,
   ...(values.out !== undefined && { out: values.out }),
   onBlock(number) {

@@ -5,13 +5,13 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Bench, BenchRow } from '#test/bench/bench.ts'
-import { partFlags } from './flags.ts'
+import { readSubcommandFlags } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
 const dir = join(import.meta.dirname, '..', 'test', 'bench')
 const names = readdirSync(dir).flatMap((file) => (file.endsWith('.bench.ts') ? [file.slice(0, -9)] : []))
 
-const [name, ...words] = process.argv.slice(2)
+const [name, ...args] = process.argv.slice(2)
 if (name === undefined || !names.includes(name)) {
   console.error(
     `usage: npm run bench -- NAME [--quick] [--json] [--help] [--flag value …]; NAME is one of: ${names.join(', ')}`,
@@ -24,13 +24,13 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => 
 
 const { bench } = (await import(join(dir, `${name}.bench.ts`))) as { bench: Bench }
 const known = { names: bench.flags, switches: ['quick', 'json'] } as const
-const { switches, flags } = partFlags(`bench ${name}`, known, words)
+const { switches, flags } = readSubcommandFlags(`bench ${name}`, known, args)
 console.error(`${bench.name}: ${bench.summary}`)
 await startProcessesFromBundle()
 const { rows, more } = await bench.run({
   quick: switches.has('quick'),
   flags,
-  say: (line) => console.error(line),
+  log: (line) => console.error(line),
 })
 print(rows)
 if (switches.has('json')) console.log(JSON.stringify({ bench: bench.name, rows, ...more }))

@@ -8,7 +8,7 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ChaosScenario, ChaosReport } from '#test/chaos/chaos.ts'
-import { partFlags } from './flags.ts'
+import { readSubcommandFlags } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
 /** Maximum number of violations to print. */
@@ -17,8 +17,8 @@ const SHOWN_MAX = 20
 const dir = join(import.meta.dirname, '..', 'test', 'chaos')
 const names = readdirSync(dir).flatMap((file) => (file.endsWith('.chaos.ts') ? [file.slice(0, -9)] : []))
 
-const [part, ...words] = process.argv.slice(2)
-if (part === undefined || (part !== 'all' && !names.includes(part))) {
+const [selected, ...args] = process.argv.slice(2)
+if (selected === undefined || (selected !== 'all' && !names.includes(selected))) {
   console.error(
     `usage: npm run test:chaos -- SCENARIO [--quick] [--help] [--flag value …]; SCENARIO is all, or one of: ${names.join(', ')}`,
   )
@@ -28,19 +28,19 @@ if (part === undefined || (part !== 'all' && !names.includes(part))) {
 const load = async (name: string): Promise<ChaosScenario> =>
   ((await import(join(dir, `${name}.chaos.ts`))) as { scenario: ChaosScenario }).scenario
 // Flags belong to individual scenarios, so `all` accepts none.
-const known = { names: part === 'all' ? [] : (await load(part)).flags, switches: ['quick'] } as const
-const { switches, flags } = partFlags(`test:chaos ${part}`, known, words)
-const parts: ChaosScenario[] = []
-for (const name of part === 'all' ? names : [part]) parts.push(await load(name))
-for (const scenario of parts) scenario.checkFlags?.({ quick: switches.has('quick'), flags })
+const known = { names: selected === 'all' ? [] : (await load(selected)).flags, switches: ['quick'] } as const
+const { switches, flags } = readSubcommandFlags(`test:chaos ${selected}`, known, args)
+const scenarios: ChaosScenario[] = []
+for (const name of selected === 'all' ? names : [selected]) scenarios.push(await load(name))
+for (const scenario of scenarios) scenario.checkFlags?.({ quick: switches.has('quick'), flags })
 
 // Exit normally on a signal, so that child processes are stopped too.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 
 await startProcessesFromBundle()
-let held = true
+let isPassing = true
 let hasRun = false
-for (const scenario of parts) {
+for (const scenario of scenarios) {
   const { name } = scenario
   const missing = scenario.missing?.(flags)
   if (missing !== undefined) {
@@ -57,9 +57,9 @@ for (const scenario of parts) {
   })
   print(name, report, (performance.now() - started) / 1_000)
   hasRun = true
-  held &&= report.violations.length === 0
+  isPassing &&= report.violations.length === 0
 }
-process.exit(!hasRun ? 3 : held ? 0 : 1)
+process.exit(!hasRun ? 3 : isPassing ? 0 : 1)
 
 function print(
   name: string,

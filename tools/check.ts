@@ -6,7 +6,7 @@ import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { checkCrateHashes } from './crate-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
-import { checkRuleSetBorders } from './rule-set-borders.ts'
+import { checkRuleSetBoundaries } from './rule-set-borders.ts'
 
 interface Verdict {
   readonly name: string
@@ -35,7 +35,7 @@ const run = (name: string, command: string, args: readonly string[]): Promise<Ve
   return promise
 }
 
-const said = async (name: string, check: () => Promise<readonly string[]>): Promise<Verdict> => {
+const runInProcess = async (name: string, check: () => Promise<readonly string[]>): Promise<Verdict> => {
   const started = performance.now()
   const problems = await check()
   const seconds = (performance.now() - started) / 1_000
@@ -58,12 +58,12 @@ const verdicts = await Promise.all([
   run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded', '--incremental']),
   run('dead code', 'knip', []),
   run('proto drift', process.execPath, ['tools/proto.ts', '--check']),
-  said('deploy drift', async () => (await import('./deploy.ts')).checkDeploy()),
-  said('crate hashes', async () => checkCrateHashes()),
-  said('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),
-  said('links', async () => brokenLinks()),
-  said('folder cycles', async () => checkFolderCycles()),
-  said('rule sets', async () => checkRuleSetBorders()),
+  runInProcess('deploy drift', async () => (await import('./deploy.ts')).checkDeploy()),
+  runInProcess('crate hashes', async () => checkCrateHashes()),
+  runInProcess('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),
+  runInProcess('links', async () => brokenLinks()),
+  runInProcess('folder cycles', async () => checkFolderCycles()),
+  runInProcess('rule sets', async () => checkRuleSetBoundaries()),
 ])
 
 for (const { name, ok, output, seconds } of verdicts) {

@@ -33,7 +33,7 @@ import { type Counts, runSuite, type Verdict } from '#test/conformance/runner/ru
 import { suiteFiles } from '#test/conformance/runner/suite.ts'
 import { playScenario, scenarioFiles, SUBJECTS } from '#test/conformance/runner/streams/run.ts'
 import { runTraces, traceFiles } from '#test/conformance/runner/traces.ts'
-import { readFlags, refuse, wholeFlag, wordFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag, choiceFlag } from './flags.ts'
 
 const values = readFlags('conformance', {
   suite: { type: 'string' },
@@ -55,38 +55,45 @@ if (values.streams !== undefined) {
   process.exit()
 }
 if (values.traces !== undefined) {
-  report(runTraces(chosen('traces', values.traces, traceFiles, '.json'), tell))
+  report(runTraces(selectFiles('traces', values.traces, traceFiles, '.json'), printVerdict))
   process.exit()
 }
 if (values.blocks !== undefined) {
-  report(runBlocks(chosen('blocks', values.blocks, blockFiles, 'NUMBER.json.br'), tell))
+  report(runBlocks(selectFiles('blocks', values.blocks, blockFiles, 'NUMBER.json.br'), printVerdict))
   process.exit()
 }
 if (values.precompiles !== undefined) {
-  const vectors = chosen('precompiles', values.precompiles, vectorFiles, '.json')
+  const vectors = selectFiles('precompiles', values.precompiles, vectorFiles, '.json')
   report(
-    comparePrecompiles({ ...vectors, vectors: 'all', inputs: wholeFlag(values, 'inputs', 100_000) }, tell),
+    comparePrecompiles(
+      { ...vectors, vectors: 'all', inputs: integerFlag(values, 'inputs', 100_000) },
+      printVerdict,
+    ),
   )
   process.exit()
 }
 if (values.raft !== undefined) {
-  judgeRaft(chosen('raft', values.raft, raftFiles, '.txt'))
+  runRaft(selectFiles('raft', values.raft, raftFiles, '.txt'))
   process.exit()
 }
 const suite =
-  values.suite === undefined ? refuse('conformance', '--suite DIR is required') : resolve(values.suite)
-if (!existsSync(suite)) refuse('conformance', `--suite: directory ${suite} does not exist`)
+  values.suite === undefined ? exitWithError('conformance', '--suite DIR is required') : resolve(values.suite)
+if (!existsSync(suite)) exitWithError('conformance', `--suite: directory ${suite} does not exist`)
 const files = suiteFiles(suite).filter((file) => file.includes(values.only))
-if (files.length === 0) refuse('conformance', `--suite: no .io file in ${suite}`)
+if (files.length === 0) exitWithError('conformance', `--suite: no .io file in ${suite}`)
 
-const schemas = readResultSchemas(schemaFolder())
+const schemas = readResultSchemas(schemaDir())
 const noGeth = needs('geth').skip
 const start = noGeth === undefined ? startSuiteClusterOnGeth : startSuiteCluster
-const cluster = values.url === undefined ? await start(chainFolder()) : undefined
+const cluster = values.url === undefined ? await start(chainDir()) : undefined
 try {
   const endpoint = httpEndpoint(values.url ?? cluster?.url ?? '')
   report(
-    await runSuite({ dir: suite, files }, { endpoint, schemas, whySkipped: cluster && whySkipped }, tell),
+    await runSuite(
+      { dir: suite, files },
+      { endpoint, schemas, whySkipped: cluster && whySkipped },
+      printVerdict,
+    ),
   )
 } finally {
   await cluster?.stop()
@@ -99,25 +106,25 @@ function whySkipped(method: string): string | undefined {
   return needsClient && noGeth !== undefined ? `it needs an execution client, and ${noGeth}` : undefined
 }
 
-function chosen(flag: string, folder: string, list: (dir: string) => readonly string[], kind: string) {
+function selectFiles(flag: string, folder: string, list: (dir: string) => readonly string[], kind: string) {
   const dir = resolve(folder)
-  if (!existsSync(dir)) refuse('conformance', `--${flag}: directory ${dir} does not exist`)
+  if (!existsSync(dir)) exitWithError('conformance', `--${flag}: directory ${dir} does not exist`)
   const files = list(dir).filter((file) => file.includes(values.only))
-  if (files.length === 0) refuse('conformance', `--${flag}: no ${kind} file in ${dir}`)
+  if (files.length === 0) exitWithError('conformance', `--${flag}: no ${kind} file in ${dir}`)
   return { dir, files }
 }
 
-function judgeRaft({ dir, files }: ReturnType<typeof chosen>): void {
+function runRaft({ dir, files }: ReturnType<typeof selectFiles>): void {
   const counts = { passed: 0, failed: 0, skipped: 0 }
   for (const file of files) {
     const verdict = judgeRaftFile(readFileSync(join(dir, file), 'utf8'))
     counts[verdict.kind]++
-    tell(file, verdict)
+    printVerdict(file, verdict)
   }
   report(counts)
 }
 
-function tell(file: string, verdict: Verdict): void {
+function printVerdict(file: string, verdict: Verdict): void {
   if (verdict.kind !== 'passed') console.log(`${verdict.kind} ${file}: ${verdict.why}`)
 }
 
@@ -132,23 +139,23 @@ function siblingSuite(name: Suite): string {
   return existsSync(sibling) ? sibling : testData(name)
 }
 
-function schemaFolder(): string {
+function schemaDir(): string {
   return values.schema ?? siblingSuite('execution-apis-schema')
 }
 
-function chainFolder(): string {
+function chainDir(): string {
   if (values.chain !== undefined) return values.chain
   const dir = existsSync(join(suite, 'chain.rlp')) ? suite : siblingSuite('execution-apis')
   if (existsSync(dir)) return dir
-  return refuse('conformance', 'the suite has no chain.rlp: pass --chain DIR, or set DROVER_TEST_DATA')
+  return exitWithError('conformance', 'the suite has no chain.rlp: pass --chain DIR, or set DROVER_TEST_DATA')
 }
 
 async function playStreams(dir: string): Promise<void> {
-  const subject = wordFlag(values, 'subject', SUBJECTS) ?? 'gateway'
+  const subject = choiceFlag(values, 'subject', SUBJECTS) ?? 'gateway'
   const { skip } = needs('geth')
-  if (skip !== undefined) refuse('conformance', `--streams: ${skip}`)
+  if (skip !== undefined) exitWithError('conformance', `--streams: ${skip}`)
   const files = scenarioFiles(dir).filter((file) => file.includes(values.only))
-  if (files.length === 0) refuse('conformance', `--streams: no scenario in ${dir}`)
+  if (files.length === 0) exitWithError('conformance', `--streams: no scenario in ${dir}`)
   const counts = { passed: 0, failed: 0, skipped: 0 }
   for (const file of files) {
     const { name, kind, why } = await playScenario(resolve(dir), file, subject)

@@ -21,7 +21,7 @@ import { openRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
 import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { readFlags, refuse, wholeFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag } from './flags.ts'
 import { type Entry, HistoryChecker, type Verdict } from '#test/consistency/checker.ts'
 import { Clients } from '#test/consistency/clients.ts'
 import { injectViolations } from '#test/consistency/injected-violations.ts'
@@ -29,7 +29,7 @@ import { startProcessesFromBundle } from './release/bundle.ts'
 
 const TOOL = 'consistency'
 /** Violations are injected into this many leading entries, and into the reference node's responses. */
-const PLANTED_ENTRIES_MAX = 20_000
+const INJECTION_ENTRIES_MAX = 20_000
 
 const BLOCKS_AFTER_KILL = 8
 
@@ -44,42 +44,42 @@ const flags = readFlags(TOOL, {
   record: { type: 'string' },
   file: { type: 'string' },
 })
-const runMs = 1_000 * wholeFlag(flags, 'seconds', 10)
+const runMs = 1_000 * integerFlag(flags, 'seconds', 10)
 const file = flags.record === undefined ? undefined : openSync(flags.record, 'w')
 const kept: Entry[] = []
 const common = {
-  clients: wholeFlag(flags, 'clients', 64),
+  clients: integerFlag(flags, 'clients', 64),
   account: flags.account,
   record(entry: Entry): void {
-    if (kept.length < PLANTED_ENTRIES_MAX || entry.kind === 'truth') kept.push(entry)
+    if (kept.length < INJECTION_ENTRIES_MAX || entry.kind === 'truth') kept.push(entry)
     if (file !== undefined) writeSync(file, `${JSON.stringify(entry)}\n`)
   },
 }
 
 const { counts, violations } = await (flags.file
-  ? ofFile(flags.file)
+  ? checkFile(flags.file)
   : flags.url
-    ? ofEndpoints(flags.url)
-    : ofOwnCluster())
+    ? checkEndpoints(flags.url)
+    : checkOwnCluster())
 const wrong = counts.answers === 0 ? ['no request received a response'] : violations
 for (const line of wrong) console.log(`violated: ${line}`)
 console.log(JSON.stringify({ ok: wrong.length === 0, ...counts }))
 process.exit(wrong.length === 0 ? 0 : 1)
 
-async function ofFile(path: string): Promise<Verdict> {
+async function checkFile(path: string): Promise<Verdict> {
   const checker = new HistoryChecker()
   try {
     for await (const line of (await open(path)).readLines()) checker.take(JSON.parse(line) as Entry)
   } catch (error) {
-    refuse(TOOL, `${path} is not a history written by --record: ${messageOf(error)}`)
+    exitWithError(TOOL, `${path} is not a history written by --record: ${messageOf(error)}`)
   }
   return checker.verdict()
 }
 
-async function ofEndpoints(list: string): Promise<Verdict> {
+async function checkEndpoints(list: string): Promise<Verdict> {
   const urls = list.split(',')
   if (urls.some((url) => URL.parse(url)?.protocol !== 'http:'))
-    refuse(TOOL, '--url must be a list of http://HOST:PORT')
+    exitWithError(TOOL, '--url must be a list of http://HOST:PORT')
   const webSocketUrls = flags.ws?.split(',').filter(Boolean)
   const clients = new Clients({
     ...common,
@@ -91,28 +91,28 @@ async function ofEndpoints(list: string): Promise<Verdict> {
   return clients.stop()
 }
 
-async function ofOwnCluster(): Promise<Verdict> {
+async function checkOwnCluster(): Promise<Verdict> {
   const { skip } = rigNeeds()
-  if (skip !== undefined) refuse(TOOL, `${skip}. Pass existing endpoints with --url`)
+  if (skip !== undefined) exitWithError(TOOL, `${skip}. Pass existing endpoints with --url`)
   await startProcessesFromBundle()
-  await using ends = new AsyncDisposableStack()
+  await using stack = new AsyncDisposableStack()
   const hasGeth = needs('geth').skip === undefined
   if (!hasGeth)
     console.log(
       'using anvil as the reference, which is occasionally wrong while it mines. `npm run setup:peers` installs geth',
     )
   const rig = hasGeth
-    ? await openGethRig({ blockTimeMs: 250 }, ends)
-    : ends.adopt(await openRig({ blockTimeMs: 250 }), (one) => one.close())
-  const front = ends.use(await startGatewayGroup([rig.cluster], { store: flags.control }))
+    ? await openGethRig({ blockTimeMs: 250 }, stack)
+    : stack.adopt(await openRig({ blockTimeMs: 250 }), (one) => one.close())
+  const group = stack.use(await startGatewayGroup([rig.cluster], { store: flags.control }))
   const clients = new Clients({
     ...common,
     ...(hasGeth && { account: CHANGING_ACCOUNT }),
-    urls: front.urls,
+    urls: group.urls,
     reference: rig.reference.http,
   })
   await sleep(runMs / 2)
-  await (await front.coordinator()).kill('SIGKILL')
+  await (await group.coordinator()).kill('SIGKILL')
   console.log('killed the coordinator: requests to its address will now fail')
   const wanted = (clients.checker.head()?.number ?? 0) + BLOCKS_AFTER_KILL
   await sleep(runMs / 2)
@@ -122,8 +122,8 @@ async function ofOwnCluster(): Promise<Verdict> {
     () => (clients.checker.head()?.number ?? 0) >= wanted || undefined,
   )
   const verdict = await clients.stop()
-  const plants = injectViolations(kept)
-  for (const { name, isFound } of plants) console.log(`injected ${name}: ${isFound ? 'found' : 'MISSED'}`)
-  const missed = plants.flatMap(({ name, isFound }) => (isFound ? [] : `the checker missed ${name}`))
+  const injected = injectViolations(kept)
+  for (const { name, isFound } of injected) console.log(`injected ${name}: ${isFound ? 'found' : 'MISSED'}`)
+  const missed = injected.flatMap(({ name, isFound }) => (isFound ? [] : `the checker missed ${name}`))
   return { ...verdict, violations: [...verdict.violations, ...missed] }
 }

@@ -8,7 +8,7 @@ import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { refuse } from './flags.ts'
+import { exitWithError } from './flags.ts'
 import { BINARIES, type Binary } from './release/binaries.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -92,7 +92,7 @@ function sha256(...chunks: readonly (string | Uint8Array)[]): string {
 if (import.meta.main) {
   const [flag, name] = process.argv.slice(2)
   const binary = BINARIES.find((candidate) => candidate.name === name)
-  if (flag !== '--write' || binary === undefined) refuse('crate-hashes', 'usage: --write wasm|native')
+  if (flag !== '--write' || binary === undefined) exitWithError('crate-hashes', 'usage: --write wasm|native')
   if (isBuildableHere(binary)) {
     const manifest = JSON.stringify({ ...localCompilers(binary), ...hashesOf(binary) }, null, 2)
     writeFileSync(join(ROOT, binary.folder, 'manifest.json'), `${manifest}\n`)

@@ -64,8 +64,8 @@ test('each host, volume and dependency of the compose services exists', () => {
   for (const [name, service] of Object.entries(services)) {
     const extra = (service.extra_hosts ?? []).map((line) => line.split(':')[0])
     const known = [...Object.keys(services), ...extra]
-    const said = [...(service.command ?? []), ...Object.values(service.environment ?? {})]
-    for (const host of hostsIn(said))
+    const values = [...(service.command ?? []), ...Object.values(service.environment ?? {})]
+    for (const host of hostsIn(values))
       assert.ok(known.includes(host), `${name} uses the host ${host}, which does not exist`)
     for (const other of service.depends_on ?? []) assert.ok(known.includes(other), `${name} needs ${other}`)
     const mounted = (service.volumes ?? []).map((volume) => volume.split(':') as [string, string])
@@ -121,17 +121,17 @@ for (const unit of units)
     )
     const own = Object.fromEntries([...values].filter(([name]) => name.startsWith('DROVER_')))
     for (const line of lines) {
-      const words = line.slice(line.indexOf(`${BIN} `) + BIN.length + 1).split(' ')
-      const filled = words.map((word) =>
+      const args = line.slice(line.indexOf(`${BIN} `) + BIN.length + 1).split(' ')
+      const filled = args.map((word) =>
         word.replaceAll('%i', '1').replaceAll(/\$\{(\w+)\}/g, (_, name: string) => {
           const value = values.get(name)
           assert.ok(value !== undefined, `${role}.env has no ${name}`)
           return value
         }),
       )
-      const { options } = checkCommand(filled, words[0] === role ? own : {})
+      const { options } = checkCommand(filled, args[0] === role ? own : {})
       for (const { flag, secret } of Object.values(options))
-        assert.ok(secret === undefined || !words.includes(`--${flag}`), `ps would show --${flag}`)
+        assert.ok(secret === undefined || !args.includes(`--${flag}`), `ps would show --${flag}`)
     }
     const [, folder] = /^StateDirectory=(.*)$/m.exec(text) ?? []
     assert.equal(folder, `drover-${role}`, 'roles may run as different users')

@@ -37,7 +37,7 @@ import { runAttached, SUBJECTS } from '#test/differential/attached/command.ts'
 import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges } from '#test/differential/stack-edges.ts'
 import { compareTraceEdges } from '#test/differential/trace-edges.ts'
-import { readFlags, refuse, wholeFlag, wordFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag, choiceFlag } from './flags.ts'
 
 const values = readFlags('differential', {
   requests: { type: 'string', default: '2000' },
@@ -63,38 +63,38 @@ const values = readFlags('differential', {
   'kill-every': { type: 'string', default: '0' },
 })
 
-const requests = wholeFlag(values, 'requests', 2_000)
-const from = wholeFlag(values, 'from', 0, 0)
-const blocks = wholeFlag(values, 'blocks', 60)
+const requests = integerFlag(values, 'requests', 2_000)
+const from = integerFlag(values, 'from', 0, 0)
+const blocks = integerFlag(values, 'blocks', 60)
 /**
  * Checks of events and of methods that geth lacks need a chain that this command built. They are skipped when
  * requests are replayed.
  */
-const isWhole =
+const isFullRun =
   values.fork !== 'op-stack' &&
   values.suite === undefined &&
   values.url === undefined &&
   values.only === '' &&
   from === 0
-const moves = wholeFlag(values, 'moves', isWhole ? Math.ceil(requests / 1_000) : 0, 0)
+const moves = integerFlag(values, 'moves', isFullRun ? Math.ceil(requests / 1_000) : 0, 0)
 
 if (values.attached) {
-  const subject = wordFlag(values, 'subject', SUBJECTS) ?? 'attached'
+  const subject = choiceFlag(values, 'subject', SUBJECTS) ?? 'attached'
   const code = await runAttached({
-    ...{ requests, subject, seed: values.seed, accounts: wholeFlag(values, 'accounts', 2_000) },
+    ...{ requests, subject, seed: values.seed, accounts: integerFlag(values, 'accounts', 2_000) },
     ...{
-      history: wholeFlag(values, 'history', 150),
-      older: wholeFlag(values, 'older', 0, 0),
-      finality: wholeFlag(values, 'finality', 32, 0),
+      history: integerFlag(values, 'history', 150),
+      older: integerFlag(values, 'older', 0, 0),
+      finality: integerFlag(values, 'finality', 32, 0),
     },
-    reorgEvery: wholeFlag(values, 'reorg-every', 20, 0),
-    killEvery: wholeFlag(values, 'kill-every', 0, 0),
+    reorgEvery: integerFlag(values, 'reorg-every', 20, 0),
+    killEvery: integerFlag(values, 'kill-every', 0, 0),
   })
   process.exit(code)
 }
 
 const started = performance.now()
-const cluster = await judged()
+const cluster = await openCluster()
 try {
   const ready = performance.now()
   // Skip op-geth: envelopes do not depend on the chain, and its older server ignores bytes after a body.
@@ -119,8 +119,8 @@ try {
   )
   if (envelopes > 0) console.log(`${envelopes} envelopes differ`)
   process.exitCode = different + envelopes > 0 ? 1 : 0
-  if (isWhole) {
-    tell(
+  if (isFullRun) {
+    report(
       [await compareStackEdges(cluster.urls), await compareTraceEdges(cluster.urls)],
       'of single instructions',
     )
@@ -136,8 +136,8 @@ try {
   await cluster.stop()
 }
 if (moves > 0) {
-  const judged = await compareEvents(values.seed, moves)
-  tell([judged], `about subscriptions and filters, ${judged.events} events of ${moves} changes of head`)
+  const outcome = await compareEvents(values.seed, moves)
+  report([outcome], `about subscriptions and filters, ${outcome.events} events of ${moves} changes of head`)
 }
 
 /** Compares the methods that geth lacks at the newest blocks, using one block per 500 requests. */
@@ -146,10 +146,10 @@ async function compareDerived({ urls, facts }: JudgedCluster): Promise<void> {
   const all: Judged[] = []
   for (const [number, hash] of [...facts.blocks.entries()].slice(1).slice(-Math.ceil(requests / 500)))
     all.push(await compareParity(pair, number), await compareStorage(pair, number, hash))
-  tell(all, 'of trace_… and drover_getStorageRange')
+  report(all, 'of trace_… and drover_getStorageRange')
 }
 
-function tell(all: readonly Judged[], what: string): void {
+function report(all: readonly Judged[], what: string): void {
   const differences = all.flatMap((each) => each.differences)
   for (const line of differences) console.log(`${line}\n`)
   console.log(
@@ -158,14 +158,17 @@ function tell(all: readonly Judged[], what: string): void {
   if (differences.length > 0) process.exitCode = 1
 }
 
-async function judged(): Promise<JudgedCluster> {
+async function openCluster(): Promise<JudgedCluster> {
   const { fork, url, replica, gateway = replica } = values
   if (fork !== 'osaka' && fork !== 'amsterdam' && fork !== 'op-stack')
-    refuse('differential', '--fork must be osaka, amsterdam or op-stack')
+    exitWithError('differential', '--fork must be osaka, amsterdam or op-stack')
   if (values.suite !== undefined) return startJudgedSuite(resolve(values.suite))
   if (url === undefined) return startJudgedCluster({ seed: values.seed, blocks, fork, isYoung: values.young })
   if (replica === undefined || gateway === undefined)
-    return refuse('differential', '--url GETH requires --replica URL, a replica that follows that geth')
+    return exitWithError(
+      'differential',
+      '--url GETH requires --replica URL, a replica that follows that geth',
+    )
   const head = Number(await result(url, 'eth_blockNumber'))
   return {
     urls: { geth: url, replica, gateway },

@@ -4,13 +4,13 @@
  * codes that can be thrown.
  */
 import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
-import { limitsOf } from '#cli/config.ts'
+import { listLimits } from '#cli/config.ts'
 import { registry } from '#cli/commands.ts'
 import { loadCommands } from '#cli/shared/command.ts'
 import { flagUsage } from '#cli/shared/options/flags.ts'
 import { groupOptions } from '#cli/shared/options/help.ts'
 import { environmentName, resolveOptions } from '#cli/shared/options/parse.ts'
-import { quantity } from '#cli/shared/options/shown.ts'
+import { formatQuantity } from '#cli/shared/options/shown.ts'
 import type { OptionSpec } from '#lib/options.ts'
 import { SNAPSHOT_TIMEOUT_MS } from '#telemetry/metrics/thread-collector.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
@@ -82,11 +82,11 @@ ${sections.join('\n\n')}
 export function renderLimits(): string {
   const sections = commands.flatMap((command) => {
     const { values } = resolveOptions(command.options, { args: [], environment: {} })
-    const limits = limitsOf(command, values)
+    const limits = listLimits(command, values)
     if (limits.length === 0) return []
     const rows = limits.map(
       ({ what, value, unit, over, flag }) =>
-        `| ${what.replaceAll('|', '\\|')} | ${quantity(value, unit)} | ${over} | ${flag === null ? '' : `\`${flag}\``} |`,
+        `| ${what.replaceAll('|', '\\|')} | ${formatQuantity(value, unit)} | ${over} | ${flag === null ? '' : `\`${flag}\``} |`,
     )
     return [
       `## drover ${command.name}`,
@@ -167,7 +167,7 @@ export function renderRpc(): string {
       const type = typeText(param)
       return param.name === param.type ? type : `${param.name}: ${type}`
     })
-    return `| \`${name}\` | ${typed.join(', ')} | ${typeText(result)} | ${text} | ${answeredBy(method)} |`
+    return `| \`${name}\` | ${typed.join(', ')} | ${typeText(result)} | ${text} | ${servedBy(method)} |`
   })
   const types = Object.entries(TYPES).flatMap(([name, type]) =>
     'description' in type ? [`| ${name} | ${type.description} |`] : [],
@@ -199,7 +199,7 @@ function typeText({ type, isList, mayBeNull }: Signature['result']): string {
   return `${type}${isList ? '[]' : ''}${mayBeNull ? '?' : ''}`
 }
 
-function answeredBy({ where, forwarded }: Method): string {
+function servedBy({ where, forwarded }: Method): string {
   if (where === 'master') return 'client'
   if (where === 'gateway') return 'gateway, replica'
   return forwarded ? 'replica, client' : 'replica'
@@ -223,16 +223,16 @@ const FAULT = /(?:new Fault\(\s*|errorReply\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
 
 /** Reports the error codes that are thrown but not documented, or documented but never thrown. */
 export function errorCodeDrift(page: string): string[] {
-  const error = new Set(
+  const thrownCodes = new Set(
     sources().flatMap((file) => [...readFileSync(file, 'utf8').matchAll(FAULT)].map(([, code]) => code)),
   )
   const documented = new Set([...page.matchAll(/^\| `([a-z-]+\/[a-z-]+)` \|/gm)].map(([, code]) => code))
   return [
-    ...[...error]
+    ...[...thrownCodes]
       .filter((code) => !documented.has(code))
       .map((code) => `docs/errors.md does not explain ${code}`),
     ...[...documented]
-      .filter((code) => !error.has(code))
+      .filter((code) => !thrownCodes.has(code))
       .map((code) => `docs/errors.md explains ${code}, which nothing throws`),
   ]
 }

@@ -25,7 +25,7 @@ export function readFlags<const O extends ParseArgsOptionsConfig>(
   try {
     return parseArgs({ options, args }).values
   } catch (error) {
-    return refuse(tool, `${messageOf(error).split('. ')[0]}\n${usageOf(tool, options)}`)
+    return exitWithError(tool, `${messageOf(error).split('. ')[0]}\n${usageOf(tool, options)}`)
   }
 }
 
@@ -33,7 +33,7 @@ export function readFlags<const O extends ParseArgsOptionsConfig>(
  * Parses the flags of a subcommand, as in `npm run TOOL -- NAME`. `names` take a value, and `switches` do
  * not.
  */
-export function partFlags<const S extends string>(
+export function readSubcommandFlags<const S extends string>(
   tool: string,
   { names, switches }: { readonly names: readonly string[]; readonly switches: readonly S[] },
   args: readonly string[],
@@ -51,8 +51,8 @@ export function partFlags<const S extends string>(
 }
 
 /** Prints an error message, and exits with code 2. */
-export function refuse(tool: string, why: string): never {
-  console.error(`${tool}: ${why}`)
+export function exitWithError(tool: string, message: string): never {
+  console.error(`${tool}: ${message}`)
   process.exit(2)
 }
 
@@ -60,38 +60,38 @@ export function refuse(tool: string, why: string): never {
  * Reads an integer flag of at least `min`, or returns `fallback` if the flag is absent. Exits if it is
  * invalid.
  */
-export function wholeFlag(flags: Flags, name: string, otherwise: number, least = 1): number {
-  const value = numberFlag(flags, name, otherwise)
-  return Number.isSafeInteger(value) && value >= least
+export function integerFlag(flags: Flags, name: string, fallback: number, min = 1): number {
+  const value = numberFlag(flags, name, fallback)
+  return Number.isSafeInteger(value) && value >= min
     ? value
-    : refuse(`--${name}`, `expected an integer of at least ${least}, got ${value}`)
+    : exitWithError(`--${name}`, `expected an integer of at least ${min}, got ${value}`)
 }
 
 /** Reads a non-negative number, or returns `fallback` if the flag is absent. Exits if it is invalid. */
-export function numberFlag(flags: Flags, name: string, otherwise: number): number {
+export function numberFlag(flags: Flags, name: string, fallback: number): number {
   const text = flags[name]
-  if (text === undefined) return otherwise
+  if (text === undefined) return fallback
   const value = text === '' ? Number.NaN : Number(text)
-  return value >= 0 ? value : refuse(`--${name}`, `expected a number, got ${text}`)
+  return value >= 0 ? value : exitWithError(`--${name}`, `expected a number, got ${text}`)
 }
 
 /**
  * Reads a flag that must be one of `choices`, or returns undefined if it is absent. Exits if it is invalid.
  */
-export function wordFlag<const W extends string>(
+export function choiceFlag<const W extends string>(
   flags: Flags,
   name: string,
-  words: readonly W[],
+  choices: readonly W[],
 ): W | undefined {
   const text = flags[name]
   if (text === undefined) return undefined
-  const word = words.find((each) => each === text)
-  return word ?? refuse(`--${name}`, `expected one of ${words.join(', ')}, got ${text}`)
+  const choice = choices.find((each) => each === text)
+  return choice ?? exitWithError(`--${name}`, `expected one of ${choices.join(', ')}, got ${text}`)
 }
 
 function usageOf(tool: string, options: ParseArgsOptionsConfig): string {
-  const flags = Object.entries(options).map(([name, { type, default: otherwise }]) =>
-    type === 'boolean' ? `[--${name}]` : `[--${name} ${otherwise === undefined ? '…' : String(otherwise)}]`,
+  const flags = Object.entries(options).map(([name, { type, default: fallback }]) =>
+    type === 'boolean' ? `[--${name}]` : `[--${name} ${fallback === undefined ? '…' : String(fallback)}]`,
   )
   return `usage: npm run ${tool} -- ${flags.join(' ')}`
 }

@@ -5,11 +5,11 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { judgeHistories } from '#test/conformance/runner/histories.ts'
-import { refuse } from './flags.ts'
+import { exitWithError } from './flags.ts'
 
 const [dir, ...rest] = process.argv.slice(2)
 if (dir === undefined || rest.length > 0 || !existsSync(join(dir, 'verdicts.json')))
-  refuse(
+  exitWithError(
     'linearizability',
     'expected one directory that contains verdicts.json: npm run linearizability -- DIR',
   )

@@ -3,11 +3,11 @@
  * (docs/gossip.md).
  */
 import { messageOf } from '#lib/fault.ts'
-import { readFlags, refuse, wholeFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag } from './flags.ts'
 import { servePlayground } from './gossip/playground-server.ts'
 
 const flags = readFlags('playground', { port: { type: 'string' } })
-const { url } = await servePlayground(wholeFlag(flags, 'port', 8710, 0)).catch((error: unknown) =>
-  refuse('playground', `${messageOf(error)}. Choose another port with --port`),
+const { url } = await servePlayground(integerFlag(flags, 'port', 8710, 0)).catch((error: unknown) =>
+  exitWithError('playground', `${messageOf(error)}. Choose another port with --port`),
 )
 console.log(`open ${url}; press Ctrl-C to stop`)

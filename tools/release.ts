@@ -8,7 +8,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { ownRelease } from '#cli/shared/release.ts'
 import { checkCrateHashes, readManifest } from './crate-hashes.ts'
-import { readFlags, refuse } from './flags.ts'
+import { readFlags, exitWithError } from './flags.ts'
 import { BINARIES } from './release/binaries.ts'
 import { bundle, DIST, ROOT } from './release/bundle.ts'
 import { type Crate, licenceTexts, linkedCrates } from './release/crates.ts'
@@ -18,8 +18,8 @@ import { fetchPrebuilds } from './release/prebuilds.ts'
 const out = resolve(readFlags('release', { out: { type: 'string', default: '.drover/release' } }).out)
 const version = ownRelease()
 const crates = linkedCrates()
-const objections = objectionsTo(crates)
-if (objections.length > 0) refuse('release', objections.join('\n'))
+const blockers = releaseBlockers(crates)
+if (blockers.length > 0) exitWithError('release', blockers.join('\n'))
 
 await bundle()
 fetchPrebuilds()
@@ -27,7 +27,7 @@ writeFileSync(join(DIST, 'third-party-licences.txt'), licenceTexts(crates))
 mkdirSync(out, { recursive: true })
 const files = [
   run('npm', 'pack', '--ignore-scripts', '--pack-destination', out),
-  write(`drover-${version}.cdx.json`, billOfMaterials(crates)),
+  write(`drover-${version}.cdx.json`, createSbom(crates)),
   write(`drover-${version}.provenance.json`, provenance()),
 ]
 const sums = files.map(
@@ -39,7 +39,7 @@ const sums = files.map(
 writeFileSync(join(out, 'SHA256SUMS'), sums.join(''))
 console.log(`${out}\n${sums.join('')}`)
 
-function objectionsTo(linked: readonly Crate[]): string[] {
+function releaseBlockers(linked: readonly Crate[]): string[] {
   const found = [...checkCrateHashes()]
   if (run('git', 'status', '--porcelain') !== '') found.push('commit your changes first')
   if (/^## (\S+)/m.exec(readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8'))?.[1] !== version)
@@ -52,8 +52,8 @@ function objectionsTo(linked: readonly Crate[]): string[] {
 /**
  * Builds the software bill of materials in CycloneDX format: npm's list of packages, plus the linked crates.
  */
-function billOfMaterials(linked: readonly Crate[]): object {
-  const bill = JSON.parse(
+function createSbom(linked: readonly Crate[]): object {
+  const sbom = JSON.parse(
     run(
       'npm',
       'sbom',
@@ -63,11 +63,11 @@ function billOfMaterials(linked: readonly Crate[]): object {
       '--package-lock-only',
     ),
   ) as { metadata: { component: { name: string } }; components: object[] }
-  bill.metadata.component.name = 'drover' // npm would use the directory's name
+  sbom.metadata.component.name = 'drover' // npm would use the directory's name
   for (const crate of linked) {
     const purl = `pkg:cargo/${crate.name}@${crate.version}`
     const licenses = [{ expression: spdxOf(crate.license) }]
-    bill.components.push({
+    sbom.components.push({
       'bom-ref': purl,
       type: 'library',
       name: crate.name,
@@ -76,7 +76,7 @@ function billOfMaterials(linked: readonly Crate[]): object {
       licenses,
     })
   }
-  return bill
+  return sbom
 }
 
 function provenance(): object {
@@ -93,6 +93,6 @@ function write(name: string, content: object): string {
   return name
 }
 
-function run(command: string, ...words: readonly string[]): string {
-  return execFileSync(command, words, { cwd: ROOT, encoding: 'utf8' }).trim()
+function run(command: string, ...args: readonly string[]): string {
+  return execFileSync(command, args, { cwd: ROOT, encoding: 'utf8' }).trim()
 }

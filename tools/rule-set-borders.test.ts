@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { crossedBorders } from './rule-set-borders.ts'
+import { boundaryViolations } from './rule-set-borders.ts'
 
 test('boundaryViolations reports chain-specific checks outside the folder of that chain', () => {
   for (const text of [
@@ -11,7 +11,7 @@ test('boundaryViolations reports chain-specific checks outside the folder of tha
     'if (rules.chainId === 137n) return',
     "if ('bor' in config.json) return",
   ]) {
-    assert.equal(crossedBorders({ path: 'src/evm/call/call.ts', text }).length, 1, text)
-    assert.deepEqual(crossedBorders({ path: 'src/chain/bor/seal.ts', text }), [])
+    assert.equal(boundaryViolations({ path: 'src/evm/call/call.ts', text }).length, 1, text)
+    assert.deepEqual(boundaryViolations({ path: 'src/chain/bor/seal.ts', text }), [])
   }
 })

@@ -6,10 +6,10 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Source } from './folder-cycles.ts'
 
-const OWN =
+const EXEMPT =
   /^src\/chain\/(op-stack|bor)\/|^src\/chain\/(fork\/fork-schedule|transaction\/system-types)\.ts$|\.test\.ts$|\/testing\//
 
-const TELLS: readonly (readonly [pattern: RegExp, what: string])[] = [
+const FORBIDDEN: readonly (readonly [pattern: RegExp, what: string])[] = [
   [/from '(#chain|\.)\/(op-stack|bor)\//, "imports a chain's own folder"],
   [/RULE_SET\.|\.ruleSet [!=]==|[!=]== ETHEREUM\b/, 'compares rule sets'],
   [/\btype [!=]== (0x7[ef]|12[67])\b/, "names a chain's own transaction type"],
@@ -17,17 +17,17 @@ const TELLS: readonly (readonly [pattern: RegExp, what: string])[] = [
 ]
 
 /** Checks all files in src/, and returns a message for each violation. */
-export function checkRuleSetBorders(): readonly string[] {
+export function checkRuleSetBoundaries(): readonly string[] {
   const root = join(import.meta.dirname, '..')
   return globSync('src/**/*.ts', { cwd: root }).flatMap((path) =>
-    crossedBorders({ path: path.replaceAll('\\', '/'), text: readFileSync(join(root, path), 'utf8') }),
+    boundaryViolations({ path: path.replaceAll('\\', '/'), text: readFileSync(join(root, path), 'utf8') }),
   )
 }
 
 /** Returns a message for each kind of chain-specific check in a file that must not have any. */
-export function crossedBorders({ path, text }: Source): string[] {
-  if (OWN.test(path)) return []
-  return TELLS.filter(([pattern]) => pattern.test(text)).map(
+export function boundaryViolations({ path, text }: Source): string[] {
+  if (EXEMPT.test(path)) return []
+  return FORBIDDEN.filter(([pattern]) => pattern.test(text)).map(
     ([, what]) => `${path} ${what}: use the block's rule set instead (src/chain/fork/rule-set.ts)`,
   )
 }

@@ -9,7 +9,7 @@ import { startBrowser } from '#test/support/browser.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const ALL = ['wide-light:1280:light', 'wide-dark:1280:dark', 'phone-light:390:light', 'phone-dark:390:dark']
-const DRAWN_MS = 60_000
+const RENDER_TIMEOUT_MS = 60_000
 /** Rates need two samples after the page has opened. */
 const SETTLE_MS = 3_500
 
@@ -24,7 +24,7 @@ try {
       motion: 'reduce',
       scheme: scheme === 'dark' ? 'dark' : 'light',
     })
-    await waitFor('the page to render', DRAWN_MS, async () =>
+    await waitFor('the page to render', RENDER_TIMEOUT_MS, async () =>
       (await page.evaluate(`document.querySelector('#verdict h1') !== null`)) ? true : undefined,
     )
     await sleep(SETTLE_MS)

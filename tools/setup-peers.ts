@@ -65,10 +65,10 @@ function setUpSystem(): void {
   const wanted = SYSTEM_PACKAGES.filter((name) => spawnSync(name, ['--version']).status !== 0)
   if (wanted.length === 0) return console.log('Chromium and Prometheus are already installed')
   const missing = `\`apt-get\` is not on the PATH. Install ${wanted.join(' and ')} by hand`
-  const apt = (...words: readonly string[]): boolean =>
+  const apt = (...args: readonly string[]): boolean =>
     run(
       'apt-get',
-      ['-qq', '-o', 'Acquire::Retries=3', ...words],
+      ['-qq', '-o', 'Acquire::Retries=3', ...args],
       { DEBIAN_FRONTEND: 'noninteractive' },
       missing,
     )
@@ -122,9 +122,9 @@ function setUpKafka(dir: string): void {
   console.log(`fetching Kafka ${KAFKA} (44 MB)`)
   const pom = join(dir, 'pom.xml')
   writeFileSync(pom, pomOf(KAFKA_ARTIFACTS))
-  const words = ['-q', '-B', '-ntp', '-f', pom, COPY, `-DoutputDirectory=${dir}`, '-DincludeScope=runtime']
+  const args = ['-q', '-B', '-ntp', '-f', pom, COPY, `-DoutputDirectory=${dir}`, '-DincludeScope=runtime']
   const missing = 'Kafka was not fetched: `mvn` is not on the PATH. Install Maven and Java 17 or newer'
-  if (run('mvn', words, {}, missing)) writeFileSync(join(dir, '.done'), `${KAFKA}\n`)
+  if (run('mvn', args, {}, missing)) writeFileSync(join(dir, '.done'), `${KAFKA}\n`)
 }
 
 function setUpLibraries(dir: string): void {
@@ -160,8 +160,8 @@ function pomOf(artifacts: readonly (readonly [string, string, string])[]): strin
  * Runs a command, and returns whether it succeeded. A failure sets the exit code, and a command that cannot
  * be started also prints `missing`.
  */
-function run(command: string, words: readonly string[], env: NodeJS.ProcessEnv, missing: string): boolean {
-  const { status, error } = spawnSync(command, words, { stdio: 'inherit', env: { ...process.env, ...env } })
+function run(command: string, args: readonly string[], env: NodeJS.ProcessEnv, missing: string): boolean {
+  const { status, error } = spawnSync(command, args, { stdio: 'inherit', env: { ...process.env, ...env } })
   if (error !== undefined) console.error(`${missing}; tests that need it are skipped until then.`)
   if (status !== 0) process.exitCode = status ?? 1
   return status === 0

@@ -15,7 +15,7 @@ import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
-import { readFlags, refuse, wholeFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag } from './flags.ts'
 
 if (process.argv[2] === 'gossip') {
   const { runGossip } = await import('./gossip/command.ts')
@@ -42,21 +42,21 @@ const values = readFlags('sim', {
 })
 
 const isAll = values.scenario === 'all'
-const isSubject = /^(control|head-switch)/.test(values.scenario)
+const isComponent = /^(control|head-switch)/.test(values.scenario)
 const options: ScenarioOptions = {
-  scenario: isAll || isSubject ? 'mixed' : scenarioOf(values.scenario),
-  masters: values.masters === undefined ? undefined : wholeFlag(values, 'masters', 1),
-  blockMs: values['block-ms'] === undefined ? undefined : wholeFlag(values, 'block-ms', 1),
-  replicas: values.replicas === undefined ? undefined : wholeFlag(values, 'replicas', 1),
-  users: wholeFlag(values, 'users', defaultOptions.users, 0),
-  faultsMs: wholeFlag(values, 'faults-ms', defaultOptions.faultsMs, 0),
+  scenario: isAll || isComponent ? 'mixed' : scenarioOf(values.scenario),
+  masters: values.masters === undefined ? undefined : integerFlag(values, 'masters', 1),
+  blockMs: values['block-ms'] === undefined ? undefined : integerFlag(values, 'block-ms', 1),
+  replicas: values.replicas === undefined ? undefined : integerFlag(values, 'replicas', 1),
+  users: integerFlag(values, 'users', defaultOptions.users, 0),
+  faultsMs: integerFlag(values, 'faults-ms', defaultOptions.faultsMs, 0),
 }
 // Mutants must be caught reproducibly, and `head-switch-search` numbers its searches from 1.
 const isFixed =
   values.mutants || values.notable || values.seed !== undefined || values.scenario === 'head-switch-search'
-const from = wholeFlag(values, 'from', isFixed ? 1 : Date.now(), 0)
-const jobs = wholeFlag(values, 'jobs', 1)
-const seeds = wholeFlag(values, 'seeds', 100)
+const from = integerFlag(values, 'from', isFixed ? 1 : Date.now(), 0)
+const jobs = integerFlag(values, 'jobs', 1)
+const seeds = integerFlag(values, 'seeds', 100)
 
 // These imports load all roles, which takes a second, so invalid flags are reported first.
 const { runWorlds, runWorldsInParallel } = await import('#test/sim/runner/run-worlds.ts')
@@ -69,20 +69,20 @@ if (!isFixed && values.from === undefined) console.log(`starting at seed ${from}
 let isClean: boolean
 if (values.mutants)
   isClean = await runMutants(
-    { only: values.only, skip: wholeFlag(values, 'skip', 0, 0) },
+    { only: values.only, skip: integerFlag(values, 'skip', 0, 0) },
     { from, seeds, jobs },
   )
 else if (values.notable) isClean = await runNotable()
-else if (isSubject && jobs > 1 && values.seed === undefined)
+else if (isComponent && jobs > 1 && values.seed === undefined)
   isClean = await runWorldsInParallel(values.scenario, { from, seeds, jobs })
-else if (isSubject)
+else if (isComponent)
   isClean = await runWorlds(
     values.scenario,
     values.seed === undefined
       ? { from, seeds, verbosity: 'short' }
-      : { from: wholeFlag(values, 'seed', 0, 0), seeds: 1, verbosity: 'full' },
+      : { from: integerFlag(values, 'seed', 0, 0), seeds: 1, verbosity: 'full' },
   )
-else if (values.seed !== undefined) isClean = await runOne(wholeFlag(values, 'seed', 0, 0))
+else if (values.seed !== undefined) isClean = await runOne(integerFlag(values, 'seed', 0, 0))
 else {
   const many = { from, count: seeds, jobs, isAll }
   isClean = await runMany({ ...many, untilFailure: values['until-failure'] }, options)
@@ -120,5 +120,7 @@ function summary({ seed, turns, virtualMs, blocks, responses, violation }: SeedR
 
 function scenarioOf(name: string): ScenarioName {
   const known = SCENARIOS.find((each) => each === name)
-  return known ?? refuse('sim', `--scenario: expected one of all, ${SCENARIOS.join(', ')}, got ${name}`)
+  return (
+    known ?? exitWithError('sim', `--scenario: expected one of all, ${SCENARIOS.join(', ')}, got ${name}`)
+  )
 }

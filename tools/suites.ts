@@ -7,7 +7,7 @@ import { execFileSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { TEST_DATA, testData } from '#test/support/needs.ts'
-import { refuse } from './flags.ts'
+import { exitWithError } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 import { lineOf, runSuites, type Suites, verdictsOf } from './release/suites.ts'
 
@@ -17,7 +17,7 @@ const seeds = (scenario: string, count: number): Suites => ({
   [`seeds-${scenario}`]: tool(`sim.ts --jobs 2 --scenario ${scenario} --seeds ${count}`),
 })
 // `upgrade` needs a clone of the previous release.
-const fires = readdirSync('test/chaos')
+const chaosScenarios = readdirSync('test/chaos')
   .flatMap((file) => /^(.*)\.chaos\.ts$/.exec(file)?.[1] ?? [])
   .filter((name) => name !== 'upgrade')
 
@@ -51,15 +51,18 @@ const SUITES: Suites = {
   tests: tool('test.ts --full'),
   'tests-e2e': tool('test.ts --tier e2e --full'),
   'tests-conformance': tool('test.ts --tier conformance --full'),
-  ...Object.fromEntries(fires.map((name) => [`chaos-${name}`, tool(`chaos.ts ${name}`)])),
+  ...Object.fromEntries(chaosScenarios.map((name) => [`chaos-${name}`, tool(`chaos.ts ${name}`)])),
 }
 
-const words = process.argv.slice(2)
-const isList = words[0] === '--list' && words.shift() !== undefined
-const names = words.length > 0 ? words : Object.keys(SUITES)
+const args = process.argv.slice(2)
+const isList = args[0] === '--list' && args.shift() !== undefined
+const names = args.length > 0 ? args : Object.keys(SUITES)
 const known = Object.keys(SUITES).join(', ')
 const chosen = Object.fromEntries(
-  names.map((name) => [name, SUITES[name] ?? refuse('suites', `unknown suite ${name}; available: ${known}`)]),
+  names.map((name) => [
+    name,
+    SUITES[name] ?? exitWithError('suites', `unknown suite ${name}; available: ${known}`),
+  ]),
 )
 const git = (...args: string[]): string => execFileSync('git', args, { encoding: 'utf8' }).trim()
 const commit = git('rev-parse', '--short=12', 'HEAD')
@@ -67,7 +70,7 @@ const dir = join('.suites', commit)
 
 function assertSameCode(): void {
   if (git('status', '--porcelain') !== '' || !git('rev-parse', 'HEAD').startsWith(commit))
-    refuse(
+    exitWithError(
       'suites',
       'results are recorded per commit: commit your changes, and make no others during the run',
     )
@@ -75,11 +78,11 @@ function assertSameCode(): void {
 
 if (!isList) {
   if (TEST_DATA === undefined)
-    refuse('suites', 'set DROVER_TEST_DATA to the test data directory (docs/testing.md)')
+    exitWithError('suites', 'set DROVER_TEST_DATA to the test data directory (docs/testing.md)')
   assertSameCode()
   await startProcessesFromBundle()
   process.env['DROVER_TEST_REQUIRE'] = 'data,geth,anvil,kafka,etcd,chromium,prometheus'
-  await runSuites(chosen, dir, { say: console.error, assertSameCode })
+  await runSuites(chosen, dir, { print: console.error, assertSameCode })
 }
 for (const name of names) console.log(lineOf(name, verdictsOf(dir, name)))
 const held = names.filter((name) => verdictsOf(dir, name).at(-1)?.outcome === 'held').length

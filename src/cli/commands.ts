@@ -100,7 +100,7 @@ export const registry: Registry = [
   {
     name: 'feed upgrade',
     summary: 'Upgrade a feed to the newest record schema',
-    load: async () => (await import('./feed/feed-raise.ts')).feedRaiseCommand,
+    load: async () => (await import('./feed/feed-raise.ts')).feedUpgradeCommand,
   },
   {
     name: 'feed verify',

@@ -3,8 +3,13 @@
  * limit with the effect of exceeding it. The data comes from the tables that the commands themselves use.
  */
 import { formatEntry } from '#cli/shared/options/help.ts'
-import { environmentName, type Origin, resolveOptions, type Written } from '#cli/shared/options/parse.ts'
-import { columns, quantity, shownValue } from '#cli/shared/options/shown.ts'
+import {
+  environmentName,
+  type Origin,
+  resolveOptions,
+  type OptionSources,
+} from '#cli/shared/options/parse.ts'
+import { formatColumns, formatQuantity, formatValue } from '#cli/shared/options/shown.ts'
 import type { LimitUnit } from '#lib/limit.ts'
 import type { OptionSpec, OptionTable } from '#lib/options.ts'
 import { requireCommand } from './program.ts'
@@ -63,29 +68,29 @@ async function showCommands(args: readonly string[], registry: Registry): Promis
   // `--config FILE` may also precede the command's name.
   const nameAt = args[0] === '--config' ? 2 : args[0]?.startsWith('--config=') ? 1 : 0
   if (args.length <= nameAt) {
-    const written = await readSources({ name: 'config show', options }, { args }, registry)
-    return (await loadCommands(registry)).map((command) => showConfig(command, written))
+    const sources = await readSources({ name: 'config show', options }, { args }, registry)
+    return (await loadCommands(registry)).map((command) => showConfig(command, sources))
   }
   const { entry, args: own } = requireCommand(args.slice(nameAt), registry)
   const command = await entry.load()
-  const written = await readSources(command, { args: [...args.slice(0, nameAt), ...own] }, registry)
-  return [showConfig(command, { ...written, stored: await command.stored?.(written) })]
+  const sources = await readSources(command, { args: [...args.slice(0, nameAt), ...own] }, registry)
+  return [showConfig(command, { ...sources, stored: await command.stored?.(sources) })]
 }
 
 /** Resolves a command's options and limits for display. @throws Fault options/unknown, options/invalid */
-export function showConfig(command: Command, written: Written): ShownConfig {
-  const { values, origins } = resolveOptions(command.options, written)
+export function showConfig(command: Command, sources: OptionSources): ShownConfig {
+  const { values, origins } = resolveOptions(command.options, sources)
   return {
     command: command.name,
     options: Object.entries(command.options).map(([name, spec]) =>
       showOption(name, spec, values[name], origins[name] as Origin),
     ),
-    limits: limitsOf(command, values),
+    limits: listLimits(command, values),
   }
 }
 
 function showOption(name: string, spec: OptionSpec, value: unknown, origin: Origin): ShownOption {
-  const text = shownValue(spec, value)
+  const text = formatValue(spec, value)
   return {
     name,
     flag: `--${spec.flag}`,
@@ -103,11 +108,11 @@ const UNITS: Partial<Record<OptionSpec['type'], LimitUnit>> = { bytes: 'bytes', 
  *
  * @param values the resolved values of the command's options
  */
-export function limitsOf(
+export function listLimits(
   { options: table, limits = {} }: Command,
   values: Readonly<Record<string, unknown>>,
 ): readonly ShownLimit[] {
-  const chosen = Object.entries(table).flatMap(([name, spec]) =>
+  const configurable = Object.entries(table).flatMap(([name, spec]) =>
     spec.over === undefined
       ? []
       : [
@@ -121,7 +126,7 @@ export function limitsOf(
           },
         ],
   )
-  return [...chosen, ...Object.entries(limits).map(([name, limit]) => ({ name, ...limit, flag: null }))]
+  return [...configurable, ...Object.entries(limits).map(([name, limit]) => ({ name, ...limit, flag: null }))]
 }
 
 function render({ command, options: shown, limits }: ShownConfig): string {
@@ -131,11 +136,14 @@ function render({ command, options: shown, limits }: ShownConfig): string {
     origin === 'environment' ? `environment (${environment})` : origin,
   ])
   const limitLines = limits.map(({ what, value, unit, over, flag }) =>
-    formatEntry(quantity(value, unit), `${what}; if exceeded, ${over}${flag === null ? '' : ` (${flag})`}`),
+    formatEntry(
+      formatQuantity(value, unit),
+      `${what}; if exceeded, ${over}${flag === null ? '' : ` (${flag})`}`,
+    ),
   )
   return [
     `drover ${command}`,
-    ...columns(rows),
+    ...formatColumns(rows),
     ...(limitLines.length === 0 ? [] : ['', `limits of drover ${command}`, ...limitLines]),
     '',
   ].join('\n')

@@ -2,7 +2,7 @@
 import { Fault } from '#lib/fault.ts'
 import { registry } from './commands.ts'
 import { runProgram } from './program.ts'
-import { dieOf, endSoon, endWithReader } from './shared/end.ts'
+import { raiseSignal, exitWhenIdle, exitOnBrokenPipe } from './shared/end.ts'
 import { reportFatal } from './shared/fatal.ts'
 
 /** Time for a service that is still checking its addresses to install its own handler. */
@@ -16,8 +16,8 @@ function exitCodeOf({ code }: Fault): number {
  * Terminates this process if its parent (bin/drover.mjs) is killed. Services have their own graceful
  * shutdown.
  */
-function endWithParent(): void {
-  setTimeout(() => process.listenerCount('disconnect') > 0 || dieOf('SIGTERM'), PARENT_GRACE_MS).unref()
+function exitWithParent(): void {
+  setTimeout(() => process.listenerCount('disconnect') > 0 || raiseSignal('SIGTERM'), PARENT_GRACE_MS).unref()
 }
 
 // Unhandled rejections arrive here too.
@@ -25,13 +25,13 @@ process.on('uncaughtException', (error) => {
   reportFatal(error)
   process.exit(1)
 })
-endWithReader()
-if (process.connected) process.once('disconnect', endWithParent)
+exitOnBrokenPipe()
+if (process.connected) process.once('disconnect', exitWithParent)
 try {
   await runProgram(process.argv.slice(2), registry)
 } catch (error) {
   reportFatal(error)
   process.exitCode = error instanceof Fault ? exitCodeOf(error) : 1
 } finally {
-  endSoon()
+  exitWhenIdle()
 }

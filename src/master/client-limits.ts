@@ -3,9 +3,9 @@
 /** Calls in flight to the execution client; further ones are queued. */
 export const CALLS_IN_FLIGHT_MAX = 32
 /** The share of those that forwarded calls may use. The rest is reserved for following the chain. */
-export const USERS_IN_FLIGHT_MAX = 24
+export const FORWARDED_IN_FLIGHT_MAX = 24
 /** Queued calls. More are rejected, so that a stalled client cannot exhaust memory. */
-export const CALLS_WAITING_MAX = 1_024
+export const CALLS_QUEUED_MAX = 1_024
 /** Size of one message or HTTP response. The largest valid block is under 32 MB as JSON. */
 export const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 /** Timeout of one connection attempt. */
@@ -14,4 +14,4 @@ export const CONNECT_TIMEOUT_MS = 5_000
 export const RECONNECT_MS_MIN = 100
 export const RECONNECT_MS_MAX = 5_000
 /** An HTTP client without a WebSocket for new heads is polled, and the WebSocket is retried after this long. */
-export const DIAL_AGAIN_MS = 60_000
+export const WEB_SOCKET_RETRY_MS = 60_000

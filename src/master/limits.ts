@@ -5,7 +5,7 @@ import * as client from './client-limits.ts'
 
 export const masterLimits = {
   clientCallsQueuedMax: {
-    value: client.CALLS_WAITING_MAX,
+    value: client.CALLS_QUEUED_MAX,
     unit: 'calls',
     what: 'calls queued for the execution client',
     over: 'rejected (`master/client-busy`)',

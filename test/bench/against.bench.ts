@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { join, resolve } from 'node:path'
 import { needs, testData } from '#test/support/needs.ts'
-import { refuse } from '#tools/flags.ts'
+import { exitWithError } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 
 const PROJECT = join(import.meta.dirname, '..', '..')
@@ -20,18 +20,21 @@ export const bench: Bench = {
   flags: ['project'],
   async run({ quick, flags }) {
     const { skip } = needs('mainnet-blocks')
-    if (skip !== undefined) refuse('bench', skip)
-    const sides = [await workOf(PROJECT), await workOf(resolve(flags['project'] ?? PROJECT))]
+    if (skip !== undefined) exitWithError('bench', skip)
+    const sides = [await loadWorkloads(PROJECT), await loadWorkloads(resolve(flags['project'] ?? PROJECT))]
     const rounds = WARM_ROUNDS + (quick ? 1 : 8)
     const rows = (['execute', 'blockJson', 'receiptsJson'] as const).map((name) => {
-      const least = sides.map((blocks) => blocks.map(() => Number.POSITIVE_INFINITY))
+      const bestUs = sides.map((blocks) => blocks.map(() => Number.POSITIVE_INFINITY))
       for (let round = 0; round < rounds; round++)
         for (const block of sides[0]?.keys() ?? [])
           for (const side of round % 2 === 0 ? [0, 1] : [1, 0]) {
-            const [own, us] = [least[side] as number[], timeUs(sides[side]?.[block]?.[name] ?? assert.fail())]
+            const [own, us] = [
+              bestUs[side] as number[],
+              timeUs(sides[side]?.[block]?.[name] ?? assert.fail()),
+            ]
             if (round >= WARM_ROUNDS) own[block] = Math.min(own[block] as number, us)
           }
-      const [us = 0, other = 0] = least.map((times) => Math.round(times.reduce((sum, one) => sum + one)))
+      const [us = 0, other = 0] = bestUs.map((times) => Math.round(times.reduce((sum, one) => sum + one)))
       return { what: name, server: 'drover', us, other_us: other, ratio: Number((us / other).toFixed(3)) }
     })
     return { rows }
@@ -44,7 +47,7 @@ function timeUs(work: () => unknown): number {
   return (performance.now() - started) * 1_000
 }
 
-async function workOf(project: string) {
+async function loadWorkloads(project: string) {
   const load = <T>(path: string) => import(join(project, path)) as Promise<T>
   await load('test/support/wasm.ts')
   const recorded = await load<typeof import('#test/conformance/runner/recorded-block.ts')>(
@@ -80,9 +83,9 @@ async function workOf(project: string) {
         transactions: sources.map(({ raw }) => raw),
         hashes: sources.map(({ hash }) => hash),
       }
-      const place = createReceiptContext(block.header)
+      const context = createReceiptContext(block.header)
       const receiptsJson = () =>
-        encodedJson((out) => sources.forEach((one) => writeReceipt(out, place, one))).free?.()
+        encodedJson((out) => sources.forEach((one) => writeReceipt(out, context, one))).free?.()
       return { execute, receiptsJson, blockJson: () => encodedBlock(stored, 'full').free?.() }
     })
 }

@@ -11,7 +11,7 @@ import { setImmediate } from 'node:timers/promises'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { KeyValue, Table } from '#io/storage/key-value.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchOptions, BenchRow } from './bench.ts'
 import { createBlocks, type Profile } from './m1/blocks.ts'
 import { createMeters } from './m1/cpu.ts'
@@ -26,8 +26,8 @@ const SAMPLES = 50
 const PLOT_LINES = 8
 const READS = 20_000
 /** Reads per store snapshot. */
-const READS_AT_ONCE = 100
-const FINAL_BELOW_HEAD = 64
+const READS_PER_SNAPSHOT = 100
+const FINALITY_DEPTH = 64
 
 type Figure = 'anonymous_mb' | 'objects_mb' | 'block_us'
 type Sample = BenchRow & { readonly [figure in Figure | 'after_blocks']: number }
@@ -37,11 +37,11 @@ export const bench: Bench = {
   summary: 'an archive of many small blocks: bytes per changed key, reads at random depth, and memory',
   flags: ['slots', 'blocks'],
   async run(options) {
-    const slots = wholeFlag(options.flags, 'slots', 500_000)
-    const blocks = wholeFlag(options.flags, 'blocks', options.quick ? 4_000 : 100_000)
-    const { folder, paths } = await preloadedStores(slots, ['archive'], options.say)
+    const slots = integerFlag(options.flags, 'slots', 500_000)
+    const blocks = integerFlag(options.flags, 'blocks', options.quick ? 4_000 : 100_000)
+    const { folder, paths } = await preloadedStores(slots, ['archive'], options.log)
     try {
-      return { rows: await measure({ slots, blocks }, paths[0] as string, options.say) }
+      return { rows: await measure({ slots, blocks }, paths[0] as string, options.log) }
     } finally {
       removeStores(folder)
     }
@@ -51,7 +51,7 @@ export const bench: Bench = {
 async function measure(
   { slots, blocks }: { readonly slots: number; readonly blocks: number },
   path: string,
-  say: BenchOptions['say'],
+  log: BenchOptions['log'],
 ): Promise<BenchRow[]> {
   const compress = createZstd()
   const kv = openLmdb({ path, mode: 'writer', durable: false })
@@ -66,10 +66,10 @@ async function measure(
   for (let i = 1; i <= blocks; i++) {
     const frame = next()
     recent.push(frame)
-    const records = recordsOf(frame, recent.length > FINAL_BELOW_HEAD ? recent.shift() : undefined, compress)
+    const records = recordsOf(frame, recent.length > FINALITY_DEPTH ? recent.shift() : undefined, compress)
     const before = process.threadCpuUsage()
-    meters.time('serve transaction', 'replica', () => replica.take(records))
-    meters.time('indexing and history compaction', 'replica', () => replica.tidy())
+    meters.time('serve transaction', 'replica', () => replica.apply(records))
+    meters.time('indexing and history compaction', 'replica', () => replica.compact())
     const { user, system } = process.threadCpuUsage(before)
     sinceSampleUs += user + system
     // Let lmdb's timers fire: it sets one for each transaction. A real replica pauses between blocks.
@@ -78,10 +78,10 @@ async function measure(
     const sample = { after_blocks: i, ...megabytes(), block_us: Math.round(sinceSampleUs / every) }
     memory.push({ what: 'memory, and CPU per block since the last sample', server: 'replica', ...sample })
     sinceSampleUs = 0
-    say(`${i} of ${blocks} blocks`)
+    log(`${i} of ${blocks} blocks`)
   }
   for (const figure of ['anonymous_mb', 'objects_mb', 'block_us'] as const)
-    for (const line of plot(figure, memory)) say(line)
+    for (const line of plot(figure, memory)) log(line)
   const rows = [
     ...meters.rows(),
     ...memory,
@@ -147,10 +147,10 @@ function reads(replica: BenchReplica, world: World, blocks: number): BenchRow[] 
     })
     let found = 0
     const before = process.threadCpuUsage()
-    for (let from = 0; from < READS; from += READS_AT_ONCE) {
+    for (let from = 0; from < READS; from += READS_PER_SNAPSHOT) {
       const snapshot = replica.snapshot()
       const head = snapshot.heads.head.number
-      for (const { address, key, depth } of keys.slice(from, from + READS_AT_ONCE))
+      for (const { address, key, depth } of keys.slice(from, from + READS_PER_SNAPSHOT))
         found += snapshot.stateAt(head - depth).slot(address, key, out)
       snapshot.release()
     }

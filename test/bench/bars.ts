@@ -8,7 +8,7 @@ export interface Bar {
 const WIDTH = 60
 
 /** Draws one bar per row: solid up to p50, and shaded up to p99. */
-export function bars(all: readonly Bar[], unit: string): string {
+export function drawBars(all: readonly Bar[], unit: string): string {
   const scale = Math.max(2, ...all.map(({ p99 }) => p99))
   const cells = (value: number): number =>
     Math.round((Math.log(Math.max(1, value)) / Math.log(scale)) * WIDTH)

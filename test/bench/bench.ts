@@ -20,7 +20,7 @@ export interface BenchOptions {
   /** Values of the benchmark's own flags. */
   readonly flags: Readonly<Record<string, string>>
   /** Prints a line of progress. */
-  readonly say: (line: string) => void
+  readonly log: (line: string) => void
 }
 
 export interface Bench {

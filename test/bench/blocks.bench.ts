@@ -26,7 +26,7 @@ import {
   readCodes,
   type RecordedBlock,
 } from '#test/conformance/runner/recorded-block.ts'
-import { wholeFlag, refuse } from '#tools/flags.ts'
+import { integerFlag, exitWithError } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { pin } from './pinned-process.ts'
 
@@ -51,7 +51,7 @@ const TURN_TRANSACTIONS_MIN = 100
 const WARM_MS = 15_000
 
 /** Sends a command to geth-blocks/main.go, and returns the CPU time that it took in microseconds. */
-type Geth = (order: object) => Promise<number>
+type Geth = (command: object) => Promise<number>
 
 interface Row extends BenchRow {
   readonly us: number
@@ -63,15 +63,15 @@ export const bench: Bench = {
   name: 'blocks',
   summary: 'CPU time of mainnet blocks and expensive precompiles vs. geth’s state processor (requires Go)',
   flags: ['dir', 'only', 'warm-ms'],
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { skip } = needs(
       'precompiles',
       ...(flags['dir'] === undefined ? (['mainnet-blocks'] as const) : []),
     )
-    if (skip !== undefined) refuse('bench', skip)
+    if (skip !== undefined) exitWithError('bench', skip)
     const { dir = testData('mainnet-blocks'), only = '' } = flags
     const rounds = quick ? 3 : 7
-    say('building geth’s state processor; the first build takes two minutes')
+    log('building geth’s state processor; the first build takes two minutes')
     using peer = startGeth()
     const codes = readCodes(dir)
     const blocks = blockFiles(dir)
@@ -79,25 +79,30 @@ export const bench: Bench = {
       .map((file) => readBlock(join(dir, file), codes))
       .filter(({ file }) => file.chain === undefined)
     const loads = blocks.map((recorded) => flatten(recorded, codes))
-    warmUp(loads, wholeFlag(flags, 'warm-ms', quick ? 0 : WARM_MS, 0))
+    warmUp(loads, integerFlag(flags, 'warm-ms', quick ? 0 : WARM_MS, 0))
     const rows: Row[] = []
     for (const { recorded, state, forGeth } of loads) {
-      await peer.ask({ load: forGeth })
+      await peer.send({ load: forGeth })
       const calls = Math.ceil(TURN_TRANSACTIONS_MIN / (1 + recorded.block.transactions.length))
-      const sides = { calls, ours: () => execute(recorded, state), geth: () => peer.ask({ calls }) }
-      rows.push(await inTurns(`block ${recorded.block.header.number}`, rounds, sides))
+      const sides = { calls, ours: () => execute(recorded, state), geth: () => peer.send({ calls }) }
+      rows.push(await measureAlternately(`block ${recorded.block.header.number}`, rounds, sides))
     }
     const sum = (figure: 'us' | 'geth_us'): number => rows.reduce((all, row) => all + row[figure], 0)
     const all = rowOf(`${rows.length} blocks`, sum('us'), sum('geth_us'))
     return {
-      rows: [...rows, all, ...(await precompiles(peer.ask, rounds)), await senders(blocks)],
+      rows: [
+        ...rows,
+        all,
+        ...(await measurePrecompiles(peer.send, rounds)),
+        await measureSenderRecovery(blocks),
+      ],
       more: { ratio: all.ratio, worst: Math.max(...rows.map(({ ratio }) => ratio)) },
     }
   },
 }
 
 /** Executes every block for an equal share of `durationMs`, in several passes. */
-function warmUp(blocks: readonly Load[], durationMs: number): void {
+function warmUp(blocks: readonly Workload[], durationMs: number): void {
   const passes = 3
   for (let pass = 0; pass < passes; pass++)
     for (const { recorded, state } of blocks)
@@ -105,7 +110,7 @@ function warmUp(blocks: readonly Load[], durationMs: number): void {
         execute(recorded, state)
 }
 
-function startGeth(): { ask: Geth } & Disposable {
+function startGeth(): { send: Geth } & Disposable {
   const program = join(import.meta.dirname, '..', '..', '.peers', 'bin', 'geth-blocks')
   const cwd = join(import.meta.dirname, 'geth-blocks')
   execFileSync('go', ['build', '-buildvcs=false', '-o', program, '.'], { cwd, stdio: 'inherit' })
@@ -114,8 +119,8 @@ function startGeth(): { ask: Geth } & Disposable {
   for (const pid of [process.pid, child.pid as number]) pin(pid, 0)
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
   return {
-    async ask(order) {
-      child.stdin.write(`${JSON.stringify(order)}\n`)
+    async send(command) {
+      child.stdin.write(`${JSON.stringify(command)}\n`)
       return Number((await lines.next()).value ?? assert.fail('geth-blocks has exited'))
     },
     [Symbol.dispose]: () => void child.stdin.end(),
@@ -127,14 +132,14 @@ function execute({ block, rules }: RecordedBlock, state: StateView): void {
   assert.equal(executed.kind === 'executed' ? executed.gasUsed : executed.reason, block.header.gasUsed)
 }
 
-interface Load {
+interface Workload {
   readonly recorded: RecordedBlock
   readonly state: StateView
   readonly forGeth: object
 }
 
 /** Records all state that Drover reads for a block, as flat rows that both sides can use. */
-function flatten(recorded: RecordedBlock, all: Codes): Load {
+function flatten(recorded: RecordedBlock, all: Codes): Workload {
   const whole: StateView = recorded.state
   const [accounts, slots, codes, hashes] = [{}, {}, {}, {}] as [Texts, Texts, Texts, Texts]
   const rows = new Map<string, Uint8Array>()
@@ -183,18 +188,18 @@ type Texts = Record<string, string>
 /**
  * Measures the precompiles. For Drover this is a whole `eth_call` without JSON, for geth only the precompile.
  */
-async function precompiles(geth: Geth, rounds: number): Promise<Row[]> {
+async function measurePrecompiles(geth: Geth, rounds: number): Promise<Row[]> {
   const rows: Row[] = []
   for (const [file, name] of PRECOMPILES) {
     const cases = readCases(testData('precompiles'), `${file}.json`)
     const call = cases.find(({ vector }) => vector?.Name === name) ?? assert.fail(`no vector ${name}`)
-    const order = {
+    const command = {
       precompile: toHex(bigintTo(BigInt(call.address), 20)),
       input: toHex(call.input),
       calls: CALLS,
     }
     const ours = () => assert.equal(callPrecompile(call).kind, 'returned')
-    rows.push(await inTurns(file, rounds, { calls: CALLS, ours, geth: () => geth(order) }))
+    rows.push(await measureAlternately(file, rounds, { calls: CALLS, ours, geth: () => geth(command) }))
   }
   return rows
 }
@@ -203,7 +208,7 @@ async function precompiles(geth: Geth, rounds: number): Promise<Row[]> {
  * Measures sender recovery as `drover import` does it: in a pool thread, which decodes each transaction
  * again.
  */
-async function senders(blocks: readonly RecordedBlock[]): Promise<BenchRow> {
+async function measureSenderRecovery(blocks: readonly RecordedBlock[]): Promise<BenchRow> {
   await using scope = openScope('senders')
   const pool = await startSenderPool(1, scope)
   const recoverAll = async (): Promise<void> => {
@@ -223,7 +228,7 @@ async function senders(blocks: readonly RecordedBlock[]): Promise<BenchRow> {
 /**
  * Alternates between both sides, and returns their medians. The first round is a warm-up and is not counted.
  */
-async function inTurns(
+async function measureAlternately(
   what: string,
   rounds: number,
   sides: { readonly calls: number; ours(): void; geth(): Promise<number> },

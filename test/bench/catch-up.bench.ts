@@ -18,7 +18,7 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { openStore } from '#store/open-store.ts'
-import { wholeFlag, wordFlag } from '#tools/flags.ts'
+import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { createBlocks } from './m1/blocks.ts'
 import { startM1Feed } from './m1/feed.ts'
@@ -30,23 +30,23 @@ import { FEEDS } from './publish-feed.ts'
 
 const DAY_BLOCKS = 7_200
 const HORIZON_BLOCKS = 128
-const FINAL_BELOW_HEAD = 64
+const FINALITY_DEPTH = 64
 
 export const bench: Bench = {
   name: 'catch-up',
   summary: 'catch-up of a lagging store to the end of its feed vs. the applier alone',
   flags: ['slots', 'blocks', 'trie', 'reader', 'feed'],
   async run(options) {
-    const slots = wholeFlag(options.flags, 'slots', options.quick ? 500_000 : 10_000_000)
-    const blocks = wholeFlag(options.flags, 'blocks', options.quick ? 384 : 1_152, 2 * HORIZON_BLOCKS + 1)
-    const kind = wordFlag(options.flags, 'feed', FEEDS) ?? 'embedded'
+    const slots = integerFlag(options.flags, 'slots', options.quick ? 500_000 : 10_000_000)
+    const blocks = integerFlag(options.flags, 'blocks', options.quick ? 384 : 1_152, 2 * HORIZON_BLOCKS + 1)
+    const kind = choiceFlag(options.flags, 'feed', FEEDS) ?? 'embedded'
     const trie = options.flags['trie'] === undefined ? undefined : 'trie'
-    const { folder, paths } = await preloadedStores(slots, ['far', 'alone', 'root'], options.say, trie)
+    const { folder, paths } = await preloadedStores(slots, ['far', 'alone', 'root'], options.log, trie)
     const rooted = trie && openLmdb({ path: paths[2] as string, mode: 'writer', durable: false })
     try {
       const feed = await startM1Feed({
-        ...{ kind, folder, blocks, finalBelowHead: FINAL_BELOW_HEAD },
-        ...{ next: blocksOn(rooted, slots), say: options.say },
+        ...{ kind, folder, blocks, finalityDepth: FINALITY_DEPTH },
+        ...{ next: blocksOn(rooted, slots), log: options.log },
       })
       try {
         await rooted?.close()
@@ -78,12 +78,12 @@ function blocksOn(rooted: KeyValue | undefined, slots: number): () => Frame {
   }
 }
 
-interface Spent {
+interface Elapsed {
   readonly seconds: number
   readonly cpuSeconds: number
 }
 
-async function spent(work: () => Promise<void> | void): Promise<Spent> {
+async function timed(work: () => Promise<void> | void): Promise<Elapsed> {
   const startMs = performance.now()
   const before = process.cpuUsage()
   await work()
@@ -101,25 +101,27 @@ async function measure(
   const alone = openLmdb({ path: alonePath, mode: 'writer', durable: false })
   const replica = await startReplica(far, options, log, startReader)
   collectLessOften(createProcessMemory({ maxBytes: undefined })) // as a replica does
-  const many = await spent(() => replica.catchUp())
-  const taken = replica.head()
-  if (taken < HORIZON_BLOCKS) throw new Error(`only ${taken} blocks were applied in catch-up batches`)
-  const rest = await spent(() => replica.gather())
-  const index = await spent(() => replica.tidy())
+  const many = await timed(() => replica.catchUp())
+  const batchedBlocks = replica.head()
+  if (batchedBlocks < HORIZON_BLOCKS)
+    throw new Error(`only ${batchedBlocks} blocks were applied in catch-up batches`)
+  const rest = await timed(() => replica.applyRemaining())
+  const index = await timed(() => replica.compact())
   const slow = await startReplica(alone, options, log)
-  const one = await spent(() => slow.gather(HORIZON_BLOCKS))
+  const one = await timed(() => slow.applyRemaining(HORIZON_BLOCKS))
   const aloneBlocks = slow.head()
   await Promise.all([far.close(), alone.close(), log.close()])
-  const day = (of: keyof Spent): number =>
-    (many[of] / taken) * (DAY_BLOCKS - HORIZON_BLOCKS) + (rest[of] / (blocks - taken)) * HORIZON_BLOCKS
-  const row = (what: string, server: string, { seconds, cpuSeconds }: Spent, count: number): BenchRow => ({
+  const day = (of: keyof Elapsed): number =>
+    (many[of] / batchedBlocks) * (DAY_BLOCKS - HORIZON_BLOCKS) +
+    (rest[of] / (blocks - batchedBlocks)) * HORIZON_BLOCKS
+  const row = (what: string, server: string, { seconds, cpuSeconds }: Elapsed, count: number): BenchRow => ({
     ...{ what, server, slots, blocks: count, us: Math.round((1e6 * cpuSeconds) / count) },
     wall_us: Math.round((1e6 * seconds) / count),
   })
   return {
     rows: [
-      row('finalized block, in batches', 'replica', many, taken),
-      row('recent block, with history', 'replica', rest, blocks - taken),
+      row('finalized block, in batches', 'replica', many, batchedBlocks),
+      row('recent block, with history', 'replica', rest, blocks - batchedBlocks),
       row('log index of a block', 'replica', index, blocks),
       row('block, one by one', 'applier alone', one, aloneBlocks),
     ],

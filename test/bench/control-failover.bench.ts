@@ -7,7 +7,7 @@ import type { Control } from '#control/control.ts'
 import { percentile } from './control-load.ts'
 import { type Engine, ENGINES, startControlRig } from '#test/e2e/control/rig.ts'
 import { needs } from '#test/support/needs.ts'
-import { wholeFlag, wordFlag } from '#tools/flags.ts'
+import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 
 /** The default of `--control-timeout`. */
@@ -19,10 +19,10 @@ export const bench: Bench = {
   flags: ['kills', 'engine'],
   async run({ quick, flags }) {
     const only =
-      wordFlag(flags, 'engine', ENGINES) ?? (needs('etcd').skip === undefined ? undefined : 'drover')
+      choiceFlag(flags, 'engine', ENGINES) ?? (needs('etcd').skip === undefined ? undefined : 'drover')
     const rows: BenchRow[] = []
     for (const engine of only ? [only] : ENGINES)
-      rows.push(await killLeaders(engine, wholeFlag(flags, 'kills', quick ? 8 : 100)))
+      rows.push(await killLeaders(engine, integerFlag(flags, 'kills', quick ? 8 : 100)))
     return { rows }
   },
 }

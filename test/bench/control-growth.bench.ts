@@ -9,7 +9,7 @@ import { type RigMember, startControlRig } from '#test/e2e/control/rig.ts'
 import type { Bench, BenchRow } from './bench.ts'
 
 const SAMPLES = 60
-const AT_ONCE = 50
+const CONCURRENT_WRITES = 50
 const CASES = { 'one key': () => 'key', 'a new key each time': (i: number) => `key-${i}` }
 const PANELS = {
   journalMb: 'journal on disk, MB',
@@ -53,16 +53,16 @@ async function grow(
   const [member, control] = [await rig.leader(), rig.client()]
   const samples: Sample[] = []
   await control.write([])
-  for (let i = 0, begunMs = performance.now(); samples.length <= SAMPLES; ) {
+  for (let i = 0, startedMs = performance.now(); samples.length <= SAMPLES; ) {
     let slowestMs = 0
     while (i < (samples.length * writes) / SAMPLES) {
       const sentMs = performance.now()
       await Promise.all(
-        Array.from({ length: AT_ONCE }, () => control.write([{ key: keyOf(i++), value: VALUE }])),
+        Array.from({ length: CONCURRENT_WRITES }, () => control.write([{ key: keyOf(i++), value: VALUE }])),
       )
       slowestMs = Math.max(slowestMs, performance.now() - sentMs)
     }
-    samples.push({ ...(await sizesOf(member)), seconds: (performance.now() - begunMs) / 1_000, slowestMs })
+    samples.push({ ...(await sizesOf(member)), seconds: (performance.now() - startedMs) / 1_000, slowestMs })
   }
   await member.process.kill('SIGKILL')
   const killedMs = performance.now()

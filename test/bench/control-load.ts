@@ -3,16 +3,19 @@
  * JSON request in flight on each.
  */
 import { toEtcd } from '#control/etcd/api.ts'
-import type { LoadOrder } from './load.ts'
+import type { LoadSpec } from './load.ts'
 import type { Engine } from '#test/e2e/control/rig.ts'
 
 const KEYS = Array.from({ length: 1_000 }, (_, i) => `key-${i}`)
 export const VALUE = 'v'.repeat(100)
 
-export type Work = 'write' | 'linearizable' | 'lease' | 'any'
+export type Workload = 'write' | 'linearizable' | 'lease' | 'any'
 
 /** Builds the requests of a workload for the HTTP API of Drover's control store or of etcd. */
-export function loadOf(engine: Engine, work: Work): Pick<LoadOrder, 'host' | 'path' | 'expected' | 'bodies'> {
+export function loadOf(
+  engine: Engine,
+  work: Workload,
+): Pick<LoadSpec, 'host' | 'path' | 'expected' | 'bodies'> {
   const isWrite = work === 'write'
   const bodyOf = (key: string): object => {
     if (engine === 'drover') return isWrite ? { key, value: VALUE } : { key, read: work }

@@ -2,15 +2,15 @@
  * Benchmark: throughput and latency of the control store vs. etcd, with three members each and one HTTP
  * client that alternates between them. Both sync each write on a majority before they respond.
  */
-import { loadOf, percentile, type Work } from './control-load.ts'
+import { loadOf, percentile, type Workload } from './control-load.ts'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
 import { needs } from '#test/support/needs.ts'
-import { refuse, wholeFlag } from '#tools/flags.ts'
+import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
-import { type LoadOrder, measure, startLoad } from './load.ts'
+import { type LoadSpec, measure, startLoad } from './load.ts'
 import { pin } from './pinned-process.ts'
 
-const CASES: readonly (readonly [Work, connections: number, at: 'leader' | 'follower'])[] = [
+const CASES: readonly (readonly [Workload, connections: number, at: 'leader' | 'follower'])[] = [
   ['write', 64, 'leader'],
   ['write', 256, 'leader'],
   ['write', 1, 'leader'],
@@ -24,10 +24,10 @@ export const bench: Bench = {
   name: 'control',
   summary: 'writes and reads of the control store vs. etcd',
   flags: ['rounds', 'seconds', 'only'],
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const { skip } = needs('etcd')
-    if (skip !== undefined) refuse('bench control', skip)
-    const seconds = wholeFlag(flags, 'seconds', quick ? 1 : 2)
+    if (skip !== undefined) exitWithError('bench control', skip)
+    const seconds = integerFlag(flags, 'seconds', quick ? 1 : 2)
     // Both use etcd's default election timeout, so that a busy machine does not trigger elections.
     await using drover = await startControlRig('drover', { flags: ['--control-election-timeout=1s'] })
     await using etcd = await startControlRig('etcd', {
@@ -38,7 +38,7 @@ export const bench: Bench = {
     for (const [work, connections, at] of CASES) {
       const what = work === 'write' ? work : `read ${work} at ${at}`
       if (!`${what} ${connections}`.includes(flags['only'] ?? '')) continue
-      const run = async (rig: ControlRig, until: LoadOrder['until'], kind = work) => {
+      const run = async (rig: ControlRig, until: LoadSpec['until'], kind = work) => {
         const leader = await rig.leader()
         const { port } = rig.members.find((member) => (member === leader) === (at === 'leader')) ?? leader
         const report = await measure(
@@ -55,10 +55,10 @@ export const bench: Bench = {
       // not use.
       if (work !== 'write')
         for (const { process } of [...drover.members, ...etcd.members]) pin(process.pid ?? 0, 1)
-      say(`${what}, ${connections} connections`)
+      log(`${what}, ${connections} connections`)
       for (const rig of [drover, etcd]) await run(rig, { seconds: rows.length === 0 ? 4 : 0.5 })
       const rounds = []
-      for (let left = wholeFlag(flags, 'rounds', quick ? 1 : 5); left > 0; left--)
+      for (let left = integerFlag(flags, 'rounds', quick ? 1 : 5); left > 0; left--)
         rounds.push({ drover: await run(drover, { seconds }), etcd: await run(etcd, { seconds }) })
       for (const server of ['drover', 'etcd'] as const) {
         const reports = rounds.map((round) => ({

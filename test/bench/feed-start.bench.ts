@@ -18,7 +18,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import { silent } from '#io/logger.ts'
 import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 
 const SEGMENT_BYTES = 64 * 1024 * 1024
@@ -28,15 +28,15 @@ export const bench: Bench = {
   name: 'feed-start',
   summary: 'startup time of a feed host with several GB of log',
   flags: ['gb', 'record-kb', 'starts'],
-  async run({ quick, flags, say }) {
-    const gigabytes = wholeFlag(flags, 'gb', quick ? 1 : 4)
-    const recordBytes = wholeFlag(flags, 'record-kb', 100) * 1_000
-    const rounds = wholeFlag(flags, 'starts', 5)
+  async run({ quick, flags, log }) {
+    const gigabytes = integerFlag(flags, 'gb', quick ? 1 : 4)
+    const recordBytes = integerFlag(flags, 'record-kb', 100) * 1_000
+    const rounds = integerFlag(flags, 'starts', 5)
     const [full, empty] = ['full', 'empty'].map(() => mkdtempSync(join(tmpdir(), 'drover-feed-start-')))
     assert(full !== undefined && empty !== undefined, 'both directories were created')
     try {
       const made = await fill(full, gigabytes * 1e9, recordBytes)
-      say(`${made.records} records in ${made.segments} segments`)
+      log(`${made.records} records in ${made.segments} segments`)
       const starts: Start[] = []
       const empties: Start[] = []
       for (let i = 0; i < rounds; i++) {
@@ -47,12 +47,12 @@ export const bench: Bench = {
         rows: [
           {
             ...{ what: `startup with ${gigabytes} GB`, server: 'feed host', ...made },
-            ready_ms: middle(starts.map(({ readyMs }) => readyMs)),
-            ready_empty_ms: middle(empties.map(({ readyMs }) => readyMs)),
-            read_megabytes: middle(
+            ready_ms: roundedMedian(starts.map(({ readyMs }) => readyMs)),
+            ready_empty_ms: roundedMedian(empties.map(({ readyMs }) => readyMs)),
+            read_megabytes: roundedMedian(
               starts.map(({ bytes }, i) => (bytes - (empties[i] as Start).bytes) / 1_000_000),
             ),
-            first_read_ms: middle(starts.map(({ readMs }) => readMs)),
+            first_read_ms: roundedMedian(starts.map(({ readMs }) => readMs)),
           },
         ],
       }
@@ -95,9 +95,9 @@ async function start(dir: string, position: number): Promise<Start> {
     const readyMs = performance.now() - startedMs
     const bytes = Number(/^rchar: (\d+)$/m.exec(readFileSync(`/proc/${host.pid}/io`, 'utf8'))?.[1])
     const remote = await feedOpener(address as string, NO_SECURITY, { chainId: 0, mayCreate: false })()
-    const askedMs = performance.now()
+    const sentMs = performance.now()
     await remote.read(position, { maxBytes: 1 })
-    const readMs = performance.now() - askedMs
+    const readMs = performance.now() - sentMs
     await remote.close()
     return { readyMs, bytes, readMs }
   } finally {
@@ -105,6 +105,6 @@ async function start(dir: string, position: number): Promise<Start> {
   }
 }
 
-function middle(figures: readonly number[]): number {
+function roundedMedian(figures: readonly number[]): number {
   return Math.round((figures.toSorted((a, b) => a - b)[Math.floor(figures.length / 2)] ?? 0) * 10) / 10
 }

@@ -34,7 +34,7 @@ export interface FeesServer {
  */
 export async function startServers(
   blocks: number,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<{ readonly servers: readonly FeesServer[]; stop(): Promise<void> }> {
   const owner = new Wallet('fees')
   const net = await Devnet.start({ alloc: { ...fund(owner), [SENDER]: { balance: toHex(10n ** 24n) } } })
@@ -43,7 +43,7 @@ export async function startServers(
     for (const end of stops.toReversed()) await end()
   }
   try {
-    await buildChain(net, { owner, blocks, say })
+    await buildChain(net, { owner, blocks, log })
     const geth = net.nodes[0] as GethNode
     const { genesisFile } = net
     const cluster = await startCluster({ client: geth.webSocket, genesisFile, replicas: 1 })
@@ -54,7 +54,7 @@ export async function startServers(
     await waitFor('the replica to reach the last block', CATCH_UP_MS, async () =>
       (await result(replica.url, 'eth_blockNumber')) === last ? true : undefined,
     )
-    say('the replica has all blocks')
+    log('the replica has all blocks')
     // Stop the background traffic: a master polls geth for blocks, and a gateway queries the replica's head.
     await cluster.gateway.process.stop()
     await cluster.master.stop()
@@ -88,15 +88,15 @@ async function buildChain(
   {
     owner,
     blocks,
-    say,
-  }: { readonly owner: Wallet; readonly blocks: number; readonly say: (line: string) => void },
+    log,
+  }: { readonly owner: Wallet; readonly blocks: number; readonly log: (line: string) => void },
 ): Promise<void> {
   const { raw, address: token } = await owner.deploy('Token')
   await net.produce({ txs: [raw, await owner.call('Token', token, 'mint', [SENDER, 10n ** 24n])] })
   for (let block = 1; block <= blocks; block++) {
     const { payload } = await net.produce({ txs: transactionsOf(block, token) })
     assert.equal((payload['transactions'] as unknown[]).length, TRANSACTIONS, 'the block is full')
-    if (block % PROGRESS_BLOCKS === 0) say(`${block} of ${blocks} blocks built`)
+    if (block % PROGRESS_BLOCKS === 0) log(`${block} of ${blocks} blocks built`)
   }
 }
 

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { toHex } from '#test/e2e/geth/devnet.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { type FeesServer, startServers, TRANSACTIONS } from './fees-servers.ts'
 import { median } from './load.ts'
@@ -16,14 +16,14 @@ import { cpuSeconds } from './pinned-process.ts'
 
 const PERCENTILES = [10, 50, 90]
 /** Repetitions per measurement. The first few hundred requests also pay for V8's JIT compilation. */
-const AGAIN = 100
+const REPETITIONS = 100
 /** Time after the response that still counts, to include garbage collection. */
 const AFTERWARDS_MS = 500
 /**
  * geth updates its log index after a start. It counts as idle once it uses less than `cpuMs` in one interval.
  */
-const QUIET = { lookMs: 1_000, cpuMs: 20 }
-const QUIET_WITHIN_MS = 120_000
+const IDLE = { intervalMs: 1_000, cpuMs: 20 }
+const IDLE_TIMEOUT_MS = 120_000
 const READY_MS = 60_000
 
 interface Cell {
@@ -36,18 +36,18 @@ export const bench: Bench = {
   name: 'fees',
   summary: `CPU ms of eth_feeHistory over blocks with ${TRANSACTIONS} transactions: replica and geth on one chain`,
   flags: ['blocks', 'rounds', 'again'],
-  async run({ quick, flags, say }) {
-    const blocks = wholeFlag(flags, 'blocks', quick ? 64 : 1_024)
-    const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 5)
-    const times = wholeFlag(flags, 'again', AGAIN)
-    const { servers, stop } = await startServers(blocks, say)
+  async run({ quick, flags, log }) {
+    const blocks = integerFlag(flags, 'blocks', quick ? 64 : 1_024)
+    const rounds = integerFlag(flags, 'rounds', quick ? 1 : 5)
+    const times = integerFlag(flags, 'again', REPETITIONS)
+    const { servers, stop } = await startServers(blocks, log)
     try {
       const cells = servers.map((server): Cell => ({ server, first: [], again: [] }))
       for (let round = 1; round <= rounds; round++) {
-        const answers: unknown[] = []
-        for (const cell of cells) answers.push(...(await measureOnce(cell, { blocks, times })))
-        for (const answer of answers) assert.deepEqual(answer, answers[0], 'all responses are equal')
-        say(`round ${round} of ${rounds}`)
+        const responses: unknown[] = []
+        for (const cell of cells) responses.push(...(await measureOnce(cell, { blocks, times })))
+        for (const response of responses) assert.deepEqual(response, responses[0], 'all responses are equal')
+        log(`round ${round} of ${rounds}`)
       }
       return { rows: rowsOf(cells, blocks) }
     } finally {
@@ -61,24 +61,24 @@ async function measureOnce(
   { server, first, again }: Cell,
   { blocks, times }: { readonly blocks: number; readonly times: number },
 ): Promise<unknown[]> {
-  const ask = () => result(server.url, 'eth_feeHistory', [toHex(blocks), 'latest', PERCENTILES])
+  const query = () => result(server.url, 'eth_feeHistory', [toHex(blocks), 'latest', PERCENTILES])
   await server.restart()
   await waitFor(`${server.name} to respond`, READY_MS, () => result(server.url, 'eth_blockNumber'))
-  await waitFor(`${server.name} to become idle`, QUIET_WITHIN_MS, () => isQuiet(server))
-  const answers: unknown[] = []
-  first.push(await cpuMs(server, async () => answers.push(await ask())))
+  await waitFor(`${server.name} to become idle`, IDLE_TIMEOUT_MS, () => isIdle(server))
+  const responses: unknown[] = []
+  first.push(await cpuMs(server, async () => responses.push(await query())))
   const repeated = await cpuMs(server, async () => {
-    for (let n = 1; n < times; n++) await ask()
-    answers.push(await ask())
+    for (let n = 1; n < times; n++) await query()
+    responses.push(await query())
   })
   again.push(repeated / times)
-  return answers
+  return responses
 }
 
-async function isQuiet(server: FeesServer): Promise<true | undefined> {
+async function isIdle(server: FeesServer): Promise<true | undefined> {
   const before = cpuOf(server)
-  await sleep(QUIET.lookMs)
-  return cpuOf(server) - before < QUIET.cpuMs ? true : undefined
+  await sleep(IDLE.intervalMs)
+  return cpuOf(server) - before < IDLE.cpuMs ? true : undefined
 }
 
 function cpuOf(server: FeesServer): number {

@@ -5,7 +5,7 @@
 import { holdMsAtMost, holdsAt, startGatewayGroup } from '#test/e2e/cluster/gateway-group.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openRig } from '#test/e2e/cluster/rig.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 
 const BLOCK_MS = 250
@@ -15,18 +15,18 @@ export const bench: Bench = {
   summary: 'request pause during a head switch of three idle gateways, as upper bounds of histogram buckets',
   flags: ['blocks'],
   async run({ quick, flags }) {
-    await using ends = new AsyncDisposableStack()
-    const rig = ends.adopt(await openRig({ blockTimeMs: BLOCK_MS }), (one) => one.close())
+    await using stack = new AsyncDisposableStack()
+    const rig = stack.adopt(await openRig({ blockTimeMs: BLOCK_MS }), (one) => one.close())
     await rig.cluster.gateway.process.stop()
-    const front = ends.use(await startGatewayGroup([rig.cluster]))
-    await sleep(BLOCK_MS * wholeFlag(flags, 'blocks', quick ? 40 : 240))
-    const coordinator = await front.coordinator()
-    const rows = front.urls.map(async (url, i) => {
+    const group = stack.use(await startGatewayGroup([rig.cluster]))
+    await sleep(BLOCK_MS * integerFlag(flags, 'blocks', quick ? 40 : 240))
+    const coordinator = await group.coordinator()
+    const rows = group.urls.map(async (url, i) => {
       const holds = await holdsAt([url])
       return {
         ...{
           what: 'pause during a head switch',
-          server: front.gateways[i] === coordinator ? 'coordinator' : 'gateway',
+          server: group.gateways[i] === coordinator ? 'coordinator' : 'gateway',
         },
         ...{
           switches: holds.get(Infinity),

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { refOf } from '#chain/block/frame.ts'
 import { Lookup } from '#chain/state-view.ts'
-import { openChunkReads, openOwnChunks } from '#cli/snapshot/support/places.ts'
+import { openChunkReader, openLocalChunks } from '#cli/snapshot/support/places.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
@@ -21,7 +21,7 @@ import { encodeSlot } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
 import '#test/support/wasm.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 import { median } from './load.ts'
 import { genesis, identity } from './m1/preload.ts'
@@ -35,29 +35,30 @@ export const bench: Bench = {
   summary: 'reads from a snapshot-based store: on the first day, and after a month with and without rebases',
   flags: ['slots'],
   async run({ quick, flags }) {
-    const slots = wholeFlag(flags, 'slots', quick ? 100_000 : 1_000_000)
+    const slots = integerFlag(flags, 'slots', quick ? 100_000 : 1_000_000)
     await using scope = openScope('rebase')
     const dir = mkdtempSync(join(tmpdir(), 'drover-bench-'))
     scope.defer(() => rmSync(dir, { recursive: true }))
-    const [first, folded, unfolded] = ['day 1', 'day 30', 'day 30, never rebased'].map((name) =>
+    const [first, rebased, neverRebased] = ['day 1', 'day 30', 'day 30, never rebased'].map((name) =>
       storeIn(dir, name, scope),
     ) as [Subject, Subject, Subject]
     const random = createRandom(1)
     const some = (count: number): number[] =>
       Array.from({ length: count }, () => Math.floor(random() * slots))
     for (let at = 0; at < slots; at += 10_000)
-      folded.write(
+      rebased.write(
         Array.from({ length: 10_000 }, (_, i) => at + i),
         0,
       )
-    let snapshot = await folded.fold([])
-    for (const { store } of [first, unfolded]) store.commit((writer) => writer.setBaseSnapshot(snapshot))
+    let snapshot = await rebased.rebase([])
+    for (const { store } of [first, neverRebased]) store.commit((writer) => writer.setBaseSnapshot(snapshot))
     for (let day = 1; day <= DAYS; day++) {
       const changed = some(slots * SHARE_A_DAY)
-      for (const one of day === 1 ? [first, folded, unfolded] : [folded, unfolded]) one.write(changed, day)
-      if (day < DAYS) snapshot = await folded.fold(snapshot.layers)
+      for (const one of day === 1 ? [first, rebased, neverRebased] : [rebased, neverRebased])
+        one.write(changed, day)
+      if (day < DAYS) snapshot = await rebased.rebase(snapshot.layers)
     }
-    const all = [first, folded, unfolded]
+    const all = [first, rebased, neverRebased]
     const rounds = Array.from({ length: ROUNDS }, () => all.map(({ store }) => readUs(store, some(READS))))
     const us = (i: number): number => median(rounds.map((round) => round[i] as number))
     const rows = all.map(({ name, kv }, i) => ({
@@ -79,8 +80,8 @@ function storeIn(dataPath: string, name: string, scope: Scope) {
     openScratch(join(dataPath, `${name} scratch`), scope),
   ]
   const [repository, chunks] = [
-    openOwnChunks({ dataPath }),
-    openChunkReads({ dataPath, snapshots: [] }, scope),
+    openLocalChunks({ dataPath }),
+    openChunkReader({ dataPath, snapshots: [] }, scope),
   ]
   const store = openStore(kv, { compress: stored, chunks })
   store.initialise(identity, { header: genesis.header, hashesBelow: new Uint8Array(0) })
@@ -92,7 +93,7 @@ function storeIn(dataPath: string, name: string, scope: Scope) {
           tx.put('storage', concatBytes(...keyOf(slot)), encodeSlot(slotValue(0, slot, day))),
         ),
       ),
-    async fold(before: readonly Run[]): Promise<Manifest> {
+    async rebase(before: readonly Run[]): Promise<Manifest> {
       const parts = { kv, scratch, repository, base: repository, copy: undefined, step: async () => {} }
       const state = await readState(0, (read) => inSnapshot(store, read), parts)
       const layers = await writeLayers(state(), before, parts)

@@ -12,12 +12,12 @@ import { startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { numberFlag, wholeFlag } from '#tools/flags.ts'
+import { numberFlag, integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { type LoadGenerator, type LoadReport, median, startLoad } from './load.ts'
 
 const LIGHT_CONNECTIONS = 8
-const HEAVY_CLIENTS = 10
+const HEAVY_CALLERS = 10
 /** A loop that counts down from 1,920,000 at 26 gas per iteration: 49.9 Mgas. */
 const HEAVY = { data: '0x63001d4c005b6001900380600557602a5f5260205ff3' }
 /** The CPU core of the load generator. The servers may use all cores. */
@@ -34,9 +34,9 @@ export const bench: Bench = {
   summary:
     'eth_getBalance with and without ten callers running 50 Mgas calls: replica, gateway, replica without compute threads, anvil',
   flags: ['seconds', 'rounds'],
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const seconds = numberFlag(flags, 'seconds', quick ? 1.5 : 10)
-    const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 3)
+    const rounds = integerFlag(flags, 'rounds', quick ? 1 : 3)
     const { servers, stop } = await startServers()
     const light = startLoad({ core: LOAD_CORE })
     const heavy = startLoad({ core: LOAD_CORE })
@@ -44,15 +44,15 @@ export const bench: Bench = {
       const cells = servers.flatMap((server) =>
         [false, true].map((busy) => ({ server, busy, light: [] as LoadReport[], heavy: [] as LoadReport[] })),
       )
-      for (const { server } of cells) await light.run(lightOrder(server, 0.5))
+      for (const { server } of cells) await light.run(lightLoad(server, 0.5))
       for (let round = 1; round <= rounds; round++) {
         for (const cell of cells) {
-          const crowd = cell.busy ? startCrowd(heavy, cell.server, seconds) : undefined
-          cell.light.push(await light.run(lightOrder(cell.server, seconds)))
-          const report = await crowd
+          const heavyRun = cell.busy ? startHeavyLoad(heavy, cell.server, seconds) : undefined
+          cell.light.push(await light.run(lightLoad(cell.server, seconds)))
+          const report = await heavyRun
           if (report !== undefined) cell.heavy.push(report)
         }
-        say(`round ${round} of ${rounds}`)
+        log(`round ${round} of ${rounds}`)
       }
       return { rows: cells.map(rowOf) }
     } finally {
@@ -63,7 +63,7 @@ export const bench: Bench = {
   },
 }
 
-function lightOrder({ port }: Server, seconds: number) {
+function lightLoad({ port }: Server, seconds: number) {
   const call = { jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [DEV_ACCOUNTS[0], 'latest'] }
   const bodies = [JSON.stringify(call)]
   return { host: '127.0.0.1', port, connections: LIGHT_CONNECTIONS, bodies, until: { seconds } }
@@ -72,10 +72,10 @@ function lightOrder({ port }: Server, seconds: number) {
 /**
  * Starts the heavy calls. They outlast the light load, so that every light request is measured under load.
  */
-function startCrowd(load: LoadGenerator, { port }: Server, seconds: number): Promise<LoadReport> {
+function startHeavyLoad(load: LoadGenerator, { port }: Server, seconds: number): Promise<LoadReport> {
   const bodies = [JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] })]
   return load.run({
-    ...{ host: '127.0.0.1', port, connections: HEAVY_CLIENTS, bodies },
+    ...{ host: '127.0.0.1', port, connections: HEAVY_CALLERS, bodies },
     until: { seconds: seconds + 1 },
   })
 }

@@ -11,7 +11,7 @@ export const CONSTANT_SERVERS = ['node:http', 'HttpServer over node:http', 'own'
 export type ConstantServer = (typeof CONSTANT_SERVERS)[number]
 
 const HOST = '127.0.0.1'
-const ANSWER = '{"jsonrpc":"2.0","id":1,"result":"0x56bc75e2d63100000"}'
+const RESPONSE_BODY = '{"jsonrpc":"2.0","id":1,"result":"0x56bc75e2d63100000"}'
 /** As many headers as a replica sends. */
 const HEADERS = {
   'content-type': 'application/json',
@@ -30,24 +30,28 @@ function listenBare(): Promise<number> {
   const server = createServer((request, response) => {
     request.resume()
     request.on('end', () => {
-      response.writeHead(200, { 'content-type': 'application/json', 'content-length': ANSWER.length })
-      response.end(ANSWER)
+      response.writeHead(200, { 'content-type': 'application/json', 'content-length': RESPONSE_BODY.length })
+      response.end(RESPONSE_BODY)
     })
   })
   server.listen(0, HOST, () => resolve((server.address() as AddressInfo).port))
   return promise
 }
 
-async function listenPort(server: HttpServer): Promise<number> {
+async function listenWith(server: HttpServer): Promise<number> {
   const options = { host: HOST, port: 0, bodyBytesMax: 5 * 1024 * 1024 }
-  const listener = await server.listen(options, async () => ({ status: 200, headers: HEADERS, body: ANSWER }))
+  const listener = await server.listen(options, async () => ({
+    status: 200,
+    headers: HEADERS,
+    body: RESPONSE_BODY,
+  }))
   return listener.port
 }
 
 const listen: Record<ConstantServer, () => Promise<number>> = {
   'node:http': listenBare,
-  'HttpServer over node:http': () => listenPort(createNodeHttpServer()),
-  own: () => listenPort(createOwnHttpServer()),
+  'HttpServer over node:http': () => listenWith(createNodeHttpServer()),
+  own: () => listenWith(createOwnHttpServer()),
 }
 
 if (import.meta.main) {

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import type { Bench, BenchRow } from './bench.ts'
 import { CONSTANT_SERVERS, type ConstantServer } from './http-process.ts'
 import { type LoadGenerator, measure, median, startLoad } from './load.ts'
-import { endProcess, nextMessage, spawnNode } from './pinned-process.ts'
+import { stopProcess, nextMessage, spawnNode } from './pinned-process.ts'
 
 const ENTRY = join(import.meta.dirname, 'http-process.ts')
 const BODY = JSON.stringify({
@@ -30,7 +30,7 @@ export const bench: Bench = {
   name: 'http',
   summary: "CPU µs per request for a constant response: bare node:http vs. Drover's HTTP server",
   flags: [],
-  async run({ quick, say }) {
+  async run({ quick, log }) {
     const rounds = quick ? 3 : 9
     const secondsEach = quick ? 1 : 2
     const running: Running[] = []
@@ -45,9 +45,9 @@ export const bench: Bench = {
           bodies: [BODY],
           until: { requests: WARM_REQUESTS },
         })
-      return { rows: await measureAll(running, load, { rounds, secondsEach, say }) }
+      return { rows: await measureAll(running, load, { rounds, secondsEach, log }) }
     } finally {
-      for (const { child } of running) await endProcess(child)
+      for (const { child } of running) await stopProcess(child)
       await load.close()
     }
   },
@@ -62,19 +62,19 @@ async function startServer(server: ConstantServer): Promise<Running> {
 async function measureAll(
   running: readonly Running[],
   load: LoadGenerator,
-  { rounds, secondsEach, say }: { rounds: number; secondsEach: number; say: (line: string) => void },
+  { rounds, secondsEach, log }: { rounds: number; secondsEach: number; log: (line: string) => void },
 ): Promise<BenchRow[]> {
   const cases = CONNECTIONS.flatMap((connections) =>
     running.map((one) => ({ ...one, connections, us: [] as number[], perSecond: [] as number[] })),
   )
   for (let round = 1; round <= rounds; round++) {
     for (const { child, port, connections, us, perSecond } of cases) {
-      const order = { host: '127.0.0.1', port, connections, bodies: [BODY], until: { seconds: secondsEach } }
-      const report = await measure(load, order, [child.pid as number])
+      const spec = { host: '127.0.0.1', port, connections, bodies: [BODY], until: { seconds: secondsEach } }
+      const report = await measure(load, spec, [child.pid as number])
       us.push(report.us)
       perSecond.push(report.requests / report.seconds)
     }
-    say(`round ${round} of ${rounds}`)
+    log(`round ${round} of ${rounds}`)
   }
   return cases.map(({ server, connections, us, perSecond }) => ({
     what: 'constant response',

@@ -5,22 +5,22 @@
  */
 import { connect, type Socket } from 'node:net'
 import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
-import type { LoadNews, LoadOrder, LoadReport } from './load.ts'
+import type { LoadMessage, LoadSpec, LoadReport } from './load.ts'
 
 /** Maximum number of recorded latencies. A longer run keeps only the first ones. */
 const LATENCIES_MAX = 2_000_000
-const ANSWER_BYTES_MAX = 256 * 1024 * 1024
+const RESPONSE_BYTES_MAX = 256 * 1024 * 1024
 const FAILURE_TEXT_MAX = 300
 
 const START_BYTES = 2_048
-const READ = Buffer.allocUnsafeSlow(256 * 1024)
+const READ_BUFFER = Buffer.allocUnsafeSlow(256 * 1024)
 const CHUNKS_END = '0\r\n\r\n'
 
-process.on('message', (order: LoadOrder) => {
-  const tell = (news: LoadNews): void => void process.send?.(news)
-  run(order).then(
-    (report) => tell({ kind: 'done', report }),
-    (error: unknown) => tell({ kind: 'failed', message: String(error) }),
+process.on('message', (spec: LoadSpec) => {
+  const send = (message: LoadMessage): void => void process.send?.(message)
+  run(spec).then(
+    (report) => send({ kind: 'done', report }),
+    (error: unknown) => send({ kind: 'failed', message: String(error) }),
   )
 })
 process.on('disconnect', () => process.exit(0))
@@ -30,28 +30,28 @@ process.on('disconnect', () => process.exit(0))
  */
 const sentBefore = new Map<string, number>()
 
-async function run(order: LoadOrder): Promise<LoadReport> {
-  const list = `${order.port} ${order.bodies.length}`
-  const from = (sentBefore.get(list) ?? 0) % order.bodies.length
-  const requests = [...order.bodies.slice(from), ...order.bodies.slice(0, from)].map((body) =>
-    render(order, body),
+async function run(spec: LoadSpec): Promise<LoadReport> {
+  const list = `${spec.port} ${spec.bodies.length}`
+  const from = (sentBefore.get(list) ?? 0) % spec.bodies.length
+  const requests = [...spec.bodies.slice(from), ...spec.bodies.slice(0, from)].map((body) =>
+    render(spec, body),
   )
-  const lines = await Promise.all(
-    Array.from({ length: order.connections }, () => open(order.host, order.port)),
+  const connections = await Promise.all(
+    Array.from({ length: spec.connections }, () => open(spec.host, spec.port)),
   )
   try {
-    const report = await exchange(order, requests, lines)
+    const report = await exchange(spec, requests, connections)
     sentBefore.set(list, from + report.requests)
     return report
   } finally {
-    for (const { socket } of lines) socket.destroy()
+    for (const { socket } of connections) socket.destroy()
   }
 }
 
 function exchange(
-  { until, pauseMs = 0, expected = '"result"' }: LoadOrder,
+  { until, pauseMs = 0, expected = '"result"' }: LoadSpec,
   requests: readonly Buffer[],
-  lines: readonly Line[],
+  connections: readonly Connection[],
 ): Promise<LoadReport> {
   const { promise, resolve, reject } = Promise.withResolvers<LoadReport>()
   const latenciesMs: number[] = []
@@ -59,8 +59,8 @@ function exchange(
   const endMs = 'seconds' in until ? startMs + until.seconds * 1_000 : Number.POSITIVE_INFINITY
   const requestsMax = 'requests' in until ? until.requests : Number.POSITIVE_INFINITY
   let sent = 0
-  let answered = 0
-  let answerBytes = 0
+  let completed = 0
+  let responseBytes = 0
   let failures = 0
   let firstFailure: string | undefined
 
@@ -69,36 +69,36 @@ function exchange(
     const at = (share: number): number =>
       latenciesMs[Math.min(latenciesMs.length - 1, Math.floor(latenciesMs.length * share))] ?? 0
     const seconds = (performance.now() - startMs) / 1_000
-    const counted = { requests: answered, failures, ...(firstFailure !== undefined && { firstFailure }) }
-    resolve({ ...counted, seconds, answerBytes, p50Ms: at(0.5), p99Ms: at(0.99), maxMs: at(1) })
+    const counted = { requests: completed, failures, ...(firstFailure !== undefined && { firstFailure }) }
+    resolve({ ...counted, seconds, responseBytes, p50Ms: at(0.5), p99Ms: at(0.99), maxMs: at(1) })
   }
 
-  const converse = (line: Line): void => {
-    const { socket } = line
+  const drive = (connection: Connection): void => {
+    const { socket } = connection
     const direct = new DirectWriter(socket)
     let sentMs = 0
-    let answer = new Arriving()
+    let response = new ResponseReader()
     const next = (nowMs: number): void => {
       if (nowMs >= endMs || sent >= requestsMax) {
-        if (answered === sent) finish()
+        if (completed === sent) finish()
         return
       }
       sentMs = nowMs
       const request = requests[sent++ % requests.length] as Buffer
-      const taken = direct.write(request)
-      if (taken < request.length) socket.write(request.subarray(taken))
+      const written = direct.write(request)
+      if (written < request.length) socket.write(request.subarray(written))
     }
-    line.onRead = (length) => {
-      const isWhole = answer.add(length)
-      if (answer.bytes > ANSWER_BYTES_MAX) return reject(new Error('a response exceeds 256 MiB'))
-      if (!isWhole) return
-      answered++
-      answerBytes += answer.bytes
-      if (!answer.start.startsWith('200', 9) || !answer.start.includes(expected)) {
+    connection.onRead = (length) => {
+      const isComplete = response.add(length)
+      if (response.bytes > RESPONSE_BYTES_MAX) return reject(new Error('a response exceeds 256 MiB'))
+      if (!isComplete) return
+      completed++
+      responseBytes += response.bytes
+      if (!response.start.startsWith('200', 9) || !response.start.includes(expected)) {
         failures++
-        firstFailure ??= answer.start.slice(0, FAILURE_TEXT_MAX)
+        firstFailure ??= response.start.slice(0, FAILURE_TEXT_MAX)
       }
-      answer = new Arriving()
+      response = new ResponseReader()
       const nowMs = performance.now()
       if (latenciesMs.length < LATENCIES_MAX) latenciesMs.push(nowMs - sentMs)
       if (pauseMs === 0) next(nowMs)
@@ -108,12 +108,12 @@ function exchange(
     socket.on('close', () => reject(new Error('the server closed a connection')))
     next(startMs)
   }
-  for (const line of lines) converse(line)
+  for (const connection of connections) drive(connection)
   return promise
 }
 
 /** Detects the end of an HTTP response while keeping only its first and last bytes. */
-class Arriving {
+class ResponseReader {
   start = ''
   bytes = 0
   #end = ''
@@ -121,19 +121,19 @@ class Arriving {
   /** Consumes the first `length` bytes of READ_BUFFER. Returns true once the response is complete. */
   add(length: number): boolean {
     this.bytes += length
-    this.start += READ.toString('latin1', 0, Math.min(length, START_BYTES - this.start.length))
+    this.start += READ_BUFFER.toString('latin1', 0, Math.min(length, START_BYTES - this.start.length))
     const headEnd = this.start.indexOf('\r\n\r\n')
     if (headEnd < 0) return false
     const declared = /\r\ncontent-length: *(\d+)/i.exec(this.start)?.[1]
     if (declared !== undefined) return this.bytes >= headEnd + 4 + Number(declared)
-    this.#end = (this.#end + READ.toString('latin1', length - CHUNKS_END.length, length)).slice(
+    this.#end = (this.#end + READ_BUFFER.toString('latin1', length - CHUNKS_END.length, length)).slice(
       -CHUNKS_END.length,
     )
     return this.bytes > headEnd + 4 && this.#end === CHUNKS_END
   }
 }
 
-function render({ host, port, path = '/', headerLines = [] }: LoadOrder, body: string): Buffer {
+function render({ host, port, path = '/', headerLines = [] }: LoadSpec, body: string): Buffer {
   const bytes = Buffer.from(body)
   const lines = [
     `POST ${path} HTTP/1.1`,
@@ -145,23 +145,23 @@ function render({ host, port, path = '/', headerLines = [] }: LoadOrder, body: s
   return Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`), bytes])
 }
 
-interface Line {
+interface Connection {
   readonly socket: Socket
   onRead: (length: number) => void
 }
 
-function open(host: string, port: number): Promise<Line> {
-  const { promise, resolve, reject } = Promise.withResolvers<Line>()
+function open(host: string, port: number): Promise<Connection> {
+  const { promise, resolve, reject } = Promise.withResolvers<Connection>()
   const callback = (length: number): boolean => {
-    line.onRead(length)
+    connection.onRead(length)
     return true
   }
-  const socket = connect({ host, port, noDelay: true, onread: { buffer: READ, callback } })
-  const line: Line = { socket, onRead: () => {} }
+  const socket = connect({ host, port, noDelay: true, onread: { buffer: READ_BUFFER, callback } })
+  const connection: Connection = { socket, onRead: () => {} }
   socket.once('error', reject)
   socket.once('connect', () => {
     socket.off('error', reject)
-    resolve(line)
+    resolve(connection)
   })
   return promise
 }

@@ -4,11 +4,11 @@
  * the CPU time of the server's processes.
  */
 import { join } from 'node:path'
-import { cpuSeconds, endProcess, nextMessage, spawnNode } from './pinned-process.ts'
+import { cpuSeconds, stopProcess, nextMessage, spawnNode } from './pinned-process.ts'
 
 const ENTRY = join(import.meta.dirname, 'load-process.ts')
 
-export interface LoadOrder {
+export interface LoadSpec {
   readonly host: string
   readonly port: number
   /** Default: `/` */
@@ -31,13 +31,13 @@ export interface LoadReport {
   readonly failures: number
   readonly firstFailure?: string
   readonly seconds: number
-  readonly answerBytes: number
+  readonly responseBytes: number
   readonly p50Ms: number
   readonly p99Ms: number
   readonly maxMs: number
 }
 
-export type LoadNews =
+export type LoadMessage =
   | { readonly kind: 'done'; readonly report: LoadReport }
   | { readonly kind: 'failed'; readonly message: string }
 
@@ -47,7 +47,7 @@ export interface LoadGenerator {
    *
    * @throws if the server is unreachable or closes a connection
    */
-  run(order: LoadOrder): Promise<LoadReport>
+  run(spec: LoadSpec): Promise<LoadReport>
   close(): Promise<void>
 }
 
@@ -59,14 +59,14 @@ export interface LoadGenerator {
 export function startLoad({ core }: { readonly core: number }): LoadGenerator {
   const child = spawnNode(ENTRY, [], core)
   return {
-    async run(order) {
-      const news = nextMessage<LoadNews>(child)
-      child.send(order)
-      const said = await news
-      if (said.kind === 'failed') throw new Error(said.message)
-      return said.report
+    async run(spec) {
+      const pending = nextMessage<LoadMessage>(child)
+      child.send(spec)
+      const reply = await pending
+      if (reply.kind === 'failed') throw new Error(reply.message)
+      return reply.report
     },
-    close: () => endProcess(child),
+    close: () => stopProcess(child),
   }
 }
 
@@ -77,12 +77,12 @@ export function startLoad({ core }: { readonly core: number }): LoadGenerator {
  */
 export async function measure(
   load: LoadGenerator,
-  order: LoadOrder,
+  spec: LoadSpec,
   serverPids: readonly number[],
 ): Promise<LoadReport & { readonly us: number }> {
   const used = (): number => serverPids.reduce((sum, pid) => sum + cpuSeconds(pid), 0)
   const before = used()
-  const report = await load.run(order)
+  const report = await load.run(spec)
   if (report.failures > 0)
     throw new Error(
       `${report.failures} of ${report.requests} requests failed; the first response: ${report.firstFailure}`,

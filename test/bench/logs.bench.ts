@@ -13,7 +13,7 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { createBlocks } from './m1/blocks.ts'
 import { createMeters } from './m1/cpu.ts'
@@ -30,9 +30,9 @@ export const bench: Bench = {
   name: 'logs',
   summary: 'CPU time of eth_getLogs with the log index vs. a bloom scan',
   flags: ['blocks'],
-  async run({ flags, quick, say }) {
-    const blocks = wholeFlag(flags, 'blocks', quick ? 200 : 1_000)
-    const { folder, paths } = await preloadedStores(SLOTS, ['logs'], say)
+  async run({ flags, quick, log }) {
+    const blocks = integerFlag(flags, 'blocks', quick ? 200 : 1_000)
+    const { folder, paths } = await preloadedStores(SLOTS, ['logs'], log)
     const kv = openLmdb({ path: paths[0] as string, mode: 'writer', durable: false })
     try {
       const store = openStore(kv, { compress: stored })

@@ -16,13 +16,13 @@ import { devGenesis } from '#cli/dev/genesis.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { generateFeed } from './m1/generated-feed.ts'
 
 const MB = 1_000_000
 const LOGS_PER_BLOCK = 4
-const WARMING_BLOCKS = 4
+const WARM_UP_BLOCKS = 4
 const READY_MS = 120_000
 const SAMPLE_MS = 10
 /** Time for a replica that has just started to finish indexing logs. */
@@ -32,12 +32,12 @@ export const bench: Bench = {
   name: 'long-answer',
   summary: 'memory of a gateway and a replica while they stream one large response to a slow caller',
   flags: ['mb', 'log-kb', 'mb-per-second'],
-  async run({ flags, quick, say }) {
-    const logBytes = wholeFlag(flags, 'log-kb', 256) * 1_000
-    const answerBytes = wholeFlag(flags, 'mb', quick ? 50 : 200) * MB
-    const bytesPerMs = (wholeFlag(flags, 'mb-per-second', 40) * MB) / 1_000
-    const blocks = Math.ceil(answerBytes / (2 * logBytes * LOGS_PER_BLOCK))
-    say(`${blocks} blocks with ${LOGS_PER_BLOCK} logs of ${logBytes / 1_000} KB`)
+  async run({ flags, quick, log }) {
+    const logBytes = integerFlag(flags, 'log-kb', 256) * 1_000
+    const responseBytes = integerFlag(flags, 'mb', quick ? 50 : 200) * MB
+    const bytesPerMs = (integerFlag(flags, 'mb-per-second', 40) * MB) / 1_000
+    const blocks = Math.ceil(responseBytes / (2 * logBytes * LOGS_PER_BLOCK))
+    log(`${blocks} blocks with ${LOGS_PER_BLOCK} logs of ${logBytes / 1_000} KB`)
     const dir = mkdtempSync(join(tmpdir(), 'drover-long-answer-'))
     let cluster: Cluster | undefined
     try {
@@ -75,26 +75,26 @@ async function startWithLogs(genesisFile: string, blocks: number, logBytes: numb
 
 async function untilServed(url: string, block: number): Promise<void> {
   await waitFor(`the gateway to serve block ${block}`, READY_MS, async () => {
-    const { body } = await ask(url, 'eth_getBlockByNumber', ['latest', false])
+    const { body } = await post(url, 'eth_getBlockByNumber', ['latest', false])
     const { result } = JSON.parse(await textOf(body)) as { result?: { number: string } }
     return Number(result?.number) === block ? true : undefined
   })
 }
 
-interface Asking {
+interface Download {
   readonly blocks: number
   readonly bytesPerMs: number
 }
 
-async function measure(cluster: Cluster, asking: Asking): Promise<BenchRow[]> {
+async function measure(cluster: Cluster, download: Download): Promise<BenchRow[]> {
   const { url } = cluster.gateway
   // Warm up the code path for large responses.
-  await textOf((await getLogs(url, 1, WARMING_BLOCKS)).body)
+  await textOf((await getLogs(url, 1, WARM_UP_BLOCKS)).body)
   await sleep(SETTLE_MS)
   // Growth during the first response that does not recur in the second is a one-time cost.
-  const first = await measureOne('first response', cluster, asking)
-  const second = await measureOne('second response', cluster, asking)
-  const expected = await hashInParts(url, asking.blocks)
+  const first = await measureOne('first response', cluster, download)
+  const second = await measureOne('second response', cluster, download)
+  const expected = await hashBlockByBlock(url, download.blocks)
   if (first.hash !== expected || second.hash !== expected)
     throw new Error('the large response differs from the logs requested block by block')
   return [...first.rows, ...second.rows]
@@ -103,7 +103,7 @@ async function measure(cluster: Cluster, asking: Asking): Promise<BenchRow[]> {
 async function measureOne(
   what: string,
   { gateway, replicas: [replica] }: Cluster,
-  { blocks, bytesPerMs }: Asking,
+  { blocks, bytesPerMs }: Download,
 ): Promise<{ readonly rows: BenchRow[]; readonly hash: string }> {
   const watched = [
     { server: 'gateway', memory: watchMemory(gateway.process.pid) },
@@ -121,7 +121,7 @@ async function measureOne(
 }
 
 /** Requests the same logs block by block, and returns their hash. */
-async function hashInParts(url: string, blocks: number): Promise<string> {
+async function hashBlockByBlock(url: string, blocks: number): Promise<string> {
   const hash = createHash('sha256')
   for (let number = 1; number <= blocks; number++) {
     const { body } = await getLogs(url, number, number)
@@ -133,10 +133,10 @@ async function hashInParts(url: string, blocks: number): Promise<string> {
 
 function getLogs(url: string, from: number, to: number): Promise<{ body: IncomingMessage }> {
   const hex = (number: number): string => `0x${number.toString(16)}`
-  return ask(url, 'eth_getLogs', [{ fromBlock: hex(from), toBlock: hex(to) }])
+  return post(url, 'eth_getLogs', [{ fromBlock: hex(from), toBlock: hex(to) }])
 }
 
-function ask(url: string, method: string, params: readonly unknown[]): Promise<{ body: IncomingMessage }> {
+function post(url: string, method: string, params: readonly unknown[]): Promise<{ body: IncomingMessage }> {
   const { promise, resolve, reject } = Promise.withResolvers<{ body: IncomingMessage }>()
   const headers = { 'content-type': 'application/json' }
   request(url, { method: 'POST', headers }, (body) => resolve({ body }))

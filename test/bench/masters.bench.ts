@@ -20,13 +20,13 @@ import { resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchOptions, BenchRow } from './bench.ts'
 import { type FeedKind, feedsOf, openFeedWatch, startKafka } from './publish-feed.ts'
 
-const WARMING = 10
+const WARM_UP_BLOCKS = 10
 const BLOCK_MS = 250
-const SERVES_MS = 60_000
+const READY_MS = 60_000
 const READ_BYTES = 8_000_000
 
 export const bench: Bench = {
@@ -37,15 +37,15 @@ export const bench: Bench = {
     const { quick, flags } = options
     const feeds = feedsOf(options)
     const sizes: Sizes = {
-      transactions: wholeFlag(flags, 'transactions', 100),
-      blocks: wholeFlag(flags, 'blocks', quick ? 30 : 200),
-      kills: wholeFlag(flags, 'kills', quick ? 2 : 8),
+      transactions: integerFlag(flags, 'transactions', 100),
+      blocks: integerFlag(flags, 'blocks', quick ? 30 : 200),
+      kills: integerFlag(flags, 'kills', quick ? 2 : 8),
     }
     const missing = needs('anvil').skip
-    if (missing !== undefined) options.say(`skipped: ${missing}`)
+    if (missing !== undefined) options.log(`skipped: ${missing}`)
     if (missing !== undefined) return { rows: [] }
     const rows: BenchRow[] = []
-    for (const feed of feeds) rows.push(await measure(feed, sizes, options.say))
+    for (const feed of feeds) rows.push(await measure(feed, sizes, options.log))
     return { rows }
   },
 }
@@ -59,7 +59,7 @@ interface Sizes {
 async function measure(
   feed: FeedKind,
   { transactions, blocks, kills }: Sizes,
-  say: BenchOptions['say'],
+  logProgress: BenchOptions['log'],
 ): Promise<BenchRow> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-masters-'))
   const genesisFile = join(dir, 'genesis.json')
@@ -86,50 +86,54 @@ async function measure(
       return (await watch.next()).atMs - startMs
     }
     const fill = (): Promise<unknown> => fillBlock(anvil, transactions)
-    const quiet: number[] = []
+    const normalMs: number[] = []
     let from = 0
-    for (let i = 0; i < WARMING + blocks; i++) {
+    for (let i = 0; i < WARM_UP_BLOCKS + blocks; i++) {
       await fill()
-      if (i === WARMING) from = (await log.bounds()).next
+      if (i === WARM_UP_BLOCKS) from = (await log.bounds()).next
       const ms = await publish()
-      if (i >= WARMING) quiet.push(ms)
+      if (i >= WARM_UP_BLOCKS) normalMs.push(ms)
       await sleep(BLOCK_MS)
     }
     const { first, all } = await frameBytes(log, from)
     const readBackMs = await Promise.all(cluster.operators.map(readBackP99Ms))
 
-    const late: number[] = []
+    const failoverMs: number[] = []
     for (let kill = 0; kill < kills; kill++) {
       const leader = cluster.masters[await leaderOf(cluster)]
-      say(`${feed}: killing the leader, round ${kill + 1}`)
+      logProgress(`${feed}: killing the leader, round ${kill + 1}`)
       await fill()
       await leader?.kill('SIGKILL')
-      late.push(await publish())
+      failoverMs.push(await publish())
       await leader?.start()
-      await waitFor('both masters to have a rank', SERVES_MS, async () =>
+      await waitFor('both masters to have a rank', READY_MS, async () =>
         (await ranksOf(cluster)).toSorted((a, b) => a - b).join() === '0,1' ? true : undefined,
       )
     }
     return {
-      ...{ what: 'two healthy masters, then the leader killed', server: feed, blocks: quiet.length },
+      ...{ what: 'two healthy masters, then the leader killed', server: feed, blocks: normalMs.length },
       frame_bytes: all,
       twice_percent: Math.round((10_000 * (all - first)) / all) / 100,
       read_back_p99_ms: Math.round(Math.max(...readBackMs) * 100) / 100,
-      ...{ published_p50_ms: at(quiet, 0.5), published_p99_ms: at(quiet, 0.99) },
-      ...{ kills: late.length, killed_p50_ms: at(late, 0.5), killed_worst_ms: at(late, 1) },
+      ...{ published_p50_ms: percentile(normalMs, 0.5), published_p99_ms: percentile(normalMs, 0.99) },
+      ...{
+        kills: failoverMs.length,
+        killed_p50_ms: percentile(failoverMs, 0.5),
+        killed_worst_ms: percentile(failoverMs, 1),
+      },
     }
   } finally {
     for (const stop of stops.toReversed()) await stop()
   }
 }
 
-function at(times: readonly number[], part: number): number {
+function percentile(times: readonly number[], part: number): number {
   return Math.round((times.toSorted((a, b) => a - b)[Math.ceil(part * times.length) - 1] ?? 0) * 10) / 10
 }
 
 /** Counts frame bytes from a position on: in total, and from the producer that completed each frame first. */
 async function frameBytes(log: RecordLog, from: number): Promise<{ first: number; all: number }> {
-  const wholeBy = new Map<string, string>()
+  const completedBy = new Map<string, string>()
   const bytesOf = new Map<string, number>()
   const { next } = await log.bounds()
   for (let position = from; position < next; ) {
@@ -139,12 +143,13 @@ async function frameBytes(log: RecordLog, from: number): Promise<{ first: number
       if (body.kind !== 'framePart') continue
       const key = `${body.block.hash} ${producer}`
       bytesOf.set(key, (bytesOf.get(key) ?? 0) + body.bytes.length)
-      if (body.index === body.count - 1 && !wholeBy.has(body.block.hash)) wholeBy.set(body.block.hash, key)
+      if (body.index === body.count - 1 && !completedBy.has(body.block.hash))
+        completedBy.set(body.block.hash, key)
     }
   }
   const sum = (keys: Iterable<string>): number =>
     [...keys].reduce((all, key) => all + (bytesOf.get(key) ?? 0), 0)
-  return { first: sum(wholeBy.values()), all: sum(bytesOf.keys()) }
+  return { first: sum(completedBy.values()), all: sum(bytesOf.keys()) }
 }
 
 async function metricOf(url: string, name: string): Promise<number | undefined> {
@@ -160,9 +165,9 @@ const ranksOf = ({ operators }: Cluster): Promise<number[]> =>
   Promise.all(operators.map(async (url) => (await metricOf(url, 'drover_master_rank')) ?? -1))
 
 async function leaderOf(cluster: Cluster): Promise<number> {
-  return waitFor('a leader', SERVES_MS, async () => {
-    const place = (await ranksOf(cluster)).indexOf(0)
-    return place === -1 ? undefined : place
+  return waitFor('a leader', READY_MS, async () => {
+    const index = (await ranksOf(cluster)).indexOf(0)
+    return index === -1 ? undefined : index
   })
 }
 

@@ -12,10 +12,10 @@ let canPin: boolean | undefined
 
 /** Runs a script in a new Node process with an IPC channel, pinned to `core` unless `taskset` is missing. */
 export function spawnNode(script: string, args: readonly string[], core: number): ChildProcess {
-  const words = ['--disable-warning=ExperimentalWarning', script, ...args]
+  const nodeArgs = ['--disable-warning=ExperimentalWarning', script, ...args]
   const [command, all] = canTaskset(core)
-    ? ['taskset', ['-c', String(core), process.execPath, ...words]]
-    : [process.execPath, words]
+    ? ['taskset', ['-c', String(core), process.execPath, ...nodeArgs]]
+    : [process.execPath, nodeArgs]
   return spawn(command, all, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
 }
 
@@ -51,7 +51,7 @@ export function pin(pid: number, core: number): void {
 }
 
 /** Sends SIGTERM to a child process, and waits for it to exit. */
-export async function endProcess(child: ChildProcess): Promise<void> {
+export async function stopProcess(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return
   const { promise, resolve } = Promise.withResolvers<void>()
   child.once('exit', () => resolve())
@@ -66,11 +66,11 @@ export async function endProcess(child: ChildProcess): Promise<void> {
  */
 export function nextMessage<T>(child: ChildProcess): Promise<T> {
   const { promise, resolve, reject } = Promise.withResolvers<T>()
-  const ended = (code: number | null, signal: string | null): void =>
+  const onExit = (code: number | null, signal: string | null): void =>
     reject(new Error(`${child.spawnargs.join(' ')} exited (${signal ?? code})`))
-  child.once('exit', ended)
+  child.once('exit', onExit)
   child.once('message', (message) => {
-    child.off('exit', ended)
+    child.off('exit', onExit)
     resolve(message as T)
   })
   return promise

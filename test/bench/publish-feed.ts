@@ -11,7 +11,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { wordFlag } from '#tools/flags.ts'
+import { choiceFlag } from '#tools/flags.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { BenchOptions } from './bench.ts'
 
@@ -21,12 +21,12 @@ export const FEEDS = ['embedded', 'kafka'] as const
 export type FeedKind = (typeof FEEDS)[number]
 
 /** Lists the selected feeds that are available here. --feed selects one, and --quick the embedded one. */
-export function feedsOf({ flags, quick, say }: BenchOptions): readonly FeedKind[] {
-  const wanted = wordFlag(flags, 'feed', FEEDS) ?? (quick ? 'embedded' : undefined)
+export function feedsOf({ flags, quick, log }: BenchOptions): readonly FeedKind[] {
+  const wanted = choiceFlag(flags, 'feed', FEEDS) ?? (quick ? 'embedded' : undefined)
   const chosen = FEEDS.filter((feed) => (wanted ?? feed) === feed)
   const missing = needs('kafka').skip
   if (missing === undefined || !chosen.includes('kafka')) return chosen
-  say(`skipped: ${missing}`)
+  log(`skipped: ${missing}`)
   return chosen.filter((feed) => feed !== 'kafka')
 }
 

@@ -19,7 +19,7 @@ import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchOptions, BenchRow } from './bench.ts'
 import {
   type FeedKind,
@@ -32,17 +32,17 @@ import {
 import { openHeadProbe } from './publish-probe.ts'
 
 /** Warm-up blocks, which open connections and compile code. */
-const WARMING = 10
+const WARM_UP_BLOCKS = 10
 /** Pause between two blocks, so that they do not queue. */
 const PAUSE_MS = 30
 
-interface Shape {
+interface ClusterSize {
   readonly masters: number
   readonly replicas: number
 }
-const SMALLEST: Shape = { masters: 1, replicas: 1 }
-const LARGEST: Shape = { masters: 2, replicas: 4 }
-const BETWEEN: readonly Shape[] = [
+const SMALLEST: ClusterSize = { masters: 1, replicas: 1 }
+const LARGEST: ClusterSize = { masters: 2, replicas: 4 }
+const BETWEEN: readonly ClusterSize[] = [
   { masters: 2, replicas: 1 },
   { masters: 1, replicas: 4 },
 ]
@@ -54,20 +54,20 @@ export const bench: Bench = {
   async run(options) {
     const missing = needs('anvil').skip
     if (missing !== undefined) {
-      options.say(`skipped: ${missing}`)
+      options.log(`skipped: ${missing}`)
       return { rows: [] }
     }
     const { masters, replicas } = options.flags
     const chosen = {
-      masters: wholeFlag(options.flags, 'masters', 1),
-      replicas: wholeFlag(options.flags, 'replicas', 1),
+      masters: integerFlag(options.flags, 'masters', 1),
+      replicas: integerFlag(options.flags, 'replicas', 1),
     }
     const all = [SMALLEST, ...(options.quick ? [] : BETWEEN), LARGEST]
     const shapes = masters === undefined && replicas === undefined ? all : [chosen]
     const rows: BenchRow[] = []
     for (const feed of feedsOf(options)) {
       for (const shape of shapes) {
-        options.say(`${feed}: ${shape.masters} masters, ${shape.replicas} replicas`)
+        options.log(`${feed}: ${shape.masters} masters, ${shape.replicas} replicas`)
         rows.push(...(await measure(feed, shape, options)))
       }
     }
@@ -75,9 +75,13 @@ export const bench: Bench = {
   },
 }
 
-async function measure(kind: FeedKind, shape: Shape, { quick, flags }: BenchOptions): Promise<BenchRow[]> {
-  const blocks = wholeFlag(flags, 'blocks', quick ? 50 : 400)
-  const transactions = wholeFlag(flags, 'transactions', 100)
+async function measure(
+  kind: FeedKind,
+  shape: ClusterSize,
+  { quick, flags }: BenchOptions,
+): Promise<BenchRow[]> {
+  const blocks = integerFlag(flags, 'blocks', quick ? 50 : 400)
+  const transactions = integerFlag(flags, 'transactions', 100)
   const dir = mkdtempSync(join(tmpdir(), 'drover-publish-'))
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
@@ -101,7 +105,7 @@ async function measure(kind: FeedKind, shape: Shape, { quick, flags }: BenchOpti
 
     const times = new Map<string, number[]>()
     const note = (what: string, ms: number): void => void times.set(what, [...(times.get(what) ?? []), ms])
-    for (let i = 0; i < WARMING + blocks; i++) {
+    for (let i = 0; i < WARM_UP_BLOCKS + blocks; i++) {
       await fill(anvil, transactions)
       const minedMs = performance.now()
       await anvil.mine()
@@ -109,7 +113,7 @@ async function measure(kind: FeedKind, shape: Shape, { quick, flags }: BenchOpti
       const servedMs = await Promise.all(probes.map((probe) => probe.reached(number)))
       const bareMs = await bare.appendAndTail(records)
       await sleep(PAUSE_MS)
-      if (i < WARMING) continue
+      if (i < WARM_UP_BLOCKS) continue
       note('mined → published/master', atMs - minedMs)
       note('published → served/replica', Math.max(...servedMs.slice(1)) - atMs)
       note('published → served/gateway', (servedMs[0] as number) - atMs)
@@ -137,7 +141,11 @@ async function fill(anvil: Anvil, transactions: number): Promise<void> {
   )
 }
 
-function rowOf(key: string, times: readonly number[], shape: Shape & { readonly feed: FeedKind }): BenchRow {
+function rowOf(
+  key: string,
+  times: readonly number[],
+  shape: ClusterSize & { readonly feed: FeedKind },
+): BenchRow {
   const [what = '', server = ''] = key.split('/')
   const ascending = times.toSorted((a, b) => a - b)
   const at = (part: number): number => {

@@ -17,17 +17,17 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { endProcess, nextMessage, pin, spawnNode } from './pinned-process.ts'
+import { stopProcess, nextMessage, pin, spawnNode } from './pinned-process.ts'
 
 const HTTP_ENTRY = join(import.meta.dirname, 'http-process.ts')
 const CATCH_UP_MS = 30_000
 /** The CPU core that all servers are pinned to. The load generator uses another one. */
-const CORE = 0
+const SERVER_CORE = 0
 const ACCOUNTS = 1_000
 export const TRANSFERS = 200
 export const FEW_TRANSFERS = 10
 /** The name of the replica whose cache of encoded results is disabled. */
-export const NOTHING_KEPT = 'replica (no cache)'
+export const UNCACHED_REPLICA = 'replica (no cache)'
 
 export interface ReadsServer {
   readonly server: string
@@ -54,7 +54,7 @@ export interface ReadsChain {
   readonly transactions: readonly Hex[]
 }
 
-interface Script {
+interface ChainFixture {
   readonly alloc: Alloc
   readonly chain: Omit<ReadsChain, 'transactions'>
   /** Raw transactions, block by block. */
@@ -71,8 +71,8 @@ type Stops = (() => unknown)[]
  * @param otherCheckout the directory of another checkout of this project, whose cluster is measured too
  */
 export async function startServers(
-  say: (line: string) => void,
-  beside?: string,
+  log: (line: string) => void,
+  otherCheckout?: string,
 ): Promise<{
   readonly servers: readonly ReadsServer[]
   readonly chain: ReadsChain
@@ -80,48 +80,48 @@ export async function startServers(
   grow(transfers: number): Promise<void>
   stop(): Promise<void>
 }> {
-  const script = await writeScript()
+  const fixture = await buildFixture()
   const stops: Stops = []
   const stop = async (): Promise<void> => {
     for (const end of stops.toReversed()) await end()
   }
   try {
-    const geth = isThere('geth', say) ? await startGeth(script, stops) : undefined
-    const anvil = isThere('anvil', say) ? await startAnvil(script, stops) : undefined
+    const geth = isInstalled('geth', log) ? await startGeth(fixture, stops) : undefined
+    const anvil = isInstalled('anvil', log) ? await startAnvil(fixture, stops) : undefined
     const source = geth ?? anvil
     if (source === undefined)
       throw new Error('the cluster has no execution client to follow: install geth or anvil')
     const ours = await startOurs(source, stops)
-    if (beside !== undefined) ours.push(...(await startOther(beside, source, stops)))
-    await inStep(ours, source)
+    if (otherCheckout !== undefined) ours.push(...(await startOther(otherCheckout, source, stops)))
+    await waitUntilSynced(ours, source)
     const bare = await startBare(stops)
     const servers = [...ours, ...[geth, anvil].flatMap((peer) => (peer ? [peer.server] : [])), bare]
-    for (const { pids } of servers) for (const pid of pids) pin(pid, CORE)
+    for (const { pids } of servers) for (const pid of pids) pin(pid, SERVER_CORE)
     const full = (await result(source.url, 'eth_getBlockByNumber', [
-      toHex(script.chain.fullBlock),
+      toHex(fixture.chain.fullBlock),
       false,
     ])) as { transactions: Hex[] }
     if (full.transactions.length !== TRANSFERS)
       throw new Error('the full block does not contain all transfers')
     const grow = async (transfers: number): Promise<void> => {
-      const txs = await script.transfers(transfers)
+      const txs = await fixture.transfers(transfers)
       for (const peer of [anvil, geth]) await peer?.add(txs)
-      await inStep(ours, source)
+      await waitUntilSynced(ours, source)
     }
-    return { servers, grow, chain: { ...script.chain, transactions: full.transactions }, stop }
+    return { servers, grow, chain: { ...fixture.chain, transactions: full.transactions }, stop }
   } catch (error) {
     await stop()
     throw error
   }
 }
 
-function isThere(peer: 'geth' | 'anvil', say: (line: string) => void): boolean {
+function isInstalled(peer: 'geth' | 'anvil', log: (line: string) => void): boolean {
   const { skip } = needs(peer)
-  if (skip !== undefined) say(`skipping ${peer}: ${skip}`)
+  if (skip !== undefined) log(`skipping ${peer}: ${skip}`)
   return skip === undefined
 }
 
-async function writeScript(): Promise<Script> {
+async function buildFixture(): Promise<ChainFixture> {
   const wallet = new Wallet('reads')
   const accounts = Array.from({ length: ACCOUNTS }, (_, i) => numbered(0xac_0000 + i))
   const holders = accounts.slice(0, TRANSFERS)
@@ -165,10 +165,10 @@ interface Source {
   add(txs: readonly Hex[]): Promise<unknown>
 }
 
-async function startGeth(script: Script, stops: Stops): Promise<Source> {
-  const net = await Devnet.start({ alloc: script.alloc })
+async function startGeth(fixture: ChainFixture, stops: Stops): Promise<Source> {
+  const net = await Devnet.start({ alloc: fixture.alloc })
   stops.push(() => net.stop())
-  for (const txs of script.blocks) await net.produce({ txs })
+  for (const txs of fixture.blocks) await net.produce({ txs })
   const node = net.nodes[0] as NonNullable<(typeof net.nodes)[0]>
   return {
     server: { server: 'geth', port: node.ports.http, webSocket: node.webSocket, pids: [node.pid as number] },
@@ -181,7 +181,7 @@ async function startGeth(script: Script, stops: Stops): Promise<Source> {
  * Starts anvil with the same accounts and transactions. Its genesis lacks the system contracts that anvil
  * does not call.
  */
-async function startAnvil(script: Script, stops: Stops): Promise<Source> {
+async function startAnvil(fixture: ChainFixture, stops: Stops): Promise<Source> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-reads-'))
   stops.push(() => rmSync(dir, { recursive: true, force: true }))
   const genesisFile = join(dir, 'genesis.json')
@@ -189,7 +189,7 @@ async function startAnvil(script: Script, stops: Stops): Promise<Source> {
   const config = { ...genesis.config, chainId: DEVNET_CHAIN_ID }
   writeFileSync(
     genesisFile,
-    JSON.stringify({ ...genesis, config, alloc: { ...genesis.alloc, ...script.alloc } }),
+    JSON.stringify({ ...genesis, config, alloc: { ...genesis.alloc, ...fixture.alloc } }),
   )
   const anvil = await Anvil.start(genesisFile)
   stops.push(() => anvil.stop())
@@ -197,7 +197,7 @@ async function startAnvil(script: Script, stops: Stops): Promise<Source> {
     for (const raw of txs) await anvil.rpc('eth_sendRawTransaction', raw)
     await anvil.mine()
   }
-  for (const txs of script.blocks) await add(txs)
+  for (const txs of fixture.blocks) await add(txs)
   return {
     server: { server: 'anvil', port: anvil.port, pids: [anvil.pid as number] },
     ...{ url: anvil.http, webSocket: anvil.webSocket, genesisFile, add },
@@ -258,10 +258,14 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   )
   stops.push(() => bare.stop())
   await bare.start()
-  const front = await startGatewayGroup([cluster], { gateways: [UNCACHED.gatewayOptions] })
-  stops.push(front[Symbol.asyncDispose])
-  const pids = [front.gateways[0]?.pid, cluster.replicas[0]?.process.pid] as number[]
-  const granted = { server: 'gateway with leases', port: Number(new URL(front.urls[0] as string).port), pids }
+  const group = await startGatewayGroup([cluster], { gateways: [UNCACHED.gatewayOptions] })
+  stops.push(group[Symbol.asyncDispose])
+  const pids = [group.gateways[0]?.pid, cluster.replicas[0]?.process.pid] as number[]
+  const withLeases = {
+    server: 'gateway with leases',
+    port: Number(new URL(group.urls[0] as string).port),
+    pids,
+  }
   const cachePort = await freePort()
   const links = ['--replicas', `unix:${join(cluster.dir, 'r1.sock')}`]
   const caching = new DroverProcess('gateway', '--port', String(cachePort), ...links)
@@ -271,12 +275,12 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   return [
     ...serversOf(cluster),
     { server: 'gateway with cache', port: cachePort, pids: both },
-    granted,
-    { server: NOTHING_KEPT, port: barePort, pids: [bare.pid as number] },
+    withLeases,
+    { server: UNCACHED_REPLICA, port: barePort, pids: [bare.pid as number] },
   ]
 }
 
-async function inStep(servers: readonly ReadsServer[], source: Source): Promise<void> {
+async function waitUntilSynced(servers: readonly ReadsServer[], source: Source): Promise<void> {
   const wanted = await result(source.url, 'eth_blockNumber')
   for (const { server, port } of servers)
     await waitFor(`${server} at block ${String(wanted)}`, CATCH_UP_MS, async () =>
@@ -285,8 +289,8 @@ async function inStep(servers: readonly ReadsServer[], source: Source): Promise<
 }
 
 async function startBare(stops: Stops): Promise<ReadsServer> {
-  const child = spawnNode(HTTP_ENTRY, ['node:http'], CORE)
-  stops.push(() => endProcess(child))
+  const child = spawnNode(HTTP_ENTRY, ['node:http'], SERVER_CORE)
+  stops.push(() => stopProcess(child))
   const { port } = await nextMessage<{ port: number }>(child)
   return { server: 'node:http', port, pids: [child.pid as number] }
 }

@@ -24,11 +24,11 @@ export async function usPerNotification(
   grow: (logs: number) => Promise<void>,
 ): Promise<number> {
   const used = (): number => pids.reduce((sum, pid) => sum + cpuSeconds(pid), 0)
-  let heard = 0
+  let received = 0
   const secondsOfBlock = async (notifications: number): Promise<number> => {
     const before = used()
     await grow(LOGS)
-    await waitFor(`${notifications} notifications`, WAIT_MS, () => heard >= notifications || undefined)
+    await waitFor(`${notifications} notifications`, WAIT_MS, () => received >= notifications || undefined)
     return used() - before
   }
   const alone = await secondsOfBlock(0)
@@ -41,7 +41,7 @@ export async function usPerNotification(
       socket.send(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params }))
       await once(socket, 'message')
     }
-    socket.on('message', () => heard++)
+    socket.on('message', () => received++)
   }
   return (((await secondsOfBlock(NOTIFICATIONS)) - alone) * 1e6) / NOTIFICATIONS
 }

@@ -3,12 +3,12 @@
  * all servers in turn, with the load generator on another CPU core.
  */
 import { callData } from '#test/e2e/geth/wallet.ts'
-import { numberFlag, wholeFlag } from '#tools/flags.ts'
+import { numberFlag, integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { type LoadGenerator, measure, median, startLoad } from './load.ts'
 import {
   FEW_TRANSFERS,
-  NOTHING_KEPT,
+  UNCACHED_REPLICA,
   type ReadsChain,
   type ReadsServer,
   startServers,
@@ -44,7 +44,7 @@ interface Case {
   readonly bodies: readonly string[]
   readonly connections?: readonly number[]
   /** Replicas cache these results, so a replica without a cache is measured too. */
-  readonly isKept?: true
+  readonly isCached?: true
   /** The number of items in one request, for rows that report the cost per item. */
   readonly parts?: { readonly count: number; readonly figure: 'usPerLog' }
 }
@@ -61,33 +61,32 @@ export const bench: Bench = {
   name: 'reads',
   summary: 'CPU µs per request: replica, gateway, geth, anvil, and a bare node:http with a constant response',
   flags: ['seconds', 'rounds', 'servers', 'only', 'beside'],
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     const secondsEach = numberFlag(flags, 'seconds', quick ? 0.1 : 1)
-    const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 5)
-    const { servers: all, chain, grow, stop } = await startServers(say, flags['beside'])
+    const rounds = integerFlag(flags, 'rounds', quick ? 1 : 5)
+    const { servers: all, chain, grow, stop } = await startServers(log, flags['beside'])
     const wanted = flags['servers']?.split(',')
     const servers = all.filter(({ server }) => wanted?.includes(server) ?? true)
     const load = startLoad({ core: 1 })
     try {
       const isWanted = ({ what }: Case): boolean =>
         (flags['only'] ?? '').split(',').some((text) => what.includes(text))
-      const cases = [...casesOf(chain), ...runsOf(chain)].filter(isWanted)
+      const cases = [...casesOf(chain), ...executionCases(chain)].filter(isWanted)
       const cells = cases.flatMap((what) =>
         (what.connections ?? CONNECTIONS).flatMap((connections) =>
           servers
-            .filter(({ server }) => what.isKept === true || server !== NOTHING_KEPT)
+            .filter(({ server }) => what.isCached === true || server !== UNCACHED_REPLICA)
             .map((server): Cell => ({ what, server, connections, us: [], perSecond: [] })),
         ),
       )
       for (const server of servers)
-        if (isCompiledMeanwhile(server))
-          await warm(load, server, cases, quick ? WARM_SECONDS.quick : WARM_SECONDS.full)
+        if (hasJit(server)) await warm(load, server, cases, quick ? WARM_SECONDS.quick : WARM_SECONDS.full)
       for (let round = 1; round <= rounds; round++) {
-        for (const cell of cells) await measureOnce(load, cell, secondsEach, say)
-        say(`round ${round} of ${rounds}`)
+        for (const cell of cells) await measureOnce(load, cell, secondsEach, log)
+        log(`round ${round} of ${rounds}`)
       }
       // Last, because it adds blocks.
-      if (isWanted(NOTIFICATION)) cells.push(...(await notified(servers, rounds, grow)))
+      if (isWanted(NOTIFICATION)) cells.push(...(await measureNotifications(servers, rounds, grow)))
       return { rows: cells.map((cell) => rowOf(cell, cells)) }
     } finally {
       await load.close()
@@ -96,13 +95,15 @@ export const bench: Bench = {
   },
 }
 
-async function notified(
+async function measureNotifications(
   servers: readonly ReadsServer[],
   rounds: number,
   grow: (logs: number) => Promise<void>,
 ): Promise<Cell[]> {
   const cells = servers
-    .filter(({ server }) => server !== NOTHING_KEPT && server !== 'node:http' && !server.startsWith('other'))
+    .filter(
+      ({ server }) => server !== UNCACHED_REPLICA && server !== 'node:http' && !server.startsWith('other'),
+    )
     .map((server): Cell => ({ what: NOTIFICATION, server, connections: SUBSCRIBERS, us: [], perSecond: [] }))
   for (let round = 1; round <= rounds; round++)
     for (const { server, us } of cells) us.push(await usPerNotification(server, grow))
@@ -112,7 +113,7 @@ async function notified(
 /**
  * Checks whether a server has a JIT compiler and needs a warm-up. geth and anvil are compiled ahead of time.
  */
-function isCompiledMeanwhile({ server }: ReadsServer): boolean {
+function hasJit({ server }: ReadsServer): boolean {
   return server !== 'geth' && server !== 'anvil'
 }
 
@@ -122,9 +123,9 @@ async function warm(
   cases: readonly Case[],
   seconds: number,
 ): Promise<void> {
-  for (const { bodies, isKept, connections } of cases) {
+  for (const { bodies, isCached, connections } of cases) {
     const until = { seconds: seconds * (connections === HEAVY_CONNECTIONS ? HEAVY_WARM_FACTOR : 1) }
-    if (isKept === true || server !== NOTHING_KEPT)
+    if (isCached === true || server !== UNCACHED_REPLICA)
       await load.run({ host: '127.0.0.1', port, connections: 8, bodies, until })
   }
 }
@@ -134,21 +135,21 @@ async function measureOnce(
   load: LoadGenerator,
   cell: Cell,
   seconds: number,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<void> {
   const { server, what, connections } = cell
-  const order = { host: '127.0.0.1', port: server.port, connections, bodies: what.bodies, until: { seconds } }
+  const spec = { host: '127.0.0.1', port: server.port, connections, bodies: what.bodies, until: { seconds } }
   try {
     if ((cell.us[0] ?? 0) > SLOW_US) return
     const probe =
       cell.us.length === 0 && server.server === 'anvil'
-        ? await measure(load, { ...order, connections: 1, until: { requests: 1 } }, server.pids)
+        ? await measure(load, { ...spec, connections: 1, until: { requests: 1 } }, server.pids)
         : undefined
-    const report = probe !== undefined && probe.us > SLOW_US ? probe : await measure(load, order, server.pids)
+    const report = probe !== undefined && probe.us > SLOW_US ? probe : await measure(load, spec, server.pids)
     cell.us.push(report.us)
     cell.perSecond.push(report.requests / report.seconds)
   } catch (error) {
-    say(`${what.what} at ${server.server}, ${connections} connections: ${String(error).slice(0, 200)}`)
+    log(`${what.what} at ${server.server}, ${connections} connections: ${String(error).slice(0, 200)}`)
   }
 }
 
@@ -157,10 +158,10 @@ function rowOf({ what, server, connections, us, perSecond }: Cell, all: readonly
   const of = { what: what.what, server: server.server, connections }
   if (us.length === 0) return of
   const times = (peer: string, ratio = ratioByRounds): number | undefined => {
-    const beside = all.find(
+    const baseline = all.find(
       (cell) => cell.what === what && cell.connections === connections && cell.server.server === peer,
     )
-    return beside === undefined || beside.us.length === 0 ? undefined : ratio(us, beside.us)
+    return baseline === undefined || baseline.us.length === 0 ? undefined : ratio(us, baseline.us)
   }
   return {
     ...of,
@@ -233,17 +234,17 @@ function casesOf(chain: ReadsChain): Case[] {
     {
       what: `block with ${TRANSFERS} transactions`,
       bodies: many((i) => call(i, 'eth_getBlockByNumber', [number(chain.fullBlock), true])),
-      isKept: true,
+      isCached: true,
     },
     {
       what: 'eth_getTransactionReceipt',
       bodies: many((i) => call(i, 'eth_getTransactionReceipt', [pick(chain.transactions, i)])),
-      isKept: true,
+      isCached: true,
     },
     {
       what: 'eth_feeHistory of all blocks',
       bodies: many((i) => call(i, 'eth_feeHistory', ['0x400', 'latest', [10, 50, 90]])),
-      isKept: true,
+      isCached: true,
     },
     logsCase(
       FEW_TRANSFERS,
@@ -257,7 +258,7 @@ function casesOf(chain: ReadsChain): Case[] {
 }
 
 /** Builds the cases that execute transactions: traces, simulations and access lists. */
-function runsOf({ owner, token, holders, fullBlock, transactions }: ReadsChain): Case[] {
+function executionCases({ owner, token, holders, fullBlock, transactions }: ReadsChain): Case[] {
   const transfer = (i: number) => ({
     ...{ from: owner, to: token, gas: '0x186a0' },
     input: callData('Token', 'transfer', [holders[i % holders.length], BigInt(i + 1)]),

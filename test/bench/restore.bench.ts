@@ -14,7 +14,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { feedOpener } from '#cli/shared/feed.ts'
-import { openOwnChunks } from '#cli/snapshot/support/places.ts'
+import { openLocalChunks } from '#cli/snapshot/support/places.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -32,7 +32,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { createBlocks } from './m1/blocks.ts'
 import { CHAIN_ID, genesis } from './m1/preload.ts'
@@ -41,7 +41,7 @@ import { createWorld } from './m1/world.ts'
 
 const OWNER = new Uint8Array(20).fill(7)
 const FILLER_BYTES = 10_000
-const LOOKS_MAX = 20_000
+const POLLS_MAX = 20_000
 const FORKS = 'homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london'
 
 export const bench: Bench = {
@@ -51,7 +51,7 @@ export const bench: Bench = {
   // The snapshot contains `blocks` blocks, and `behind` more follow it. `keep` names a directory whose
   // snapshot later runs reuse.
   flags: ['megabytes', 'blocks', 'behind', 'keep'],
-  async run({ quick, flags, say }) {
+  async run({ quick, flags, log }) {
     await using stack = new AsyncDisposableStack()
     const dir = flags['keep'] ?? mkdtempSync(join(tmpdir(), 'drover-bench-'))
     if (flags['keep'] === undefined) stack.defer(() => rmSync(dir, { recursive: true }))
@@ -61,22 +61,22 @@ export const bench: Bench = {
     await stack.adopt(host, (one) => one.stop()).start()
     const feed = await feedOpener(feedIn(dir), NO_SECURITY, { chainId: CHAIN_ID, mayCreate: false })()
     if (!existsSync(join(folder, 'manifests'))) {
-      const grow = await beginFeed(feed)
-      await grow(wholeFlag(flags, 'blocks', quick ? 30 : 300))
-      await writeSnapshot(dir, wholeFlag(flags, 'megabytes', quick ? 200 : 10_000))
-      await grow(wholeFlag(flags, 'behind', 64))
-      say('created the snapshot')
+      const grow = await initialiseFeed(feed)
+      await grow(integerFlag(flags, 'blocks', quick ? 30 : 300))
+      await writeSnapshot(dir, integerFlag(flags, 'megabytes', quick ? 200 : 10_000))
+      await grow(integerFlag(flags, 'behind', 64))
+      log('created the snapshot')
     }
     await appendHeartbeat(feed).then(() => feed.close())
     const rows: BenchRow[] = []
     // The replica that restores from the directory then serves as the peer of the second one.
-    for (const [what, place] of Object.entries({
+    for (const [what, location] of Object.entries({
       folder,
       peer: `peer:unix:${join(dir, 'from-folder.link')}`,
     })) {
-      const replica = stack.use(await replicaIn(dir, `from-${what}`, '--snapshots', place))
-      rows.push(await restore(dir, { what, replica }, say))
-      say(JSON.stringify(rows.at(-1)))
+      const replica = stack.use(await replicaIn(dir, `from-${what}`, '--snapshots', location))
+      rows.push(await restore(dir, { what, replica }, log))
+      log(JSON.stringify(rows.at(-1)))
     }
     const startedMs = performance.now()
     execFileSync('sh', ['-c', 'cp -r --reflink=never snapshot plain && sync -f plain'], { cwd: dir })
@@ -91,22 +91,22 @@ const feedIn = (dir: string): string => `unix:${join(dir, 'feed.link')}`
 async function restore(
   dir: string,
   { what, replica }: { readonly what: string; readonly replica: Awaited<ReturnType<typeof replicaIn>> },
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<BenchRow> {
-  const [{ block }] = (await openOwnChunks({ dataPath: dir }).list('manifests')).found as [Manifest]
+  const [{ block }] = (await openLocalChunks({ dataPath: dir }).list('manifests')).found as [Manifest]
   const { url, process, secondsUntil } = replica
-  const isRightAt = (at: string): Promise<boolean> =>
+  const isCorrectAt = (at: string): Promise<boolean> =>
     result(url, 'eth_getBalance', [toHex(OWNER), at]).then(
       (balance) => balance === '0x2a',
       () => false,
     )
   const [first, head, chunks, blocks] = await Promise.all([
     // The state of the snapshot's block is pruned once it leaves the state history window.
-    secondsUntil(async () => (await isRightAt(block.hash)) || isRightAt('latest')).then((seconds) => {
-      say(`${what}: first response after ${seconds.toFixed(1)} s`)
+    secondsUntil(async () => (await isCorrectAt(block.hash)) || isCorrectAt('latest')).then((seconds) => {
+      log(`${what}: first response after ${seconds.toFixed(1)} s`)
       return seconds
     }),
-    secondsUntil(() => isRightAt('latest')),
+    secondsUntil(() => isCorrectAt('latest')),
     secondsUntil(async () => process.log.includes('downloaded all chunks')),
     secondsUntil(() => result(url, 'eth_getBlockTransactionCountByNumber', ['0x1'])),
   ])
@@ -142,9 +142,9 @@ async function replicaIn(dir: string, id: string, ...more: readonly string[]) {
   await process.start()
   return {
     ...{ process, data, url: `http://127.0.0.1:${port}` },
-    async secondsUntil(isSo: () => Promise<unknown>): Promise<number> {
-      for (let i = 0; i < LOOKS_MAX && process.isRunning; i++, await sleep(100))
-        if (await isSo().catch(() => false)) return (performance.now() - startedMs) / 1_000
+    async secondsUntil(condition: () => Promise<unknown>): Promise<number> {
+      for (let i = 0; i < POLLS_MAX && process.isRunning; i++, await sleep(100))
+        if (await condition().catch(() => false)) return (performance.now() - startedMs) / 1_000
       throw new Error(process.log)
     },
     [Symbol.asyncDispose]: () => process.kill('SIGKILL').then(() => rmSync(data, { recursive: true })),
@@ -152,7 +152,7 @@ async function replicaIn(dir: string, id: string, ...more: readonly string[]) {
 }
 
 /** Writes the generation record of a new feed, and returns a function that appends blocks. */
-async function beginFeed(feed: RecordLog): Promise<(blocks: number) => Promise<void>> {
+async function initialiseFeed(feed: RecordLog): Promise<(blocks: number) => Promise<void>> {
   const { header } = genesis
   const forks = Object.fromEntries(FORKS.split(' ').map((fork) => [`${fork}Block`, 0]))
   const chainConfig = JSON.stringify({
@@ -204,7 +204,7 @@ async function writeSnapshot(dir: string, megabytes: number): Promise<void> {
   await using replica = await replicaIn(dir, 'replica')
   await replica.secondsUntil(async () => (await fetch(`${replica.url}/ready`)).ok)
   const kv = openLmdb({ path: join(replica.data, 'store'), mode: 'reader', durable: false })
-  const [store, repository] = [openStore(kv, { compress: createZstd() }), openOwnChunks({ dataPath: dir })]
+  const [store, repository] = [openStore(kv, { compress: createZstd() }), openLocalChunks({ dataPath: dir })]
   const point = inSnapshot(store, (view) => view.joinPoint()) as JoinPoint
   const owner = {
     key: keccak256(OWNER),

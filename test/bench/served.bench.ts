@@ -21,25 +21,25 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { refuse, wholeFlag } from '#tools/flags.ts'
-import { bars } from './bars.ts'
+import { exitWithError, integerFlag } from '#tools/flags.ts'
+import { drawBars } from './bars.ts'
 import type { Bench, BenchOptions, BenchRow } from './bench.ts'
 import { M1, type Profile } from './m1/blocks.ts'
 import { generateFeed } from './m1/generated-feed.ts'
 import { type FeedKind, FEEDS, startKafka } from './publish-feed.ts'
 
 /** Minimum number of warm-up blocks, which open connections and compile code. */
-const WARMING_BLOCKS_MIN = 3
-const WARMING_MS = 8_000
+const WARM_UP_BLOCKS_MIN = 3
+const WARM_UP_MS = 8_000
 /** Block time during the warm-up. */
-const WARMING_BLOCK_MS = 250
+const WARM_UP_BLOCK_MS = 250
 /**
  * If the machine or the generator is too slow for the block time, the measurement ends after this multiple of
  * the planned time.
  */
 const LATE_MAX = 1.2
 /** Attempts per block, for a server that responds that it does not have the block yet. */
-const ASKS_MAX = 60
+const ATTEMPTS_MAX = 60
 const READY_MS = 60_000
 
 /** A profile with mainnet's ratio of writes, accounts and logs to transactions. */
@@ -55,7 +55,7 @@ interface Pace {
   readonly replicas: readonly number[]
 }
 
-interface Shape {
+interface BenchCase {
   readonly feed: FeedKind
   readonly profile: ProfileName
   readonly replicas: number
@@ -93,7 +93,7 @@ export const bench: Bench = {
     for (const shape of shapesOf(options)) {
       let row = kept.find(({ what, server }) => what === whatOf(shape) && server === serverOf(shape))
       if (row === undefined) {
-        options.say(`${whatOf(shape)}, ${serverOf(shape)} replicas: ${shape.blocks} blocks`)
+        options.log(`${whatOf(shape)}, ${serverOf(shape)} replicas: ${shape.blocks} blocks`)
         row = await measure(shape)
         if (keep !== undefined) appendFileSync(keep, `${JSON.stringify(row)}\n`)
       }
@@ -104,13 +104,13 @@ export const bench: Bench = {
       p50: Number(row['p50_ms']),
       p99: Number(row['p99_ms']),
     }))
-    options.say(bars(drawn, 'ms'))
+    options.log(drawBars(drawn, 'ms'))
     return { rows }
   },
 }
 
-const whatOf = ({ profile, blockMs }: Shape): string => `${profile} every ${blockMs} ms`
-const serverOf = ({ feed, replicas }: Shape): string => `${feed}, ${replicas}`
+const whatOf = ({ profile, blockMs }: BenchCase): string => `${profile} every ${blockMs} ms`
+const serverOf = ({ feed, replicas }: BenchCase): string => `${feed}, ${replicas}`
 
 function rowsIn(file: string): BenchRow[] {
   return readFileSync(file, 'utf8')
@@ -119,26 +119,26 @@ function rowsIn(file: string): BenchRow[] {
     .map((line) => JSON.parse(line) as BenchRow)
 }
 
-function shapesOf({ flags: given, quick, say }: BenchOptions): readonly Shape[] {
+function shapesOf({ flags: given, quick, log }: BenchOptions): readonly BenchCase[] {
   const flags = quick ? { ...QUICK, ...given } : given
   const numbers = (name: string): number[] | undefined =>
-    flags[name]?.split(',').map((each) => wholeFlag({ [name]: each }, name, 1))
+    flags[name]?.split(',').map((each) => integerFlag({ [name]: each }, name, 1))
   const paces = (name: ProfileName): readonly Pace[] => {
-    const usual = PROFILES[name].paces
-    return numbers('block-ms')?.map((blockMs) => ({ ...usual[0], blockMs })) ?? usual
+    const defaults = PROFILES[name].paces
+    return numbers('block-ms')?.map((blockMs) => ({ ...defaults[0], blockMs })) ?? defaults
   }
   const blocksAt = (blockMs: number): number =>
     blockMs >= SLOW.blockMs ? SLOW_BLOCKS : Math.min(BLOCKS_MAX, Math.ceil(MEASURED_MS / blockMs))
   const missing = needs('kafka').skip
   const feeds = chosen(flags, 'feed', FEEDS)
-  if (missing !== undefined && feeds.includes('kafka')) say(`skipped: ${missing}`)
+  if (missing !== undefined && feeds.includes('kafka')) log(`skipped: ${missing}`)
   return feeds
     .filter((feed) => feed === 'embedded' || missing === undefined)
     .flatMap((feed) =>
       chosen(flags, 'profile', Object.keys(PROFILES) as ProfileName[]).flatMap((profile) =>
-        paces(profile).flatMap(({ blockMs, replicas: usual }) => {
-          const blocks = wholeFlag(flags, 'blocks', blocksAt(blockMs))
-          return (numbers('replicas') ?? usual).map((replicas) => ({
+        paces(profile).flatMap(({ blockMs, replicas: defaults }) => {
+          const blocks = integerFlag(flags, 'blocks', blocksAt(blockMs))
+          return (numbers('replicas') ?? defaults).map((replicas) => ({
             feed,
             profile,
             replicas,
@@ -158,11 +158,12 @@ function chosen<T extends string>(
 ): readonly T[] {
   const wanted = flags[name]?.split(',') ?? all
   const unknown = wanted.find((one) => !all.some((each) => each === one))
-  if (unknown !== undefined) refuse(`--${name}`, `expected values from ${all.join(', ')}, got ${unknown}`)
+  if (unknown !== undefined)
+    exitWithError(`--${name}`, `expected values from ${all.join(', ')}, got ${unknown}`)
   return all.filter((each) => wanted.includes(each))
 }
 
-async function measure(shape: Shape): Promise<BenchRow> {
+async function measure(shape: BenchCase): Promise<BenchRow> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-served-'))
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
@@ -199,31 +200,31 @@ interface Times {
 }
 
 async function publishAll(
-  { blocks, blockMs }: Shape,
+  { blocks, blockMs }: BenchCase,
   { cluster, log, next }: { readonly cluster: Cluster; readonly log: RecordLog; next(): Uint8Array[] },
 ): Promise<Times> {
   const times: Times = { appended: [], served: [], bytes: 0 }
   const agent = new Agent({ keepAlive: true })
-  let coming = next()
-  const warmMs = performance.now() + WARMING_MS
+  let upcoming = next()
+  const warmMs = performance.now() + WARM_UP_MS
   let endMs = Number.POSITIVE_INFINITY
   for (let number = 1; times.served.length < blocks && performance.now() < endMs; number++) {
     const beginMs = performance.now()
-    const isWarm = number > WARMING_BLOCKS_MIN && beginMs >= warmMs
+    const isWarm = number > WARM_UP_BLOCKS_MIN && beginMs >= warmMs
     if (isWarm) endMs = Math.min(endMs, beginMs + LATE_MAX * blocks * blockMs)
     const served = cluster.replicas.map(({ url }) => servedAt(url, number, agent))
     const startedMs = performance.now()
-    const records = coming
+    const records = upcoming
     await log.append(records)
     const appendedMs = performance.now()
     const last = Math.max(...(await Promise.all(served)))
-    coming = next() // prepared while the machine is idle
+    upcoming = next() // prepared while the machine is idle
     if (isWarm) {
       times.appended.push(appendedMs - startedMs)
       times.served.push(last - startedMs)
       times.bytes += records.reduce((sum, { length }) => sum + length, 0)
     }
-    const paceMs = isWarm ? blockMs : Math.min(blockMs, WARMING_BLOCK_MS)
+    const paceMs = isWarm ? blockMs : Math.min(blockMs, WARM_UP_BLOCK_MS)
     await sleep(Math.max(0, paceMs - (performance.now() - beginMs)))
   }
   agent.destroy()
@@ -232,11 +233,12 @@ async function publishAll(
 
 /** Returns the time at which a server first responds at this block or a later one. */
 async function servedAt(url: string, number: number, agent: Agent): Promise<number> {
-  for (let asks = 0; asks < ASKS_MAX; asks++) if (await asked(url, number, agent)) return performance.now()
+  for (let attempts = 0; attempts < ATTEMPTS_MAX; attempts++)
+    if (await requestAtBlock(url, number, agent)) return performance.now()
   throw new Error(`${url} does not serve block ${number}`)
 }
 
-function asked(url: string, number: number, agent: Agent): Promise<boolean> {
+function requestAtBlock(url: string, number: number, agent: Agent): Promise<boolean> {
   const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_blockNumber', params: [] })
   const { promise, resolve, reject } = Promise.withResolvers<boolean>()
   const headers = {
@@ -256,7 +258,7 @@ function asked(url: string, number: number, agent: Agent): Promise<boolean> {
   return promise
 }
 
-function rowOf(shape: Shape, { appended, served, bytes }: Times): BenchRow {
+function rowOf(shape: BenchCase, { appended, served, bytes }: Times): BenchRow {
   const at = (times: readonly number[], part: number): number =>
     Math.round((times.toSorted((a, b) => a - b)[Math.ceil(part * times.length) - 1] as number) * 100) / 100
   return {

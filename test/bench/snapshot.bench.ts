@@ -24,7 +24,7 @@ export const bench: Bench = {
   name: 'snapshot',
   summary: "a replica's p99 latency and memory under full load, with and without snapshots being created",
   flags: [],
-  async run({ quick, say }) {
+  async run({ quick, log }) {
     await using stack = new AsyncDisposableStack()
     const [dir, world] = [mkdtempSync(join(tmpdir(), 'drover-bench-')), createWorld(SIZES)]
     stack.defer(() => rmSync(dir, { recursive: true }))
@@ -42,7 +42,7 @@ export const bench: Bench = {
     stack.defer(cluster.stop)
     const { process: replica, url } = cluster.replicas[0] as Cluster['replicas'][number]
     await untilLogged(replica, 'caught up with the feed; serving')
-    const taker = new DroverProcess(
+    const creator = new DroverProcess(
       'snapshot',
       'create',
       '--datadir',
@@ -52,14 +52,14 @@ export const bench: Bench = {
       '--interval',
       '1s',
     )
-    stack.defer(async () => void (await taker.kill('SIGKILL')))
-    void taker.start().catch(() => {}) // this command never reports that it is ready
-    await untilLogged(taker, 'created and verified snapshot')
+    stack.defer(async () => void (await creator.kill('SIGKILL')))
+    void creator.start().catch(() => {}) // this command never reports that it is ready
+    await untilLogged(creator, 'created and verified snapshot')
     const load = stack.adopt(startLoad({ core: 1 }), (one) => one.close())
     const bodies = Array.from({ length: 5_000 }, (_, id) =>
       JSON.stringify({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: [world.holder(id), 'latest'] }),
     )
-    const order = {
+    const spec = {
       host: '127.0.0.1',
       port: Number(new URL(url).port),
       connections: CONNECTIONS,
@@ -68,15 +68,15 @@ export const bench: Bench = {
     }
     const rounds = []
     for (let round = -2; round < (quick ? 10 : 30); round++) {
-      const [isTaking, before] = [round % 2 === 0, cpuSeconds(taker.pid ?? 0)]
-      taker.signal(isTaking ? 'SIGCONT' : 'SIGSTOP')
-      const report = await measure(load, order, [replica.pid ?? 0])
+      const [isCreating, before] = [round % 2 === 0, cpuSeconds(creator.pid ?? 0)]
+      creator.signal(isCreating ? 'SIGCONT' : 'SIGSTOP')
+      const report = await measure(load, spec, [replica.pid ?? 0])
       const mb =
         Number(/VmRSS:\s*(\d+)/.exec(readFileSync(`/proc/${replica.pid}/status`, 'utf8'))?.[1]) / 1_000
-      if (round >= 0) rounds.push({ ...report, mb, isTaking, cores: cpuSeconds(taker.pid ?? 0) - before })
+      if (round >= 0) rounds.push({ ...report, mb, isCreating, cores: cpuSeconds(creator.pid ?? 0) - before })
     }
-    say(taker.log)
-    const rows = [...Map.groupBy(rounds, ({ isTaking }) => isTaking)].map(([isTaking, some]) => {
+    log(creator.log)
+    const rows = [...Map.groupBy(rounds, ({ isCreating }) => isCreating)].map(([isCreating, some]) => {
       const of = (name: 'us' | 'p99Ms' | 'mb' | 'requests' | 'cores'): number =>
         median(some.map((round) => round[name]))
       const figures = {
@@ -88,7 +88,7 @@ export const bench: Bench = {
       }
       return {
         what: 'eth_getBalance',
-        server: isTaking ? 'during a snapshot' : 'replica',
+        server: isCreating ? 'during a snapshot' : 'replica',
         connections: CONNECTIONS,
         ...figures,
       }

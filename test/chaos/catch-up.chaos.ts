@@ -17,7 +17,7 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { scaled } from '#test/support/wait.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { cgroupsMissing, openMemoryCgroup } from './memory-cgroup.ts'
 
@@ -144,6 +144,6 @@ function anonymousMBOf(pid: number | undefined): number {
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    blocks: wholeFlag(flags, 'blocks', quick ? 500 : 3_000),
+    blocks: integerFlag(flags, 'blocks', quick ? 500 : 3_000),
   } as const
 }

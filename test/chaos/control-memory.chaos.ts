@@ -6,7 +6,7 @@
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { cgroupsMissing, openMemoryCgroup } from './memory-cgroup.ts'
 
@@ -118,6 +118,6 @@ async function offer(
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    seconds: wholeFlag(flags, 'seconds', quick ? 8 : 30),
+    seconds: integerFlag(flags, 'seconds', quick ? 8 : 30),
   } as const
 }

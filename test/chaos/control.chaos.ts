@@ -9,7 +9,7 @@ import { type User, Workload } from '#sim/control/workload.ts'
 import { type ControlRig, ENGINES, startControlRig } from '#test/e2e/control/rig.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled } from '#test/support/wait.ts'
-import { refuse, wholeFlag, wordFlag } from '#tools/flags.ts'
+import { exitWithError, integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { ChaosScenario } from './chaos.ts'
 
 const TIMEOUT_MS = 5_000
@@ -20,17 +20,17 @@ export const scenario: ChaosScenario = {
   summary: 'control store members are killed and paused; every history must be linearizable',
   flags: ['engine', 'seconds', 'pause-ms', 'seed'],
   async run({ quick, flags }) {
-    const engine = wordFlag(flags, 'engine', ENGINES) ?? 'drover'
+    const engine = choiceFlag(flags, 'engine', ENGINES) ?? 'drover'
     const { skip } = needs('etcd')
-    if (engine === 'etcd' && skip !== undefined) refuse('test:chaos control', skip)
-    const [clock, random] = [createClock(), createPrng(wholeFlag(flags, 'seed', 1))]
+    if (engine === 'etcd' && skip !== undefined) exitWithError('test:chaos control', skip)
+    const [clock, random] = [createClock(), createPrng(integerFlag(flags, 'seed', 1))]
     // A small threshold, so that a member that was down needs a snapshot.
     await using rig = await startControlRig(engine, {
       flags: engine === 'drover' ? ['--control-snapshot-threshold=8KiB'] : [],
     })
     const workload = new Workload({
       keys: 8,
-      pauseMs: wholeFlag(flags, 'pause-ms', 250),
+      pauseMs: integerFlag(flags, 'pause-ms', 250),
       leaseMs: 500,
       nowMs: clock.nowMs,
     })
@@ -43,7 +43,7 @@ export const scenario: ChaosScenario = {
     const observers = [userOf('d'), userOf('e')]
     const watching = Promise.all(users.map((user) => workload.watch(user)))
     const [faults] = await Promise.all([
-      injectFaults(rig, random, 1_000 * wholeFlag(flags, 'seconds', quick ? 30 : 600)).finally(() =>
+      injectFaults(rig, random, 1_000 * integerFlag(flags, 'seconds', quick ? 30 : 600)).finally(() =>
         workload.stop(),
       ),
       ...observers.map((user) => workload.observe(user)),

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
 import { anvilPath, ETCD } from '#test/support/needs.ts'
-import { wordFlag } from '#tools/flags.ts'
+import { choiceFlag } from '#tools/flags.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import { buildAndStartImage } from './deploy/image.ts'
 import { applyManifests, runPods } from './deploy/kubernetes.ts'
@@ -54,7 +54,7 @@ export const scenario: ChaosScenario = {
 }
 
 function selectedChecks(flags: ChaosOptions['flags']) {
-  const only = wordFlag(flags, 'only', Object.keys(CHECKS))
+  const only = choiceFlag(flags, 'only', Object.keys(CHECKS))
   return Object.entries(CHECKS).filter(([name]) => name === (only ?? name))
 }
 

@@ -14,12 +14,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { median } from '#test/bench/load.ts'
-import { cpuSeconds, endProcess, nextMessage, spawnNode } from '#test/bench/pinned-process.ts'
+import { cpuSeconds, stopProcess, nextMessage, spawnNode } from '#test/bench/pinned-process.ts'
 import { startTokenChain } from '#test/e2e/clients/token-chain.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled } from '#test/support/wait.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { anonymousBytes } from './rig.ts'
 import { ATTACKS, CALL, CONNECTIONS_PER_SECOND, FREE_KEY, postHead } from './dos/attacks.ts'
@@ -65,7 +65,7 @@ export const scenario: ChaosScenario = {
     await using stack = new AsyncDisposableStack()
     const attacker = stack.adopt(
       spawnNode(join(import.meta.dirname, 'dos', 'attacker-process.ts'), [String(port)], 1),
-      endProcess,
+      stopProcess,
     )
     // A real attacker has its own machine, and takes no CPU from the gateway or the paying caller.
     spawnSync('chrt', ['--all-tasks', '--idle', '--pid', '0', String(attacker.pid)])
@@ -151,8 +151,8 @@ function p99Of(latenciesMs: readonly number[]): number {
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    rounds: wholeFlag(flags, 'rounds', quick ? 1 : 5),
-    seconds: wholeFlag(flags, 'seconds', quick ? 2 : 12),
-    connections: wholeFlag(flags, 'connections', quick ? 4_000 : 100_000),
+    rounds: integerFlag(flags, 'rounds', quick ? 1 : 5),
+    seconds: integerFlag(flags, 'seconds', quick ? 2 : 12),
+    connections: integerFlag(flags, 'connections', quick ? 4_000 : 100_000),
   } as const
 }

@@ -17,7 +17,7 @@ import type { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
 
@@ -225,7 +225,7 @@ class Follower {
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    kills: wholeFlag(flags, 'kills', quick ? 1 : 6, 0),
-    clients: wholeFlag(flags, 'clients', quick ? 300 : 10_000),
+    kills: integerFlag(flags, 'kills', quick ? 1 : 6, 0),
+    clients: integerFlag(flags, 'clients', quick ? 300 : 10_000),
   } as const
 }

@@ -20,7 +20,7 @@ import { type KafkaRig, keepLogs, openKafkaRig } from '#test/e2e/cluster/rig.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { startHaproxy } from '#test/support/haproxy.ts'
 import { needs } from '#test/support/needs.ts'
-import { numberFlag, wholeFlag } from '#tools/flags.ts'
+import { numberFlag, integerFlag } from '#tools/flags.ts'
 import type { Verdict } from '#test/consistency/checker.ts'
 import { Clients, type ClientsOptions } from '#test/consistency/clients.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
@@ -202,9 +202,9 @@ function keepAllLogs(rig: KafkaRig, { gateways }: TestGatewayGroup, dir: string 
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    clients: wholeFlag(flags, 'clients', 64),
-    gethSeconds: wholeFlag(flags, 'geth-seconds', quick ? 4 : 60),
-    answers: wholeFlag(flags, 'answers', quick ? 100_000 : 10_000_000),
+    clients: integerFlag(flags, 'clients', 64),
+    gethSeconds: integerFlag(flags, 'geth-seconds', quick ? 4 : 60),
+    answers: integerFlag(flags, 'answers', quick ? 100_000 : 10_000_000),
     seconds: numberFlag(flags, 'seconds', Infinity),
   } as const
 }

@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers/promises'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { fuzzMember } from '#gossip/testing/fuzz.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario } from './chaos.ts'
 
 /** Catches an unbounded table that the fuzzer's own checks do not cover. */
@@ -19,14 +19,14 @@ export const scenario: ChaosScenario = {
   flags: ['frames', 'seed'],
   async run({ quick, flags, log }) {
     installCommittedWasm()
-    const frames = wholeFlag(flags, 'frames', quick ? 500_000 : 10_000_000)
+    const frames = integerFlag(flags, 'frames', quick ? 500_000 : 10_000_000)
     // Capturing stack traces for rejected frames would take a third of the run time.
     using stack = new DisposableStack()
     stack.adopt(Error.stackTraceLimit, (limit) => (Error.stackTraceLimit = limit))
     Error.stackTraceLimit = 0
     const heaps = [heapMb()]
     let ticks = 0
-    const most = await fuzzMember(frames, wholeFlag(flags, 'seed', 1), async (sent) => {
+    const most = await fuzzMember(frames, integerFlag(flags, 'seed', 1), async (sent) => {
       await setImmediate() // yield, so that Ctrl-C works
       if (ticks++ % HEAP_SAMPLE_TICKS !== 0) return
       heaps.push(heapMb())

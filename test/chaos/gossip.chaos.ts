@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { wholeFlag, wordFlag } from '#tools/flags.ts'
+import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { ChaosScenario } from './chaos.ts'
 import { RemoteMember } from './gossip/remote.ts'
 
@@ -23,8 +23,8 @@ export const scenario: ChaosScenario = {
     'gossip members join at once, broadcast facts, vote falsely and pause; then a third of them are killed',
   flags: ['members', 'host'],
   async run({ quick, flags, log }) {
-    const members = wholeFlag(flags, 'members', quick ? 20 : 60, 9)
-    const host = wordFlag(flags, 'host', ['127.0.0.1', '[::1]']) ?? '127.0.0.1'
+    const members = integerFlag(flags, 'members', quick ? 20 : 60, 9)
+    const host = choiceFlag(flags, 'host', ['127.0.0.1', '[::1]']) ?? '127.0.0.1'
     const [counts, violations, all] = [{} as Record<string, number>, [] as string[], [] as RemoteMember[]]
     const record: Context['record'] = (name, value, most = Number.POSITIVE_INFINITY) => {
       counts[name] = Number(value.toFixed(3))

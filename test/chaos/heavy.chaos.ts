@@ -18,13 +18,13 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openStore } from '#store/open-store.ts'
 import { M1 } from '#test/bench/m1/blocks.ts'
 import { type GeneratedFeed, generateFeed } from '#test/bench/m1/generated-feed.ts'
-import { type LoadOrder, type LoadReport, startLoad } from '#test/bench/load.ts'
+import { type LoadSpec, type LoadReport, startLoad } from '#test/bench/load.ts'
 import { rootAfter } from '#test/bench/m1/root-after.ts'
 import { addressOf, slotKey } from '#test/bench/m1/world.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { post, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { numberFlag, wholeFlag } from '#tools/flags.ts'
+import { numberFlag, integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario } from './chaos.ts'
 
 const WORLD_SLOTS = 50_000
@@ -52,11 +52,11 @@ export const scenario: ChaosScenario = {
     '--clients N send heavy requests for --seconds N over --blocks N of the M1 workload, alongside light reads',
   flags: ['clients', 'seconds', 'blocks', 'replicas', 'block-ms'],
   async run({ quick, flags, log }) {
-    const clients = wholeFlag(flags, 'clients', 10)
+    const clients = integerFlag(flags, 'clients', 10)
     const seconds = numberFlag(flags, 'seconds', quick ? 15 : 60)
-    const blocks = wholeFlag(flags, 'blocks', quick ? 96 : 1_024)
-    const replicas = wholeFlag(flags, 'replicas', 4)
-    const blockMs = wholeFlag(flags, 'block-ms', BLOCK_MS)
+    const blocks = integerFlag(flags, 'blocks', quick ? 96 : 1_024)
+    const replicas = integerFlag(flags, 'replicas', 4)
+    const blockMs = integerFlag(flags, 'block-ms', BLOCK_MS)
     const rig = await openRig({ blocks, replicas }, log)
     // Light reads run in a separate process: this one compares long responses, which would inflate their
     // latency.
@@ -172,7 +172,7 @@ function isRejection(text: string): boolean {
   return error !== undefined && [-32002, -32005].includes(error.code)
 }
 
-function lightReads(url: string, seconds: number): LoadOrder {
+function lightReads(url: string, seconds: number): LoadSpec {
   const params = [toHex(addressOf(1)), 'latest']
   const bodies = [JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params })]
   const { hostname, port } = new URL(url)
@@ -289,7 +289,7 @@ function feedOver(kv: ReturnType<typeof openLmdb>, genesis: ReturnType<typeof re
   )
   return generateFeed(genesis, PROFILE, {
     rootOf: rootAfter(kv, compress),
-    made: (frame) => void store.commit((writer) => writer.apply(frame)),
+    onFrame: (frame) => void store.commit((writer) => writer.apply(frame)),
     slots: WORLD_SLOTS,
   })
 }

@@ -14,7 +14,7 @@ import { HOLDERS, startTokenChain, type TokenChain } from '#test/e2e/clients/tok
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import {
   bombs,
@@ -236,8 +236,8 @@ function mib(bytes = 0): string {
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    requests: wholeFlag(flags, 'requests', quick ? 10_000 : 1_000_000),
-    heads: wholeFlag(flags, 'heads', quick ? 600 : 50_000),
-    seed: wholeFlag(flags, 'seed', Math.floor(Math.random() * 2 ** 32), 0),
+    requests: integerFlag(flags, 'requests', quick ? 10_000 : 1_000_000),
+    heads: integerFlag(flags, 'heads', quick ? 600 : 50_000),
+    seed: integerFlag(flags, 'seed', Math.floor(Math.random() * 2 ** 32), 0),
   } as const
 }

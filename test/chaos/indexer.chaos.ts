@@ -16,7 +16,7 @@ import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clie
 import { freePort } from '#test/support/free-port.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
 import { LIBRARIES, needs } from '#test/support/needs.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 /** ponder reads all but the last 30 blocks with its historical sync, which queries ranges. */
@@ -169,6 +169,6 @@ async function startIndexer(http: string, webSocket: string, log: (line: string)
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    reorgs: wholeFlag(flags, 'reorgs', quick ? DEPTH_MAX : 5 * DEPTH_MAX),
+    reorgs: integerFlag(flags, 'reorgs', quick ? DEPTH_MAX : 5 * DEPTH_MAX),
   } as const
 }

@@ -14,7 +14,7 @@ import {
 } from '#test/e2e/cluster/assertions.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { anvilPath } from '#test/support/needs.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import { type ChaosScenario, type ChaosOptions, type ChaosReport } from './chaos.ts'
 import { openRig, type Rig } from './rig.ts'
 
@@ -118,6 +118,6 @@ async function attempt(violations: string[], what: string, check: () => Promise<
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    times: wholeFlag(flags, 'times', quick ? 1 : 25),
+    times: integerFlag(flags, 'times', quick ? 1 : 25),
   } as const
 }

@@ -22,7 +22,7 @@ import {
 } from '#test/e2e/cluster/maintenance-windows.ts'
 import { GETH, KAFKA_LIBS } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions, ChaosReport } from './chaos.ts'
 
 const BLOCK_TIME_MS = 400
@@ -215,6 +215,6 @@ async function verify(
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    windows: wholeFlag(flags, 'windows', quick ? 3 : 20),
+    windows: integerFlag(flags, 'windows', quick ? 3 : 20),
   } as const
 }

@@ -17,7 +17,7 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { GETH } from '#test/support/needs.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { numberFlag, wholeFlag } from '#tools/flags.ts'
+import { numberFlag, integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 const BLOCK_TIME_MS = 1_000
@@ -299,6 +299,6 @@ async function findLost(url: string, sent: readonly Hex[]): Promise<readonly Hex
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     seconds: numberFlag(flags, 'seconds', quick ? 6 : 30),
-    transactions: wholeFlag(flags, 'transactions', quick ? 200 : 1_000),
+    transactions: integerFlag(flags, 'transactions', quick ? 200 : 1_000),
   } as const
 }

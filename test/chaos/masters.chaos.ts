@@ -22,7 +22,7 @@ import { GETH, KAFKA_LIBS } from '#test/support/needs.ts'
 import { existsSync } from 'node:fs'
 import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { wholeFlag, wordFlag } from '#tools/flags.ts'
+import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import { injectFault, describe, drawFaults } from './faults.ts'
 import { FeedTimes } from './feed-times.ts'
 import type { ChaosScenario, ChaosOptions, ChaosReport } from './chaos.ts'
@@ -268,10 +268,10 @@ async function attempt(run: Run, what: string, check: () => Promise<unknown>): P
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    blocks: wholeFlag(flags, 'blocks', quick ? 60 : 2_000),
-    calm: wholeFlag(flags, 'calm', quick ? 10 : 100),
-    pauseMsMax: wholeFlag(flags, 'pause-max', quick ? 2_000 : 40_000),
-    only: wordFlag(flags, 'only', KINDS),
-    brokers: wordFlag(flags, 'brokers', ['1', '3']) === '3' ? 3 : 1,
+    blocks: integerFlag(flags, 'blocks', quick ? 60 : 2_000),
+    calm: integerFlag(flags, 'calm', quick ? 10 : 100),
+    pauseMsMax: integerFlag(flags, 'pause-max', quick ? 2_000 : 40_000),
+    only: choiceFlag(flags, 'only', KINDS),
+    brokers: choiceFlag(flags, 'brokers', ['1', '3']) === '3' ? 3 : 1,
   } as const
 }

@@ -1,7 +1,7 @@
 /** Chaos scenario: runs the OP Stack comparison of test/e2e/chains/op-stack.ts against a real op-geth. */
 import { messageOf } from '#lib/fault.ts'
 import { needs } from '#test/support/needs.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 export const scenario: ChaosScenario = {
@@ -23,6 +23,6 @@ export const scenario: ChaosScenario = {
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    blocks: wholeFlag(flags, 'blocks', quick ? 70 : 1_000, 70),
+    blocks: integerFlag(flags, 'blocks', quick ? 70 : 1_000, 70),
   } as const
 }

@@ -1,7 +1,7 @@
 /** Chaos scenario: the long run of the differential random walk in test/e2e/snapshot/layered-store-walk.ts. */
 import { messageOf } from '#lib/fault.ts'
 import { walkLayeredStore } from '#test/e2e/snapshot/layered-store-walk.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario } from './chaos.ts'
 
 export const scenario: ChaosScenario = {
@@ -10,7 +10,7 @@ export const scenario: ChaosScenario = {
     'a local layer over snapshots must equal a flat store through random blocks, reorgs, rebases and sweeps',
   flags: ['seeds'],
   async run({ quick, flags, log }) {
-    const seeds = wholeFlag(flags, 'seeds', quick ? 50 : 1_000)
+    const seeds = integerFlag(flags, 'seeds', quick ? 50 : 1_000)
     const [violations, counts]: [string[], Record<string, number>] = [[], {}]
     for (let seed = 1; seed <= seeds; seed++) {
       const done = await walkLayeredStore(seed, 1_000).catch(

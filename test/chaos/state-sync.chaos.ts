@@ -2,7 +2,7 @@
 import { messageOf } from '#lib/fault.ts'
 import { runStateSyncSteps } from '#test/e2e/geth/attached/independence.ts'
 import { needs } from '#test/support/needs.ts'
-import { wholeFlag, wordFlag } from '#tools/flags.ts'
+import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 export const scenario: ChaosScenario = {
@@ -29,9 +29,9 @@ export const scenario: ChaosScenario = {
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    accounts: wholeFlag(flags, 'accounts', quick ? 10_000 : 100_000),
-    kills: wholeFlag(flags, 'kills', quick ? 1 : 8),
-    requests: wholeFlag(flags, 'requests', quick ? 400 : 100_000),
-    discovery: wordFlag(flags, 'finds-by', ['options', 'gossip']) ?? 'options',
+    accounts: integerFlag(flags, 'accounts', quick ? 10_000 : 100_000),
+    kills: integerFlag(flags, 'kills', quick ? 1 : 8),
+    requests: integerFlag(flags, 'requests', quick ? 400 : 100_000),
+    discovery: choiceFlag(flags, 'finds-by', ['options', 'gossip']) ?? 'options',
   } as const
 }

@@ -10,7 +10,7 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clients/token-chain.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
 
@@ -148,6 +148,6 @@ function peakResidentBytes(pid: number | undefined): number {
 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
-    blocks: wholeFlag(flags, 'blocks', quick ? 10 : 60),
+    blocks: integerFlag(flags, 'blocks', quick ? 10 : 60),
   } as const
 }

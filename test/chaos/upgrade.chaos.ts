@@ -8,7 +8,7 @@ import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
 import type { startCluster } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { integerFlag } from '#tools/flags.ts'
 import { Clients } from '#test/consistency/clients.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
@@ -58,6 +58,6 @@ export const scenario: ChaosScenario = {
 
 function parseFlags({ flags }: Pick<ChaosOptions, 'flags'>) {
   return {
-    clients: wholeFlag(flags, 'clients', 16),
+    clients: integerFlag(flags, 'clients', 16),
   } as const
 }

@@ -23,15 +23,15 @@ export function commandOf(
 ): string[] {
   const command = commands.find((each) => each.name === name)
   if (command === undefined) throw new Error(`unknown command ${name}`)
-  const words = Object.entries(options).flatMap(([flag, value]) =>
+  const args = Object.entries(options).flatMap(([flag, value]) =>
     value === true ? [`--${flag}`] : [`--${flag}`, value],
   )
   // The variables of systemd and Kubernetes get a value that the option accepts.
-  const concrete = words.map((word, i) => {
-    const spec = Object.values(command.options).find(({ flag }) => `--${flag}` === words[i - 1])
-    const isWholeAddress = spec?.address !== undefined && /^\$[{(][A-Z_]+[})]$/.test(word)
-    return isWholeAddress ? '127.0.0.1:1' : word.replaceAll(/\$[{(][A-Z_]+[})]|%i/g, '1')
+  const concrete = args.map((arg, i) => {
+    const spec = Object.values(command.options).find(({ flag }) => `--${flag}` === args[i - 1])
+    const isWholeAddress = spec?.address !== undefined && /^\$[{(][A-Z_]+[})]$/.test(arg)
+    return isWholeAddress ? '127.0.0.1:1' : arg.replaceAll(/\$[{(][A-Z_]+[})]|%i/g, '1')
   })
   parseOptions(command.options, { args: concrete, environment })
-  return [...name.split(' '), ...words]
+  return [...name.split(' '), ...args]
 }

@@ -99,8 +99,8 @@ function portIn(command: readonly string[]): string {
  * because the image has no curl.
  */
 function healthCheck(port: string): Record<string, unknown> {
-  const ask = `fetch('http://127.0.0.1:${port}/ready').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))`
-  return { test: ['CMD', 'node', '-e', ask], interval: '10s', timeout: '5s', start_period: '1m' }
+  const script = `fetch('http://127.0.0.1:${port}/ready').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))`
+  return { test: ['CMD', 'node', '-e', script], interval: '10s', timeout: '5s', start_period: '1m' }
 }
 
 function kafka(id: number, all: readonly number[]): Record<string, unknown> {

@@ -6,7 +6,7 @@
  *   --plot FILE    of `crash` and `admission`: writes the plot as SVG
  */
 import { writeFileSync } from 'node:fs'
-import { readFlags, refuse, wholeFlag, wordFlag } from '#tools/flags.ts'
+import { readFlags, exitWithError, integerFlag, choiceFlag } from '#tools/flags.ts'
 import { svgOf } from './plot.ts'
 import { type Row, STUDIES } from './studies.ts'
 
@@ -20,20 +20,21 @@ export function runGossip(args: readonly string[]): void {
     { study: text, nodes: text, seed: text, seeds: text, plot: text, json: { type: 'boolean' } },
     args,
   )
-  const study = STUDIES[wordFlag(flags, 'study', Object.keys(STUDIES) as (keyof typeof STUDIES)[]) ?? 'graph']
+  const study =
+    STUDIES[choiceFlag(flags, 'study', Object.keys(STUDIES) as (keyof typeof STUDIES)[]) ?? 'graph']
   if (flags.seeds !== undefined && study !== STUDIES.graph)
-    refuse('--seeds', 'this study supports only a single --seed')
+    exitWithError('--seeds', 'this study supports only a single --seed')
   const { rows, plot } = study.run({
-    nodes: wholeFlag(flags, 'nodes', study.nodes, NODES_MIN),
-    seed: wholeFlag(flags, 'seed', 1, 0),
-    seeds: wholeFlag(flags, 'seeds', 1),
+    nodes: integerFlag(flags, 'nodes', study.nodes, NODES_MIN),
+    seed: integerFlag(flags, 'seed', 1, 0),
+    seeds: integerFlag(flags, 'seeds', 1),
   })
   const lines = flags.json
     ? rows.map((row) => JSON.stringify(row, (_, value) => rounded(value)))
     : tableOf(rows)
   console.log(lines.join('\n'))
   if (flags.plot !== undefined)
-    writeFileSync(flags.plot, svgOf(plot ?? refuse('--plot', 'this study has no plot')))
+    writeFileSync(flags.plot, svgOf(plot ?? exitWithError('--plot', 'this study has no plot')))
 }
 
 function tableOf(rows: readonly Row[]): string[] {

@@ -51,16 +51,16 @@ const graph: Study = ({ nodes, seed, seeds }) => {
 const crashes: Study = ({ nodes, seed }) => {
   const grown = grow(nodes, createPrng(seed))
   const xs = [10, 30, 50, 60, 70, 80, 90, 95]
-  const ways = [
+  const variants = [
     ...DETECTORS.map((detector) => ({ name: detector, detector, rejoins: false })),
     { name: 'keep-alive, rejoin', detector: 'keep-alive', rejoins: true } as const,
   ]
-  const lines = ways.map((way) => {
+  const lines = variants.map((variant) => {
     const reached = xs.map((percent) =>
-      crash(grown, { ...way, share: percent / 100 }, createPrng(`${seed}/${percent}`)),
+      crash(grown, { ...variant, share: percent / 100 }, createPrng(`${seed}/${percent}`)),
     )
     const cells = reached.map((shares) => shares.map((share) => Math.floor(share * 10_000) / 100).join(' / '))
-    return { name: way.name, cells, ys: reached.map(([first = 0]) => first) }
+    return { name: variant.name, cells, ys: reached.map(([first = 0]) => first) }
   })
   const title = `Survivors that the first broadcast reaches (${nodes} nodes, seed ${seed})`
   return { rows: rowsOf('dead, %', xs, lines), plot: { title, xTitle: 'dead nodes, %', xs, lines } }

@@ -148,12 +148,12 @@ function queryOf(expression: string): string {
 /** Lists all alerts. @param figures example values that replace Prometheus templates, for documentation */
 export function alerts(figures: Partial<ProblemValues> = {}): readonly Alert[] {
   const all = { ...TEMPLATES, ...figures }
-  const troubles = Object.entries(RULES).map(([trouble, rule]): Alert => {
-    const isOne = trouble !== 'noMaster' && trouble !== 'mastersStalled'
-    const { level, title, effect, advice } = PROBLEMS[trouble as Problem]({ ...all, isOne })
+  const problemAlerts = Object.entries(RULES).map(([problem, rule]): Alert => {
+    const isOne = problem !== 'noMaster' && problem !== 'mastersStalled'
+    const { level, title, effect, advice } = PROBLEMS[problem as Problem]({ ...all, isOne })
     return { ...rule, level, title, text: [effect, advice ?? ''].join(' ').trim() }
   })
-  return [...troubles, ...conditionAlerts(all.who), ...otherAlerts(all)]
+  return [...problemAlerts, ...conditionAlerts(all.who), ...otherAlerts(all)]
 }
 
 function conditionAlerts(who: string): readonly Alert[] {
@@ -228,5 +228,5 @@ function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
 
 /** Converts a condition code to an alert name: `store/disk-low` becomes `DroverStoreDiskLow`. */
 function alertName(code: ConditionCode): string {
-  return `Drover${code.replaceAll(/(?:^|[/-])([a-z])/g, (_, letter: string) => letter.toUpperCase())}`
+  return `Drover${code.replaceAll(/(?:^|[/-])([a-z])/g, (_, initial: string) => initial.toUpperCase())}`
 }

@@ -49,12 +49,12 @@ export async function bundle(root = ROOT): Promise<string> {
     platform: 'node',
     external: Object.keys(dependencies).filter((name) => !INLINED.includes(name)),
     plugins: [
-      ownUrls(
+      rewriteImportMetaUrls(
         dist,
         entryPoints.map((entry) => basename(entry, '.ts')),
       ),
       httpWithoutFetch,
-      keptNotices,
+      keepLicenceNotices,
     ],
     write: false,
   } satisfies BuildOptions
@@ -99,7 +99,7 @@ const httpWithoutFetch: Plugin = {
  * Keeps the licence of inlined code: the file's copyright header, or else its package's LICENSE.md. esbuild drops
  * every comment that does not begin with `/*!`.
  */
-const keptNotices: Plugin = {
+const keepLicenceNotices: Plugin = {
   name: 'kept-notices',
   setup: (plugin) =>
     plugin.onLoad({ filter: /node_modules.*\.m?js$/ }, ({ path }) => {
@@ -112,7 +112,7 @@ const keptNotices: Plugin = {
     }),
 }
 
-function ownUrls(dist: string, entries: readonly string[]): Plugin {
+function rewriteImportMetaUrls(dist: string, entries: readonly string[]): Plugin {
   const rewritten = (path: string): string =>
     readFileSync(path, 'utf8').replaceAll(OWN_URL, (_, quote?: string, name?: string) => {
       if (name === undefined) return `new URL(${JSON.stringify(relative(dist, path))}, import.meta.url).href`

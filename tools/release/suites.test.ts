@@ -5,15 +5,15 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { lineOf, runSuites, verdictsOf } from './suites.ts'
 
-const quiet = { say: () => {}, assertSameCode: () => {} }
+const quiet = { print: () => {}, assertSameCode: () => {} }
 
 test('runSuites reruns only the suites that have not passed, and keeps their earlier failures', async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-suites-'))
   t.after(() => rmSync(dir, { recursive: true }))
-  const mended = join(dir, 'fixed')
+  const fixed = join(dir, 'fixed')
   const suites = {
     good: ['-e', 'console.log("3 passed\\n{}")'],
-    bad: ['-e', 'console.error("why"); process.exit(fs.existsSync(process.argv[1]) ? 0 : 1)', mended],
+    bad: ['-e', 'console.error("why"); process.exit(fs.existsSync(process.argv[1]) ? 0 : 1)', fixed],
     lacking: ['-e', 'console.log("chaos lacking: not run, no geth"); process.exitCode = 3'],
   }
   const lines = (): string[] =>
@@ -27,7 +27,7 @@ test('runSuites reruns only the suites that have not passed, and keeps their ear
     'lacking: not run: chaos lacking: not run, no geth',
     'new: pending',
   ])
-  writeFileSync(mended, '')
+  writeFileSync(fixed, '')
   await runSuites(suites, dir, quiet)
   assert.equal(lines()[1], 'bad: held after 1 failed run: why')
   assert.deepEqual(

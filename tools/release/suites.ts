@@ -13,17 +13,17 @@ export interface Verdict {
   readonly outcome: 'held' | 'FAILED' | 'not run'
   readonly seconds: number
   /** The last lines of the suite's output. */
-  readonly said: string
+  readonly summary: string
 }
 
 /** A suite that runs longer is assumed to hang. */
-const LIMIT_MS = 90 * 60_000
-const SAID = { lines: 3, lineLength: 300 }
+const TIMEOUT_MS = 90 * 60_000
+const SUMMARY = { lines: 3, lineLength: 300 }
 /**
  * Matches lines for the summary: not progress, JSON, stack traces, or the version that Node prints after an
  * exception.
  */
-const TELLING = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing here):/
+const SUMMARY_LINE = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing here):/
 /** Matches the output of a chaos scenario that needs a missing program. */
 const NOT_RUN = /^chaos \S+: not run/
 
@@ -45,18 +45,18 @@ export function verdictsOf(dir: string, name: string): readonly Verdict[] {
 export async function runSuites(
   suites: Suites,
   dir: string,
-  { say, assertSameCode }: { readonly say: (line: string) => void; readonly assertSameCode: () => void },
+  { print, assertSameCode }: { readonly print: (line: string) => void; readonly assertSameCode: () => void },
 ): Promise<void> {
   mkdirSync(dir, { recursive: true })
   for (const [name, args] of Object.entries(suites)) {
     const earlier = verdictsOf(dir, name)
     if (earlier.at(-1)?.outcome === 'held') continue
     const log = join(dir, `${name}.${earlier.length + 1}.log`)
-    say(`running ${name}, output in ${log}`)
+    print(`running ${name}, output in ${log}`)
     const verdict = await run(args, log)
     assertSameCode()
     writeFileSync(join(dir, `${name}.json`), JSON.stringify([...earlier, verdict]))
-    say(lineOf(name, [...earlier, verdict]))
+    print(lineOf(name, [...earlier, verdict]))
   }
 }
 
@@ -69,23 +69,23 @@ export function lineOf(name: string, verdicts: readonly Verdict[]): string {
   if (last === undefined) return `${name}: pending`
   const failures = verdicts.slice(0, -1).filter(({ outcome }) => outcome === 'FAILED').length
   const before = failures === 0 ? '' : ` after ${failures} failed ${failures === 1 ? 'run' : 'runs'}`
-  return `${name}: ${last.outcome}${before} (${last.seconds} s): ${last.said}`
+  return `${name}: ${last.outcome}${before} (${last.seconds} s): ${last.summary}`
 }
 
 async function run(args: readonly string[], log: string): Promise<Verdict> {
   const startedMs = performance.now()
   const file = openSync(log, 'w')
-  const child = spawn(process.execPath, args, { stdio: ['ignore', file, file], timeout: scaled(LIMIT_MS) })
+  const child = spawn(process.execPath, args, { stdio: ['ignore', file, file], timeout: scaled(TIMEOUT_MS) })
   closeSync(file)
   const [code] = (await once(child, 'exit')) as [number | null]
   const lines = readFileSync(log, 'utf8')
     .split('\n')
-    .filter((line) => TELLING.test(line))
-    .slice(-SAID.lines)
+    .filter((line) => SUMMARY_LINE.test(line))
+    .slice(-SUMMARY.lines)
   const isSkipped = NOT_RUN.test(lines.at(-1) ?? '')
   return {
     outcome: isSkipped ? 'not run' : code === 0 ? 'held' : 'FAILED',
     seconds: Math.round((performance.now() - startedMs) / 1_000),
-    said: lines.map((line) => line.trim().slice(0, SAID.lineLength)).join(' / '),
+    summary: lines.map((line) => line.trim().slice(0, SUMMARY.lineLength)).join(' / '),
   }
 }

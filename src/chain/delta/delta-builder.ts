@@ -21,7 +21,7 @@ export interface AccountPart {
     | undefined
 }
 
-export interface DeltaParts {
+export interface DeltaDeps {
   readonly accounts: readonly AccountPart[]
   readonly slots: readonly SlotChange[]
   readonly cleared: readonly Address[]
@@ -50,19 +50,19 @@ function bumpAllocator({ buffer, byteOffset }: Uint8Array): Allocate {
  *
  * @param allocate allocates the single array that backs the account and slot columns
  */
-export function makeDelta(parts: DeltaParts, allocate = zeros): Delta {
+export function makeDelta(deps: DeltaDeps, allocate = zeros): Delta {
   const byAddress = (a: { address: Address }, b: { address: Address }): number =>
     compareBytes(a.address, b.address)
-  const codes = sortedBy(parts.codes, (a, b) => compareBytes(a.hash, b.hash))
-  const bytes = ACCOUNT_ROW_BYTES * parts.accounts.length + SLOT_ROW_BYTES * parts.slots.length
+  const codes = sortedBy(deps.codes, (a, b) => compareBytes(a.hash, b.hash))
+  const bytes = ACCOUNT_ROW_BYTES * deps.accounts.length + SLOT_ROW_BYTES * deps.slots.length
   const part = bumpAllocator(allocate(bytes))
   const delta: Delta = {
-    accounts: accountColumns(sortedBy(parts.accounts, byAddress), part),
+    accounts: accountColumns(sortedBy(deps.accounts, byAddress), part),
     slots: slotColumns(
-      sortedBy(parts.slots, (a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
+      sortedBy(deps.slots, (a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
       part,
     ),
-    cleared: column(sortedBy(parts.cleared, compareBytes), 20),
+    cleared: column(sortedBy(deps.cleared, compareBytes), 20),
     codes: codes.filter((code, i) => i === 0 || compareBytes(code.hash, (codes[i - 1] as Code).hash) !== 0),
   }
   const problem = deltaProblem(delta)

@@ -7,7 +7,7 @@ import type { ControlClient } from '#control/client/client.ts'
 import type { Control } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { ControlSettings } from './open.ts'
-import { controlOptions, DEFAULT_ADDRESS, wrong } from './options.ts'
+import { controlOptions, DEFAULT_ADDRESS, controlOptionError } from './options.ts'
 
 export const clientOptions = {
   ...controlOptions,
@@ -39,7 +39,8 @@ export function clientCommand<const T extends OptionTable>(definition: {
     ...(alternatives && { operands: forms.includes('') ? `[${alternatives}]` : alternatives }),
     options: { ...definition.options, ...clientOptions } as OptionTable,
     async run({ values, operands }) {
-      if (!definition.forms.some((form) => fits(operands, form))) throw wrong(`usage: ${usage.join(', or ')}`)
+      if (!definition.forms.some((form) => matchesForm(operands, form)))
+        throw controlOptionError(`usage: ${usage.join(', or ')}`)
       const { openControl } = await import('./open.ts')
       const control = openControl(
         values as unknown as ControlSettings,
@@ -54,15 +55,15 @@ export function clientCommand<const T extends OptionTable>(definition: {
   })
 }
 
-function fits(operands: readonly string[], form: string): boolean {
-  const words = form.split(' ').filter(Boolean)
+function matchesForm(operands: readonly string[], form: string): boolean {
+  const expected = form.split(' ').filter(Boolean)
   return (
-    words.length === operands.length &&
-    words.every((word, i) => word === operands[i] || word === word.toUpperCase())
+    expected.length === operands.length &&
+    expected.every((word, i) => word === operands[i] || word === word.toUpperCase())
   )
 }
 
 /** Writes lines to standard output. */
-export function say(lines: readonly string[]): void {
+export function printLines(lines: readonly string[]): void {
   process.stdout.write(lines.map((line) => `${line}\n`).join(''))
 }

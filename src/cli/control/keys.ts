@@ -3,10 +3,10 @@ import { parseDuration } from '#cli/shared/options/units.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Control, Put, ReadConsistency } from '#control/control.ts'
-import { clientCommand, say } from './client-command.ts'
-import { wrong } from './options.ts'
+import { clientCommand, printLines } from './client-command.ts'
+import { controlOptionError } from './options.ts'
 
-const READS = ['linearizable', 'lease', 'follower', 'any'] as const
+const READ_MODES = ['linearizable', 'lease', 'follower', 'any'] as const
 const ifRevision = {
   flag: 'if-revision',
   type: 'integer',
@@ -35,10 +35,10 @@ export const getCommand = clientCommand({
     },
   },
   async run(control, [key = ''], { isPrefix, json, read }) {
-    if (isPrefix) return sayJson((await control.list(key, readIn(read))).items)
-    const item = await control.get(key, readIn(read))
+    if (isPrefix) return printJsonLines((await control.list(key, parseReadConsistency(read))).items)
+    const item = await control.get(key, parseReadConsistency(read))
     if (item === undefined) throw new Fault('control/not-found', `key "${key}" not found`)
-    say([json ? JSON.stringify(item) : item.value])
+    printLines([json ? JSON.stringify(item) : item.value])
   },
 })
 
@@ -82,31 +82,31 @@ export const watchCommand = clientCommand({
   async run(control, [prefix = ''], { after }) {
     const { items, revision } =
       after === undefined ? await control.list(prefix) : { items: [], revision: after }
-    sayJson(items)
+    printJsonLines(items)
     await runTask('watch', async (_scope, stop) => {
-      for await (const changes of control.watch(prefix, revision, stop)) sayJson(changes)
+      for await (const changes of control.watch(prefix, revision, stop)) printJsonLines(changes)
     })
   },
 })
 
 async function write(control: Control, put: Put, revision: number | undefined): Promise<void> {
   const written = await control.write([put], revision === undefined ? [] : [{ key: put.key, revision }])
-  if (written.kind === 'done') return say([`revision ${written.revision}`])
-  const why =
+  if (written.kind === 'done') return printLines([`revision ${written.revision}`])
+  const reason =
     written.kind === 'conflict'
       ? `"${put.key}" ${revision === 0 ? 'already exists' : `is not at revision ${revision}`}`
       : '--ttl expired before the write'
-  throw new Fault('control/conflict', `nothing was written: ${why}`)
+  throw new Fault('control/conflict', `nothing was written: ${reason}`)
 }
 
-function readIn(word: string): ReadConsistency {
-  const staleMs = parseDuration(word)
-  const read = staleMs === undefined ? READS.find((kind) => kind === word) : { staleMs }
+function parseReadConsistency(text: string): ReadConsistency {
+  const staleMs = parseDuration(text)
+  const read = staleMs === undefined ? READ_MODES.find((kind) => kind === text) : { staleMs }
   if (read === undefined)
-    throw wrong(`--read must be one of ${READS.join(', ')}, or a duration such as 500ms`)
+    throw controlOptionError(`--read must be one of ${READ_MODES.join(', ')}, or a duration such as 500ms`)
   return read
 }
 
-function sayJson(rows: readonly object[]): void {
-  say(rows.map((row) => JSON.stringify(row)))
+function printJsonLines(rows: readonly object[]): void {
+  printLines(rows.map((row) => JSON.stringify(row)))
 }

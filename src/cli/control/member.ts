@@ -1,7 +1,7 @@
 /** Starts a member of the control store, either for `drover control serve` or embedded in another process. */
 import { flushCompileCache } from 'node:module'
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
-import { secretFrom } from '#cli/shared/secret.ts'
+import { loadSecret } from '#cli/shared/secret.ts'
 import { controlLimits } from '#control/client/limits.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
@@ -18,12 +18,12 @@ import { isLocal } from '#io/net/transport.ts'
 import type { OptionValues } from '#lib/options.ts'
 import { startControlMember } from '#control/server/control.ts'
 import { controlMemberLimits } from '#control/server/limits.ts'
-import { controlMetrics } from '#control/server/metrics.ts'
+import { createControlMetrics } from '#control/server/metrics.ts'
 import type { memberOptions } from '#control/server/options.ts'
 import { createControlHttp } from '#control/server/api/http.ts'
 import { defaultSizes } from '#control/server/settings.ts'
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
-import { DEFAULT_ADDRESS, memberIn, wrong } from './options.ts'
+import { DEFAULT_ADDRESS, parseMember, controlOptionError } from './options.ts'
 
 type Values = Parameters<typeof createRuntime>[1] &
   OptionValues<typeof memberOptions> & { readonly memoryMaxBytes?: number | undefined }
@@ -46,18 +46,18 @@ export function prepareMember(values: Values): {
   const { controlId: id, controlDataPath: dataPath, controlHost: host, controlPort: port } = values
   const { scope, secret, log, meter } = runtime
   if (id === undefined || dataPath === undefined)
-    throw wrong('a control store member requires --control-id and --control-datadir')
-  const founders = foundersIn(values.controlInitialCluster ?? [])
+    throw controlOptionError('a control store member requires --control-id and --control-datadir')
+  const initialMembers = parseInitialCluster(values.controlInitialCluster ?? [])
   const listen =
-    values.controlListen ?? founders.find((founder) => founder.id === id)?.address ?? DEFAULT_ADDRESS
-  const token = tokenIn(values, secret)
+    values.controlListen ?? initialMembers.find((member) => member.id === id)?.address ?? DEFAULT_ADDRESS
+  const token = readControlToken(values, secret)
   const start = async () => {
     const disk = createDisk(dataPath)
     scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
     const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
     const running = await startControlMember(
-      { ...defaultSizes, ...values, id, initialMembers: founders, listen, secret },
+      { ...defaultSizes, ...values, id, initialMembers, listen, secret },
       { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
     )
     scope.defer(() => running.close())
@@ -66,7 +66,7 @@ export function prepareMember(values: Values): {
     const { gate, handle } = createControlHttp(driver, {
       token,
       onRequestBytes: createBufferSweeper(),
-      metrics: controlMetrics(driver.member, meter),
+      metrics: createControlMetrics(driver.member, meter),
     })
     const http =
       port === undefined
@@ -92,29 +92,31 @@ export function prepareMember(values: Values): {
   return { runtime, start }
 }
 
-function foundersIn(words: readonly string[]): MemberAddress[] {
-  const founders = words.map(memberIn)
+function parseInitialCluster(entries: readonly string[]): MemberAddress[] {
+  const initialMembers = entries.map(parseMember)
   const membersMax = controlLimits.controlMembersMax.value
-  if (founders.length > membersMax)
-    throw wrong(`--control-initial-cluster lists more than ${membersMax} members`)
-  if (new Set(founders.flatMap(({ id, address }) => [id, address])).size < 2 * founders.length)
-    throw wrong('--control-initial-cluster contains a duplicate ID or address')
-  return founders
+  if (initialMembers.length > membersMax)
+    throw controlOptionError(`--control-initial-cluster lists more than ${membersMax} members`)
+  if (new Set(initialMembers.flatMap(({ id, address }) => [id, address])).size < 2 * initialMembers.length)
+    throw controlOptionError('--control-initial-cluster contains a duplicate ID or address')
+  return initialMembers
 }
 
-function tokenIn(
+function readControlToken(
   { controlToken, controlTokenPath, controlHost, controlPort }: Values,
   secret: string | undefined,
 ): string | undefined {
-  const token = secretFrom('control-token', controlToken, controlTokenPath)
+  const token = loadSecret('control-token', controlToken, controlTokenPath)
   if (token !== undefined && token === secret)
-    throw wrong('--control-token must differ from the cluster secret, because it is sent over plain HTTP')
+    throw controlOptionError(
+      '--control-token must differ from the cluster secret, because it is sent over plain HTTP',
+    )
   if (
     token === undefined &&
     controlPort !== undefined &&
     (secret !== undefined || !isLocal(`${controlHost}:${controlPort}`))
   )
-    throw wrong(
+    throw controlOptionError(
       '--control-port would allow unauthenticated writes to the control store: add --control-token-file',
     )
   return token

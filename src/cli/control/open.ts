@@ -8,7 +8,7 @@ import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
 import * as v from 'valibot'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
+import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
 import { readPem, type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { type ControlClient, openControlClient } from '#control/client/client.ts'
 import { openEtcdControl } from '#control/etcd/client.ts'
@@ -22,7 +22,7 @@ import type { Logger } from '#io/logger.ts'
 import type { OptionValues } from '#lib/options.ts'
 import { addressShape } from '#control/codec/raft-messages.ts'
 import { boundedString, type Schema } from '#lib/schema.ts'
-import { addressIn, type controlOptions, wrong } from './options.ts'
+import { parseAddress, type controlOptions, controlOptionError } from './options.ts'
 
 const ATTEMPT_MS = 500
 
@@ -40,17 +40,21 @@ export function openControl(settings: ControlSettings, log: Logger): Control | C
   const [, scheme, hosts = settings.control, namespace = 'drover'] =
     /^(etcds?):\/\/([^/]+)(?:\/([\w.-]+))?$/.exec(settings.control) ?? []
   const options = {
-    addresses: hosts.split(',').map(addressIn),
+    addresses: hosts.split(',').map(parseAddress),
     timeoutMs: settings.controlTimeoutMs,
     attemptMs: ATTEMPT_MS,
   }
   const deps = { clock: createClock(), random: createRandom() }
-  const tls = etcdTlsIn(settings, scheme)
+  const tls = readEtcdTls(settings, scheme)
   if (scheme !== undefined)
     return openEtcdControl({ ...options, namespace }, { ...deps, gateway: createEtcdGateway(tls) })
   installCommittedWasm() // the handshake needs its hash functions
-  const call = { role: 'operator', name: `${hostname()}/${process.pid}`, secret: secretIn(settings) } as const
-  const kept = cacheOf<KnownMembers>(
+  const call = {
+    role: 'operator',
+    name: `${hostname()}/${process.pid}`,
+    secret: resolveSecret(settings),
+  } as const
+  const memberCache = openControlCache<KnownMembers>(
     {
       name: 'members',
       shape: v.strictObject({ store: boundedString(1, 255), addresses: v.array(addressShape) }),
@@ -58,24 +62,27 @@ export function openControl(settings: ControlSettings, log: Logger): Control | C
     settings,
     log,
   )
-  return openControlClient({ ...options, call }, { ...deps, transport: transportFor(settings), cache: kept })
+  return openControlClient(
+    { ...options, call },
+    { ...deps, transport: transportFor(settings), cache: memberCache },
+  )
 }
 
-function etcdTlsIn({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, scheme: string | undefined) {
+function readEtcdTls({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, scheme: string | undefined) {
   const identity = etcdCertPath ?? etcdKeyPath
   if (scheme !== 'etcds') {
     if ((identity ?? etcdCaPath) !== undefined)
-      throw wrong('--etcd-ca, --etcd-cert and --etcd-key require --control etcds://…')
+      throw controlOptionError('--etcd-ca, --etcd-cert and --etcd-key require --control etcds://…')
     return undefined
   }
-  const how = {
+  const pemOptions = {
     parse: (pem: string) => new X509Certificate(pem),
     together: '--etcd-cert and --etcd-key must be set together',
   }
   return {
-    ca: etcdCaPath && readPem('etcd-ca', etcdCaPath, how).pem,
-    cert: identity && readPem('etcd-cert', etcdCertPath, how).pem,
-    key: identity && readPem('etcd-key', etcdKeyPath, { ...how, parse: createPrivateKey }).pem,
+    ca: etcdCaPath && readPem('etcd-ca', etcdCaPath, pemOptions).pem,
+    cert: identity && readPem('etcd-cert', etcdCertPath, pemOptions).pem,
+    key: identity && readPem('etcd-key', etcdKeyPath, { ...pemOptions, parse: createPrivateKey }).pem,
   }
 }
 
@@ -83,17 +90,17 @@ function etcdTlsIn({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, s
  * Opens a JSON file that caches data from the control store and is shared by the processes of one machine. A
  * missing or corrupt file reads as undefined. Writes are atomic, and a failed write is only logged.
  */
-export function cacheOf<T>(
+export function openControlCache<T>(
   { name, shape }: { name: string; shape: Schema },
   settings: ControlSettings,
   log: Logger,
 ) {
-  const folder =
+  const directory =
     settings.controlCachePath ??
     process.env['STATE_DIRECTORY']?.split(':')[0] ??
     join(homedir(), '.local', 'state', 'drover')
   const path = join(
-    folder,
+    directory,
     `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}.json`,
   )
   return {
@@ -108,7 +115,7 @@ export function cacheOf<T>(
     },
     write(content: T): void {
       try {
-        mkdirSync(folder, { recursive: true })
+        mkdirSync(directory, { recursive: true })
         writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
         renameSync(`${path}.${process.pid}`, path)
       } catch (error) {

@@ -54,7 +54,7 @@ export const controlOptions = {
 } as const satisfies OptionTable
 
 /** Creates the `options/control` Fault for an invalid option or operand. */
-export function wrong(message: string): Fault {
+export function controlOptionError(message: string): Fault {
   return new Fault('options/control', message)
 }
 
@@ -63,9 +63,9 @@ export function wrong(message: string): Fault {
  *
  * @throws Fault options/control
  */
-export function numberIn(word: string | undefined): number {
-  if (!/^[1-9]\d{0,14}$/.test(word ?? '')) throw wrong(`"${word}" is not a positive integer`)
-  return Number(word)
+export function parsePositiveInteger(text: string | undefined): number {
+  if (!/^[1-9]\d{0,14}$/.test(text ?? '')) throw controlOptionError(`"${text}" is not a positive integer`)
+  return Number(text)
 }
 
 /**
@@ -73,10 +73,10 @@ export function numberIn(word: string | undefined): number {
  *
  * @throws Fault options/control
  */
-export function addressIn(word: string): string {
-  if (!v.is(addressShape, word) || Number(/:(\d+)$/.exec(word)?.[1]) > 65_535)
-    throw wrong(`invalid address "${word}": expected HOST:PORT or unix:PATH`)
-  return word
+export function parseAddress(text: string): string {
+  if (!v.is(addressShape, text) || Number(/:(\d+)$/.exec(text)?.[1]) > 65_535)
+    throw controlOptionError(`invalid address "${text}": expected HOST:PORT or unix:PATH`)
+  return text
 }
 
 /**
@@ -84,10 +84,10 @@ export function addressIn(word: string): string {
  *
  * @throws Fault options/control
  */
-export function memberIn(word: string): MemberAddress {
-  const [, id, address] = /^([^=]*)=(.*)$/.exec(word) ?? []
-  if (address === undefined) throw wrong(`invalid member "${word}": expected ID=HOST:PORT`)
-  return { id: numberIn(id), address: addressIn(address) }
+export function parseMember(text: string): MemberAddress {
+  const [, id, address] = /^([^=]*)=(.*)$/.exec(text) ?? []
+  if (address === undefined) throw controlOptionError(`invalid member "${text}": expected ID=HOST:PORT`)
+  return { id: parsePositiveInteger(id), address: parseAddress(address) }
 }
 
 /**
@@ -95,8 +95,8 @@ export function memberIn(word: string): MemberAddress {
  *
  * @throws Fault options/control
  */
-export function frontIn(word: string): string {
-  if (!/^[\w.-]{1,64}$/.test(word))
-    throw wrong('--group must consist of 1 to 64 letters, digits, dots, dashes or underscores')
-  return word
+export function parseGroupName(text: string): string {
+  if (!/^[\w.-]{1,64}$/.test(text))
+    throw controlOptionError('--group must consist of 1 to 64 letters, digits, dots, dashes or underscores')
+  return text
 }

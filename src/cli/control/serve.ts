@@ -2,7 +2,7 @@
 import { defineCommand } from '#cli/shared/command.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
-import { joinerFor } from '#cli/gossip/join.ts'
+import { prepareJoin } from '#cli/gossip/join.ts'
 import { secretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions } from '#cli/shared/tls.ts'
 import { controlLimits } from '#control/client/limits.ts'
@@ -49,7 +49,7 @@ export const controlServeCommand = defineCommand({
     // Imported lazily, so that processes without a control store do not load its code.
     const { prepareMember } = await import('./member.ts')
     const { runtime, start } = prepareMember(values)
-    const join = joinerFor(values, runtime)
+    const join = prepareJoin(values, runtime)
     await runService(runtime, async () => {
       const started = await start()
       await join?.({ name: `control-${values.controlId}`, role: 'control', link: started.address })

@@ -2,12 +2,12 @@
  * `drover control members | add | remove | move-leader`: shows and changes the Raft membership of the
  * built-in control store.
  */
-import { columns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
 import type { ControlClient } from '#control/client/client.ts'
 import type { MemberSpec, Topology } from '#control/client/requests.ts'
 import type { Control } from '#control/control.ts'
-import { clientCommand, say } from './client-command.ts'
-import { memberIn, numberIn, wrong } from './options.ts'
+import { clientCommand, printLines } from './client-command.ts'
+import { parseMember, parsePositiveInteger, controlOptionError } from './options.ts'
 
 export const membersCommand = clientCommand({
   name: 'control members',
@@ -16,8 +16,8 @@ export const membersCommand = clientCommand({
   forms: [''],
   options: { json: { flag: 'json', type: 'switch', help: 'Print JSON' } },
   async run(control, _operands, { json }) {
-    const topology = await own(control).admin({ kind: 'members' })
-    say(json ? [JSON.stringify(topology)] : linesOf(topology))
+    const topology = await requireBuiltIn(control).admin({ kind: 'members' })
+    printLines(json ? [JSON.stringify(topology)] : formatTopology(topology))
   },
 })
 
@@ -40,10 +40,10 @@ export const addCommand = clientCommand({
       help: 'Remove this member in the same membership change',
     },
   },
-  async run(control, [word = ''], { isLearner, replaced }) {
-    const assignments: MemberSpec[] = [{ ...memberIn(word), as: isLearner ? 'learner' : 'voter' }]
+  async run(control, [operand = ''], { isLearner, replaced }) {
+    const assignments: MemberSpec[] = [{ ...parseMember(operand), as: isLearner ? 'learner' : 'voter' }]
     if (replaced !== undefined) assignments.push({ id: replaced, as: 'removed' })
-    say(linesOf(await own(control).admin({ kind: 'changeMembers', assignments })))
+    printLines(formatTopology(await requireBuiltIn(control).admin({ kind: 'changeMembers', assignments })))
   },
 })
 
@@ -53,11 +53,11 @@ export const removeCommand = clientCommand({
   examples: ['drover control remove 2'],
   forms: ['ID'],
   run: async (control, [id]) =>
-    say(
-      linesOf(
-        await own(control).admin({
+    printLines(
+      formatTopology(
+        await requireBuiltIn(control).admin({
           kind: 'changeMembers',
-          assignments: [{ id: numberIn(id), as: 'removed' }],
+          assignments: [{ id: parsePositiveInteger(id), as: 'removed' }],
         }),
       ),
     ),
@@ -69,23 +69,23 @@ export const moveLeaderCommand = clientCommand({
   examples: ['drover control move-leader 3'],
   forms: ['ID'],
   run: async (control, [id]) =>
-    say([
-      `member ${(await own(control).admin({ kind: 'transfer', to: numberIn(id) })).leader} is now the leader`,
+    printLines([
+      `member ${(await requireBuiltIn(control).admin({ kind: 'transfer', to: parsePositiveInteger(id) })).leader} is now the leader`,
     ]),
 })
 
 /** Narrows `control` to the built-in store, whose membership Drover manages. */
-function own(control: Control | ControlClient): ControlClient {
+function requireBuiltIn(control: Control | ControlClient): ControlClient {
   if ('admin' in control) return control
-  throw wrong('Drover does not manage the members of an etcd cluster: use etcdctl')
+  throw controlOptionError('Drover does not manage the members of an etcd cluster: use etcdctl')
 }
 
-function linesOf({ term, commit, leader, members }: Topology): string[] {
+function formatTopology({ term, commit, leader, members }: Topology): string[] {
   const rows = members.map(({ id, address, as, match, isResponsive }) => [
     String(id),
     address,
     id === leader ? 'leader' : as,
     isResponsive === false ? 'unresponsive' : match === undefined ? '' : `match index ${match}`,
   ])
-  return [`term ${term}, commit ${commit}${leader === 0 ? ', no leader' : ''}`, ...columns(rows)]
+  return [`term ${term}, commit ${commit}${leader === 0 ? ', no leader' : ''}`, ...formatColumns(rows)]
 }

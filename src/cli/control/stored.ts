@@ -11,7 +11,7 @@ import type { Logger } from '#io/logger.ts'
 import type { OptionSpec, OptionTable } from '#lib/options.ts'
 import { boundedString, integer } from '#lib/schema.ts'
 import type { ControlSettings } from './open.ts'
-import { wrong } from './options.ts'
+import { controlOptionError } from './options.ts'
 
 const RETRY_MS = 1_000
 const CONFIG_SHAPE = v.array(
@@ -51,28 +51,28 @@ export function sharedOptions({ options }: Role): OptionSpec[] {
  */
 export async function readConfig(
   settings: ControlSettings,
-  { withoutCopy, check }: { withoutCopy: 'wait' | 'fail'; check(config: readonly Item[]): unknown },
+  { withoutCache, check }: { withoutCache: 'wait' | 'fail'; check(config: readonly Item[]): unknown },
   log: Logger,
 ): Promise<readonly Item[]> {
-  const { cacheOf, openControl } = await import('./open.ts')
-  const copy = cacheOf<readonly Item[]>({ name: 'config', shape: CONFIG_SHAPE }, settings, log)
+  const { openControlCache, openControl } = await import('./open.ts')
+  const cache = openControlCache<readonly Item[]>({ name: 'config', shape: CONFIG_SHAPE }, settings, log)
   const control = openControl(settings, log)
   try {
     for (let attempt = 0; ; attempt++) {
       try {
         const { items } = await control.list(CONFIG)
         check(items) // an invalid entry must not overwrite a valid cache
-        copy.write(items)
+        cache.write(items)
         return items
       } catch (error) {
-        const kept = copy.read()
-        if (faultCode(error) !== 'control/unavailable' || (kept === undefined && withoutCopy === 'fail'))
+        const cached = cache.read()
+        if (faultCode(error) !== 'control/unavailable' || (cached === undefined && withoutCache === 'fail'))
           throw error
-        const says = kept
+        const message = cached
           ? 'control store is unavailable; starting with cached settings'
           : 'control store is unavailable and no settings are cached; waiting'
-        if (attempt === 0) log.warn(says, { error: messageOf(error) })
-        if (kept !== undefined) return kept
+        if (attempt === 0) log.warn(message, { error: messageOf(error) })
+        if (cached !== undefined) return cached
         await sleep(RETRY_MS)
       }
     }
@@ -93,13 +93,15 @@ export function storedOptions(
   own: { readonly feed?: unknown; readonly generation?: number | undefined },
 ): Record<string, string> {
   const { current, plans } = parseGenerations(config)
-  const ofFeed = [...plans].find(([, { feed }]) => feed === own.feed)?.[0]
-  const number = own.generation ?? (own.feed === undefined ? current : ofFeed)
+  const feedGeneration = [...plans].find(([, { feed }]) => feed === own.feed)?.[0]
+  const number = own.generation ?? (own.feed === undefined ? current : feedGeneration)
   const plan = plans.get(number ?? 0)
   if (number !== undefined && plan === undefined)
-    throw wrong(`the control store has no valid generation ${number}`)
-  if (own.feed !== undefined && number !== ofFeed)
-    throw wrong(`--feed does not match the feed of generation ${number}: omit either --feed or --generation`)
+    throw controlOptionError(`the control store has no valid generation ${number}`)
+  if (own.feed !== undefined && number !== feedGeneration)
+    throw controlOptionError(
+      `--feed does not match the feed of generation ${number}: omit either --feed or --generation`,
+    )
   // Ignore unknown flags: they may be meant for a newer release.
   const flags = sharedOptions(role).map(({ flag }) => flag)
   const settings = valuesUnder(`${SETTINGS}${roleName(role)}/`, config).filter(([flag]) =>

@@ -5,8 +5,8 @@ import { switchFeed } from '#gateway/group/store.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { gatewayGroupOptions } from '#gateway/group/options.ts'
-import { clientOptions, say } from './client-command.ts'
-import { frontIn, wrong } from './options.ts'
+import { clientOptions, printLines } from './client-command.ts'
+import { parseGroupName, controlOptionError } from './options.ts'
 
 const options = {
   generation: { flag: 'generation', type: 'integer', min: 1, value: 'n', help: 'Generation to serve' },
@@ -35,17 +35,17 @@ export const switchCommand = defineCommand({
   options,
   async run({ values }) {
     if ((values.generation ?? values.cluster) === undefined)
-      throw wrong('no feed to switch to: pass --generation, --cluster or both')
-    const group = frontIn(values.group)
+      throw controlOptionError('no feed to switch to: pass --generation, --cluster or both')
+    const group = parseGroupName(values.group)
     const { openControl } = await import('./open.ts')
     const control = openControl(values, loggerFor('switch', { logLevel: 'warn', logFormat: 'auto' }))
     try {
-      const waits = (why: string): void => say([`waiting: ${why}`])
+      const printWaiting = (reason: string): void => printLines([`waiting: ${reason}`])
       const { feed } = await switchFeed(
         { ...values, group },
-        { control, clock: createClock(), onWaiting: waits },
+        { control, clock: createClock(), onWaiting: printWaiting },
       )
-      say([`the gateways serve ${feed}`])
+      printLines([`the gateways serve ${feed}`])
     } finally {
       control.close()
     }

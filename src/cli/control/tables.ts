@@ -5,7 +5,7 @@
 import type { Command } from '#cli/shared/command.ts'
 import { nearest } from '#cli/shared/options/nearest.ts'
 import { resolveOptions } from '#cli/shared/options/parse.ts'
-import { columns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
 import {
   addGeneration,
   valuesUnder,
@@ -16,8 +16,8 @@ import {
 } from '#control/client/cluster-config.ts'
 import { isKafkaAddress, parseKafkaAddress } from '#feed/kafka/address.ts'
 import { masterOptions } from '#master/options.ts'
-import { clientCommand, say } from './client-command.ts'
-import { addressIn, numberIn, wrong } from './options.ts'
+import { clientCommand, printLines } from './client-command.ts'
+import { parseAddress, parsePositiveInteger, controlOptionError } from './options.ts'
 import { type Role, roleName, sharedOptions } from './stored.ts'
 
 /**
@@ -35,8 +35,8 @@ export function settingCommand(loadRoles: () => Promise<readonly Role[]>): Comma
       if (value !== undefined) checkSetting(await loadRoles(), { name, flag, value })
       if (verb !== undefined)
         await control.write([{ key: `${SETTINGS}${name}/${flag}`, value: value ?? null }])
-      say(
-        columns(
+      printLines(
+        formatColumns(
           valuesUnder(SETTINGS, (await control.list(SETTINGS)).items).map(([key, text]) => [
             ...key.split('/'),
             text,
@@ -52,14 +52,17 @@ function checkSetting(
   { name, flag, value }: Record<'name' | 'flag' | 'value', string>,
 ): void {
   const role = roles.find((each) => roleName(each) === name)
-  if (role === undefined) throw wrong(`role must be one of ${roles.map(roleName).join(', ')}, not "${name}"`)
+  if (role === undefined)
+    throw controlOptionError(`role must be one of ${roles.map(roleName).join(', ')}, not "${name}"`)
   if (flag === masterOptions.agree.flag)
-    throw wrong('--master-quorum is fixed when a feed is created: pass it to `drover control generation add`')
+    throw controlOptionError(
+      '--master-quorum is fixed when a feed is created: pass it to `drover control generation add`',
+    )
   const flags = sharedOptions(role).map((spec) => spec.flag)
   if (!flags.includes(flag)) {
-    const close = nearest(flag, flags)
-    throw wrong(
-      `"${flag}" is not a number, size, duration or choice option of drover ${role.name}${close === undefined ? '' : `; did you mean ${close}?`}`,
+    const suggestion = nearest(flag, flags)
+    throw controlOptionError(
+      `"${flag}" is not a number, size, duration or choice option of drover ${role.name}${suggestion === undefined ? '' : `; did you mean ${suggestion}?`}`,
     )
   }
   resolveOptions(role.options, { args: [`--${flag}=${value}`], environment: {} })
@@ -75,16 +78,16 @@ export const generationCommand = clientCommand({
   ],
   forms: ['', 'add FEED', 'use N'],
   options: { agree: masterOptions.agree },
-  async run(control, [verb, word = ''], { agree }) {
+  async run(control, [verb, operand = ''], { agree }) {
     if (verb === 'add') {
-      if (isKafkaAddress(word)) parseKafkaAddress(word)
-      else addressIn(word)
-      await addGeneration(control, { feed: word, agree })
+      if (isKafkaAddress(operand)) parseKafkaAddress(operand)
+      else parseAddress(operand)
+      await addGeneration(control, { feed: operand, agree })
     }
-    if (verb === 'use') await useGeneration(control, numberIn(word))
+    if (verb === 'use') await useGeneration(control, parsePositiveInteger(operand))
     const { current, plans } = parseGenerations((await control.list(CONFIG)).items)
-    say(
-      columns(
+    printLines(
+      formatColumns(
         [...plans].map(([number, plan]) => [
           String(number),
           plan.feed,

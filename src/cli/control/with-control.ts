@@ -3,18 +3,18 @@
  * process.
  */
 import { type Command, type DefinedCommand, readSources } from '#cli/shared/command.ts'
-import { parseOptions, resolveOptions, type Written } from '#cli/shared/options/parse.ts'
+import { parseOptions, resolveOptions, type OptionSources } from '#cli/shared/options/parse.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Item } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { memberOptions } from '#control/server/options.ts'
 import { checkAddresses } from '#cli/shared/check-addresses.ts'
-import { controlOptions, wrong } from './options.ts'
+import { controlOptions, controlOptionError } from './options.ts'
 import type { runtimeOptions } from './serve.ts'
 import { readConfig, storedOptions } from './stored.ts'
 
-const added = {
+const controlStoreOptions = {
   ...controlOptions,
   controlGeneration: {
     flag: 'generation',
@@ -26,7 +26,7 @@ const added = {
   },
 } as const satisfies OptionTable
 
-type Values = OptionValues<typeof added & typeof memberOptions & typeof runtimeOptions> & {
+type Values = OptionValues<typeof controlStoreOptions & typeof memberOptions & typeof runtimeOptions> & {
   readonly feed?: string
 }
 
@@ -36,39 +36,43 @@ type Values = OptionValues<typeof added & typeof memberOptions & typeof runtimeO
  * `--control-datadir` is set.
  */
 export function withControl(role: DefinedCommand, { embedsMember = false } = {}): Command {
-  const ownOptions: OptionTable = { ...added, ...(embedsMember && memberOptions) }
+  const ownOptions: OptionTable = { ...controlStoreOptions, ...(embedsMember && memberOptions) }
   const options: OptionTable = { ...role.options, ...ownOptions }
-  const valuesIn = (written: Written) => resolveOptions(options, written).values as unknown as Values
-  const storedFor = async (
-    written: Written,
-    withoutCopy: 'wait' | 'fail',
+  const resolveValues = (written: OptionSources) =>
+    resolveOptions(options, written).values as unknown as Values
+  const loadStored = async (
+    written: OptionSources,
+    withoutCache: 'wait' | 'fail',
   ): Promise<Record<string, string>> => {
-    const values = valuesIn(written)
+    const values = resolveValues(written)
     const { control, feed, controlGeneration: generation } = values
-    if (control === undefined && generation !== undefined) throw wrong('--generation requires --control')
+    if (control === undefined && generation !== undefined)
+      throw controlOptionError('--generation requires --control')
     if (control === undefined) return {}
     const check = (config: readonly Item[]): Record<string, string> => {
       const stored = storedOptions(role, config, { feed, generation })
-      valuesIn({ ...written, stored })
+      resolveValues({ ...written, stored })
       return stored
     }
     return check(
-      await readConfig({ ...values, control }, { withoutCopy, check }, loggerFor(role.name, values)),
+      await readConfig({ ...values, control }, { withoutCache, check }, loggerFor(role.name, values)),
     )
   }
   return {
     ...role,
     options,
-    stored: (written) => storedFor(written, 'fail'),
+    stored: (written) => loadStored(written, 'fail'),
     async run(args, registry) {
       const written = await readSources({ ...role, options }, { args }, registry)
-      const values = valuesIn(written)
+      const values = resolveValues(written)
       await checkAddresses(ownOptions, resolveOptions(options, written), loggerFor(role.name, values))
       // Start the embedded member first, because the store may need it for a quorum.
       const stopMember =
-        (values.controlId ?? values.controlDataPath) === undefined ? undefined : await carryMember(values)
+        (values.controlId ?? values.controlDataPath) === undefined
+          ? undefined
+          : await startEmbeddedMember(values)
       try {
-        await role.start(parseOptions(options, { ...written, stored: await storedFor(written, 'wait') }))
+        await role.start(parseOptions(options, { ...written, stored: await loadStored(written, 'wait') }))
       } finally {
         await stopMember?.()
       }
@@ -80,10 +84,10 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
  * Starts an embedded control store member and returns a function that stops it. The member has its own
  * runtime, so its failure does not stop the role: the feed does not depend on the control store.
  */
-async function carryMember(values: Values): Promise<() => Promise<void>> {
+async function startEmbeddedMember(values: Values): Promise<() => Promise<void>> {
   const { prepareMember } = await import('./member.ts')
   const { runtime, start } = prepareMember(values)
-  const tell = (error: unknown): void =>
+  const logFailure = (error: unknown): void =>
     runtime.log.error('embedded control store member failed; the process continues without it', {
       code: faultCode(error),
       error: messageOf(error),
@@ -91,7 +95,7 @@ async function carryMember(values: Values): Promise<() => Promise<void>> {
   const stop = (): Promise<void> => runtime.scope.close().catch(() => {}) // `failed` reports the error
   // Log before closing, because closing waits for the disk, which may hang.
   void runtime.scope.failed.catch((error: unknown) => {
-    tell(error)
+    logFailure(error)
     return stop()
   })
   try {
@@ -99,7 +103,7 @@ async function carryMember(values: Values): Promise<() => Promise<void>> {
   } catch (error) {
     await stop()
     if (!['control/damaged', 'disk/failed', 'disk/full'].includes(faultCode(error) ?? '')) throw error
-    tell(error)
+    logFailure(error)
   }
   return stop
 }

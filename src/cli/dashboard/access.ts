@@ -2,8 +2,8 @@
  * Access control of the dashboard. On a loopback address it may be open to every local user; any other
  * address requires TLS and a token.
  */
-import { secretFrom } from '#cli/shared/secret.ts'
-import { certificateFrom } from '#cli/shared/tls.ts'
+import { loadSecret } from '#cli/shared/secret.ts'
+import { loadCertificate } from '#cli/shared/tls.ts'
 import { Fault } from '#lib/fault.ts'
 import type { ServerCertificate } from '#io/net/http.ts'
 import { isLocal } from '#io/net/transport.ts'
@@ -46,7 +46,7 @@ export const accessOptions = {
   ...tokenOptions,
 } as const satisfies OptionTable
 
-export interface Access {
+export interface DashboardAccess {
   readonly certificate: ServerCertificate | undefined
   readonly token: string | undefined
 }
@@ -56,11 +56,11 @@ export interface Access {
  *
  * @throws Fault dashboard/exposed, options/tls, options/secret
  */
-export function accessIn(
+export function loadAccess(
   values: OptionValues<typeof accessOptions> & { readonly host: string; readonly port: number },
-): Access {
+): DashboardAccess {
   const { host, port, dashboardCertPath, dashboardKeyPath } = values
-  const token = tokenIn(values)
+  const token = readDashboardToken(values)
   const hasTls = dashboardCertPath !== undefined || dashboardKeyPath !== undefined
   if (!isLocal(`${host}:${port}`) && (!hasTls || token === undefined))
     throw new Fault(
@@ -70,7 +70,7 @@ export function accessIn(
     )
   return {
     token,
-    certificate: hasTls ? certificateFrom('dashboard', dashboardCertPath, dashboardKeyPath) : undefined,
+    certificate: hasTls ? loadCertificate('dashboard', dashboardCertPath, dashboardKeyPath) : undefined,
   }
 }
 
@@ -79,6 +79,6 @@ export function accessIn(
  *
  * @throws Fault options/secret
  */
-export function tokenIn(values: OptionValues<typeof tokenOptions>): string | undefined {
-  return secretFrom('dashboard-token', values.dashboardToken, values.dashboardTokenPath)
+export function readDashboardToken(values: OptionValues<typeof tokenOptions>): string | undefined {
+  return loadSecret('dashboard-token', values.dashboardToken, values.dashboardTokenPath)
 }

@@ -1,7 +1,7 @@
 /** Builds the connections through which `drover dashboard` and `drover status --watch` monitor a cluster. */
 import { feedChainId } from '#cli/feed/address.ts'
-import { socketsByAddress } from '#cli/shared/client-address.ts'
-import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { createSocketClient } from '#cli/shared/client-address.ts'
+import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { Fault } from '#lib/fault.ts'
@@ -17,7 +17,7 @@ import { createExecutionClient } from '#master/client/client.ts'
 const CLIENT_TIMEOUT_MS = 2_000
 
 /** Options for connecting to the cluster's processes. */
-export const clusterAccess = {
+export const clusterConnectionOptions = {
   chainId: feedChainId,
   ...feedOptions,
   ...logOptions,
@@ -29,35 +29,35 @@ export const clusterAccess = {
  *
  * @throws Fault options/*
  */
-export function clusterIn(
-  values: ClusterOptions & OptionValues<typeof clusterAccess>,
+export function prepareClusterMonitor(
+  values: ClusterOptions & OptionValues<typeof clusterConnectionOptions>,
   runtime: Runtime,
 ): { readonly settings: ClusterSettings; readonly deps: () => ClusterDeps } {
   const { feed, chainId, clientUrl } = values
   const openLog =
     feed === undefined
       ? undefined
-      : feedOpener(feed, values, { chainId: chainIn({ feed, chainId }), mayCreate: false })
+      : feedOpener(feed, values, { chainId: resolveChainId({ feed, chainId }), mayCreate: false })
   return {
     settings: {
       gatewayUrl: values.gatewayUrl.replace(/\/$/, ''),
       secret: runtime.secret,
-      metrics: addressesIn(values.metrics),
+      metrics: parseMetricsUrls(values.metrics),
     },
     deps() {
       const http = createHttpClient()
       runtime.scope.defer(() => http.close())
       return {
-        ...{ ...runtime, http, openLog, webSocket: socketsByAddress() },
+        ...{ ...runtime, http, openLog, webSocket: createSocketClient() },
         client: clientUrl === undefined ? undefined : connectTo(clientUrl, http, runtime),
-        readClient: clientUrl === undefined ? () => undefined : readerOf(clientUrl),
+        readClient: clientUrl === undefined ? () => undefined : createUsageReader(clientUrl),
       }
     },
   }
 }
 
 /** Parses the `NAME=URL` pairs of `--metrics`. @throws Fault options/invalid */
-function addressesIn(pairs: readonly string[]): ReadonlyMap<string, string> {
+function parseMetricsUrls(pairs: readonly string[]): ReadonlyMap<string, string> {
   return new Map(
     pairs.map((pair) => {
       const [, name, url] = /^([^=]+)=(https?:\/\/[^/]+)\/?$/.exec(pair) ?? []
@@ -71,7 +71,7 @@ function addressesIn(pairs: readonly string[]): ReadonlyMap<string, string> {
 }
 
 function connectTo(url: string, http: HttpClient, { clock, random, log }: Runtime) {
-  const deps = { clock, random, http, webSocket: socketsByAddress(), log }
+  const deps = { clock, random, http, webSocket: createSocketClient(), log }
   return createExecutionClient({ url, timeoutMs: CLIENT_TIMEOUT_MS }, deps)
 }
 
@@ -79,18 +79,18 @@ function connectTo(url: string, http: HttpClient, { clock, random, log }: Runtim
  * Returns a function that samples the CPU and memory usage of an execution client on this machine from the
  * operating system. The samples use the names of Drover's own metrics.
  */
-function readerOf(url: string): () => ReadonlyMap<string, number> | undefined {
+function createUsageReader(url: string): () => ReadonlyMap<string, number> | undefined {
   let pid: number | undefined
   return () => {
     pid ??= findListenerPid(url)
-    const use = pid === undefined ? undefined : processUsage(pid)
-    if (use === undefined) {
+    const usage = pid === undefined ? undefined : processUsage(pid)
+    if (usage === undefined) {
       pid = undefined
       return undefined
     }
     return new Map([
-      ['process_cpu_seconds_total', use.cpuSeconds],
-      ['drover_memory_anonymous_bytes', use.memoryBytes],
+      ['process_cpu_seconds_total', usage.cpuSeconds],
+      ['drover_memory_anonymous_bytes', usage.memoryBytes],
     ])
   }
 }

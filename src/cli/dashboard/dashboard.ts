@@ -1,9 +1,9 @@
 /** `drover dashboard`: serves the web dashboard of a cluster. */
 import { defineCommand } from '#cli/shared/command.ts'
-import { takeOffers } from '#cli/dev/orders.ts'
+import { connectDevControl } from '#cli/dev/orders.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
-import { joinerFor } from '#cli/gossip/join.ts'
+import { prepareJoin } from '#cli/gossip/join.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { startDashboard } from '#dashboard/dashboard.ts'
@@ -11,8 +11,8 @@ import { dashboardLimits } from '#dashboard/limits.ts'
 import { dashboardOptions } from '#dashboard/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
-import { accessIn, accessOptions } from './access.ts'
-import { clusterAccess, clusterIn } from './cluster.ts'
+import { loadAccess, accessOptions } from './access.ts'
+import { clusterConnectionOptions, prepareClusterMonitor } from './cluster.ts'
 import { readWebFiles } from './web-files.ts'
 
 /** Largest request body that the dashboard accepts. */
@@ -38,15 +38,17 @@ export const dashboardCommand = defineCommand({
     'dashboard-token-file',
     'secret-file',
   ],
-  options: { ...dashboardOptions, ...accessOptions, ...gossipOptions, ...clusterAccess },
+  options: { ...dashboardOptions, ...accessOptions, ...gossipOptions, ...clusterConnectionOptions },
   limits: { ...httpLimits, ...dashboardLimits, ...gossipLimits },
   async run({ values }) {
-    const { token, certificate } = accessIn(values)
+    const { token, certificate } = loadAccess(values)
     const runtime = createRuntime('dashboard', values)
-    const cluster = clusterIn(values, runtime)
-    const join = joinerFor(values, runtime)
+    const cluster = prepareClusterMonitor(values, runtime)
+    const join = prepareJoin(values, runtime)
     const dev =
-      process.send === undefined ? () => undefined : takeOffers(ofSupervisor(process.send.bind(process)))
+      process.send === undefined
+        ? () => undefined
+        : connectDevControl(supervisorChannel(process.send.bind(process)))
     await runService(runtime, async () => {
       await join?.({ name: 'dashboard', role: 'dashboard' })
       const deps = { ...cluster.deps(), files: readWebFiles(), dev, token }
@@ -67,7 +69,7 @@ export const dashboardCommand = defineCommand({
 })
 
 /** Wraps the IPC channel to the parent process, which is `drover dev` in a dev cluster. */
-function ofSupervisor(send: (message: object) => boolean) {
+function supervisorChannel(send: (message: object) => boolean) {
   return {
     send: (message: object) => void send(message),
     onMessage: (handler: (message: object) => void) => void process.on('message', handler),

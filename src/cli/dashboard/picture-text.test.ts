@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { ClusterStatus, Member } from '#dashboard/contract.ts'
-import { pictureText } from './picture-text.ts'
+import { renderStatusView } from './picture-text.ts'
 
 const member = (id: string, role: Member['role'], more: Partial<Member> = {}): Member => ({
   ...{ id, role, state: 'at head', since: 0, behind: 0, catchUpMs: null, active: true, head: 5_166 },
@@ -32,7 +32,7 @@ const STATUS: ClusterStatus = {
 }
 
 test('renderStatusView shows the verdict, four key figures and one row per member', () => {
-  assert.deepEqual(pictureText(STATUS), [
+  assert.deepEqual(renderStatusView(STATUS), [
     '▲ Replica r2 is down, for 3 s',
     '  1 of 2 answers.',
     '  Wait.',
@@ -54,6 +54,6 @@ test('renderStatusView shows the verdict, four key figures and one row per membe
 
 test('renderStatusView labels no master as standby while the leader is unknown', () => {
   const members = ['m1', 'm2'].map((id) => member(id, 'master', { active: false }))
-  const lines = pictureText({ ...STATUS, members }).slice(-2)
+  const lines = renderStatusView({ ...STATUS, members }).slice(-2)
   for (const line of lines) assert.match(line, /^● {2}m\d +at head /)
 })

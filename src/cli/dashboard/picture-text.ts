@@ -1,31 +1,31 @@
 /** Renders the dashboard's cluster status as text for `drover status --watch`. */
-import { columns } from '#cli/shared/options/shown.ts'
-import { bar } from '#cli/shared/progress.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
+import { progressBar } from '#cli/shared/progress.ts'
 import type { ClusterStatus, ResourceUsage, Independence, Level, Member } from '#dashboard/contract.ts'
 
 /** A symbol for each health level. As on the dashboard, the shape conveys the level even without colour. */
-export const MARKS = { ok: '●', warning: '▲', critical: '■' } as const satisfies Record<Level, string>
+export const LEVEL_SYMBOLS = { ok: '●', warning: '▲', critical: '■' } as const satisfies Record<Level, string>
 const UNKNOWN = '–'
 
 /**
  * Renders the verdict, the dashboard's four key figures, one row per member and the sync progress as lines of
  * text.
  */
-export function pictureText(status: ClusterStatus): readonly string[] {
+export function renderStatusView(status: ClusterStatus): readonly string[] {
   const { verdict, members, at } = status
   const { title, effect, advice, since } = verdict
   // The leader is known only from the feed or the masters' metrics, and both are optional.
   const isLeaderKnown = members.some(({ role, active }) => role === 'master' && active)
   const rows = members.map((member) => rowOf(member, { at, isLeaderKnown }))
   return [
-    `${MARKS[verdict.level]} ${title}${since === null ? '' : `, for ${elapsed(at - since)}`}`,
+    `${LEVEL_SYMBOLS[verdict.level]} ${title}${since === null ? '' : `, for ${elapsed(at - since)}`}`,
     `  ${effect}`,
     ...(advice === null ? [] : [`  ${advice}`]),
     '',
-    ...columns(figures(status).map((cells) => ['', ...cells])),
+    ...formatColumns(keyFigures(status).map((cells) => ['', ...cells])),
     '',
-    ...columns([['', 'member', 'state', 'for', 'head', 'CPU', 'memory', 'disk'], ...rows]),
-    ...independenceText(status.independence),
+    ...formatColumns([['', 'member', 'state', 'for', 'head', 'CPU', 'memory', 'disk'], ...rows]),
+    ...renderSyncProgress(status.independence),
   ]
 }
 
@@ -33,23 +33,23 @@ export function pictureText(status: ClusterStatus): readonly string[] {
  * Renders the sync progress of the replicas and lists what the execution client still serves. Returns no
  * lines for a cluster that started at genesis.
  */
-export function independenceText(independence: Independence | null): readonly string[] {
+export function renderSyncProgress(independence: Independence | null): readonly string[] {
   if (independence === null) return []
   const rows = independence.syncProgress.map(({ id, what, share, leftMs }) => [
     id,
     what,
-    bar(share, 1),
+    progressBar(share, 1),
     leftMs === null ? '' : `about ${elapsed(leftMs)} left`,
   ])
   return [
     '',
-    ...(rows.length > 0 ? columns(rows) : []),
+    ...(rows.length > 0 ? formatColumns(rows) : []),
     `Still served by the execution client: ${independence.needsClient.join('; ')}.`,
   ]
 }
 
-function figures({ served, blocks, traffic }: ClusterStatus): readonly (readonly string[])[] {
-  const ways = blocks
+function keyFigures({ served, blocks, traffic }: ClusterStatus): readonly (readonly string[])[] {
+  const propagationMs = blocks
     .flatMap(({ servedAt, firstSeenAt, replaced }) =>
       servedAt === null || replaced ? [] : servedAt - firstSeenAt,
     )
@@ -57,7 +57,11 @@ function figures({ served, blocks, traffic }: ClusterStatus): readonly (readonly
   const { perSecond, failed, p50Ms, p99Ms } = traffic
   return [
     ['head', count(served?.number), note('finalized', count(served?.finalized))],
-    ['block propagation p50', duration(ways[ways.length >> 1]), note('max', duration(ways.at(-1)))],
+    [
+      'block propagation p50',
+      duration(propagationMs[propagationMs.length >> 1]),
+      note('max', duration(propagationMs.at(-1))),
+    ],
     ['req/s', count(perSecond.at(-1)), note(count(failed), 'failed in the last minute')],
     ['latency p50', duration(p50Ms), note('p99', duration(p99Ms))],
   ]
@@ -68,15 +72,22 @@ function note(...parts: readonly string[]): string {
   return parts.includes(UNKNOWN) ? '' : parts.join(' ')
 }
 
-interface Seen {
+interface RowContext {
   readonly at: number
   readonly isLeaderKnown: boolean
 }
 
-function rowOf(member: Member, { at, isLeaderKnown }: Seen): readonly string[] {
+function rowOf(member: Member, { at, isLeaderKnown }: RowContext): readonly string[] {
   const { id, since, head, cost } = member
   const time = since === null ? UNKNOWN : elapsed(at - since)
-  return [MARKS[levelOf(member)], id, stateText(member, isLeaderKnown), time, count(head), ...costText(cost)]
+  return [
+    LEVEL_SYMBOLS[levelOf(member)],
+    id,
+    stateText(member, isLeaderKnown),
+    time,
+    count(head),
+    ...usageCells(cost),
+  ]
 }
 
 function levelOf({ state, role }: Member): Level {
@@ -91,7 +102,7 @@ function stateText({ state, role, behind, active }: Member, isLeaderKnown: boole
   return role === 'replica' && !active ? 'not routable' : 'at head'
 }
 
-function costText(cost: ResourceUsage | null): readonly string[] {
+function usageCells(cost: ResourceUsage | null): readonly string[] {
   if (cost === null) return [UNKNOWN, UNKNOWN, UNKNOWN]
   const { cores, memoryBytes, diskBytes } = cost
   return [
@@ -109,7 +120,7 @@ function megabytes(bytes: number | null): string {
   return bytes === null ? UNKNOWN : `${count(Math.ceil(bytes / 1_000_000))} MB`
 }
 
-const TIMES = [
+const TIME_UNITS = [
   { name: 'days', ms: 86_400_000 },
   { name: 'h', ms: 3_600_000 },
   { name: 'min', ms: 60_000 },
@@ -126,7 +137,7 @@ function elapsed(ms: number): string {
  */
 function duration(ms: number | undefined | null): string {
   if (ms == null) return UNKNOWN
-  const unit = TIMES.find((each) => ms >= 2 * each.ms)
+  const unit = TIME_UNITS.find((each) => ms >= 2 * each.ms)
   if (unit !== undefined) return `${Math.floor(ms / unit.ms)} ${unit.name}`
   if (ms >= 1_000) return `${(ms / 1_000).toFixed(ms < 10_000 ? 1 : 0)} s`
   return `${ms < 10 ? Math.max(0, ms).toFixed(1) : Math.round(ms)} ms`

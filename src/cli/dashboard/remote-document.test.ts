@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import type { ClusterStatus } from '#dashboard/contract.ts'
-import { agedDocument, followDocument } from './remote-document.ts'
+import { markIfStale, followDashboardStatus } from './remote-document.ts'
 
 test('followDashboardStatus reassembles events that span chunks, and reconnects when the stream ends', async () => {
   let streams = 0
@@ -14,15 +14,15 @@ test('followDashboardStatus reassembles events that span chunks, and reconnects 
     setTimeout(() => response.end(`t":${streams + 10}}\n\n`), 20)
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  const leave = new AbortController()
+  const controller = new AbortController()
   const seen: number[] = []
-  const told = ({ at }: ClusterStatus): void => {
+  const onStatus = ({ at }: ClusterStatus): void => {
     seen.push(at)
-    if (seen.length === 4) leave.abort()
+    if (seen.length === 4) controller.abort()
   }
   try {
-    await followDocument(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, told, {
-      signal: leave.signal,
+    await followDashboardStatus(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, onStatus, {
+      signal: controller.signal,
     })
     assert.deepEqual(seen, [1, 11, 2, 12])
   } finally {
@@ -33,8 +33,8 @@ test('followDashboardStatus reassembles events that span chunks, and reconnects 
 
 test('markIfStale replaces the verdict of a stale status', () => {
   const last = { verdict: { title: 'Healthy' } } as ClusterStatus
-  assert.equal(agedDocument(last, 1_000).verdict.title, 'Healthy')
-  const { title, effect } = agedDocument(last, 8_000).verdict
+  assert.equal(markIfStale(last, 1_000).verdict.title, 'Healthy')
+  const { title, effect } = markIfStale(last, 8_000).verdict
   assert.equal(
     `${title}. ${effect}`,
     'Disconnected from the dashboard server. The data below was last updated 8 s ago.',

@@ -7,13 +7,13 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { ClusterStatus } from '#dashboard/contract.ts'
 import { httpRequest, jsonOf, openResponse } from '#cli/shared/http-request.ts'
 
-const ANSWER_MS = 5_000
-const PAUSE_MS = 1_000
+const REQUEST_TIMEOUT_MS = 5_000
+const RECONNECT_DELAY_MS = 1_000
 /**
  * Time without an event after which the stream counts as stalled. The dashboard sends at least one per
  * second.
  */
-const SILENT_MS = 3_000
+const IDLE_TIMEOUT_MS = 3_000
 const EVENT = /^data: (.*)\n\n/
 
 /**
@@ -21,11 +21,11 @@ const EVENT = /^data: (.*)\n\n/
  *
  * @throws Fault dashboard/unreachable
  */
-export async function readDocument(url: string, token?: string): Promise<ClusterStatus> {
+export async function fetchDashboardStatus(url: string, token?: string): Promise<ClusterStatus> {
   try {
     const response = await httpRequest(new URL('/status.json', url), {
       headers: headersFor(token),
-      timeoutMs: ANSWER_MS,
+      timeoutMs: REQUEST_TIMEOUT_MS,
     })
     if (response.status === 401)
       throw new Error('missing or invalid access token: check --dashboard-token-file')
@@ -45,26 +45,26 @@ export async function readDocument(url: string, token?: string): Promise<Cluster
  * Calls `onStatus` with each streamed status until `signal` is aborted. Reconnects when the stream ends or
  * stalls.
  */
-export async function followDocument(
+export async function followDashboardStatus(
   url: string,
-  told: (document: ClusterStatus) => void,
+  onStatus: (status: ClusterStatus) => void,
   { signal, token }: { readonly signal: AbortSignal; readonly token?: string | undefined },
 ): Promise<void> {
   while (!signal.aborted) {
-    const silence = new AbortController()
-    const timer = setTimeout(() => silence.abort(), SILENT_MS)
+    const idle = new AbortController()
+    const timer = setTimeout(() => idle.abort(), IDLE_TIMEOUT_MS)
     try {
       const body = await openResponse(new URL('/stream', url), {
         headers: headersFor(token),
-        signal: AbortSignal.any([signal, silence.signal]),
+        signal: AbortSignal.any([signal, idle.signal]),
       })
       let text = ''
-      for await (const part of body) {
-        text += part
+      for await (const chunk of body) {
+        text += chunk
         for (let event = EVENT.exec(text); event !== null; event = EVENT.exec(text)) {
           text = text.slice(event[0].length)
           timer.refresh()
-          told(JSON.parse(event[1] as string) as ClusterStatus)
+          onStatus(JSON.parse(event[1] as string) as ClusterStatus)
         }
       }
     } catch {
@@ -72,7 +72,7 @@ export async function followDocument(
     } finally {
       clearTimeout(timer)
     }
-    await sleep(PAUSE_MS, undefined, { signal }).catch(() => {}) // aborted: the loop ends
+    await sleep(RECONNECT_DELAY_MS, undefined, { signal }).catch(() => {}) // aborted: the loop ends
   }
 }
 
@@ -84,9 +84,9 @@ function headersFor(token: string | undefined): Record<string, string> {
  * Returns the last status, with a "disconnected" verdict if no update has arrived for too long. A stale
  * "healthy" verdict would be worse than none.
  */
-export function agedDocument(last: ClusterStatus, silentMs: number): ClusterStatus {
-  if (silentMs < SILENT_MS) return last
-  const seconds = Math.round(silentMs / 1_000)
+export function markIfStale(last: ClusterStatus, idleMs: number): ClusterStatus {
+  if (idleMs < IDLE_TIMEOUT_MS) return last
+  const seconds = Math.round(idleMs / 1_000)
   return {
     ...last,
     verdict: {

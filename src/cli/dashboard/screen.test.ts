@@ -10,8 +10,8 @@ test('openScreen clips lines to the terminal size and restores the terminal on c
   screen.draw(['● longer', 'two', 'three'])
   screen.close()
   const enter = '\u001b[?1049h\u001b[?25l'
-  const picture = '\u001b[H\u001b[32m●\u001b[0m lon\u001b[K\r\ntwo\u001b[K\r\n\u001b[J'
-  assert.equal(written, `${enter}${picture}\u001b[?25h\u001b[?1049l`)
+  const drawn = '\u001b[H\u001b[32m●\u001b[0m lon\u001b[K\r\ntwo\u001b[K\r\n\u001b[J'
+  assert.equal(written, `${enter}${drawn}\u001b[?25h\u001b[?1049l`)
 })
 
 test('onQuitKey reacts to q and Ctrl-C only, and restores line mode', () => {

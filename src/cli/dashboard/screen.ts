@@ -3,17 +3,17 @@
  * terminal on exit.
  */
 import type { Readable } from 'node:stream'
-import { MARKS } from './picture-text.ts'
+import { LEVEL_SYMBOLS } from './picture-text.ts'
 
 const ENTER = '\u001b[?1049h\u001b[?25l' // switch to the alternate screen and hide the cursor
 const LEAVE = '\u001b[?25h\u001b[?1049l'
 const TOP = '\u001b[H'
 const END_OF_LINE = '\u001b[K'
 const END_OF_SCREEN = '\u001b[J'
-const COLOURS: readonly (readonly [mark: string, colour: string])[] = [
-  [MARKS.ok, '\u001b[32m'],
-  [MARKS.warning, '\u001b[33m'],
-  [MARKS.critical, '\u001b[31m'],
+const COLOURS: readonly (readonly [symbol: string, colour: string])[] = [
+  [LEVEL_SYMBOLS.ok, '\u001b[32m'],
+  [LEVEL_SYMBOLS.warning, '\u001b[33m'],
+  [LEVEL_SYMBOLS.critical, '\u001b[31m'],
 ]
 const PLAIN = '\u001b[0m'
 
@@ -63,6 +63,6 @@ export function onQuitKey(
 }
 
 function coloured(line: string): string {
-  const colour = COLOURS.find(([mark]) => line.startsWith(mark))?.[1]
+  const colour = COLOURS.find(([symbol]) => line.startsWith(symbol))?.[1]
   return colour === undefined ? line : `${colour}${line.slice(0, 1)}${PLAIN}${line.slice(1)}`
 }

@@ -3,8 +3,8 @@ import { fetchMasterPositions, mastersOptions } from '#cli/feed/master-place.ts'
 import { memberQueryOptions, printMembers } from '#cli/gossip/members.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { secretIn } from '#cli/shared/secret.ts'
-import { snapshotLines } from '#cli/snapshot/standing.ts'
+import { resolveSecret } from '#cli/shared/secret.ts'
+import { snapshotStatusLines } from '#cli/snapshot/standing.ts'
 import { statusFromGateway } from '#dashboard/model/view-model.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
@@ -63,13 +63,13 @@ export const statusCommand = defineCommand({
 
 async function printStatus(values: OptionValues<typeof options>): Promise<void> {
   const status = await fetchStatus(values.gatewayUrl)
-  const places = values.masters && (await fetchMasterPositions(values.masters, secretIn(values)))
-  const snapshots = values.snapshots.length > 0 ? await snapshotLines(values) : undefined
+  const positions = values.masters && (await fetchMasterPositions(values.masters, resolveSecret(values)))
+  const snapshots = values.snapshots.length > 0 ? await snapshotStatusLines(values) : undefined
   const nextForks = await fetchNextForks(values.gatewayUrl)
   process.stdout.write(
     values.json
-      ? `${JSON.stringify({ ...statusFromGateway(status, Date.now()), ...(places && { masterPositions: places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
-      : `${renderStatus(status, nextForks)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
+      ? `${JSON.stringify({ ...statusFromGateway(status, Date.now()), ...(positions && { masterPositions: positions }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
+      : `${renderStatus(status, nextForks)}${positions === undefined ? '' : `\n${renderMasters(positions)}`}`,
   )
   if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)
 }

@@ -5,10 +5,10 @@ import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
-import { fetchMasterPositions, type MasterPlace } from '#cli/feed/master-place.ts'
+import { fetchMasterPositions, type MasterPosition } from '#cli/feed/master-place.ts'
 import { renderMasters, renderStatus } from './status.ts'
 
-const kept = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPlace => ({
+const masterAt = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPosition => ({
   ...{ kind: 'ok', url: `http://${id}:1`, id, needsFrom, conditions, seen: ['m1', 'm2', 'm3'] },
   source: 'witness',
   states: { m1: 'serving', m2: 'is silent', m3: 'is 20 blocks behind' },
@@ -16,9 +16,9 @@ const kept = (id: string, needsFrom: number, conditions: readonly string[] = [])
 
 test('renderMasters prints one row per master with its state and restart position', () => {
   const rows = renderMasters([
-    kept('m1', 42),
+    masterAt('m1', 42),
     { kind: 'unavailable', url: 'http://b:1', why: 'HTTP 401' },
-    kept('m3', 8, ['master/client-behind']),
+    masterAt('m3', 8, ['master/client-behind']),
   ]).split('\n')
   assert.match(rows[0] ?? '', /^master +state +source +restart position +address$/)
   assert.match(rows[1] ?? '', /^m1 +serving +witness +42 +http:\/\/m1:1$/)
@@ -29,11 +29,11 @@ test('renderMasters prints one row per master with its state and restart positio
 })
 
 test('renderMasters lists a master that is missing from --master as not queried', () => {
-  const rows = renderMasters([kept('m1', 42), kept('m3', 8)]).split('\n')
+  const rows = renderMasters([masterAt('m1', 42), masterAt('m3', 8)]).split('\n')
   assert.match(rows[3] ?? '', /^m2 +is silent +– +– +not queried: add it to --master$/)
 })
 
-const line = (more: Partial<ReplicaSummary>): ReplicaSummary => ({
+const replica = (more: Partial<ReplicaSummary>): ReplicaSummary => ({
   ...{ address: '127.0.0.1:24151', id: 'r1', phase: 'ready', position: 9, head: 7, lag: 0, inFlight: 0 },
   ...{ streams: 1, routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0 },
   ...{ conditions: [], recordVersion: 1, phaseSeconds: 60, hasPartialState: false, ...more },
@@ -52,10 +52,10 @@ test('renderStatus shows replica readiness and conditions as /ready reports them
     head: { number: 7, hash: '0xab', position: 9, ageSeconds: 21 },
     heads: [{ number: 7, hash: '0xab', ageMs: 21_000 }],
     replicas: [
-      line({ feedSilentSeconds: 20, conditions: ['feed/unreachable'] }),
-      line({ id: 'r2', conditions: ['store/disk-low'], lag: 17 }),
-      line({ id: '127.0.0.1:24151', phase: 'unreachable', head: null, lag: null, routable: false }),
-      line({ id: 'r4', conditions: ['of/another-release'] }),
+      replica({ feedSilentSeconds: 20, conditions: ['feed/unreachable'] }),
+      replica({ id: 'r2', conditions: ['store/disk-low'], lag: 17 }),
+      replica({ id: '127.0.0.1:24151', phase: 'unreachable', head: null, lag: null, routable: false }),
+      replica({ id: 'r4', conditions: ['of/another-release'] }),
     ],
   }
   const text = renderStatus(status)
@@ -81,8 +81,8 @@ test('fetchMasterPositions returns the position after the checkpoint, or 0 witho
         url === '/metrics' ? `drover_master_checkpoint_position ${metric}\n` : JSON.stringify(status),
       ),
     ).listen(0, '127.0.0.1')
-    const [place] = await placesAt(server)
-    assert.deepEqual(place?.kind === 'ok' && [place.id, place.needsFrom], ['m1', needsFrom])
+    const [position] = await fetchPositionsFrom(server)
+    assert.deepEqual(position?.kind === 'ok' && [position.id, position.needsFrom], ['m1', needsFrom])
   }
 })
 
@@ -90,11 +90,11 @@ test('fetchMasterPositions reports a master that is still catching up with the f
   const server = createServer((_, response) =>
     response.end(JSON.stringify({ master: 'm1', ready: false, open: [], masters: [], clientCare: [] })),
   ).listen(0, '127.0.0.1')
-  const [place] = await placesAt(server)
-  assert.equal(place?.kind === 'unavailable' && place.why, 'still catching up with the feed')
+  const [position] = await fetchPositionsFrom(server)
+  assert.equal(position?.kind === 'unavailable' && position.why, 'still catching up with the feed')
 })
 
-async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
+async function fetchPositionsFrom(server: Server): Promise<readonly MasterPosition[]> {
   try {
     await once(server, 'listening')
     return await fetchMasterPositions(
@@ -108,21 +108,21 @@ async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
 }
 
 test('renderStatus shows the sync progress of an attached cluster and what the execution client still serves', () => {
-  const copying = (id: string, permille: number, secondsLeft: number): ReplicaSummary =>
-    line({
+  const syncing = (id: string, permille: number, secondsLeft: number): ReplicaSummary =>
+    replica({
       id,
       hasPartialState: true,
       chainFrom: 7,
       syncProgress: [{ what: 'state', permille, secondsLeft }],
     })
-  const shown = (...replicas: ReplicaSummary[]): string =>
+  const render = (...replicas: ReplicaSummary[]): string =>
     renderStatus(gatewayStatus({ replicas, masters: [] }))
-  const text = shown(copying('r1', 1_000, 0), copying('r2', 999, 300))
+  const text = render(syncing('r1', 1_000, 0), syncing('r2', 999, 300))
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
   assert.match(
     text,
     /served by the execution client: state not yet synced on r2; blocks and logs below 7; state and traces/,
   )
-  assert.match(shown(copying('r1', 1_000, 0)), /served by the execution client: blocks and logs/)
-  assert.doesNotMatch(shown(line({})), /served by the execution client/)
+  assert.match(render(syncing('r1', 1_000, 0)), /served by the execution client: blocks and logs/)
+  assert.doesNotMatch(render(replica({})), /served by the execution client/)
 })

@@ -1,13 +1,13 @@
 /** Fetches a gateway's status and formats it for `drover status`. */
-import { columns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
 import { conditionText, notReadyReason } from '#telemetry/condition-table.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { statusFromGateway } from '#dashboard/model/view-model.ts'
 import { independenceOf } from '#dashboard/model/independence.ts'
 import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
-import { independenceText } from './picture-text.ts'
-import { type MasterPlace, unheardMasters } from '#cli/feed/master-place.ts'
+import { renderSyncProgress } from './picture-text.ts'
+import { type MasterPosition, findMissingMasters } from '#cli/feed/master-place.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 
 const TIMEOUT_MS = 5_000
@@ -37,10 +37,10 @@ export async function fetchStatus(url: string): Promise<GatewayStatus> {
  */
 export async function fetchNextForks(url: string): Promise<readonly ScheduledFork[]> {
   const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
-  const answer = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
+  const reply = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
     .then((response) => jsonOf(response) as { result?: { nextForks?: ScheduledFork[] } })
     .catch(() => undefined)
-  return answer?.result?.nextForks ?? []
+  return reply?.result?.nextForks ?? []
 }
 
 function forkLine({ key, at }: ScheduledFork): string {
@@ -69,7 +69,7 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
     ...conditionLines('gateway', status.conditions),
     '',
     ...(first > 0 ? [`feed       starts at position ${first}: a new master needs a snapshot`, ''] : []),
-    ...columns([
+    ...formatColumns([
       ['replica', 'state', 'head', 'lag', 'last record', 'in flight', 'feed retention', 'address'],
       ...status.replicas.map((replica) => [
         replica.id,
@@ -78,18 +78,18 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
         String(replica.lag ?? '–'),
         replica.feedSilentSeconds === null ? '–' : `${replica.feedSilentSeconds} s ago`,
         String(replica.inFlight),
-        coverText(replica),
+        retentionText(replica),
         replica.address,
       ]),
     ]),
     ...status.replicas.flatMap(({ id, conditions }) => conditionLines(id, conditions)),
-    ...independenceText(independenceOf(status)),
+    ...renderSyncProgress(independenceOf(status)),
     '',
-    ...columns([
+    ...formatColumns([
       ['master', 'client', 'head', 'lag', 'in flight', 'address'],
       ...status.masters.map(({ id, client, head, behind, inFlight, address }) => [
         id,
-        CLIENT_TEXTS[client],
+        CLIENT_STATE_LABELS[client],
         String(head ?? '–'),
         String(behind ?? '–'),
         String(inFlight),
@@ -112,7 +112,7 @@ function verdictOf(status: GatewayStatus): string {
   return `${title}. ${effect}`
 }
 
-const CLIENT_TEXTS = {
+const CLIENT_STATE_LABELS = {
   connected: 'connected',
   maintenance: 'under maintenance',
   silent: 'not responding',
@@ -122,8 +122,8 @@ const CLIENT_TEXTS = {
 
 /** Returns the state of a replica, consistent with its own `/ready` endpoint. */
 function stateOf({ phase, conditions }: ReplicaSummary): string {
-  const isAway = phase === 'ready' && notReadyReason(conditions) !== undefined
-  return isAway ? 'not ready' : phase
+  const isNotReady = phase === 'ready' && notReadyReason(conditions) !== undefined
+  return isNotReady ? 'not ready' : phase
 }
 
 function conditionLines(id: string, conditions: readonly string[]): string[] {
@@ -131,31 +131,40 @@ function conditionLines(id: string, conditions: readonly string[]): string[] {
 }
 
 /** Renders a table of the masters with their states and the feed positions that they need to restart. */
-export function renderMasters(masters: readonly MasterPlace[]): string {
-  const answering = masters.filter((master) => master.kind === 'ok')
-  const states: Readonly<Record<string, string>> = answering[0]?.states ?? {}
+export function renderMasters(masters: readonly MasterPosition[]): string {
+  const available = masters.filter((master) => master.kind === 'ok')
+  const states: Readonly<Record<string, string>> = available[0]?.states ?? {}
   const silent = masters.filter((master) => master.kind === 'unavailable')
-  const unheard = unheardMasters(masters)
+  const missingIds = findMissingMasters(masters)
   // An unavailable master cannot report its ID. If exactly one master is unavailable and exactly one ID is
   // unaccounted for, assume that they are the same.
-  const [only] = silent.length === 1 && unheard.length === 1 ? unheard : []
-  const where =
-    unheard.length <= silent.length ? 'one of the unreachable addresses' : 'not queried: add it to --master'
+  const [matchedId] = silent.length === 1 && missingIds.length === 1 ? missingIds : []
+  const addressText =
+    missingIds.length <= silent.length
+      ? 'one of the unreachable addresses'
+      : 'not queried: add it to --master'
   const rows = masters.map((master) =>
     master.kind === 'ok'
       ? [master.id, states[master.id] ?? '–', master.source ?? '–', String(master.needsFrom), master.url]
-      : [only ?? '–', states[only ?? ''] ?? '–', '–', '–', `${master.url} is unavailable: ${master.why}`],
+      : [
+          matchedId ?? '–',
+          states[matchedId ?? ''] ?? '–',
+          '–',
+          '–',
+          `${master.url} is unavailable: ${master.why}`,
+        ],
   )
-  const others = only === undefined ? unheard.map((id) => [id, states[id] ?? '–', '–', '–', where]) : []
+  const others =
+    matchedId === undefined ? missingIds.map((id) => [id, states[id] ?? '–', '–', '–', addressText]) : []
   return [
-    ...columns([['master', 'state', 'source', 'restart position', 'address'], ...rows, ...others]),
-    ...answering.flatMap(({ id, conditions }) => conditionLines(id, conditions)),
+    ...formatColumns([['master', 'state', 'source', 'restart position', 'address'], ...rows, ...others]),
+    ...available.flatMap(({ id, conditions }) => conditionLines(id, conditions)),
     '',
   ].join('\n')
 }
 
 /** Formats how long a replica can be down before the feed deletes records that it needs. */
-function coverText({ feedFirst, feedCoverSeconds }: ReplicaSummary): string {
+function retentionText({ feedFirst, feedCoverSeconds }: ReplicaSummary): string {
   if (feedFirst === 0) return 'complete'
   if (feedCoverSeconds === null) return '–'
   const unit = UNITS.find(({ seconds }) => feedCoverSeconds >= seconds)

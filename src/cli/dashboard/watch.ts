@@ -9,15 +9,15 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { ClusterStatus } from '#dashboard/contract.ts'
 import { followCluster } from '#dashboard/follow.ts'
 import { clusterOptions } from '#dashboard/options.ts'
-import { tokenIn, tokenOptions } from './access.ts'
-import { clusterAccess, clusterIn } from './cluster.ts'
-import { pictureText } from './picture-text.ts'
-import { agedDocument, followDocument, readDocument } from './remote-document.ts'
+import { readDashboardToken, tokenOptions } from './access.ts'
+import { clusterConnectionOptions, prepareClusterMonitor } from './cluster.ts'
+import { renderStatusView } from './picture-text.ts'
+import { markIfStale, followDashboardStatus, fetchDashboardStatus } from './remote-document.ts'
 import { onQuitKey, openScreen } from './screen.ts'
 
 const DRAW_EVERY_MS = 500
 /** Delay before a single screen is printed. Rates need two samples, which are taken two seconds apart. */
-const SETTLE_MS = 3_500
+const WARM_UP_MS = 3_500
 
 export const watchOptions = {
   dashboardUrl: {
@@ -30,7 +30,7 @@ export const watchOptions = {
   },
   ...tokenOptions,
   ...clusterOptions,
-  ...clusterAccess,
+  ...clusterConnectionOptions,
   // Log lines would garble the display, which shows the same information.
   logLevel: { ...logOptions.logLevel, default: 'error' },
 } as const satisfies OptionTable
@@ -45,14 +45,14 @@ export async function watchCluster(values: WatchOptions): Promise<void> {
   await runService(
     runtime,
     async () => {
-      const document = await follow(values, runtime)
+      const getStatus = await startMonitoring(values, runtime)
       const screen = openScreen(process.stdout, { color: allowsColor() })
       scope.defer(() => screen.close())
       if (process.stdin.isTTY)
         scope.defer(onQuitKey(process.stdin, () => process.kill(process.pid, 'SIGINT')))
       scope.spawn('draw', async (signal) => {
         for (;;) {
-          screen.draw(pictureText(document()))
+          screen.draw(renderStatusView(getStatus()))
           await clock.sleep(DRAW_EVERY_MS, signal)
         }
       })
@@ -64,9 +64,9 @@ export async function watchCluster(values: WatchOptions): Promise<void> {
 
 async function printOnce(values: WatchOptions, runtime: Runtime): Promise<void> {
   try {
-    const document = await follow(values, runtime)
-    await sleep(SETTLE_MS)
-    process.stdout.write(`${pictureText(document()).join('\n')}\n`)
+    const getStatus = await startMonitoring(values, runtime)
+    await sleep(WARM_UP_MS)
+    process.stdout.write(`${renderStatusView(getStatus()).join('\n')}\n`)
   } finally {
     await runtime.scope.close()
   }
@@ -78,25 +78,27 @@ async function printOnce(values: WatchOptions, runtime: Runtime): Promise<void> 
  *
  * @throws Fault status/no-gateway, dashboard/unreachable
  */
-async function follow(values: WatchOptions, runtime: Runtime): Promise<() => ClusterStatus> {
+async function startMonitoring(values: WatchOptions, runtime: Runtime): Promise<() => ClusterStatus> {
   const { clock, scope } = runtime
   const { dashboardUrl } = values
   if (dashboardUrl !== undefined) {
-    const token = tokenIn(values)
-    let last = await readDocument(dashboardUrl, token)
-    let heardMs = clock.nowMs()
-    const told = (document: ClusterStatus): void => {
-      last = document
-      heardMs = clock.nowMs()
+    const token = readDashboardToken(values)
+    let last = await fetchDashboardStatus(dashboardUrl, token)
+    let receivedMs = clock.nowMs()
+    const onStatus = (status: ClusterStatus): void => {
+      last = status
+      receivedMs = clock.nowMs()
     }
-    scope.spawn('follow the dashboard', (signal) => followDocument(dashboardUrl, told, { signal, token }))
-    return () => agedDocument(last, clock.nowMs() - heardMs)
+    scope.spawn('follow the dashboard', (signal) =>
+      followDashboardStatus(dashboardUrl, onStatus, { signal, token }),
+    )
+    return () => markIfStale(last, clock.nowMs() - receivedMs)
   }
-  const cluster = clusterIn(values, runtime)
+  const cluster = prepareClusterMonitor(values, runtime)
   await fetchStatus(values.gatewayUrl)
-  const heard = Promise.withResolvers<void>()
-  const audience = { changed: heard.resolve, isWatched: () => true, capabilities: () => null }
-  const document = followCluster(cluster.settings, cluster.deps(), audience, scope)
-  await Promise.race([heard.promise, scope.failed])
-  return document
+  const firstUpdate = Promise.withResolvers<void>()
+  const listener = { changed: firstUpdate.resolve, isWatched: () => true, capabilities: () => null }
+  const getStatus = followCluster(cluster.settings, cluster.deps(), listener, scope)
+  await Promise.race([firstUpdate.promise, scope.failed])
+  return getStatus
 }

@@ -6,9 +6,9 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { extname } from 'node:path'
 import type { PageFile } from '#dashboard/page/handler.ts'
 
-const FOLDER = new URL('../../../web/', import.meta.url)
+const WEB_DIRECTORY = new URL('../../../web/', import.meta.url)
 
-const TYPES: Readonly<Record<string, string>> = {
+const CONTENT_TYPES: Readonly<Record<string, string>> = {
   '.html': 'text/html; charset=utf-8',
   '.css': 'text/css; charset=utf-8',
   '.js': 'text/javascript; charset=utf-8',
@@ -17,10 +17,10 @@ const TYPES: Readonly<Record<string, string>> = {
 
 /** Reads the static files and returns them keyed by URL path. */
 export function readWebFiles(): ReadonlyMap<string, PageFile> {
-  const files = readdirSync(FOLDER).flatMap((name): (readonly [string, PageFile])[] => {
-    const type = TYPES[extname(name)]
+  const files = readdirSync(WEB_DIRECTORY).flatMap((name): (readonly [string, PageFile])[] => {
+    const type = CONTENT_TYPES[extname(name)]
     const path = name === 'index.html' ? '/' : `/${name}`
-    return type === undefined ? [] : [[path, { type, body: readFileSync(new URL(name, FOLDER)) }]]
+    return type === undefined ? [] : [[path, { type, body: readFileSync(new URL(name, WEB_DIRECTORY)) }]]
   })
   return new Map(files)
 }

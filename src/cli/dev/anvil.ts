@@ -22,7 +22,7 @@ const PROBE_EVERY_MS = 30
 /** anvil finalizes a block after two epochs. Users can revert (`evm_revert`) fewer blocks than that. */
 const EPOCH_BLOCKS = 128
 /** Time for anvil to finish the block that it is mining. */
-const REST_MS = 50
+const MINING_GRACE_MS = 50
 
 export interface Anvil {
   readonly http: string
@@ -33,7 +33,7 @@ export interface Anvil {
    */
   readonly replaceBlocks: ((count: number) => Promise<void>) | undefined
   /** Makes the watchdog save the chain when anvil stops, so that the next start continues it. */
-  keep(): void
+  enablePersistence(): void
 }
 
 /**
@@ -56,7 +56,7 @@ export async function startAnvil(
   const blockSeconds = options.blockTimeMs / 1_000
   const files = chainFiles(options.dir)
   const http = `http://127.0.0.1:${options.port}`
-  refuseLostChain(options.dir, files.unsaved)
+  checkChainSaved(options.dir, files.unsaved)
   const argv = [
     fileURLToPath(new URL('./watchdog.ts', import.meta.url)),
     options.dir,
@@ -87,20 +87,20 @@ export async function startAnvil(
       options.log.warn('anvil stopped without saving its chain', { log: files.log })
   })
   await child.ready
-  await answers(http, files.log, scope.signal)
+  await waitUntilResponsive(http, files.log, scope.signal)
   if (existsSync(files.state)) await call(http, 'anvil_loadState', [readFileSync(files.state, 'utf8')])
   return {
     http,
     webSocket: `ws://127.0.0.1:${options.port}`,
     replaceBlocks: blockSeconds % 1 === 0 ? (count) => replaceBlocks(http, count, blockSeconds) : undefined,
-    keep: () => writeFileSync(files.unsaved, ''),
+    enablePersistence: () => writeFileSync(files.unsaved, ''),
   }
 }
 
 async function replaceBlocks(http: string, count: number, blockSeconds: number): Promise<void> {
   // anvil 1.7.1 fails if it mines a block during a reorg.
   await call(http, 'evm_setIntervalMining', [0])
-  await new Promise((resolve) => setTimeout(resolve, REST_MS))
+  await new Promise((resolve) => setTimeout(resolve, MINING_GRACE_MS))
   try {
     await call(http, 'anvil_reorg', [count, []])
   } finally {
@@ -112,7 +112,7 @@ async function replaceBlocks(http: string, count: number, blockSeconds: number):
  * Rejects a data directory whose chain was not saved. anvil keeps its chain only in memory, and a new chain
  * would permanently conflict with the finalized blocks on the feed.
  */
-function refuseLostChain(dir: string, unsavedFile: string): void {
+function checkChainSaved(dir: string, unsavedFile: string): void {
   if (!existsSync(unsavedFile)) return
   throw new Fault(
     'dev/chain-lost',
@@ -120,7 +120,7 @@ function refuseLostChain(dir: string, unsavedFile: string): void {
   )
 }
 
-async function answers(http: string, logFile: string, signal: AbortSignal): Promise<void> {
+async function waitUntilResponsive(http: string, logFile: string, signal: AbortSignal): Promise<void> {
   for (const end = performance.now() + START_MS; ; await sleep(PROBE_EVERY_MS, undefined, { signal })) {
     try {
       await call(http, 'eth_chainId', [])

@@ -4,7 +4,7 @@
  */
 import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { socketsByAddress } from '#cli/shared/client-address.ts'
+import { createSocketClient } from '#cli/shared/client-address.ts'
 import { httpRequest } from '#cli/shared/http-request.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
@@ -88,7 +88,10 @@ async function requestChainId(url: string, timeoutMs: number): Promise<Outcome> 
 }
 
 async function requestOverSocket(url: string, timeoutMs: number): Promise<string> {
-  const connection = await socketsByAddress().connect(url, { timeoutMs, messageBytesMax: RESPONSE_BYTES_MAX })
+  const connection = await createSocketClient().connect(url, {
+    timeoutMs,
+    messageBytesMax: RESPONSE_BYTES_MAX,
+  })
   const { promise, resolve, reject } = Promise.withResolvers<string>()
   const timer = setTimeout(() => reject(new Error('timed out')), timeoutMs)
   connection.onLost(() => resolve(''))

@@ -14,7 +14,7 @@ import { requireClient } from './client.ts'
 import { anyFreePort, freePortFrom } from './free-port.ts'
 import { DEV_ACCOUNTS, devGenesis } from './genesis.ts'
 import { startDevDashboard } from './dashboard.ts'
-import { startLiveLine } from './live-line.ts'
+import { startStatusLine } from './live-line.ts'
 import { call } from './json-rpc.ts'
 import { type Child, superviseChild } from './supervisor.ts'
 import { type Endpoints, readyLine } from './ready-line.ts'
@@ -132,7 +132,7 @@ const options = {
  */
 const SERVING_MS_MAX = 8_000
 /** Name of the generated genesis file in the data directory of a cluster that runs its own anvil. */
-const OWN_GENESIS = 'genesis.json'
+const DEV_GENESIS_FILE = 'genesis.json'
 /**
  * Longest wait for a previous cluster to release its locks. After it, startup continues, and a role whose
  * directory is still locked reports the holder.
@@ -170,17 +170,17 @@ export const devCommand = defineCommand({
   async run({ values }) {
     const log = loggerFor('dev', values)
     const scope = openScope('dev')
-    endWithNpm(scope)
+    stopWithNpm(scope)
     const start = async () => {
       const cluster = await startCluster(values, log, scope)
       scope.signal.throwIfAborted()
       if (values.json) process.stdout.write(await readyLine(cluster.endpoints, scope.signal))
       else {
-        print(cluster)
-        const line = startLiveLine(`${cluster.gateway}/status`, process.stdout)
+        printCluster(cluster)
+        const line = startStatusLine(`${cluster.gateway}/status`, process.stdout)
         scope.defer(() => line.stop())
       }
-      return { gateway: cluster.gateway, page: cluster.page }
+      return { gateway: cluster.gateway, page: cluster.dashboardUrl }
     }
     await runService({ log, scope }, start, { stopMs: STOP_ALL_MS, report: 'afterStop' })
   },
@@ -190,20 +190,20 @@ export const devCommand = defineCommand({
  * Stops the cluster when npm's shell exits. That shell does not forward SIGTERM, so stopping `npm start`
  * would otherwise leave the cluster running.
  */
-function endWithNpm(scope: Scope): void {
+function stopWithNpm(scope: Scope): void {
   if (process.env['npm_lifecycle_event'] === undefined) return
   const shell = process.ppid
-  const looking = setInterval(() => {
+  const timer = setInterval(() => {
     if (process.ppid === shell) return
-    clearInterval(looking) // a second signal would kill the process before it has cleaned up
+    clearInterval(timer) // a second signal would kill the process before it has cleaned up
     process.kill(process.pid, 'SIGTERM')
   }, PARENT_EVERY_MS)
-  scope.defer(() => clearInterval(looking))
+  scope.defer(() => clearInterval(timer))
 }
 
 interface DevCluster {
   /** URL of the dashboard. */
-  readonly page: string
+  readonly dashboardUrl: string
   readonly gateway: string
   readonly endpoints: Endpoints
   readonly addresses: readonly (readonly [what: string, where: string])[]
@@ -229,9 +229,13 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   }
   if (values.clientUrl !== undefined) await requireClient(values.clientUrl)
   scope.signal.throwIfAborted()
-  const dir = dataFolder(values.dataPath, scope)
+  const dir = openDataDirectory(values.dataPath, scope)
   await waitForPreviousCluster(dir, values, scope.signal)
-  if (values.clientUrl === undefined && existsSync(join(dir, 'feed')) && !existsSync(join(dir, OWN_GENESIS)))
+  if (
+    values.clientUrl === undefined &&
+    existsSync(join(dir, 'feed')) &&
+    !existsSync(join(dir, DEV_GENESIS_FILE))
+  )
     throw new Fault(
       'options/invalid',
       `${dir} was created for an external execution client: pass --client again, or choose another --datadir`,
@@ -240,9 +244,9 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   const ports = await gatewayPorts(values)
   scope.signal.throwIfAborted()
   const [port] = ports
-  const isOwn = values.clientUrl === undefined
-  const genesisPath = isOwn ? writeGenesis(dir) : values.genesisPath
-  const anvil = isOwn ? await startOwnAnvil(values, { dir, log }, scope) : undefined
+  const usesAnvil = values.clientUrl === undefined
+  const genesisPath = usesAnvil ? writeGenesis(dir) : values.genesisPath
+  const anvil = usesAnvil ? await startOwnAnvil(values, { dir, log }, scope) : undefined
   const client = values.clientUrl ?? (anvil as Anvil).webSocket
   const starter = childStarter(values, client, log, scope)
   const plan = {
@@ -252,12 +256,12 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     dir,
     ports,
     genesisPath,
-    copying: [
+    syncArgs: [
       ...['--block-history', values.history, '--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
-    copiesState: values.state === 'sync',
-    keepsOlder: genesisPath === undefined && !(await isForDevelopment(client)),
+    syncsState: values.state === 'sync',
+    fetchesMissingState: genesisPath === undefined && !(await isDevNode(client)),
   }
   const roles = await startRoles(plan, starter, scope)
 
@@ -265,19 +269,19 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   const gateways = ports.map((each) => `http://127.0.0.1:${each}`)
   const holder = DEV_ACCOUNTS[anvil === undefined ? 0 : 1]
   const example = `curl -s ${gateway} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
-  const page = await startDevDashboard(
+  const dashboardUrl = await startDevDashboard(
     { port: values.dashboardPort, gateway, request: example },
     { start: starter.start, roles, replaceBlocks: anvil?.replaceBlocks },
   )
-  await Promise.all(gateways.map((url) => untilServing(url, values.replicas)))
-  starter.isUp()
+  await Promise.all(gateways.map((url) => waitUntilServing(url, values.replicas)))
+  starter.markStarted()
   if (anvil !== undefined) {
     const traffic = await startTraffic(anvil.http, gateway, { blockTimeMs: values.blockTimeMs, log })
     scope.defer(() => traffic.stop())
   }
   return {
-    ...{ page, gateway, example },
-    endpoints: { gateways, replicas: roles.replicas.map(({ url }) => url), dashboard: page },
+    ...{ dashboardUrl, gateway, example },
+    endpoints: { gateways, replicas: roles.replicas.map(({ url }) => url), dashboard: dashboardUrl },
     note:
       port === values.port ? undefined : `port ${values.port} is in use, so the gateway listens on ${port}`,
     addresses: [
@@ -285,7 +289,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...roles.replicas.map(({ id, url }) => [id, url] as const),
       ...roles.masters.map(({ id, url }) => [id, `${url} (admin and metrics)`] as const),
       ['feed', `${roles.feed} (for --feed)`],
-      ['gossip', `${roles.overlay} (for --join)`],
+      ['gossip', `${roles.gossipAddress} (for --join)`],
       ['client', anvil === undefined ? client : `${anvil.http} (anvil, with generated traffic)`],
       ['datadir', values.dataPath === undefined ? `${dir} (removed on exit)` : dir],
     ],
@@ -327,7 +331,7 @@ async function gatewayPorts({ port, gateways }: DevOptions): Promise<number[]> {
  * Reports whether the execution client is a dev node. A dev node can change its state without a block, which
  * a replica that stores fetched state would miss.
  */
-async function isForDevelopment(client: string): Promise<boolean> {
+async function isDevNode(client: string): Promise<boolean> {
   if (client.startsWith('ipc:')) return false
   const version = await call(client.replace(/^ws/, 'http'), 'web3_clientVersion', []).catch(() => '')
   return isDevClient(String(version))
@@ -374,7 +378,7 @@ function childStarter(values: DevOptions, client: string, log: Logger, scope: Sc
       return started
     },
     /** Marks startup as complete. From then on, a process that exits is restarted. */
-    isUp(): void {
+    markStarted(): void {
       isUp = true
     },
   }
@@ -398,7 +402,7 @@ async function startOwnAnvil(
     { dir, genesisFile: writeGenesis(dir), port, blockTimeMs: values.blockTimeMs, log, onExit },
     scope,
   )
-  if (values.dataPath !== undefined) anvil.keep()
+  if (values.dataPath !== undefined) anvil.enablePersistence()
   return anvil
 }
 
@@ -406,7 +410,7 @@ async function startOwnAnvil(
  * Creates and locks the data directory. Without `path`, creates a temporary one that is removed after
  * shutdown.
  */
-function dataFolder(path: string | undefined, scope: Scope): string {
+function openDataDirectory(path: string | undefined, scope: Scope): string {
   if (path === undefined) {
     const dir = mkdtempSync(join(tmpdir(), 'drover-dev-'))
     scope.defer(() => rmSync(dir, { recursive: true, force: true }))
@@ -430,24 +434,24 @@ function dataFolder(path: string | undefined, scope: Scope): string {
 
 /** Writes the genesis of a new dev chain unless the directory already has one, and returns its path. */
 function writeGenesis(dir: string): string {
-  const file = join(dir, OWN_GENESIS)
+  const file = join(dir, DEV_GENESIS_FILE)
   if (!existsSync(file))
     writeFileSync(file, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000)), null, 2))
   return file
 }
 
-function print(cluster: DevCluster): void {
+function printCluster(cluster: DevCluster): void {
   const rows = cluster.addresses.map(([what, where]) => `  ${what.padEnd(8)}${where}`)
   const note = cluster.note === undefined ? '' : `\n  ${cluster.note}\n`
   process.stdout.write(
-    `\nDashboard: ${cluster.page}\n\n  drover dev is running; press Ctrl-C to stop it\n\n${rows.join('\n')}\n${note}\n  Example request:\n  ${cluster.example}\n\n`,
+    `\nDashboard: ${cluster.dashboardUrl}\n\n  drover dev is running; press Ctrl-C to stop it\n\n${rows.join('\n')}\n${note}\n  Example request:\n  ${cluster.example}\n\n`,
   )
 }
 
 /**
  * Waits, for at most `SERVING_MS_MAX`, until the gateway has a head and a master, and all replicas are ready.
  */
-async function untilServing(gateway: string, replicas: number): Promise<void> {
+async function waitUntilServing(gateway: string, replicas: number): Promise<void> {
   for (const end = performance.now() + SERVING_MS_MAX; performance.now() < end; ) {
     const status = await fetchStatus(gateway).catch(() => undefined)
     const hasMaster = status?.masters.some(({ client }) => client !== 'unlinked')

@@ -8,8 +8,8 @@ const TRIES_MAX = 50
  * Finds the first free loopback port at or above `preferred`. Returns undefined if all ports tried are in
  * use.
  */
-export async function freePortFrom(wanted: number): Promise<number | undefined> {
-  for (let port = wanted; port < wanted + TRIES_MAX && port < 65_536; port++) {
+export async function freePortFrom(preferred: number): Promise<number | undefined> {
+  for (let port = preferred; port < preferred + TRIES_MAX && port < 65_536; port++) {
     if (await isFree(port)) return port
   }
   return undefined

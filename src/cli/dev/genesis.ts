@@ -26,15 +26,15 @@ const DEPLOYER_CODE =
   '0x7fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffe03601600081602082378035828234f58015156039578182fd5b8082525050506014600cf3'
 
 /** 1,000,000 ether, in wei. */
-const RICHES = '0xd3c21bcecceda1000000'
+const INITIAL_BALANCE = '0xd3c21bcecceda1000000'
 
 /**
  * Builds the genesis of the dev chain in geth's JSON format.
  *
  * @param timestampSeconds the genesis timestamp, in Unix seconds
  */
-export function devGenesis(bornSeconds: number): unknown {
-  const blocks = [
+export function devGenesis(timestampSeconds: number): unknown {
+  const blockForks = [
     'homestead',
     'eip150',
     'eip155',
@@ -50,7 +50,7 @@ export function devGenesis(bornSeconds: number): unknown {
   return {
     config: {
       chainId: DEV_CHAIN_ID,
-      ...Object.fromEntries(blocks.map((name) => [`${name}Block`, 0])),
+      ...Object.fromEntries(blockForks.map((name) => [`${name}Block`, 0])),
       terminalTotalDifficulty: 0,
       shanghaiTime: 0,
       cancunTime: 0,
@@ -62,13 +62,13 @@ export function devGenesis(bornSeconds: number): unknown {
         osaka: blobs,
       },
     },
-    timestamp: `0x${bornSeconds.toString(16)}`,
+    timestamp: `0x${timestampSeconds.toString(16)}`,
     gasLimit: '0x1c9c380',
     difficulty: '0x0',
     baseFeePerGas: '0x3b9aca00',
     extraData: '0x',
     alloc: {
-      ...Object.fromEntries(DEV_ACCOUNTS.map((address) => [address, { balance: RICHES }])),
+      ...Object.fromEntries(DEV_ACCOUNTS.map((address) => [address, { balance: INITIAL_BALANCE }])),
       [HISTORY_CONTRACT]: { balance: '0x0', nonce: '0x1', code: HISTORY_CODE },
       [DEPLOYER]: { balance: '0x0', code: DEPLOYER_CODE },
     },

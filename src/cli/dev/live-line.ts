@@ -8,13 +8,13 @@ import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
 import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
 
 const TERMINAL_EVERY_MS = 250
-const ELSEWHERE_EVERY_MS = 10_000
+const NON_TERMINAL_EVERY_MS = 10_000
 
 /** Polls the gateway's status at `statusUrl` and writes the status line to `out` until `stop` is called. */
-export function startLiveLine(statusUrl: string, out: NodeJS.WriteStream): { stop(): void } {
+export function startStatusLine(statusUrl: string, out: NodeJS.WriteStream): { stop(): void } {
   const redraws = isStyled(out)
   let isStopped = false
-  const everyMs = redraws ? TERMINAL_EVERY_MS : ELSEWHERE_EVERY_MS
+  const everyMs = redraws ? TERMINAL_EVERY_MS : NON_TERMINAL_EVERY_MS
   const draw = async (): Promise<void> => {
     let line: string
     try {
@@ -22,7 +22,7 @@ export function startLiveLine(statusUrl: string, out: NodeJS.WriteStream): { sto
     } catch {
       line = 'gateway is not responding'
     }
-    if (!isStopped) out.write(redraws ? redrawn(line, out.columns) : `${line}\n`)
+    if (!isStopped) out.write(redraws ? overwriteLine(line, out.columns) : `${line}\n`)
   }
   const timer = setInterval(() => void draw(), everyMs)
   void draw()
@@ -39,16 +39,16 @@ export function startLiveLine(statusUrl: string, out: NodeJS.WriteStream): { sto
  * Returns the text that overwrites the current terminal row with `line`, clipped because a wrapped line could
  * not be overwritten. The cursor returns to the first column, where another process may start a log line.
  */
-export function redrawn(line: string, columns: number): string {
+export function overwriteLine(line: string, columns: number): string {
   return `${ERASE_LINE}${line.slice(0, columns - 1)}\r`
 }
 
 function renderLine(status: GatewayStatus): string {
   const lags = status.replicas.map(({ id, lag, syncProgress = [] }) => {
-    const copying = syncProgress
+    const progress = syncProgress
       .filter(({ permille }) => permille < 1_000)
       .map(({ what, permille }) => `, ${what} ${permille / 10} %`)
-    return `${id} ${lag === null ? 'unreachable' : lag === 0 ? 'at head' : `−${lag}`}${copying.join('')}`
+    return `${id} ${lag === null ? 'unreachable' : lag === 0 ? 'at head' : `−${lag}`}${progress.join('')}`
   })
   const head = status.head === null ? 'no head yet' : `head ${status.head.number}`
   const verified = status.verified === null ? '' : `  verified ${status.verified}`

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { DevCommand } from '#dashboard/page/dev-commands.ts'
-import { offerOrders, type Peer, takeOffers } from './orders.ts'
+import { serveDevCommands, type Peer, connectDevControl } from './orders.ts'
 
 /** Returns both ends of an in-memory channel. */
 function channel(): readonly [Peer, Peer] {
@@ -13,27 +13,27 @@ function channel(): readonly [Peer, Peer] {
   return [end(0), end(1)]
 }
 
-const OFFERS = { kill: ['r1'], replaceBlocks: 3, request: 'curl' }
+const CAPABILITIES = { kill: ['r1'], replaceBlocks: 3, request: 'curl' }
 
 test('serveDevCommands executes a dashboard command and returns the reason for a failure', async () => {
   const [dev, dashboard] = channel()
-  const control = takeOffers(dev)
+  const control = connectDevControl(dev)
   assert.equal(control(), undefined)
-  const orders: DevCommand[] = []
-  offerOrders(dashboard, OFFERS, async (order) => {
-    if (order.kind === 'replaceBlocks') throw new Error('too few blocks')
-    orders.push(order)
+  const commands: DevCommand[] = []
+  serveDevCommands(dashboard, CAPABILITIES, async (command) => {
+    if (command.kind === 'replaceBlocks') throw new Error('too few blocks')
+    commands.push(command)
   })
-  assert.deepEqual(control()?.capabilities, OFFERS)
+  assert.deepEqual(control()?.capabilities, CAPABILITIES)
   await control()?.execute({ kind: 'kill', id: 'r1' })
-  assert.deepEqual(orders, [{ kind: 'kill', id: 'r1' }])
+  assert.deepEqual(commands, [{ kind: 'kill', id: 'r1' }])
   await assert.rejects(async () => control()?.execute({ kind: 'replaceBlocks' }), /too few blocks/)
 })
 
 test('serveDevCommands sends the capabilities again to a restarted dashboard', () => {
   const [dev, dashboard] = channel()
-  offerOrders(dashboard, OFFERS, async () => {})
-  const control = takeOffers(dev)
+  serveDevCommands(dashboard, CAPABILITIES, async () => {})
+  const control = connectDevControl(dev)
   dev.send({ kind: 'ready' })
-  assert.deepEqual(control()?.capabilities, OFFERS)
+  assert.deepEqual(control()?.capabilities, CAPABILITIES)
 })

@@ -16,18 +16,18 @@ export interface RolesPlan {
   /** Undefined when attaching to a running node, whose chain is followed from a recent block. */
   readonly genesisPath: string | undefined
   /** Whether replicas fetch missing state on demand and store it. */
-  readonly keepsOlder: boolean
+  readonly fetchesMissingState: boolean
   /**
    * With `fetchesMissingState`, whether the first replica also syncs the node's full state. The other
    * replicas then sync from it.
    */
-  readonly copiesState: boolean
+  readonly syncsState: boolean
   /** Arguments that configure each replica's state sync and backfill. */
-  readonly copying: readonly string[]
+  readonly syncArgs: readonly string[]
 }
 
 /** A running role process and its HTTP URL. */
-export interface Started {
+export interface StartedRole {
   readonly id: string
   readonly url: string
   readonly child: Child
@@ -37,9 +37,9 @@ export interface StartedRoles {
   /** The feed's address, as passed to `--feed`. */
   readonly feed: string
   /** An address for `--join`. */
-  readonly overlay: string
-  readonly masters: readonly Started[]
-  readonly replicas: readonly Started[]
+  readonly gossipAddress: string
+  readonly masters: readonly StartedRole[]
+  readonly replicas: readonly StartedRole[]
 }
 
 /** Starts the feed host, masters, replicas and gateways, and resolves when all are ready. */
@@ -54,41 +54,57 @@ export async function startRoles(
   scope.defer(() => rmSync(sockets, { recursive: true, force: true }))
 
   const feed = `unix:${join(sockets, 'feed')}`
-  const overlayOf = (name: string): string => `unix:${join(sockets, `${name}.gossip`)}`
-  const overlay = overlayOf('feed')
-  const member = (name: string): string[] => ['--join', overlay, '--gossip-listen', overlayOf(name)]
-  const hosting = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
-  await start('feed host', 'feed', 'serve', ...hosting, '--gossip-listen', overlay).ready
+  const gossipAddressOf = (name: string): string => `unix:${join(sockets, `${name}.gossip`)}`
+  const gossipAddress = gossipAddressOf('feed')
+  const member = (name: string): string[] => [
+    '--join',
+    gossipAddress,
+    '--gossip-listen',
+    gossipAddressOf(name),
+  ]
+  const hostArgs = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
+  await start('feed host', 'feed', 'serve', ...hostArgs, '--gossip-listen', gossipAddress).ready
   const genesis = genesisPath === undefined ? [] : ['--genesis', genesisPath]
   const chain = [...genesis, '--feed', feed, ...(plan.trie ? ['--trie'] : [])]
-  const copies = plan.keepsOlder && plan.copiesState
-  const masters: (Started & { readonly link: string })[] = []
+  const usesStateSync = plan.fetchesMissingState && plan.syncsState
+  const masters: (StartedRole & { readonly link: string })[] = []
   for (let i = 1; i <= plan.masters; i++) {
     const id = `m${i}`
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
-    const place = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
-    const child = start(id, 'master', ...chain, ...place, ...member(id))
+    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
+    const child = start(id, 'master', ...chain, ...instanceArgs, ...member(id))
     masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }
-  const replicas: Started[] = []
+  const replicas: StartedRole[] = []
   for (let i = 1; i <= plan.replicas; i++) {
     const id = `r${i}`
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
-    const place = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
-    const before = plan.keepsOlder ? ['--masters', masters.map((master) => master.link).join(',')] : []
-    if (plan.keepsOlder) before.push(...plan.copying)
-    if (!copies) before.push('--skip-state-sync')
-    else if (i === 1) before.push('--state-sync')
-    const child = start(id, 'replica', ...chain, ...place, ...member(id), ...before, '--rpc-threads', '1')
+    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
+    const stateArgs = plan.fetchesMissingState
+      ? ['--masters', masters.map((master) => master.link).join(',')]
+      : []
+    if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs)
+    if (!usesStateSync) stateArgs.push('--skip-state-sync')
+    else if (i === 1) stateArgs.push('--state-sync')
+    const child = start(
+      id,
+      'replica',
+      ...chain,
+      ...instanceArgs,
+      ...member(id),
+      ...stateArgs,
+      '--rpc-threads',
+      '1',
+    )
     replicas.push({ id, url: `http://127.0.0.1:${port}`, child })
   }
   const gateways = await startGateways(plan.ports, { sockets, start, member })
   await Promise.all(
     [...gateways, ...[...masters, ...replicas].map(({ child }) => child)].map(({ ready }) => ready),
   )
-  return { feed, overlay, masters, replicas }
+  return { feed, gossipAddress, masters, replicas }
 }
 
 /**
@@ -107,8 +123,9 @@ async function startGateways(
     start(name, 'gateway', '--port', String(port), ...member(name), ...more)
   if (ports.length === 1) return ports.map((port) => gateway('gateway', port))
   const control = `unix:${join(sockets, 'control')}`
-  const founder = ['--control-id', '1', '--control-initial-cluster', `1=${control}`]
-  await start('control store', 'control', 'serve', ...founder, '--control-datadir', join(sockets, 'c1')).ready
+  const memberArgs = ['--control-id', '1', '--control-initial-cluster', `1=${control}`]
+  await start('control store', 'control', 'serve', ...memberArgs, '--control-datadir', join(sockets, 'c1'))
+    .ready
   return ports.map((port, i) =>
     gateway(
       `gateway-${i + 1}`,

@@ -7,8 +7,8 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import type { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 
-const PAUSE_MS_FIRST = 200
-const PAUSE_MS_MAX = 5_000
+const BACKOFF_MS_MIN = 200
+const BACKOFF_MS_MAX = 5_000
 /** After a child has run this long, its restart delay is reset. */
 const HEALTHY_MS = 10_000
 /** Time for a child to stop by itself before SIGKILL. */
@@ -53,10 +53,10 @@ export function superviseChild(
 ): Child {
   const ready = Promise.withResolvers<unknown>()
   let child: ChildProcess | undefined
-  let take: (message: object) => void = () => {}
+  let messageHandler: (message: object) => void = () => {}
   let isReady = false
   let stopping: Promise<void> | undefined
-  let pauseMs = PAUSE_MS_FIRST
+  let backoffMs = BACKOFF_MS_MIN
   let timer: NodeJS.Timeout | undefined
   ready.promise.catch(() => {})
 
@@ -73,7 +73,7 @@ export function superviseChild(
         isReady = true
         ready.resolve(message)
       }
-      take(message as object)
+      messageHandler(message as object)
     })
     child.on('exit', (code, signal) => {
       if (stopping !== undefined) return
@@ -82,10 +82,10 @@ export function superviseChild(
         ready.reject(options.onExit(reason))
         return
       }
-      if (performance.now() - startedMs > HEALTHY_MS) pauseMs = PAUSE_MS_FIRST
-      options.log.warn('child process exited; restarting', { process: name, reason, pauseMs })
-      timer = setTimeout(start, pauseMs)
-      pauseMs = Math.min(PAUSE_MS_MAX, pauseMs * 2)
+      if (performance.now() - startedMs > HEALTHY_MS) backoffMs = BACKOFF_MS_MIN
+      options.log.warn('child process exited; restarting', { process: name, reason, pauseMs: backoffMs })
+      timer = setTimeout(start, backoffMs)
+      backoffMs = Math.min(BACKOFF_MS_MAX, backoffMs * 2)
     })
   }
   const stop = async (): Promise<void> => {
@@ -116,7 +116,7 @@ export function superviseChild(
     pid: () => child?.pid,
     // Send errors are ignored: the `exit` handler reports a child that has exited.
     send: (message) => void (child?.connected === true && child.send(message, () => {})),
-    onMessage: (handler) => void (take = handler),
+    onMessage: (handler) => void (messageHandler = handler),
     stop: () => (stopping ??= stop()),
   }
 }

@@ -9,8 +9,8 @@ import { call, type JsonRpcUrl } from './json-rpc.ts'
 import token from './token.json' with { type: 'json' }
 
 /** Transactions in each round. There is one round per block. */
-const TRANSFERS_A_ROUND = 3
-const READS_A_SECOND = 20
+const TRANSFERS_PER_ROUND = 3
+const READS_PER_SECOND = 20
 
 const SELECTORS = { mint: '0x40c10f19', transfer: '0xa9059cbb', balanceOf: '0x70a08231' } as const
 
@@ -38,9 +38,9 @@ export async function startTraffic(
   })
 
   let round = 0
-  const move = async (): Promise<void> => {
+  const sendTransfers = async (): Promise<void> => {
     round++
-    for (let i = 0; i < TRANSFERS_A_ROUND; i++) {
+    for (let i = 0; i < TRANSFERS_PER_ROUND; i++) {
       const to = holders[(round + i) % holders.length] as string
       const amount = `0x${(round * 7 + i).toString(16)}`
       const data = SELECTORS.transfer + word(to) + word(amount)
@@ -56,10 +56,10 @@ export async function startTraffic(
 
   const running = new AbortController()
   const tasks = [
-    repeat(move, options.blockTimeMs, running.signal, (error) =>
+    repeat(sendTransfers, options.blockTimeMs, running.signal, (error) =>
       options.log.debug('cannot send generated transaction', { error }),
     ),
-    repeat(read, 2_000 / READS_A_SECOND, running.signal, (error) =>
+    repeat(read, 2_000 / READS_PER_SECOND, running.signal, (error) =>
       options.log.debug('generated read request failed', { error }),
     ),
   ]
@@ -93,14 +93,14 @@ function word(hex: string): string {
 }
 
 async function repeat(
-  act: () => Promise<void>,
+  action: () => Promise<void>,
   everyMs: number,
   signal: AbortSignal,
-  failed: (error: string) => void,
+  onError: (error: string) => void,
 ): Promise<void> {
   while (!signal.aborted) {
     const started = performance.now()
-    await act().catch((error: unknown) => failed(String(error)))
+    await action().catch((error: unknown) => onError(String(error)))
     const pauseMs = Math.max(5, everyMs - (performance.now() - started))
     await sleep(pauseMs, undefined, { signal }).catch(() => {}) // aborted: the loop ends
   }

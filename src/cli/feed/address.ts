@@ -1,7 +1,7 @@
 /** The `--feed` and `--chain-id` options, shared by the commands that read a feed. */
 import type { OptionTable } from '#lib/options.ts'
 
-export const FEED_FORMS = 'Feed address: host:port, unix:PATH or kafka://BROKERS/CLUSTER'
+export const FEED_ADDRESS_HELP = 'Feed address: host:port, unix:PATH or kafka://BROKERS/CLUSTER'
 
 export const feedAddress = { type: 'text', address: 'feed', required: true, value: 'address' } as const
 
@@ -15,6 +15,6 @@ export const feedChainId = {
 
 /** Options of a command that operates on a single feed. */
 export const oneFeedOptions = {
-  feed: { ...feedAddress, flag: 'feed', help: FEED_FORMS },
+  feed: { ...feedAddress, flag: 'feed', help: FEED_ADDRESS_HELP },
   chainId: feedChainId,
 } as const satisfies OptionTable

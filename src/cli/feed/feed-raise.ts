@@ -4,7 +4,7 @@
  * support for that schema.
  */
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
@@ -33,7 +33,7 @@ const options = {
   },
 } as const satisfies OptionTable
 
-export const feedRaiseCommand = defineCommand({
+export const feedUpgradeCommand = defineCommand({
   name: 'feed upgrade',
   description:
     'Run this after upgrading the whole cluster. Fails if a gateway knows of a replica or master that cannot read the new schema.',
@@ -42,19 +42,19 @@ export const feedRaiseCommand = defineCommand({
   async run({ values }) {
     installCommittedWasm() // the handshake needs its hash functions
     const schema = RECORD_VERSIONS_WRITTEN.to
-    const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
+    const log = await feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })()
     try {
-      const { cluster, schema: before } = await schemaOf(log)
+      const { cluster, schema: before } = await readClusterAndSchema(log)
       if (before >= schema) {
         process.stdout.write(`the feed already uses schema ${before}\n`)
         return
       }
       const statuses = values.override ? [] : await Promise.all((values.gateways ?? []).map(fetchStatus))
-      const no = values.override ? undefined : whyNotRaise(schema, cluster, statuses)
-      if (no !== undefined) throw new Fault('feed/raise', no, { schema })
-      const by = { producer: 'operator', epoch: 0, incarnation: 0n, sequence: 0 }
+      const blocker = values.override ? undefined : findUpgradeBlocker(schema, cluster, statuses)
+      if (blocker !== undefined) throw new Fault('feed/raise', blocker, { schema })
+      const origin = { producer: 'operator', epoch: 0, incarnation: 0n, sequence: 0 }
       const [position] = await log.append([
-        encodeRecord({ schema, cluster, ...by, body: { kind: 'schemaRaise' } }),
+        encodeRecord({ schema, cluster, ...origin, body: { kind: 'schemaRaise' } }),
       ])
       process.stdout.write(`upgraded the feed from schema ${before} to ${schema} at position ${position}\n`)
     } finally {
@@ -70,7 +70,7 @@ export const feedRaiseCommand = defineCommand({
  * create the feed. The schema comes from the last record. Just after an upgrade, a master may still append a
  * record in the old schema; upgrading a second time is harmless.
  */
-async function schemaOf(log: RecordLog): Promise<Pick<FeedRecord, 'cluster' | 'schema'>> {
+async function readClusterAndSchema(log: RecordLog): Promise<Pick<FeedRecord, 'cluster' | 'schema'>> {
   const { first, next } = await log.bounds()
   if (first === next)
     throw new Fault('feed/raise', 'cannot upgrade an empty feed: its first master will use the newest schema')
@@ -89,7 +89,7 @@ async function schemaOf(log: RecordLog): Promise<Pick<FeedRecord, 'cluster' | 's
  *
  * @returns the reason to reject the upgrade, or undefined if it is safe
  */
-export function whyNotRaise(
+export function findUpgradeBlocker(
   schema: number,
   cluster: string,
   statuses: readonly GatewayStatus[],
@@ -100,11 +100,11 @@ export function whyNotRaise(
   if (foreign !== undefined)
     return `a gateway serves cluster ${foreign.cluster ?? '(not known yet)'}, but the feed belongs to ${cluster}: check --gateway`
   const members = statuses.flatMap(({ replicas, masters }) => [...replicas, ...masters])
-  const away = members.find(({ recordVersion }) => recordVersion === null)
-  if (away !== undefined)
-    return `${away.id} is unreachable, so its version is unknown: start it, remove it from the gateway's members, or add --force`
-  const old = members.find(({ recordVersion }) => (recordVersion ?? 0) < schema)
-  if (old !== undefined)
-    return `${old.id} supports schemas up to ${old.recordVersion}, but the new schema is ${schema}: upgrade it first`
+  const unreachable = members.find(({ recordVersion }) => recordVersion === null)
+  if (unreachable !== undefined)
+    return `${unreachable.id} is unreachable, so its version is unknown: start it, remove it from the gateway's members, or add --force`
+  const outdated = members.find(({ recordVersion }) => (recordVersion ?? 0) < schema)
+  if (outdated !== undefined)
+    return `${outdated.id} supports schemas up to ${outdated.recordVersion}, but the new schema is ${schema}: upgrade it first`
   return undefined
 }

@@ -4,7 +4,7 @@
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -37,9 +37,9 @@ export const feedVerifyCommand = defineCommand({
   options: { ...oneFeedOptions, ...feedOptions },
   async run({ values }) {
     installCommittedWasm()
-    const open = feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })
+    const open = feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })
     const log = await open()
-    const check = createCheck()
+    const verifier = createVerifier()
     const { first: oldest } = await log.bounds()
     if (oldest > 0)
       throw new Fault(
@@ -47,10 +47,10 @@ export const feedVerifyCommand = defineCommand({
         `cannot verify a trimmed feed: it starts at position ${oldest}, but fork choice must be replayed from the first record. Run drover feed inspect --summary to see what remains`,
         { first: oldest },
       )
-    const { first, next } = await readAll(log, 'records', check.take)
+    const { first, next } = await readAll(log, 'records', verifier.verify)
     await log.close()
     process.stdout.write(
-      `records ${first} to ${next - 1} are valid: ${check.frames()} frames, head ${check.head()}\n`,
+      `records ${first} to ${next - 1} are valid: ${verifier.frames()} frames, head ${verifier.head()}\n`,
     )
   },
 })
@@ -68,15 +68,15 @@ export const feedCopyCommand = defineCommand({
     // Open the feeds sequentially: loading the Kafka client blocks this thread, so a concurrent handshake
     // would time out.
     const from = await feedOpener(values.from, values, {
-      chainId: chainIn({ feed: values.from, chainId: values.chainId }),
+      chainId: resolveChainId({ feed: values.from, chainId: values.chainId }),
       mayCreate: false,
     })()
     const to = await feedOpener(values.to, values, {
-      chainId: chainIn({ feed: values.to, chainId: values.chainId }),
+      chainId: resolveChainId({ feed: values.to, chainId: values.chainId }),
       mayCreate: true,
     })()
-    const start = await whereToGoOn(from, to)
-    const put = async (records: readonly LogRecord[]): Promise<void> => {
+    const start = await findResumePosition(from, to)
+    const append = async (records: readonly LogRecord[]): Promise<void> => {
       const positions = await to.append(records.map(({ bytes }) => bytes))
       if (positions[0] !== records[0]?.position)
         throw new Fault(
@@ -84,10 +84,10 @@ export const feedCopyCommand = defineCommand({
           `another process is writing to the target feed: record ${records[0]?.position} was appended at position ${positions[0]}`,
         )
     }
-    const { next } = await readAll(from, 'records copied', put, start)
+    const { next } = await readAll(from, 'records copied', append, start)
     process.stdout.write(`${next - start} records copied, up to position ${next - 1}\n`)
     if (values.follow)
-      for await (const records of from.tail(next, new AbortController().signal)) await put(records)
+      for await (const records of from.tail(next, new AbortController().signal)) await append(records)
     await Promise.all([from.close(), to.close()])
   },
 })
@@ -97,24 +97,28 @@ export const feedCopyCommand = defineCommand({
  *
  * @throws Fault feed/copy if either feed was trimmed, or that record differs from the source's
  */
-async function whereToGoOn(from: RecordLog, to: RecordLog): Promise<number> {
-  const [there, copied] = await Promise.all([from.bounds(), to.bounds()])
-  if (there.first !== 0 || copied.first !== 0)
+async function findResumePosition(from: RecordLog, to: RecordLog): Promise<number> {
+  const [sourceBounds, targetBounds] = await Promise.all([from.bounds(), to.bounds()])
+  if (sourceBounds.first !== 0 || targetBounds.first !== 0)
     throw new Fault('feed/copy', 'cannot copy from or to a trimmed feed: record positions would not match')
-  const last = copied.next - 1
+  const last = targetBounds.next - 1
   if (last < 0) return 0
-  const [ours] = await to.read(last, { maxBytes: 1 })
-  const [theirs] = await from.read(last, { maxBytes: 1 })
-  if (ours === undefined || theirs === undefined || !equalBytes(ours.bytes, theirs.bytes))
+  const [targetRecord] = await to.read(last, { maxBytes: 1 })
+  const [sourceRecord] = await from.read(last, { maxBytes: 1 })
+  if (
+    targetRecord === undefined ||
+    sourceRecord === undefined ||
+    !equalBytes(targetRecord.bytes, sourceRecord.bytes)
+  )
     throw new Fault(
       'feed/copy',
       `the target holds a different feed (record ${last} differs from the source): copy to an empty feed`,
     )
-  return copied.next
+  return targetBounds.next
 }
 
 /** Creates a verifier that replays records through fork choice and checks each complete frame. */
-function createCheck() {
+function createVerifier() {
   const machine = createFeedMachine()
   const compress = createZstd()
   const parts = new Map<string, Uint8Array[]>()
@@ -141,7 +145,7 @@ function createCheck() {
     }
   }
   return {
-    take(records: readonly LogRecord[]): void {
+    verify(records: readonly LogRecord[]): void {
       for (const { position, bytes } of records) {
         try {
           step(position, decodeRecord(bytes))

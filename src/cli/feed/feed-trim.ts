@@ -3,8 +3,14 @@
  * needs them.
  */
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { chainIn, feedOpener, feedOptions, generationIn, neededTrimSecret } from '#cli/shared/feed.ts'
-import { secretIn, trimSecretOptions } from '#cli/shared/secret.ts'
+import {
+  resolveChainId,
+  feedOpener,
+  feedOptions,
+  resolveGeneration,
+  requireTrimSecret,
+} from '#cli/shared/feed.ts'
+import { resolveSecret, trimSecretOptions } from '#cli/shared/secret.ts'
 import { Fault } from '#lib/fault.ts'
 import { isKafkaAddress } from '#feed/kafka/address.ts'
 import type { OptionTable } from '#lib/options.ts'
@@ -13,7 +19,12 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { oneFeedOptions } from './address.ts'
-import { fetchMasterPositions, type MasterPlace, mastersOptions, unheardMasters } from './master-place.ts'
+import {
+  fetchMasterPositions,
+  type MasterPosition,
+  mastersOptions,
+  findMissingMasters,
+} from './master-place.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 
 const options = {
@@ -67,28 +78,28 @@ export const feedTrimCommand = defineCommand({
   options: { ...options, ...trimSecretOptions, ...feedOptions },
   async run({ values }) {
     const { before } = values
-    const trimSecret = neededTrimSecret(values)
+    const trimSecret = requireTrimSecret(values)
     installCommittedWasm() // the handshake needs its hash functions
     const known = {
       statuses: await Promise.all((values.gateways ?? []).map(fetchStatus)),
       masters: await fetchMasterPositions(
         values.ignoreMasters ? [] : (values.masters ?? []),
-        secretIn(values),
+        resolveSecret(values),
       ),
     }
-    const no = whyNotTrim(before, known, values)
-    if (no !== undefined) throw new Fault('feed/trim', no, { before })
-    const chain = { chainId: chainIn(values), mayCreate: false }
+    const blocker = findTrimBlocker(before, known, values)
+    if (blocker !== undefined) throw new Fault('feed/trim', blocker, { before })
+    const chain = { chainId: resolveChainId(values), mayCreate: false }
     const log = await feedOpener(values.feed, values, { ...chain, trimSecret })()
     try {
-      const was = await log.bounds()
-      const other = values.ignoreReplicas
+      const oldBounds = await log.bounds()
+      const mismatch = values.ignoreReplicas
         ? undefined
-        : whyOtherFeed(await nameOf(log, values), known.statuses)
-      if (other !== undefined) throw new Fault('feed/trim', other, { before })
+        : findFeedMismatch(await readFeedName(log, values), known.statuses)
+      if (mismatch !== undefined) throw new Fault('feed/trim', mismatch, { before })
       const { first, next } = await log.trim(before)
       process.stdout.write(
-        `${first - was.first} records deleted; the feed now holds positions ${first} to ${next - 1}\n`,
+        `${first - oldBounds.first} records deleted; the feed now holds positions ${first} to ${next - 1}\n`,
       )
     } finally {
       await log.close()
@@ -103,12 +114,15 @@ interface FeedName {
 }
 
 /** Determines the cluster and generation of a feed. Returns undefined if the feed is empty. */
-async function nameOf(log: RecordLog, { feed }: { readonly feed: string }): Promise<FeedName | undefined> {
+async function readFeedName(
+  log: RecordLog,
+  { feed }: { readonly feed: string },
+): Promise<FeedName | undefined> {
   const [oldest] = await log.read((await log.bounds()).first, { maxBytes: 1 })
   if (oldest === undefined) return undefined
   const { cluster, body } = decodeRecord(oldest.bytes)
   if (body.kind === 'generation') return { cluster, generation: body.generation }
-  return { cluster, generation: isKafkaAddress(feed) ? generationIn({ feed }) : undefined }
+  return { cluster, generation: isKafkaAddress(feed) ? resolveGeneration({ feed }) : undefined }
 }
 
 /**
@@ -117,7 +131,7 @@ async function nameOf(log: RecordLog, { feed }: { readonly feed: string }): Prom
  *
  * @returns the reason to reject the trim, or undefined if all gateways match
  */
-export function whyOtherFeed(
+export function findFeedMismatch(
   name: FeedName | undefined,
   statuses: readonly GatewayStatus[],
 ): string | undefined {
@@ -131,12 +145,12 @@ export function whyOtherFeed(
   return `a gateway serves ${serves}, so the positions of the replicas are unknown: list this feed's gateways with --gateway, or add --ignore-replicas`
 }
 
-interface Known {
+interface MemberPositions {
   readonly statuses: readonly GatewayStatus[]
-  readonly masters: readonly MasterPlace[]
+  readonly masters: readonly MasterPosition[]
 }
 
-interface Said {
+interface TrimFlags {
   readonly acceptHistoryLoss: boolean
   readonly ignoreReplicas: boolean
   readonly ignoreMasters: boolean
@@ -148,16 +162,20 @@ interface Said {
  *
  * @returns the reason to reject the trim, or undefined if no known member needs the records
  */
-export function whyNotTrim(before: number, { statuses, masters }: Known, said: Said): string | undefined {
-  if (!said.acceptHistoryLoss)
+export function findTrimBlocker(
+  before: number,
+  { statuses, masters }: MemberPositions,
+  flags: TrimFlags,
+): string | undefined {
+  if (!flags.acceptHistoryLoss)
     return 'after a trim, new masters and new replicas without a join point can no longer start from the first record. Add --accept-history-loss to confirm, or use drover snapshot retain to trim the feed safely'
   return (
-    (said.ignoreReplicas ? undefined : whyNotReplicas(before, statuses)) ??
-    (said.ignoreMasters ? undefined : whyNotMasters(before, masters, said))
+    (flags.ignoreReplicas ? undefined : findReplicaBlocker(before, statuses)) ??
+    (flags.ignoreMasters ? undefined : findMasterBlocker(before, masters, flags))
   )
 }
 
-function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): string | undefined {
+function findReplicaBlocker(before: number, statuses: readonly GatewayStatus[]): string | undefined {
   if (statuses.length === 0)
     return 'the positions of the replicas are unknown: list the gateways with --gateway, or add --ignore-replicas'
   const replicas = statuses.flatMap((status) => status.replicas)
@@ -175,19 +193,19 @@ function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): str
   return undefined
 }
 
-function whyNotMasters(
+function findMasterBlocker(
   before: number,
-  masters: readonly MasterPlace[],
-  { retired = [] }: Said,
+  masters: readonly MasterPosition[],
+  { retired = [] }: TrimFlags,
 ): string | undefined {
   if (masters.length === 0)
     return 'the positions of the masters are unknown: list their HTTP addresses with --master, or add --ignore-masters'
-  const silent = masters.find((master) => master.kind === 'unavailable')
-  if (silent !== undefined)
-    return `cannot get the position of the master at ${silent.url}: ${silent.why}. Start it, or add --ignore-masters (it may then be unable to restart)`
-  const unnamed = unheardMasters(masters).find((id) => !retired.includes(id))
-  if (unnamed !== undefined)
-    return `${unnamed} is a master of this feed, but its position is unknown: add its HTTP address to --master, or add --retired ${unnamed} if it will never restart`
+  const unavailable = masters.find((master) => master.kind === 'unavailable')
+  if (unavailable !== undefined)
+    return `cannot get the position of the master at ${unavailable.url}: ${unavailable.why}. Start it, or add --ignore-masters (it may then be unable to restart)`
+  const missingId = findMissingMasters(masters).find((id) => !retired.includes(id))
+  if (missingId !== undefined)
+    return `${missingId} is a master of this feed, but its position is unknown: add its HTTP address to --master, or add --retired ${missingId} if it will never restart`
   const behind = masters.filter((master) => master.kind === 'ok').find(({ needsFrom }) => needsFrom < before)
   if (behind !== undefined)
     return `${behind.id} needs the feed from position ${behind.needsFrom} to restart: trim no further than ${behind.needsFrom}, wait for its next checkpoint, or add --ignore-masters (it will then be unable to restart)`

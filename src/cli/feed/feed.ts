@@ -1,12 +1,12 @@
 /** `drover feed serve` hosts the embedded feed; `drover feed inspect` shows the records of a feed. */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
-import { joinerFor } from '#cli/gossip/join.ts'
-import { secretOptions, trimSecretIn, trimSecretOptions } from '#cli/shared/secret.ts'
+import { prepareJoin } from '#cli/gossip/join.ts'
+import { secretOptions, resolveTrimSecret, trimSecretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions } from '#cli/shared/tls.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { urlOf } from '#lib/url-format.ts'
@@ -64,8 +64,8 @@ export const feedServeCommand = defineCommand({
     checkRetention(values)
     const runtime = createRuntime('feed host', values)
     const { log, clock, random, transport, meter, secret, scope } = runtime
-    const join = joinerFor(values, runtime)
-    const trimSecret = trimSecretIn(values)
+    const join = prepareJoin(values, runtime)
+    const trimSecret = resolveTrimSecret(values)
     if (secret !== undefined && secret === trimSecret)
       throw new Fault(
         'options/secret',
@@ -92,11 +92,11 @@ export const feedServeCommand = defineCommand({
       const { first, next } = segments.bounds()
       log.info('feed host started', { address: host.address, first, next })
       if (values.metricsPort === undefined) return { address: host.address }
-      const pages = await runtime.listen(
+      const metricsListener = await runtime.listen(
         { kind: 'metrics', host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },
         createFeedHostEndpoints(segments, meter),
       )
-      const metrics = urlOf(pages)
+      const metrics = urlOf(metricsListener)
       log.info('metrics server started', { metrics })
       return { address: host.address, metrics }
     })
@@ -143,7 +143,7 @@ export const feedInspectCommand = defineCommand({
     if (values.summary && [origins.from, origins.limit, origins.follow].includes('flag'))
       throw new Fault('options/invalid', '--summary cannot be combined with --from, --limit or --follow')
     installCommittedWasm() // the handshake needs its hash functions
-    const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
+    const log = await feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })()
     if (values.summary) {
       process.stdout.write(await summarizeFeed(log, values))
       return log.close()
@@ -184,11 +184,11 @@ function describeBody(body: RecordBody, schema: number): string {
     case 'framePart':
       return `frame ${describeBlock(body.block)} part ${body.index + 1}/${body.count}, ${body.bytes.length} bytes, ${body.level}, delta ${body.deltaHash.slice(0, 10)}…`
     case 'headEvent': {
-      const marks = [
+      const finality = [
         body.safe && `safe ${body.safe.number}`,
         body.finalized && `finalized ${body.finalized.number}`,
       ].filter(Boolean)
-      return `head ${describeBlock(body.head)}${marks.length > 0 ? `, ${marks.join(', ')}` : ''}`
+      return `head ${describeBlock(body.head)}${finality.length > 0 ? `, ${finality.join(', ')}` : ''}`
     }
     case 'heartbeat':
       return `heartbeat ${body.phase}, client at ${body.head.number} (${body.client.version})`

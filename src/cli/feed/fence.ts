@@ -4,8 +4,8 @@
  */
 import { defineCommand } from '#cli/shared/command.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
-import { secretIn, secretOptions } from '#cli/shared/secret.ts'
+import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
+import { resolveSecret, secretOptions } from '#cli/shared/secret.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 
@@ -43,10 +43,10 @@ export const fenceCommand = defineCommand({
       throw new Fault('options/invalid', 'expected exactly one master ID: drover fence MASTER --from N')
     installCommittedWasm() // signing the request needs its hash functions
     const { from, masterUrl } = values
-    const secret = secretIn(values)
+    const secret = resolveSecret(values)
     const { status, text } = await send({ master, from }, masterUrl, secret)
     if (status === 401)
-      throw new Fault('fence/rejected', `the master at ${masterUrl} ${secretRefused(secret)}`)
+      throw new Fault('fence/rejected', `the master at ${masterUrl} ${describeAuthFailure(secret)}`)
     if (status !== 200) throw new Fault('fence/rejected', `cannot fence ${master}: ${text}`, { status })
     process.stdout.write(
       `fenced ${master}; the other masters derive the blocks again starting at block ${from}\n`,
@@ -61,7 +61,7 @@ async function send(
   secret: string | undefined,
 ): Promise<{ status: number; text: string }> {
   try {
-    return await askMasterPort(new URL('/fence', url), { body, secret, timeoutMs: TIMEOUT_MS })
+    return await sendAdminRequest(new URL('/fence', url), { body, secret, timeoutMs: TIMEOUT_MS })
   } catch (cause) {
     const message = `the master at ${url} did not confirm the fence: ${messageOf(cause)}. Check --master and run the command again`
     throw new Fault('fence/no-master', message, {}, { cause })

@@ -2,7 +2,7 @@
  * Reads the feed positions of masters from their HTTP ports. Retention must keep the records that they need
  * after a restart.
  */
-import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
+import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
@@ -20,7 +20,7 @@ export const mastersOptions = {
 } as const satisfies OptionTable
 
 /** The feed position that a master needs to restart, or the reason why it could not be queried. */
-export type MasterPlace =
+export type MasterPosition =
   | {
       readonly kind: 'ok'
       readonly url: string
@@ -40,9 +40,9 @@ export type MasterPlace =
 
 const TIMEOUT_MS = 5_000
 /** The client ID of an importer, which always reads the feed from the first record and has no checkpoint. */
-const NO_CLIENT = 'file'
+const IMPORTER_CLIENT = 'file'
 /** The metric's value without a checkpoint. A checkpoint at the first record is treated the same way. */
-const KEPT_NOTHING = 0
+const NO_CHECKPOINT = 0
 
 /**
  * Queries the masters at `urls` for their feed positions, and returns them in the same order. A failed query
@@ -51,14 +51,14 @@ const KEPT_NOTHING = 0
 export function fetchMasterPositions(
   urls: readonly string[],
   secret: string | undefined,
-): Promise<readonly MasterPlace[]> {
-  return Promise.all(urls.map((url) => fetchMasterPlace(url, secret)))
+): Promise<readonly MasterPosition[]> {
+  return Promise.all(urls.map((url) => fetchMasterPosition(url, secret)))
 }
 
-async function fetchMasterPlace(url: string, secret: string | undefined): Promise<MasterPlace> {
+async function fetchMasterPosition(url: string, secret: string | undefined): Promise<MasterPosition> {
   const get = async (path: string): Promise<TextResponse> => {
-    const response = await askMasterPort(new URL(path, url), { secret, timeoutMs: TIMEOUT_MS })
-    if (response.status === 401) throw new Error(`the master ${secretRefused(secret)}`)
+    const response = await sendAdminRequest(new URL(path, url), { secret, timeoutMs: TIMEOUT_MS })
+    if (response.status === 401) throw new Error(`the master ${describeAuthFailure(secret)}`)
     if (response.status !== 200) throw new Error(`HTTP ${response.status}`)
     return response
   }
@@ -67,23 +67,23 @@ async function fetchMasterPlace(url: string, secret: string | undefined): Promis
       await get('/maintenance'),
     ) as MaintenanceStatus
     if (!ready) throw new Error('still catching up with the feed')
-    const [, position] = POSITION.exec((await get('/metrics')).text) ?? []
+    const [, position] = CHECKPOINT_METRIC.exec((await get('/metrics')).text) ?? []
     if (position === undefined) throw new Error('its metrics do not include a checkpoint position')
-    const seen = masters.filter(({ client }) => client !== NO_CLIENT).map((one) => one.master)
-    const needsFrom = Number(position) === KEPT_NOTHING ? 0 : Number(position) + 1
+    const seen = masters.filter(({ client }) => client !== IMPORTER_CLIENT).map((one) => one.master)
+    const needsFrom = Number(position) === NO_CHECKPOINT ? 0 : Number(position) + 1
     const states = Object.fromEntries(masters.map((one) => [one.master, one.reason ?? 'serving']))
     return { kind: 'ok', url, id: master, needsFrom, seen, states, source, conditions }
   } catch (error) {
     return { kind: 'unavailable', url, why: messageOf(error) } // unreachable, unauthorized, or not a master
   }
 }
-const POSITION = /^drover_master_checkpoint_position (\d+)$/m
+const CHECKPOINT_METRIC = /^drover_master_checkpoint_position (\d+)$/m
 
 /**
  * Returns the IDs of masters that other masters have seen on the feed, but that did not report a position.
  */
-export function unheardMasters(masters: readonly MasterPlace[]): readonly string[] {
-  const answering = masters.filter((master) => master.kind === 'ok')
-  const heard = new Set(answering.map(({ id }) => id))
-  return [...new Set(answering.flatMap(({ seen }) => seen))].filter((id) => !heard.has(id))
+export function findMissingMasters(masters: readonly MasterPosition[]): readonly string[] {
+  const available = masters.filter((master) => master.kind === 'ok')
+  const availableIds = new Set(available.map(({ id }) => id))
+  return [...new Set(available.flatMap(({ seen }) => seen))].filter((id) => !availableIds.has(id))
 }

@@ -1,5 +1,5 @@
 /** Reads a feed up to its current end, with a progress bar on a terminal. */
-import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 
 const READ_BYTES = 8_000_000
@@ -13,8 +13,8 @@ const READ_BYTES = 8_000_000
  */
 export async function readAll(
   log: RecordLog,
-  what: string,
-  take: (records: readonly LogRecord[]) => Promise<void> | void,
+  label: string,
+  onRecords: (records: readonly LogRecord[]) => Promise<void> | void,
   start?: number,
 ): Promise<{ first: number; next: number }> {
   const { first, next } = await log.bounds()
@@ -23,11 +23,11 @@ export async function readAll(
   const from = start ?? first
   for (let at = from; at < next; ) {
     const records = await log.read(at, { maxBytes: READ_BYTES })
-    await take(records)
+    await onRecords(records)
     at += records.length
     progress.show(() => {
       const elapsedMs = performance.now() - startedMs
-      return `${bar(at - from, next - from)}  ${at} ${what}  ${timeLeft(at - from, next - from, elapsedMs)} left`
+      return `${progressBar(at - from, next - from)}  ${at} ${label}  ${timeLeft(at - from, next - from, elapsedMs)} left`
     })
   }
   return { first: from, next }

@@ -1,6 +1,6 @@
 /** The summary of `drover feed inspect --summary`: a feed's range, size, generation, blocks and record counts. */
 import { describeBlock } from '#chain/block/block-ref.ts'
-import { quantity } from '#cli/shared/options/shown.ts'
+import { formatQuantity } from '#cli/shared/options/shown.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import type { LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
@@ -14,13 +14,13 @@ export async function summarizeFeed(
   log: TrimmableLog,
   { quick }: { readonly quick: boolean },
 ): Promise<string> {
-  const survey = createSurvey()
+  const stats = createFeedStats()
   const { first, next } = quick
     ? await log.bounds()
-    : await readAll(log, 'records', (records) => records.forEach(survey.take))
-  if (quick && first < next) (await log.read(first, { maxBytes: 1 })).forEach(survey.take)
+    : await readAll(log, 'records', (records) => records.forEach(stats.add))
+  if (quick && first < next) (await log.read(first, { maxBytes: 1 })).forEach(stats.add)
   const segments = await log.segments()
-  return describeFeed({ identity: await log.identity(), first, next, segments }, survey, quick)
+  return describeFeed({ identity: await log.identity(), first, next, segments }, stats, quick)
 }
 
 interface BlockTime {
@@ -29,8 +29,8 @@ interface BlockTime {
 }
 
 /** Accumulates statistics over the records of a feed. */
-interface Survey {
-  take(record: LogRecord): void
+interface FeedStats {
+  add(record: LogRecord): void
   /** Describes the feed's generation. Undefined if the generation record has been trimmed. */
   generation(): string | undefined
   kinds(): ReadonlyMap<RecordBody['kind'], { readonly records: number; readonly bytes: number }>
@@ -38,14 +38,14 @@ interface Survey {
   blocks(): { readonly oldest: BlockTime; readonly newest: BlockTime } | undefined
 }
 
-function createSurvey(): Survey {
+function createFeedStats(): FeedStats {
   const kinds = new Map<RecordBody['kind'], { records: number; bytes: number }>()
   const parts = new Map<string, FramePart[]>()
   let generation: string | undefined
   let ends: { oldest: readonly FramePart[]; newest: readonly FramePart[] } | undefined
-  const keepPart = ({ producer }: FeedRecord, part: FramePart): void => {
-    const begun = part.index === 0 ? [] : (parts.get(producer) ?? [])
-    const known = [...begun, part]
+  const addPart = ({ producer }: FeedRecord, part: FramePart): void => {
+    const earlier = part.index === 0 ? [] : (parts.get(producer) ?? [])
+    const known = [...earlier, part]
     parts.set(producer, known)
     // The first parts of a frame may have been trimmed.
     if (known.length !== part.count || part.index !== part.count - 1) return
@@ -53,14 +53,14 @@ function createSurvey(): Survey {
     parts.delete(producer)
   }
   return {
-    take({ bytes }) {
+    add({ bytes }) {
       const record = decodeRecord(bytes)
       const { body, cluster } = record
       const { records = 0, bytes: sum = 0 } = kinds.get(body.kind) ?? {}
       kinds.set(body.kind, { records: records + 1, bytes: sum + bytes.length })
       if (body.kind === 'generation')
         generation ??= `${body.generation} of chain ${body.chainId}, cluster ${cluster}, base ${describeBlock(body.base)}`
-      if (body.kind === 'framePart') keepPart(record, body)
+      if (body.kind === 'framePart') addPart(record, body)
     },
     generation: () => generation,
     kinds: () => kinds,
@@ -73,7 +73,7 @@ function timeOf(parts: readonly FramePart[]): BlockTime {
   return { name: describeBlock((parts[0] as FramePart).block), timeMs: block.header.timestamp * 1_000 }
 }
 
-interface FeedFacts {
+interface FeedInfo {
   readonly identity: string
   readonly first: number
   readonly next: number
@@ -81,25 +81,25 @@ interface FeedFacts {
 }
 
 function describeFeed(
-  { identity, first, next, segments }: FeedFacts,
-  survey: Survey,
+  { identity, first, next, segments }: FeedInfo,
+  stats: FeedStats,
   quick: boolean,
 ): string {
   const bytes = segments.reduce((sum, each) => sum + each.bytes, 0)
   const begun = segments.find(({ startedMs }) => startedMs !== undefined)?.startedMs
-  const blocks = survey.blocks()
+  const blocks = stats.blocks()
   const line = (name: string, text: string): string => `${name.padEnd(12)}${text}\n`
   return [
     line('feed', identity),
     line(
       'generation',
-      survey.generation() ??
+      stats.generation() ??
         (first > 0 ? 'unknown (its record was trimmed): a new master needs a snapshot' : 'none yet'),
     ),
     line('positions', next === first ? `none (next is ${first})` : `${first} to ${next - 1}`),
     line(
       'on disk',
-      `${quantity(bytes, 'bytes')}${segments.length > 1 ? ` in ${segments.length} segments` : ''}${begun === undefined ? '' : `, since ${iso(begun)}`}`,
+      `${formatQuantity(bytes, 'bytes')}${segments.length > 1 ? ` in ${segments.length} segments` : ''}${begun === undefined ? '' : `, since ${iso(begun)}`}`,
     ),
     ...(quick || blocks === undefined
       ? []
@@ -109,8 +109,8 @@ function describeFeed(
         ]),
     ...(quick
       ? []
-      : [...survey.kinds()].map(([kind, sum]) =>
-          line(kind, `${sum.records} records, ${quantity(sum.bytes, 'bytes')}`),
+      : [...stats.kinds()].map(([kind, sum]) =>
+          line(kind, `${sum.records} records, ${formatQuantity(sum.bytes, 'bytes')}`),
         )),
   ].join('')
 }

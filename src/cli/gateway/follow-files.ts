@@ -6,26 +6,22 @@ import { statSync } from 'node:fs'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 
-const LOOK_EVERY_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 
 /**
  * Calls `load` immediately, and again whenever one of the files changes. Polls once per second.
  *
  * @throws whatever the first call of `load` throws
  */
-export function followFiles(
-  paths: readonly string[],
-  load: () => void,
-  { clock, log, scope }: Runtime,
-): void {
-  let seen = stampOf(paths)
+export function watchFiles(paths: readonly string[], load: () => void, { clock, log, scope }: Runtime): void {
+  let seen = fingerprintOf(paths)
   load()
   scope.spawn(`watch ${paths.join()}`, async (signal) => {
     for (;;) {
-      await clock.sleep(LOOK_EVERY_MS, signal)
-      const stamp = stampOf(paths)
-      if (stamp === seen) continue
-      seen = stamp
+      await clock.sleep(POLL_INTERVAL_MS, signal)
+      const fingerprint = fingerprintOf(paths)
+      if (fingerprint === seen) continue
+      seen = fingerprint
       try {
         load()
         log.info('reloaded changed file', { paths })
@@ -40,7 +36,7 @@ export function followFiles(
   })
 }
 
-function stampOf(paths: readonly string[]): string {
+function fingerprintOf(paths: readonly string[]): string {
   try {
     return paths
       .map((path) => statSync(path))

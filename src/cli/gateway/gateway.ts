@@ -3,8 +3,8 @@ import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { openDirectory } from '#cli/shared/members.ts'
-import { followDirectory, tellTrends } from '#cli/gossip/gateway.ts'
-import { joinerFor } from '#cli/gossip/join.ts'
+import { followDirectory, publishTrends } from '#cli/gossip/gateway.ts'
+import { prepareJoin } from '#cli/gossip/join.ts'
 import { secretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions } from '#cli/shared/tls.ts'
 import { traceOptions, tracerFor } from '#cli/shared/traces.ts'
@@ -32,10 +32,10 @@ import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { edgeOptions } from './options.ts'
-import { outsideFor } from './outside.ts'
+import { openExternalEndpoints } from './outside.ts'
 import { openPorts } from './ports.ts'
 import { defineCommand } from '#cli/shared/command.ts'
-import { sharingFor } from '#cli/control/front.ts'
+import { openGroupConfig } from '#cli/control/front.ts'
 
 /**
  * Nice value of the thread pool, so that compressing large responses does not take CPU time from cheap reads.
@@ -80,19 +80,19 @@ export const gatewayCommand = defineCommand({
   async run({ values }) {
     const runtime = createRuntime(values.id, values)
     const { log, clock, meter, scope } = runtime
-    const join = joinerFor(values, runtime)
-    const outside = outsideFor(values, scope)
+    const join = prepareJoin(values, runtime)
+    const outside = openExternalEndpoints(values, scope)
     let started: Gateway | undefined
-    let readAgain: (() => void) | undefined
-    const onHangup = values.membersPath === undefined ? undefined : () => readAgain?.()
+    let reloadMembers: (() => void) | undefined
+    const onHangup = values.membersPath === undefined ? undefined : () => reloadMembers?.()
     const start = async (): Promise<Readonly<Record<string, unknown>>> => {
       const member = await join?.({ name: values.id, role: 'gateway' }, () => {
         const status = started?.status()
         return { head: status?.head?.number, load: status?.requestsPerSecond }
       })
-      const found = member && followDirectory(member, () => started?.status())
-      const opened = openDirectory(values, { clock, log, found }, scope)
-      readAgain = opened.readAgain
+      const discovered = member && followDirectory(member, () => started?.status())
+      const opened = openDirectory(values, { clock, log, found: discovered }, scope)
+      reloadMembers = opened.reload
       const memory = joinMemories(
         createHeapMemory(),
         createProcessMemory({ maxBytes: values.memoryMaxBytes }),
@@ -100,11 +100,11 @@ export const gatewayCommand = defineCommand({
       collectLessOften(memory)
       await lowerPriority(POOL, COMPRESSION_NICE)
       const tracer = await tracerFor(values, 'drover-gateway', runtime)
-      const sharing = await sharingFor(values, runtime)
+      const sharing = await openGroupConfig(values, runtime)
       // The gateway closes after the listener, so that it can finish the requests in flight.
-      const own = openScope('gateway')
-      scope.spawn('run the gateway', () => own.failed)
-      scope.defer(() => own.close())
+      const gatewayScope = openScope('gateway')
+      scope.spawn('run the gateway', () => gatewayScope.failed)
+      scope.defer(() => gatewayScope.close())
       const gateway = startGateway(
         { ...values, secret: runtime.secret },
         {
@@ -120,10 +120,10 @@ export const gatewayCommand = defineCommand({
           memory: startMemoryGuard({ memory, clock, log, meter }, scope),
           tracer,
         },
-        own,
+        gatewayScope,
       )
       started = gateway
-      if (member !== undefined) tellTrends(member, gateway, runtime)
+      if (member !== undefined) publishTrends(member, gateway, runtime)
       const urls = await openPorts(values, gateway, runtime)
       log.info('JSON-RPC server started', urls)
       return urls

@@ -1,8 +1,8 @@
 /** `drover key`: manages the API keys in the control store. */
 import { randomBytes } from 'node:crypto'
-import { clientCommand, say } from '#cli/control/client-command.ts'
-import { numberIn } from '#cli/control/options.ts'
-import { columns } from '#cli/shared/options/shown.ts'
+import { clientCommand, printLines } from '#cli/control/client-command.ts'
+import { parsePositiveInteger } from '#cli/control/options.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import {
   ANONYMOUS,
@@ -69,20 +69,22 @@ export const apiKeyCommand = clientCommand({
   forms: ['', 'add NAME', 'set NAME', 'remove NAME'],
   options,
   async run(control, [verb, name = ''], values) {
-    const terms = termsIn(values)
-    checkMethods(terms)
+    const policy = parsePolicy(values)
+    checkMethods(policy)
     if (verb === 'add' && name !== ANONYMOUS) {
       installCommittedWasm()
       const key = randomBytes(KEY_BYTES).toString('hex')
-      await addApiKey(control, name, { digest: hashApiKey(key), ...terms })
-      return say([key])
+      await addApiKey(control, name, { digest: hashApiKey(key), ...policy })
+      return printLines([key])
     }
-    if (verb === 'add') await addApiKey(control, name, terms)
-    if (verb === 'set') await changeApiKey(control, name, terms)
+    if (verb === 'add') await addApiKey(control, name, policy)
+    if (verb === 'set') await changeApiKey(control, name, policy)
     if (verb === 'remove') await removeApiKey(control, name)
-    const keys = await listApiKeys(control, (why) => say([`skipping invalid API key: ${why}`]))
-    say(
-      columns([...keys].map(([each, { digest: _, ...own }]) => [each, Object.entries(own).flat().join(' ')])),
+    const keys = await listApiKeys(control, (reason) => printLines([`skipping invalid API key: ${reason}`]))
+    printLines(
+      formatColumns(
+        [...keys].map(([each, { digest: _, ...fields }]) => [each, Object.entries(fields).flat().join(' ')]),
+      ),
     )
   },
 })
@@ -91,12 +93,14 @@ export const apiKeyCommand = clientCommand({
  * Builds a key policy from the options that were passed. The value `unset` becomes undefined, which clears
  * the field.
  */
-function termsIn(values: OptionValues<typeof options>): KeyPolicy {
-  const terms = (Object.keys(options) as (keyof typeof options)[]).flatMap((name): [string, unknown][] => {
+function parsePolicy(values: OptionValues<typeof options>): KeyPolicy {
+  const entries = (Object.keys(options) as (keyof typeof options)[]).flatMap((name): [string, unknown][] => {
     const value = values[name]
     if (value === undefined) return []
     if (String(value) === 'unset') return [[name, undefined]]
-    return [[name, options[name].type !== 'text' ? value : value === '0' ? 0 : numberIn(String(value))]]
+    return [
+      [name, options[name].type !== 'text' ? value : value === '0' ? 0 : parsePositiveInteger(String(value))],
+    ]
   })
-  return Object.fromEntries(terms)
+  return Object.fromEntries(entries)
 }

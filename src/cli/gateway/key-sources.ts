@@ -17,7 +17,7 @@ import {
 import { Fault, messageOf } from '#lib/fault.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
 import { methodsMatching } from '#gateway/rate-limit/costs.ts'
-import { followFiles } from './follow-files.ts'
+import { watchFiles } from './follow-files.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
 const entryShape = v.pipe(
@@ -33,33 +33,35 @@ const entryShape = v.pipe(
  */
 export async function followKeys(
   values: { readonly keys: string } & Partial<ControlSettings>,
-  take: (keys: ApiKeys) => void,
+  onKeys: (keys: ApiKeys) => void,
   runtime: Runtime,
 ): Promise<void> {
   const { keys: source } = values
-  if (source !== 'control') return followFiles([source], () => take(readKeys(source)), runtime)
-  if (values.control === undefined) throw wrong('--keys control requires --control')
-  const { cacheOf, openControl } = await import('#cli/control/open.ts')
+  if (source !== 'control') return watchFiles([source], () => onKeys(readKeys(source)), runtime)
+  if (values.control === undefined) throw keysOptionError('--keys control requires --control')
+  const { openControlCache, openControl } = await import('#cli/control/open.ts')
   const settings = values as ControlSettings
-  const copy = cacheOf<[string, ApiKey][]>(
+  const cache = openControlCache<[string, ApiKey][]>(
     { name: 'keys', shape: v.array(entryShape) },
     settings,
     runtime.log,
   )
   const control = openControl(settings, runtime.log)
   runtime.scope.defer(() => control.close())
-  const first = Promise.withResolvers<void>()
-  const fresh = (keys: ApiKeys): void => {
-    take(keys)
-    copy.write([...keys])
-    first.resolve()
+  const firstUpdate = Promise.withResolvers<void>()
+  const onUpdate = (keys: ApiKeys): void => {
+    onKeys(keys)
+    cache.write([...keys])
+    firstUpdate.resolve()
   }
-  const kept = copy.read()
-  if (kept !== undefined) take(new Map(kept))
+  const cached = cache.read()
+  if (cached !== undefined) onKeys(new Map(cached))
   // The cache may contain a key that has since been revoked, so wait for the store until its timeout.
-  const timer = kept && runtime.clock.after(settings.controlTimeoutMs, first.resolve)
-  runtime.scope.spawn('watch the API keys', (signal) => watchApiKeys(fresh, { ...runtime, control }, signal))
-  await first.promise
+  const timer = cached && runtime.clock.after(settings.controlTimeoutMs, firstUpdate.resolve)
+  runtime.scope.spawn('watch the API keys', (signal) =>
+    watchApiKeys(onUpdate, { ...runtime, control }, signal),
+  )
+  await firstUpdate.promise
   timer?.cancel()
 }
 
@@ -69,27 +71,29 @@ function readKeys(path: string): ApiKeys {
     rows = JSON.parse(readFileSync(path, 'utf8'))
   } catch (error) {
     // Omit the message of a syntax error: it quotes the file, which contains secrets.
-    throw wrong(
+    throw keysOptionError(
       `${path} ${error instanceof SyntaxError ? 'is not JSON' : `cannot be read: ${messageOf(error)}`}`,
     )
   }
   if (!isObject(rows))
-    throw wrong(`${path} must contain a JSON object that maps names to keys, such as ${EXAMPLE}`)
-  const keys = new Map(Object.entries(rows).map(([name, row]) => [name, keyOf(name, row)]))
+    throw keysOptionError(`${path} must contain a JSON object that maps names to keys, such as ${EXAMPLE}`)
+  const keys = new Map(Object.entries(rows).map(([name, row]) => [name, parseKey(name, row)]))
   if (new Set([...keys.values()].map(({ digest }) => digest)).size < keys.size)
-    throw wrong(`${path} contains the same key under two names`)
+    throw keysOptionError(`${path} contains the same key under two names`)
   return keys
 }
 
-function keyOf(name: string, row: unknown): ApiKey {
-  if (!isObject(row)) throw wrong(`each API key must be an object: ${EXAMPLE}`)
-  const { key: text, ...terms } = row
-  const isPlain = name !== ANONYMOUS && terms['digest'] === undefined
+function parseKey(name: string, row: unknown): ApiKey {
+  if (!isObject(row)) throw keysOptionError(`each API key must be an object: ${EXAMPLE}`)
+  const { key: text, ...policy } = row
+  const isPlain = name !== ANONYMOUS && policy['digest'] === undefined
   if (isPlain && !(typeof text === 'string' && API_KEY_PATTERN.test(text)))
-    throw wrong(`API key ${name} requires a "key" field of 16 to 128 letters, digits, dashes or underscores`)
-  const key = isPlain ? { ...terms, digest: hashApiKey(text as string) } : row
-  const why = validateApiKey(name, key)
-  if (why !== undefined) throw wrong(why)
+    throw keysOptionError(
+      `API key ${name} requires a "key" field of 16 to 128 letters, digits, dashes or underscores`,
+    )
+  const key = isPlain ? { ...policy, digest: hashApiKey(text as string) } : row
+  const problem = validateApiKey(name, key)
+  if (problem !== undefined) throw keysOptionError(problem)
   checkMethods(key)
   return key
 }
@@ -102,13 +106,13 @@ function keyOf(name: string, row: unknown): ApiKey {
  */
 export function checkMethods({ allow = [], deny = [] }: ApiKey): void {
   const unknown = [...allow, ...deny].find((pattern) => methodsMatching(pattern).length === 0)
-  if (unknown !== undefined) throw wrong(`"${unknown}" matches no method: see docs/rpc.md`)
+  if (unknown !== undefined) throw keysOptionError(`"${unknown}" matches no method: see docs/rpc.md`)
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-function wrong(message: string): Fault {
+function keysOptionError(message: string): Fault {
   return new Fault('options/keys', message)
 }

@@ -6,7 +6,10 @@ import type { GatewayDeps } from '#gateway/gateway.ts'
 import type { routeOptions } from '#gateway/forward/options.ts'
 
 /** Returns the URLs of the upstreams and relays, with an HTTP client that closes with `scope`. */
-export function outsideFor(values: OptionValues<typeof routeOptions>, scope: Scope): GatewayDeps['outside'] {
+export function openExternalEndpoints(
+  values: OptionValues<typeof routeOptions>,
+  scope: Scope,
+): GatewayDeps['outside'] {
   const http = createHttpClient()
   scope.defer(() => http.close())
   return { upstream: values.upstreams, relay: values.privateRelays, http }

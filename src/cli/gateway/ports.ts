@@ -1,6 +1,6 @@
 /** Opens a gateway's HTTP listeners: the public port, with access control, and the optional admin port. */
 import type { Runtime } from '#cli/shared/runtime.ts'
-import { certificateFrom } from '#cli/shared/tls.ts'
+import { loadCertificate } from '#cli/shared/tls.ts'
 import { loadAddon } from '#cli/shared/core.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -17,7 +17,7 @@ import { accessLimits } from '#gateway/auth/limits.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import type { GatewayOptions } from '#gateway/options.ts'
 import { json } from '#rpc/http.ts'
-import { followFiles } from './follow-files.ts'
+import { watchFiles } from './follow-files.ts'
 import { followKeys } from './key-sources.ts'
 import type { EdgeOptions } from './options.ts'
 
@@ -35,7 +35,7 @@ export async function openPorts(
   runtime: Runtime,
 ): Promise<Record<string, string>> {
   const { bodyBytesMax, adminHost, adminPort } = values
-  const { guard, accounts } = await guardFor(values, gateway, runtime)
+  const { guard, accounts } = await createGuard(values, gateway, runtime)
   const sockets = createWebSocketServer({ messageBytesMax: bodyBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
   const handle: typeof rpc = (request) =>
@@ -44,11 +44,14 @@ export async function openPorts(
       : rpc(request)
   const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
 
-  let open: HttpListener | undefined
-  const certificate = followCertificate(values, (renewed) => open?.renew?.(renewed), runtime)
-  const place = { kind: 'gateway', host: values.host, port: values.port, certificate } as const
-  open = await runtime.listen({ ...common, ...place, gate: guard.gate(gateway.gate) }, guard.handler(handle))
-  const http = urlOf(open, certificate === undefined ? 'http' : 'https')
+  let listener: HttpListener | undefined
+  const certificate = watchCertificate(values, (renewed) => listener?.renew?.(renewed), runtime)
+  const listenOptions = { kind: 'gateway', host: values.host, port: values.port, certificate } as const
+  listener = await runtime.listen(
+    { ...common, ...listenOptions, gate: guard.gate(gateway.gate) },
+    guard.handler(handle),
+  )
+  const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { http }
   const admin = await runtime.listen(
     { ...common, kind: 'gateway-admin', host: adminHost, port: adminPort },
@@ -58,10 +61,10 @@ export async function openPorts(
   return { http, admin: urlOf(admin) }
 }
 
-async function guardFor(values: Values, gateway: Gateway, runtime: Runtime) {
+async function createGuard(values: Values, gateway: Gateway, runtime: Runtime) {
   const { keys, adminPort, trustedProxies } = values
   const costs = parseCosts(values.costs)
-  const audit = await auditFor({ ...values, costs }, gateway, runtime)
+  const audit = await openAuditLog({ ...values, costs }, gateway, runtime)
   const accounts = keys === undefined ? undefined : new Accounts()
   if (keys !== undefined)
     await followKeys(
@@ -81,22 +84,22 @@ async function guardFor(values: Values, gateway: Gateway, runtime: Runtime) {
   return { guard, accounts }
 }
 
-async function auditFor(
+async function openAuditLog(
   { auditPath, audit: level, auditBytesMax, costs }: Omit<Values, 'costs'> & { readonly costs: Costs },
   { metrics }: Gateway,
   { clock, log, scope }: Runtime,
 ): Promise<Audit | undefined> {
   if (auditPath === undefined) return undefined
-  const trouble = createProblemLog(log, {
+  const problemLog = createProblemLog(log, {
     message: 'cannot write to the audit log; dropping lines',
     resolved: 'audit log writes resumed',
   })
   const file = await openLineFile(auditPath, {
     ...{ bytesMax: auditBytesMax, queuedBytesMax: accessLimits.auditQueueBytesMax.value },
-    written: trouble.resolved,
-    lost(lines, cause) {
+    onWritten: problemLog.resolved,
+    onLost(lines, cause) {
       metrics.auditLinesDropped.add(lines)
-      trouble.report({ error: messageOf(cause) })
+      problemLog.report({ error: messageOf(cause) })
     },
   })
   scope.defer(file.flushed)
@@ -107,14 +110,14 @@ async function auditFor(
  * Loads the HTTPS certificate and calls `onLoad` after each load or reload. Returns the initial certificate,
  * or undefined without HTTPS.
  */
-function followCertificate(
+function watchCertificate(
   { httpsCertPath, httpsKeyPath }: Values,
-  renewed: (certificate: ServerCertificate) => void,
+  onLoad: (certificate: ServerCertificate) => void,
   runtime: Runtime,
 ): ServerCertificate | undefined {
   const paths = [httpsCertPath, httpsKeyPath].filter((path) => path !== undefined)
   let certificate: ServerCertificate | undefined
-  const load = (): void => renewed((certificate = certificateFrom('https', httpsCertPath, httpsKeyPath)))
-  if (paths.length > 0) followFiles(paths, load, runtime)
+  const load = (): void => onLoad((certificate = loadCertificate('https', httpsCertPath, httpsKeyPath)))
+  if (paths.length > 0) watchFiles(paths, load, runtime)
   return certificate
 }

@@ -12,10 +12,10 @@ const CHANNEL = 'discovered peers'
  * Returns a function that broadcasts the discovered peers. Call it repeatedly: a thread misses messages that
  * were sent before it started.
  */
-export function tellFound(scope: Scope): (found: DiscoveredPeers) => void {
+export function createPeerBroadcaster(scope: Scope): (peers: DiscoveredPeers) => void {
   const channel = new BroadcastChannel(CHANNEL)
   scope.defer(() => channel.close())
-  return (found) => (scope.signal.aborted ? undefined : channel.postMessage(found))
+  return (peers) => (scope.signal.aborted ? undefined : channel.postMessage(peers))
 }
 
 /**
@@ -24,14 +24,14 @@ export function tellFound(scope: Scope): (found: DiscoveredPeers) => void {
  * @param initial the peers known when the thread started. Undefined if the replica does not use gossip, in
  *   which case the result is undefined too
  */
-export function hearFound(
-  first: DiscoveredPeers | undefined,
+export function subscribeToPeers(
+  initial: DiscoveredPeers | undefined,
   scope: Scope,
 ): (() => DiscoveredPeers) | undefined {
-  if (first === undefined) return undefined
-  let found = first
+  if (initial === undefined) return undefined
+  let peers = initial
   const channel = new BroadcastChannel(CHANNEL)
-  channel.onmessage = ({ data }) => (found = data as DiscoveredPeers)
+  channel.onmessage = ({ data }) => (peers = data as DiscoveredPeers)
   scope.defer(() => channel.close())
-  return () => found
+  return () => peers
 }

@@ -29,9 +29,9 @@ export function followDirectory(member: Member, status: () => GatewayStatus | un
     const remembered = new Set([...membership.table.rows.values()].map(({ record }) => record.link))
     // A member that has been superseded stays only while its link is up: it may be a second process with the
     // same name.
-    const stays = (link: string): boolean =>
+    const shouldKeep = (link: string): boolean =>
       !known.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
-    const listed = (role: MemberRole): string[] => [...found[role], ...members[role].filter(stays)]
+    const listed = (role: MemberRole): string[] => [...found[role], ...members[role].filter(shouldKeep)]
     const next = { replica: listed('replica'), master: listed('master') }
     if (JSON.stringify(next) !== JSON.stringify(members)) directory.set((members = next))
   })
@@ -48,7 +48,7 @@ function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: n
 }
 
 /** Publishes a summary of the gateway's usage samples through gossip every ten seconds. */
-export function tellTrends(member: Member, gateway: Gateway, { clock, scope }: Runtime): void {
+export function publishTrends(member: Member, gateway: Gateway, { clock, scope }: Runtime): void {
   scope.spawn('publish usage trends', async (signal) => {
     for (; ; await clock.sleep(TREND_EVERY_MS, signal))
       member.membership.setFact('trend', trendOf(gateway.takeUsageSamples()))

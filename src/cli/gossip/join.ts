@@ -9,15 +9,15 @@ import { hostOf } from '#gossip/membership/discovery.ts'
 import { type Member, type MemberSettings, startMember } from '#gossip/member.ts'
 import type { GossipOptions } from '#gossip/options.ts'
 import type { MemberRecord } from '#gossip/codec/facts.ts'
-import { type Notes, openNotes } from './notes.ts'
+import { type MemberCache, openMemberCache } from './notes.ts'
 
-const PEERS_NOTED_MAX = 8
+const CACHED_PEERS_MAX = 8
 const ANY_HOST = /^(0\.0\.0\.0|\[::\]|::)(?=:\d+$)/
 
 export interface Join {
   /** Starts the gossip member with the given member record. @throws the same Faults as `startMember` */
-  (card: MemberRecord, pulse?: MemberSettings['healthReport']): Promise<Member>
-  readonly notes: Notes
+  (record: MemberRecord, healthReport?: MemberSettings['healthReport']): Promise<Member>
+  readonly cache: MemberCache
 }
 
 /**
@@ -26,31 +26,34 @@ export interface Join {
  * @returns undefined if neither `--join` nor `--gossip-listen` is set
  * @throws Fault options/gossip, handshake/secret-required
  */
-export function joinerFor(
+export function prepareJoin(
   { join: contacts, gossipListen, dataPath }: GossipOptions & { readonly dataPath?: string },
   runtime: Runtime,
 ): Join | undefined {
   if (gossipListen === undefined && contacts.length === 0) return undefined
   const listen = absolute(gossipListen ?? '127.0.0.1:0')
-  checkOverlayAddress(listen, '--gossip-listen')
-  for (const contact of contacts) checkOverlayAddress(contact, '--join')
-  const far = contacts.find((contact) => !isLocal(contact))
-  if (far !== undefined && isLocal(listen))
+  checkGossipAddress(listen, '--gossip-listen')
+  for (const contact of contacts) checkGossipAddress(contact, '--join')
+  const remote = contacts.find((contact) => !isLocal(contact))
+  if (remote !== undefined && isLocal(listen))
     throw new Fault(
       'options/gossip',
-      `the member at ${far} would be unable to reach this process: add --gossip-listen HOST:PORT with an address of this machine`,
+      `the member at ${remote} would be unable to reach this process: add --gossip-listen HOST:PORT with an address of this machine`,
     )
   requireSecretUnlessLocal(listen, runtime.secret, 'gossip')
-  const notes = openNotes(dataPath, runtime)
-  const join = async (own: MemberRecord, healthReport?: MemberSettings['healthReport']): Promise<Member> => {
-    const link = own.link && advertised(own.link, listen)
+  const cache = openMemberCache(dataPath, runtime)
+  const join = async (
+    ownRecord: MemberRecord,
+    healthReport?: MemberSettings['healthReport'],
+  ): Promise<Member> => {
+    const link = ownRecord.link && advertisedAddress(ownRecord.link, listen)
     if (link !== undefined && isLocal(link) && !isLocal(listen))
       runtime.log.warn(
         'advertised address is unreachable from other machines: set --link or --listen to an address of this machine',
         { link },
       )
-    const { cluster, peers } = notes.before
-    const record = { cluster, ...own, link }
+    const { cluster, peers } = cache.previous
+    const record = { cluster, ...ownRecord, link }
     const member = await startMember(
       { listen, contacts, secret: runtime.secret, record, healthReport },
       runtime,
@@ -59,21 +62,21 @@ export function joinerFor(
     const { membership } = member
     for (const peer of peers ?? []) membership.noteLost(peer)
     member.watch(() => {
-      const alive = membership.others('alive').slice(0, PEERS_NOTED_MAX)
+      const alive = membership.others('alive').slice(0, CACHED_PEERS_MAX)
       if (alive.length > 0)
-        notes.keep({ cluster: membership.cluster, peers: alive.map(({ owner }) => owner) })
+        cache.update({ cluster: membership.cluster, peers: alive.map(({ owner }) => owner) })
     })
     return member
   }
-  return Object.assign(join, { notes })
+  return Object.assign(join, { cache })
 }
 
 /**
  * Converts a listen address of this process into one that other processes can dial. A socket path becomes
  * absolute, and a wildcard host is replaced by the host of `gossipAddress`.
  */
-export function advertised(address: string, overlay: string): string {
-  return absolute(address).replace(ANY_HOST, hostOf(overlay))
+export function advertisedAddress(address: string, gossipAddress: string): string {
+  return absolute(address).replace(ANY_HOST, hostOf(gossipAddress))
 }
 
 function absolute(address: string): string {
@@ -85,7 +88,7 @@ function absolute(address: string): string {
  *
  * @throws Fault options/gossip for a URL, a wildcard host or a malformed address
  */
-export function checkOverlayAddress(address: string, flag: string): void {
+export function checkGossipAddress(address: string, flag: string): void {
   if (/^\w+:\/\//.test(address) || ANY_HOST.test(address))
     throw new Fault(
       'options/gossip',

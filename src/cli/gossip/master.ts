@@ -8,27 +8,27 @@ import type { Follower } from '#master/follower.ts'
 import type { MasterOptions } from '#master/options.ts'
 import { linksOf, stateServers } from '#gossip/membership/discovery.ts'
 import type { Member } from '#gossip/member.ts'
-import { advertised, type Join } from './join.ts'
+import { advertisedAddress, type Join } from './join.ts'
 
 /** How long a new master waits for gossip before it concludes that no replica has the state. */
-const PATIENCE_MS = 10_000
-const LOOK_EVERY_MS = 50
+const DISCOVERY_TIMEOUT_MS = 10_000
+const POLL_INTERVAL_MS = 50
 
 /** Creates the gossip member of a master. It does not join until `run` is called. */
-export function masterMember(options: MasterOptions, join: Join, { clock, scope }: Runtime) {
+export function createMasterMember(options: MasterOptions, join: Join, { clock, scope }: Runtime) {
   // When a whole cluster restarts, a master may encounter a gap before any replica is up. It must then wait,
   // because every replica would lose its synced state if the feed skipped the gap. So this list is cached
   // across restarts, and is replaced only when another replica with the full state is found.
-  let givers = join.notes.before.givers ?? []
+  let serverLinks = join.cache.previous.stateServers ?? []
   let joinedMs = clock.nowMs()
-  const follow = ({ membership }: Member): void => {
+  const updateServers = ({ membership }: Member): void => {
     const found = linksOf(
       stateServers(membership).filter(({ record }) => record.state === 'full'),
       membership,
     )
     if (found.length === 0) return
-    givers = found
-    join.notes.keep({ givers: found.toSorted() })
+    serverLinks = found
+    join.cache.update({ stateServers: found.toSorted() })
   }
   return {
     /**
@@ -36,27 +36,27 @@ export function masterMember(options: MasterOptions, join: Join, { clock, scope 
      * yet.
      */
     async findStateServers(): Promise<readonly string[]> {
-      while (givers.length === 0 && clock.nowMs() - joinedMs < PATIENCE_MS)
-        await clock.sleep(LOOK_EVERY_MS, scope.signal)
-      return givers
+      while (serverLinks.length === 0 && clock.nowMs() - joinedMs < DISCOVERY_TIMEOUT_MS)
+        await clock.sleep(POLL_INTERVAL_MS, scope.signal)
+      return serverLinks
     },
     /**
      * Joins gossip once the cluster ID has been read from the feed, so that another cluster's gossip network
      * rejects this master.
      */
-    async run(standing: Follower['statusSource'], signal: AbortSignal): Promise<void> {
-      while (standing.now() === undefined) await clock.sleep(LOOK_EVERY_MS, signal)
-      const { cluster, chainId, generation } = await standing.joined
+    async run(statusSource: Follower['statusSource'], signal: AbortSignal): Promise<void> {
+      while (statusSource.now() === undefined) await clock.sleep(POLL_INTERVAL_MS, signal)
+      const { cluster, chainId, generation } = await statusSource.joined
       const { id: name, link, feed, genesisPath } = options
-      const card = { name, role: 'master', cluster, link, isDevNode: standing.now()?.isDevNode }
+      const record = { name, role: 'master', cluster, link, isDevNode: statusSource.now()?.isDevNode }
       joinedMs = clock.nowMs()
-      const member = await join(card, () => ({ head: standing.now()?.clientNumber, generation }))
+      const member = await join(record, () => ({ head: statusSource.now()?.clientNumber, generation }))
       // Announce the genesis first: a feed announced without one is assumed to be attached to a running node.
       if (genesisPath !== undefined) member.offerGenesis(readFileSync(genesisPath, 'utf8'))
       member.announce({
-        feed: { address: advertised(feed, member.membership.self), chainId: Number(chainId) },
+        feed: { address: advertisedAddress(feed, member.membership.self), chainId: Number(chainId) },
       })
-      member.watch(() => follow(member))
+      member.watch(() => updateServers(member))
     },
   }
 }

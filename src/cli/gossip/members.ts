@@ -1,6 +1,6 @@
 /** `drover status --members`: queries one gossip member for the member list, without joining the cluster. */
-import { checkOverlayAddress } from './join.ts'
-import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
+import { checkGossipAddress } from './join.ts'
+import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -59,19 +59,19 @@ export async function printMembers(
 ): Promise<void> {
   if (values.join.length === 0)
     throw new Fault('options/missing', '--members requires --join with the gossip address of any member')
-  for (const address of values.join) checkOverlayAddress(address, '--join')
+  for (const address of values.join) checkGossipAddress(address, '--join')
   const report = await inspectGossip(
     {
       ...values,
-      secret: secretIn(values),
-      set: values.set === undefined ? undefined : settingIn(values.set),
+      secret: resolveSecret(values),
+      set: values.set === undefined ? undefined : parseSetting(values.set),
     },
     { transport: transportFor(values), clock: createClock(), random: createRandom() },
   )
   process.stdout.write(`${values.json ? JSON.stringify(report, null, 2) : reportText(report)}\n`)
 }
 
-function settingIn(text: string): { readonly name: string; readonly value: string } {
+function parseSetting(text: string): { readonly name: string; readonly value: string } {
   const [, name, value = ''] = /^([\w-]{1,32})=(\P{Cc}{0,1024})$/u.exec(text) ?? []
   if (name !== undefined) return { name, value }
   throw new Fault(

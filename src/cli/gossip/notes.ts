@@ -19,7 +19,7 @@ const shape = v.object({
   cluster: v.optional(text(255)),
   peers: v.optional(addresses),
   /** Masters only: link addresses of the replicas with the full state. */
-  givers: v.optional(addresses),
+  stateServers: v.optional(addresses),
   /** Replicas only: the chain configuration that the masters announced. `genesis` is a hash. */
   chain: v.optional(
     v.object({
@@ -31,30 +31,30 @@ const shape = v.object({
   ),
 })
 
-export type Noted = Readonly<v.InferOutput<typeof shape>>
+export type CachedGossip = Readonly<v.InferOutput<typeof shape>>
 
-export interface Notes {
+export interface MemberCache {
   /** The contents at startup, as the previous run saved them. */
-  readonly before: Noted
+  readonly previous: CachedGossip
   /**
    * Merges `change` into the cache. Writes the file in the background if anything changed or the last write
    * failed.
    */
-  keep(change: Noted): void
+  update(change: CachedGossip): void
 }
 
 /**
  * Loads the cache from `directory`. Read and write errors are only logged. Without a directory, the cache is
  * empty and ignores updates.
  */
-export function openNotes(folder: string | undefined, { log, scope }: Runtime): Notes {
-  if (folder === undefined) return { before: {}, keep() {} }
-  const path = join(folder, FILE)
+export function openMemberCache(directory: string | undefined, { log, scope }: Runtime): MemberCache {
+  if (directory === undefined) return { previous: {}, update() {} }
+  const path = join(directory, FILE)
   const warn = (error: unknown): void =>
     log.warn('cannot read or write gossip cache file', { path, error: messageOf(error) })
-  let noted: Noted = {}
+  let contents: CachedGossip = {}
   try {
-    if (existsSync(path)) noted = parseGossip(shape, JSON.parse(readFileSync(path, 'utf8')))
+    if (existsSync(path)) contents = parseGossip(shape, JSON.parse(readFileSync(path, 'utf8')))
   } catch (error) {
     warn(error)
   }
@@ -63,7 +63,7 @@ export function openNotes(folder: string | undefined, { log, scope }: Runtime): 
   const write = async (): Promise<void> => {
     isQueued = false
     try {
-      await createDisk(folder).replace(FILE, utf8(JSON.stringify(noted)))
+      await createDisk(directory).replace(FILE, utf8(JSON.stringify(contents)))
       hasFailed = false
     } catch (error) {
       if (!hasFailed) warn(error)
@@ -72,11 +72,11 @@ export function openNotes(folder: string | undefined, { log, scope }: Runtime): 
   }
   scope.defer(() => written)
   return {
-    before: noted,
-    keep(change) {
-      const next = { ...noted, ...change }
-      if (!hasFailed && JSON.stringify(next) === JSON.stringify(noted)) return
-      noted = next
+    previous: contents,
+    update(change) {
+      const next = { ...contents, ...change }
+      if (!hasFailed && JSON.stringify(next) === JSON.stringify(contents)) return
+      contents = next
       if (!isQueued) written = written.then(write)
       isQueued = true
     },

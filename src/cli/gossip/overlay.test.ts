@@ -12,8 +12,8 @@ import { openScope } from '#lib/scope.ts'
 import { createTestCluster } from '#gossip/testing/test-cluster.ts'
 import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { followDirectory } from './gateway.ts'
-import { type Join, joinerFor } from './join.ts'
-import { masterMember } from './master.ts'
+import { type Join, prepareJoin } from './join.ts'
+import { createMasterMember } from './master.ts'
 import { joinAsReplica } from './replica.ts'
 
 installCommittedWasm()
@@ -49,7 +49,7 @@ async function cluster(folder: { dataPath?: string } = {}) {
     meter: createProcessMeter({ clock, log: silent, scope }),
     secret: at('').secret,
   } as unknown as Runtime
-  const joiner = joinerFor({ join: ['a:1'], gossipListen: 'c:1', ...folder }, runtime) as Join
+  const joiner = prepareJoin({ join: ['a:1'], gossipListen: 'c:1', ...folder }, runtime) as Join
   return {
     clock,
     network,
@@ -63,13 +63,13 @@ async function cluster(folder: { dataPath?: string } = {}) {
   }
 }
 
-type Stage = Awaited<ReturnType<typeof cluster>>
+type Fixture = Awaited<ReturnType<typeof cluster>>
 
-function cutAll({ network }: Stage): void {
+function cutAll({ network }: Fixture): void {
   for (const address of ['a:1', 'a:2', 'b:1']) network.cut(address)
 }
 
-async function replicaIn(stage: Stage, options: object, withinMs: number) {
+async function replicaIn(fixture: Fixture, options: object, withinMs: number) {
   const given = {
     id: 'r2',
     link: '0.0.0.0:8556',
@@ -87,16 +87,16 @@ async function replicaIn(stage: Stage, options: object, withinMs: number) {
   }
   const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const [joined] = await Promise.all([
-    joinAsReplica(given as never, { join: stage.joiner, sharedStatus }, stage.runtime),
-    stage.clock.advance(withinMs),
+    joinAsReplica(given as never, { join: fixture.joiner, sharedStatus }, fixture.runtime),
+    fixture.clock.advance(withinMs),
   ])
   return joined
 }
 
 async function replicaWith(options: object) {
-  await using stage = await cluster()
-  const joined = await replicaIn(stage, options, 1_000)
-  assert.equal(stage.member.membership.table.rows.get('c:1')?.record.link, 'c:8556')
+  await using fixture = await cluster()
+  const joined = await replicaIn(fixture, options, 1_000)
+  assert.equal(fixture.member.membership.table.rows.get('c:1')?.record.link, 'c:8556')
   return [joined.options.feed, joined.found().masters, joined.found().state?.servers]
 }
 
@@ -111,35 +111,35 @@ test('joinAsReplica discovers a reachable feed, masters and state servers, unles
 })
 
 test('joinAsReplica discovers snapshots unless an option selects the source of the state', async () => {
-  const giversWith = async (options: object, block?: number) => {
-    await using stage = await cluster()
-    if (block !== undefined) stage.member.announce({ snapshots: [{ generation: 1, block }] })
-    return (await replicaIn(stage, options, 1_000)).found().snapshots
+  const snapshotServersWith = async (options: object, block?: number) => {
+    await using fixture = await cluster()
+    if (block !== undefined) fixture.member.announce({ snapshots: [{ generation: 1, block }] })
+    return (await replicaIn(fixture, options, 1_000)).found().snapshots
   }
   const withGenesis = { feed: 'x:1', genesisPath: import.meta.filename }
-  assert.deepEqual([await giversWith({}), await giversWith(withGenesis)], [[], undefined])
+  assert.deepEqual([await snapshotServersWith({}), await snapshotServersWith(withGenesis)], [[], undefined])
   for (const open of [{}, withGenesis, { snapshots: ['s3://b', 'gossip'], skipStateSync: true }])
-    assert.deepEqual(await giversWith(open, 9), ['b:8556'])
+    assert.deepEqual(await snapshotServersWith(open, 9), ['b:8556'])
   for (const decided of [
     { snapshots: ['s3://b'] },
     { stateFrom: ['x:2'] },
     { horizon: { kind: 'all' } },
     { serve: 'index' },
   ])
-    assert.equal(await giversWith(decided, 9), undefined)
+    assert.equal(await snapshotServersWith(decided, 9), undefined)
 })
 
 test('joinAsReplica with --block-history waits for a master beyond the discovery timeout', async () => {
-  await using stage = await cluster()
-  cutAll(stage)
-  stage.clock.after(12_000, () => stage.network.heal('a:1'))
-  const { options } = await replicaIn(stage, { feed: 'x:1', history: 'all' }, 15_000)
+  await using fixture = await cluster()
+  cutAll(fixture)
+  fixture.clock.after(12_000, () => fixture.network.heal('a:1'))
+  const { options } = await replicaIn(fixture, { feed: 'x:1', history: 'all' }, 15_000)
   assert.deepEqual(options.masters, ['a:8641'])
 })
 
 test('a gateway discovers only the roles that its options do not list', async () => {
-  await using stage = await cluster()
-  const deps = { ...stage.runtime, found: followDirectory(stage.member, () => undefined) }
+  await using fixture = await cluster()
+  const deps = { ...fixture.runtime, found: followDirectory(fixture.member, () => undefined) }
   const { directory } = openDirectory(
     { replicas: ['x:1'], masters: [], membersPath: undefined },
     deps,
@@ -151,74 +151,74 @@ test('a gateway discovers only the roles that its options do not list', async ()
 })
 
 test('followDirectory keeps a member that gossip has forgotten while its link is up', async () => {
-  await using stage = await cluster()
+  await using fixture = await cluster()
   let client = 'serving'
   let listed: readonly string[] = []
   const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 900 }] }) as never
-  followDirectory(stage.member, status).watch('master', (links) => (listed = links))
-  cutAll(stage)
-  stage.member.membership.table.forget('a:2')
-  await stage.clock.advance(2_000)
+  followDirectory(fixture.member, status).watch('master', (links) => (listed = links))
+  cutAll(fixture)
+  fixture.member.membership.table.forget('a:2')
+  await fixture.clock.advance(2_000)
   assert.deepEqual(listed, ['a:8641'])
   client = 'unlinked'
-  await stage.clock.advance(2_000)
+  await fixture.clock.advance(2_000)
   assert.deepEqual(listed, [])
 })
 
 test('followDirectory drops the old address of a restarted member once its link is down', async () => {
-  await using stage = await cluster()
+  await using fixture = await cluster()
   let client = 'connected'
   let listed: readonly string[] = []
   const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 1 }] }) as never
-  followDirectory(stage.member, status).watch('master', (links) => (listed = links))
+  followDirectory(fixture.member, status).watch('master', (links) => (listed = links))
   const record = { name: 'm1', role: 'master', link: 'd:8641' }
-  stage.master.member.links.close()
-  const { member } = await stage.start(3, {
+  fixture.master.member.links.close()
+  const { member } = await fixture.start(3, {
     listen: 'd:1',
     contacts: ['a:1'],
-    secret: stage.runtime.secret,
+    secret: fixture.runtime.secret,
     record,
   })
-  await stage.clock.advance(1_000)
-  for (const voter of [member, stage.member, stage.host]) voter.failureDetector.vote('a:2')
-  await stage.clock.advance(1_000)
+  await fixture.clock.advance(1_000)
+  for (const voter of [member, fixture.member, fixture.host]) voter.failureDetector.vote('a:2')
+  await fixture.clock.advance(1_000)
   assert.deepEqual(listed, ['d:8641', 'a:8641'])
   client = 'unlinked'
-  await stage.clock.advance(1_200)
+  await fixture.clock.advance(1_200)
   assert.deepEqual(listed, ['d:8641'])
 })
 
 test('a member that restarts alone restores the cluster, peers, feed and state servers from its cache', async (t) => {
   const dataPath = mkdtempSync(join(tmpdir(), 'drover-notes-'))
   t.after(() => rmSync(dataPath, { recursive: true }))
-  const masterIn = ({ joiner, runtime }: Stage) =>
-    masterMember({ id: 'm2', feed: 'a:8650' } as never, joiner, runtime)
+  const masterIn = ({ joiner, runtime }: Fixture) =>
+    createMasterMember({ id: 'm2', feed: 'a:8650' } as never, joiner, runtime)
   {
-    await using stage = await cluster({ dataPath })
-    const standing = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
-    await masterIn(stage).run(standing as never, stage.runtime.scope.signal)
-    await stage.clock.advance(2_000)
+    await using fixture = await cluster({ dataPath })
+    const statusSource = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
+    await masterIn(fixture).run(statusSource as never, fixture.runtime.scope.signal)
+    await fixture.clock.advance(2_000)
   }
   {
-    await using stage = await cluster({ dataPath })
-    await replicaIn(stage, {}, 2_000)
+    await using fixture = await cluster({ dataPath })
+    await replicaIn(fixture, {}, 2_000)
   }
-  await using stage = await cluster({ dataPath })
-  cutAll(stage)
-  assert.deepEqual(await masterIn(stage).findStateServers(), ['b:8556'])
-  const { feed, masters } = (await replicaIn(stage, {}, 11_000)).options
-  assert.deepEqual([feed, masters, stage.joiner.notes.before.cluster], ['a:8650', ['a:8641'], 'ours'])
-  stage.network.heal('b:1')
-  await stage.clock.advance(30_000)
-  assert.ok(stage.member.membership.table.rows.has('c:1'))
+  await using fixture = await cluster({ dataPath })
+  cutAll(fixture)
+  assert.deepEqual(await masterIn(fixture).findStateServers(), ['b:8556'])
+  const { feed, masters } = (await replicaIn(fixture, {}, 11_000)).options
+  assert.deepEqual([feed, masters, fixture.joiner.cache.previous.cluster], ['a:8650', ['a:8641'], 'ours'])
+  fixture.network.heal('b:1')
+  await fixture.clock.advance(30_000)
+  assert.ok(fixture.member.membership.table.rows.has('c:1'))
 })
 
 test('prepareJoin rejects addresses that other members cannot dial', () => {
-  const wrong = [
+  const cases = [
     [{ join: ['10.0.0.1:8600'], gossipListen: undefined }, /add --gossip-listen/],
     [{ join: ['http://127.0.0.1:8545'], gossipListen: undefined }, /--join: members cannot dial/],
     [{ join: [], gossipListen: '0.0.0.0:8600' }, /--gossip-listen: members cannot dial/],
     [{ join: [], gossipListen: '10.0.0.1:8600' }, /secret/],
   ] as const
-  for (const [options, message] of wrong) assert.throws(() => joinerFor(options, {} as Runtime), message)
+  for (const [options, message] of cases) assert.throws(() => prepareJoin(options, {} as Runtime), message)
 })

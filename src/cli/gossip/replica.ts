@@ -5,11 +5,11 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
 import type { Runtime } from '#cli/shared/runtime.ts'
-import { openOwnChunks } from '#cli/snapshot/support/places.ts'
+import { openLocalChunks } from '#cli/snapshot/support/places.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { createProblemLog } from '#io/logger.ts'
-import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
+import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
@@ -21,30 +21,30 @@ import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
 import { type BaseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import type { HealthReport } from '#gossip/codec/facts.ts'
-import { tellFound } from './found.ts'
+import { createPeerBroadcaster } from './found.ts'
 import type { Join } from './join.ts'
-import type { Noted, Notes } from './notes.ts'
+import type { CachedGossip, MemberCache } from './notes.ts'
 import { offerSnapshots } from './snapshots.ts'
 
-const LOOK_EVERY_MS = 50
+const POLL_INTERVAL_MS = 50
 /**
  * After this time the wait is logged, and a replica with `--feed` or a cached feed address starts without an
  * announcement from a master.
  */
-const PATIENCE_MS = 10_000
+const DISCOVERY_TIMEOUT_MS = 10_000
 /** Longest wait for the member records to be synced. */
-const LEVEL_MS = 3_000
+const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
 /** Number of state servers to query for a join point, one at a time and best first. */
-const JOIN_POINT_GIVERS_MAX = 4
+const JOIN_POINT_SERVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
-type Given = ReplicaOptions & StateSyncOptions & BackfillOptions & BaseOptions & GossipOptions
-type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
+type ConfiguredOptions = ReplicaOptions & StateSyncOptions & BackfillOptions & BaseOptions & GossipOptions
+type DiscoverableOptions = Pick<ConfiguredOptions, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 
-export interface Joined {
-  readonly overlay: string
+export interface JoinedReplica {
+  readonly gossipAddress: string
   /** The replica's options, with discovered values in place of unset ones. */
-  readonly options: Filled
+  readonly options: DiscoverableOptions
   readonly found: () => DiscoveredPeers
 }
 
@@ -55,29 +55,33 @@ export interface Joined {
  * @throws Fault handshake/* if all contacts reject this replica, and the Faults of `Join`
  */
 export async function joinAsReplica(
-  given: Given,
-  { join, sharedStatus: boardMemory }: { readonly join: Join; readonly sharedStatus: SharedArrayBuffer },
+  configured: ConfiguredOptions,
+  { join, sharedStatus: statusBuffer }: { readonly join: Join; readonly sharedStatus: SharedArrayBuffer },
   runtime: Runtime,
-): Promise<Joined> {
+): Promise<JoinedReplica> {
   const member = await join(
-    { name: given.id, role: 'replica', link: given.link, isStarting: true },
-    pulseOf(runtime),
+    { name: configured.id, role: 'replica', link: configured.link, isStarting: true },
+    createHealthReporter(runtime),
   )
   const { membership } = member
-  const untilMs = runtime.clock.nowMs() + (given.join.length > 0 ? LEVEL_MS : 0)
-  const options = await fillOptions(given, { member, notes: join.notes }, runtime)
-  const findsSnapshots = await takesSnapshots({ ...given, ...options }, { member, untilMs }, runtime)
+  const untilMs = runtime.clock.nowMs() + (configured.join.length > 0 ? MEMBERSHIP_SYNC_TIMEOUT_MS : 0)
+  const options = await fillOptions(configured, { member, cache: join.cache }, runtime)
+  const findsSnapshots = await shouldDiscoverSnapshots(
+    { ...configured, ...options },
+    { member, untilMs },
+    runtime,
+  )
   if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
   const findsState =
-    servingOf(given).holds !== 'index' &&
-    given.stateFrom.length === 0 &&
-    !given.skipStateSync &&
+    parseServeOption(configured).holds !== 'index' &&
+    configured.stateFrom.length === 0 &&
+    !configured.skipStateSync &&
     options.genesisPath === undefined
   let slot: readonly string[] = []
   const found = (): DiscoveredPeers => {
-    const masters = given.masters.length > 0 ? [] : mastersOf(member)
+    const masters = configured.masters.length > 0 ? [] : mastersOf(member)
     const state = findsState
-      ? { servers: linksOf(stateServers(membership), membership).slice(0, JOIN_POINT_GIVERS_MAX), slot }
+      ? { servers: linksOf(stateServers(membership), membership).slice(0, JOIN_POINT_SERVERS_MAX), slot }
       : undefined
     return {
       masters: masters.length > 0 ? masters : options.masters,
@@ -85,85 +89,94 @@ export async function joinAsReplica(
       snapshots: findsSnapshots ? snapshotServers(membership) : undefined,
     }
   }
-  const tell = tellFound(runtime.scope)
-  const sharedStatus = createSharedStatus(boardMemory)
-  const copied = (): number => runtime.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
-  const hasCopier = findsState || given.stateSync || given.stateFrom.length > 0
-  let share = 0
+  const broadcast = createPeerBroadcaster(runtime.scope)
+  const sharedStatus = createSharedStatus(statusBuffer)
+  const syncProgress = (): number =>
+    runtime.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
+  const hasSyncer = findsState || configured.stateSync || configured.stateFrom.length > 0
+  let syncedRatio = 0
   member.watch(() => member.announce({ isStarting: sharedStatus.isReady() ? undefined : true }))
-  if (hasCopier || findsSnapshots) member.watch(() => tell(found()))
-  if (hasCopier)
+  if (hasSyncer || findsSnapshots) member.watch(() => broadcast(found()))
+  if (hasSyncer)
     member.watch(() => {
-      share = copied()
-      member.announce({ state: share === 1 ? 'full' : given.stateSync ? 'syncing' : undefined })
+      syncedRatio = syncProgress()
+      member.announce({ state: syncedRatio === 1 ? 'full' : configured.stateSync ? 'syncing' : undefined })
     })
-  const taker = {
-    progress: () => (sharedStatus.isReady() && share < 1 && !sharedStatus.baseProgress() ? share : undefined),
+  const syncClient = {
+    progress: () =>
+      sharedStatus.isReady() && syncedRatio < 1 && !sharedStatus.baseProgress() ? syncedRatio : undefined,
     setServers: (links: readonly string[]) => (slot = links),
   }
-  if (findsState && !given.stateSync)
-    runtime.scope.spawn('hold a state server slot', (signal) => holdStateSlot(taker, member.taskDeps, signal))
+  if (findsState && !configured.stateSync)
+    runtime.scope.spawn('hold a state server slot', (signal) =>
+      holdStateSlot(syncClient, member.taskDeps, signal),
+    )
   const isWhole = (): boolean => sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000
-  offerSnapshots({ repository: openOwnChunks(given), isWhole }, member, runtime)
-  return { overlay: membership.self, options, found }
+  offerSnapshots({ repository: openLocalChunks(configured), isComplete: isWhole }, member, runtime)
+  return { gossipAddress: membership.self, options, found }
 }
 
 /**
  * Decides whether to discover snapshots through gossip. Unless `--snapshots gossip` requests it, a replica
  * does not if an option selects the source of its state, or if it would not use a whole snapshot.
  */
-async function takesSnapshots(
-  given: Given,
+async function shouldDiscoverSnapshots(
+  configured: ConfiguredOptions,
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
   { clock, scope }: Runtime,
 ): Promise<boolean> {
-  const { snapshots, stateFrom, stateSync, skipStateSync, horizon } = given
-  const isAsked = snapshots.includes(GOSSIP_LOCATION)
-  const isOpen = snapshots.length + stateFrom.length === 0 && !stateSync && !skipStateSync
-  if (!isAsked && (!isOpen || horizon.kind === 'all' || servingOf(given).holds === 'index')) return false
-  while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(LOOK_EVERY_MS, scope.signal)
+  const { snapshots, stateFrom, stateSync, skipStateSync, horizon } = configured
+  const isRequested = snapshots.includes(GOSSIP_LOCATION)
+  const isUnspecified = snapshots.length + stateFrom.length === 0 && !stateSync && !skipStateSync
+  if (
+    !isRequested &&
+    (!isUnspecified || horizon.kind === 'all' || parseServeOption(configured).holds === 'index')
+  )
+    return false
+  while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS, scope.signal)
   // With a genesis, a snapshot is useful only at startup and costs a thread, so one must be available now.
-  return isAsked || given.genesisPath === undefined || snapshotServers(member.membership).length > 0
+  return isRequested || configured.genesisPath === undefined || snapshotServers(member.membership).length > 0
 }
 
 async function fillOptions(
-  given: Given,
-  { member, notes }: { readonly member: Member; readonly notes: Notes },
+  configured: ConfiguredOptions,
+  { member, cache }: { readonly member: Member; readonly cache: MemberCache },
   runtime: Runtime,
-): Promise<Filled> {
-  const { feed, chainId, genesisPath, masters } = given
+): Promise<DiscoverableOptions> {
+  const { feed, chainId, genesisPath, masters } = configured
   const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
   const needsMaster =
-    parseBackfillBlocks(given) > 0 || (given.stateSync && given.stateSyncEnode === undefined)
-  const untilMs = runtime.clock.nowMs() + PATIENCE_MS
-  const look = (): Noted['chain'] | 'unknown' => {
+    parseBackfillBlocks(configured) > 0 || (configured.stateSync && configured.stateSyncEnode === undefined)
+  const untilMs = runtime.clock.nowMs() + DISCOVERY_TIMEOUT_MS
+  const poll = (): CachedGossip['chain'] | 'unknown' => {
     const rejection = member.rejection()
     if (rejection !== undefined) throw rejection
-    const named = discoverChain(member.membership, notes.before.chain?.feed)
-    if (named !== undefined && (feed ?? named.feed) !== undefined)
-      return { ...named, masters: mastersOf(member) }
-    if (runtime.clock.nowMs() < untilMs || (feed ?? notes.before.chain?.feed) === undefined) return undefined
-    if (needsMaster && notes.before.chain === undefined) return undefined
+    const announced = discoverChain(member.membership, cache.previous.chain?.feed)
+    if (announced !== undefined && (feed ?? announced.feed) !== undefined)
+      return { ...announced, masters: mastersOf(member) }
+    if (runtime.clock.nowMs() < untilMs || (feed ?? cache.previous.chain?.feed) === undefined)
+      return undefined
+    if (needsMaster && cache.previous.chain === undefined) return undefined
     runtime.log.warn(
       'no master found through gossip; using the configured and cached options until the next restart',
     )
-    return notes.before.chain ?? 'unknown'
+    return cache.previous.chain ?? 'unknown'
   }
   const chain = isEnough
     ? 'unknown'
     : await waitFor(
         'a master that announces a feed reachable from this machine (or pass --feed and --masters)',
         runtime,
-        look,
+        poll,
       )
   if (chain === 'unknown') return { feed, chainId, genesisPath, masters }
-  notes.keep({ chain })
+  cache.update({ chain })
   const filled = {
     feed: feed ?? chain.feed,
     chainId: chainId ?? chain.chainId,
     genesisPath:
       genesisPath ??
-      (chain.genesis && (await keepGenesis({ ...given, hash: chain.genesis }, member, runtime))),
+      (chain.genesis && (await downloadGenesis({ ...configured, hash: chain.genesis }, member, runtime))),
     masters: masters.length > 0 || chain.genesis !== undefined ? masters : chain.masters,
   }
   runtime.log.info('discovered options through gossip', filled)
@@ -174,7 +187,7 @@ async function fillOptions(
  * Fetches the genesis from another member into the data directory, unless it is already there, and returns
  * its path.
  */
-async function keepGenesis(
+async function downloadGenesis(
   { dataPath, hash }: { readonly dataPath: string; readonly hash: string },
   member: Member,
   runtime: Runtime,
@@ -201,24 +214,24 @@ function mastersOf({ membership }: Member): string[] {
 async function waitFor<T>(
   what: string,
   { clock, log, scope }: Runtime,
-  look: () => T | undefined | Promise<T | undefined>,
+  poll: () => T | undefined | Promise<T | undefined>,
 ): Promise<T> {
-  const trouble = createProblemLog(log, {
+  const problemLog = createProblemLog(log, {
     message: 'waiting for gossip discovery',
     resolved: 'gossip discovery completed',
   })
-  for (const sinceMs = clock.nowMs(); ; await clock.sleep(LOOK_EVERY_MS, scope.signal)) {
-    const value = await look()
+  for (const sinceMs = clock.nowMs(); ; await clock.sleep(POLL_INTERVAL_MS, scope.signal)) {
+    const value = await poll()
     if (value !== undefined) {
-      trouble.resolved()
+      problemLog.resolved()
       return value
     }
-    if (clock.nowMs() - sinceMs > PATIENCE_MS) trouble.report({ for: what })
+    if (clock.nowMs() - sinceMs > DISCOVERY_TIMEOUT_MS) problemLog.report({ for: what })
   }
 }
 
 /** Derives the health report from the worker threads' metrics, which are up to a second old. */
-function pulseOf({ clock, meter }: Runtime): () => HealthReport {
+function createHealthReporter({ clock, meter }: Runtime): () => HealthReport {
   let last = { atMs: clock.nowMs(), calls: 0, load: 0 }
   return () => {
     const [atMs, calls] = [clock.nowMs(), meter.threadTotal('drover_replica_calls_total') ?? 0]

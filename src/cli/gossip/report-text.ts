@@ -1,5 +1,5 @@
 /** Formats the human-readable output of `drover status --members`. */
-import { columns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
 import type { Bounded } from '#gossip/membership/query-results.ts'
 import { parseNames } from '#gossip/membership/settings.ts'
 import type { Ranked } from '#gossip/membership/trending.ts'
@@ -16,21 +16,21 @@ export function reportText({
   trending,
   settings,
 }: GossipReport): string {
-  const rows = members.map((one) => {
-    const health = one.health === 'alive' && !one.hasResponded ? 'no response' : one.health
+  const rows = members.map((member) => {
+    const health = member.health === 'alive' && !member.hasResponded ? 'no response' : member.health
     return [
-      one.name,
-      one.role,
+      member.name,
+      member.role,
       health,
-      `${one.silentSeconds} s ago`,
-      `${one.head ?? '-'}`,
-      `${one.load ?? '-'}`,
-      one.gossip,
-      one.link ?? '-',
+      `${member.silentSeconds} s ago`,
+      `${member.head ?? '-'}`,
+      `${member.load ?? '-'}`,
+      member.gossip,
+      member.link ?? '-',
     ]
   })
-  const strangers = parseNames(settings['avoid'] ?? '').filter(
-    (name) => !members.some((one) => one.name === name && one.link !== undefined),
+  const unknownNames = parseNames(settings['avoid'] ?? '').filter(
+    (name) => !members.some((member) => member.name === name && member.link !== undefined),
   )
   const summary = [
     ['replicas', load ? `${bounded(load.count)}, serving ${bounded(load.sum)} req/s` : ''],
@@ -46,10 +46,10 @@ export function reportText({
         .map((pair) => pair.join('='))
         .join(' '),
     ],
-    ['unknown names in avoid', strangers.join(', ')],
+    ['unknown names in avoid', unknownNames.join(', ')],
   ]
   const titles = ['name', 'role', 'health', 'last seen', 'head', 'req/s', 'gossip', 'link']
-  return [columns([titles, ...rows]), '', columns(summary.filter(([, text]) => text !== ''))]
+  return [formatColumns([titles, ...rows]), '', formatColumns(summary.filter(([, text]) => text !== ''))]
     .flat()
     .join('\n')
 }

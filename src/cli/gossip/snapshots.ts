@@ -4,7 +4,7 @@ import type { Member } from '#gossip/member.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import { type SnapshotOffer, OFFERS_MAX } from '#gossip/codec/facts.ts'
 
-const LOOK_EVERY_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 
 /**
  * Polls the repository in the background and announces the newest snapshot of each generation.
@@ -13,14 +13,14 @@ const LOOK_EVERY_MS = 1_000
  *   announced then
  */
 export function offerSnapshots(
-  { repository, isWhole }: { readonly repository: Repository; readonly isWhole: () => boolean },
+  { repository, isComplete }: { readonly repository: Repository; readonly isComplete: () => boolean },
   member: Pick<Member, 'announce'>,
   { clock, scope }: Pick<Runtime, 'clock' | 'scope'>,
 ): void {
   scope.spawn('offer snapshots', async (signal) => {
     // A manifest can be megabytes in size, so read the manifests only when the listing changes.
-    for (let offered: string | undefined = ''; ; await clock.sleep(LOOK_EVERY_MS, signal)) {
-      const listed = isWhole() ? await collectFault([], repository.first.list('manifests')) : undefined
+    for (let offered: string | undefined = ''; ; await clock.sleep(POLL_INTERVAL_MS, signal)) {
+      const listed = isComplete() ? await collectFault([], repository.first.list('manifests')) : undefined
       const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
       if (names === offered) continue
       const { found = [], faults = [] } = listed === undefined ? {} : await repository.list('manifests')

@@ -6,9 +6,9 @@ import { availableParallelism } from 'node:os'
 import { MessageChannel } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
-import { clusterIn, feedOpener, feedOptions, generationIn } from '#cli/shared/feed.ts'
+import { resolveCluster, feedOpener, feedOptions, resolveGeneration } from '#cli/shared/feed.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
-import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { startSenderPool } from './sender-pool.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { startThread } from '#cli/shared/worker.ts'
@@ -80,7 +80,7 @@ const importOptions = {
     max: 64,
     help: 'Number of threads that recover transaction senders',
   },
-  stay: { flag: 'keep-running', type: 'switch', help: 'Keep running as a master after the import' },
+  keepRunning: { flag: 'keep-running', type: 'switch', help: 'Keep running as a master after the import' },
 } as const satisfies OptionTable
 
 export const importCommand = defineCommand({
@@ -92,8 +92,8 @@ export const importCommand = defineCommand({
   options: { ...importOptions, ...feedOptions, ...logOptions },
   limits: { ...kafkaLimits, ...masterLimits, ...storeLimits },
   async run({ values, operands }) {
-    const [path, ...more] = operands
-    if (path === undefined || more.length > 0)
+    const [path, ...extra] = operands
+    if (path === undefined || extra.length > 0)
       throw new Fault(
         'options/missing',
         'expected exactly one chain file, as in: drover import chain.rlp --genesis genesis.json',
@@ -127,8 +127,8 @@ export const importCommand = defineCommand({
           : await openFeedSink(
               {
                 id: values.id,
-                cluster: clusterIn({ feed, cluster: values.cluster }),
-                generation: generationIn({ ...values, feed }),
+                cluster: resolveCluster({ feed, cluster: values.cluster }),
+                generation: resolveGeneration({ ...values, feed }),
                 heartbeatMs: HEARTBEAT_MS,
               },
               {
@@ -145,19 +145,21 @@ export const importCommand = defineCommand({
       const progress = startProgress(process.stderr)
       const startedMs = performance.now()
       let last: ImportProgress | undefined
-      const parts = {
+      const deps = {
         ...{ file, genesis, executor, sink },
         recoverSenders: pool.recover,
         onProgress(now: ImportProgress) {
           last = now
-          progress.show(() => line(now, performance.now() - startedMs))
+          progress.show(() => progressLine(now, performance.now() - startedMs))
         },
       }
       process.send?.({ kind: 'ready', from: start.number }, undefined, undefined, () => {})
-      const head = await importChain(parts, start, stop)
+      const head = await importChain(deps, start, stop)
       const elapsedMs = performance.now() - startedMs
       progress.end(
-        last === undefined ? `no new blocks to import: head is block ${head.number}` : line(last, elapsedMs),
+        last === undefined
+          ? `no new blocks to import: head is block ${head.number}`
+          : progressLine(last, elapsedMs),
       )
       log.info(stop.aborted ? 'import interrupted' : 'import complete', {
         head: head.number,
@@ -165,7 +167,7 @@ export const importCommand = defineCommand({
         blocks: last?.blocks ?? 0,
         ...(last && rates(last, elapsedMs)),
       })
-      if (values.stay && !stop.aborted) {
+      if (values.keepRunning && !stop.aborted) {
         sink.phase('serving')
         await aborted(stop)
       }
@@ -184,8 +186,8 @@ function rates({ blocks, gasUsed }: ImportProgress, elapsedMs: number) {
   }
 }
 
-function line(progress: ImportProgress, elapsedMs: number): string {
+function progressLine(progress: ImportProgress, elapsedMs: number): string {
   const { blocksPerSecond, mgasPerSecond } = rates(progress, elapsedMs)
   const left = timeLeft(progress.bytes, progress.totalBytes, elapsedMs)
-  return `${bar(progress.bytes, progress.totalBytes)}  block ${progress.block.number}  ${blocksPerSecond} blocks/s  ${mgasPerSecond} Mgas/s  ${left} left`
+  return `${progressBar(progress.bytes, progress.totalBytes)}  block ${progress.block.number}  ${blocksPerSecond} blocks/s  ${mgasPerSecond} Mgas/s  ${left} left`
 }

@@ -3,10 +3,10 @@
  * first acquires a maintenance lease from the client's master, which ensures that another client is serving
  * and that no other is under maintenance.
  */
-import { columns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
-import { secretIn, secretOptions } from '#cli/shared/secret.ts'
+import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
+import { resolveSecret, secretOptions } from '#cli/shared/secret.ts'
 import { spawn } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -67,21 +67,21 @@ const options = {
   status: { flag: 'status', type: 'switch', help: 'Show the open leases and the state of each client' },
 } as const satisfies OptionTable
 
-const AGAIN_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 /** Request timeout. It is generous because acquiring a lease waits for the feed. */
-const ANSWER_MS = 30_000
+const REQUEST_TIMEOUT_MS = 30_000
 /** How long to keep retrying while the master restarts. */
-const MASTER_BACK_MS = 120_000
+const MASTER_RESTART_TIMEOUT_MS = 120_000
 const SHELL_SIGNAL_CODE = 128
 
-interface Master {
+interface MaintenanceClient {
   /** Sends a maintenance request, and returns the master's result or its reason for rejecting it. */
-  post(body: object): Promise<{ readonly ok: true; readonly value: Record<string, string> } | Refused>
+  post(body: object): Promise<{ readonly ok: true; readonly value: Record<string, string> } | Rejection>
   /** Fetches the maintenance status. Passing `lease` also reports that the work under it is still running. */
   status(lease?: string): Promise<MaintenanceStatus>
 }
 
-interface Refused {
+interface Rejection {
   readonly ok: false
   readonly why: string
 }
@@ -98,7 +98,7 @@ export const maintainCommand = defineCommand({
   options: { ...options, ...secretOptions },
   async run({ values, operands }) {
     installCommittedWasm() // authentication needs its hash functions
-    const master = openMaster(values.masterUrl, secretIn(values))
+    const master = createMaintenanceClient(values.masterUrl, resolveSecret(values))
     if (values.status) {
       process.stdout.write(renderStatus(await master.status()))
       return
@@ -112,13 +112,13 @@ export const maintainCommand = defineCommand({
       throw new Fault('options/missing', 'no command to run; usage: drover maintain --master URL -- COMMAND')
     const { others, alarmAfterMs, override } = values
     const reason = values.reason ?? operands.join(' ').slice(0, 200)
-    const lease = await begin(
+    const lease = await acquireLease(
       master,
       { action: 'begin', reason, others, alarmAfterMs, override },
       values.waitMs,
     )
-    process.exitCode = await carryOut(operands, lease, master)
-    await end(lease, master)
+    process.exitCode = await runCommand(operands, lease, master)
+    await endMaintenance(lease, master)
   },
 })
 
@@ -127,32 +127,33 @@ export const maintainCommand = defineCommand({
  *
  * @throws Fault maintain/rejected, maintain/no-master
  */
-async function begin(master: Master, wish: object, waitMs: number): Promise<string> {
+async function acquireLease(master: MaintenanceClient, request: object, waitMs: number): Promise<string> {
   const untilMs = performance.now() + waitMs
-  for (let told = ''; ; ) {
-    const answer = await master.post(wish).catch((error: unknown) => {
+  for (let lastMessage = ''; ; ) {
+    const response = await master.post(request).catch((error: unknown) => {
       if (faultCode(error) !== 'maintain/no-master') throw error
       return error as Fault // the master may be restarting; it revokes a lease whose holder never reports
     })
-    const lease = !(answer instanceof Fault) && answer.ok ? answer.value['lease'] : undefined
+    const lease = !(response instanceof Fault) && response.ok ? response.value['lease'] : undefined
     if (lease !== undefined) return lease
-    const fault = answer instanceof Fault ? answer : new Fault('maintain/rejected', whyOf(answer))
+    const fault =
+      response instanceof Fault ? response : new Fault('maintain/rejected', rejectionReason(response))
     if (performance.now() >= untilMs) throw fault
-    if (fault.message !== told) process.stderr.write(`waiting: ${fault.message}\n`)
-    told = fault.message
-    await sleep(AGAIN_MS)
+    if (fault.message !== lastMessage) process.stderr.write(`waiting: ${fault.message}\n`)
+    lastMessage = fault.message
+    await sleep(POLL_INTERVAL_MS)
   }
 }
 
-function whyOf(answer: Awaited<ReturnType<Master['post']>>): string {
-  return answer.ok ? `master response contains no lease: ${JSON.stringify(answer.value)}` : answer.why
+function rejectionReason(response: Awaited<ReturnType<MaintenanceClient['post']>>): string {
+  return response.ok ? `master response contains no lease: ${JSON.stringify(response.value)}` : response.why
 }
 
 /** Runs the command and returns its exit code. Meanwhile, it warns if no other client is serving. */
-async function carryOut(
+async function runCommand(
   [command, ...args]: readonly string[],
   lease: string,
-  master: Master,
+  master: MaintenanceClient,
 ): Promise<number> {
   const child = spawn(command as string, args, { stdio: 'inherit' })
   const { promise, resolve } = Promise.withResolvers<number>()
@@ -164,35 +165,35 @@ async function carryOut(
   // Ctrl-C on a terminal also reaches the command. This process must outlive it to release the lease.
   const ignore = (): void => {}
   process.on('SIGINT', ignore)
-  let isOver = false
+  let hasExited = false
   let wasAlone = false
   const watch = (async () => {
-    while (!isOver) {
+    while (!hasExited) {
       const status = await master.status(lease).catch(() => undefined) // the master may be restarting
       const isAlone = status?.open.some((one) => one.tooFewClients && one.lease === lease) === true
       if (isAlone && !wasAlone) process.stderr.write('warning: no other execution client is serving\n')
       wasAlone = isAlone
-      await Promise.race([promise, sleep(AGAIN_MS, undefined, { ref: false })])
+      await Promise.race([promise, sleep(POLL_INTERVAL_MS, undefined, { ref: false })])
     }
   })()
   const code = await promise
-  isOver = true
+  hasExited = true
   await watch
   process.off('SIGINT', ignore)
   return code
 }
 
 /** Ends the maintenance, and waits until the client serves again and the lease is closed. */
-async function end(lease: string, master: Master): Promise<void> {
-  await untilThere(() => master.status(lease))
-  const ended = await untilThere(() => master.post({ action: 'end', lease }))
+async function endMaintenance(lease: string, master: MaintenanceClient): Promise<void> {
+  await withRetries(() => master.status(lease))
+  const ended = await withRetries(() => master.post({ action: 'end', lease }))
   if (!ended.ok)
     process.stderr.write(`${ended.why}: another operator released the lease, or the master restarted\n`)
-  for (let told = false; ; told = true) {
-    const status = await untilThere(() => master.status())
+  for (let hasPrinted = false; ; hasPrinted = true) {
+    const status = await withRetries(() => master.status())
     if (!status.open.some((one) => one.lease === lease)) return
-    if (!told) process.stderr.write('waiting for the client to serve again\n')
-    await sleep(AGAIN_MS)
+    if (!hasPrinted) process.stderr.write('waiting for the client to serve again\n')
+    await sleep(POLL_INTERVAL_MS)
   }
 }
 
@@ -201,23 +202,27 @@ async function end(lease: string, master: Master): Promise<void> {
  *
  * @throws Fault maintain/no-master
  */
-async function untilThere<T>(ask: () => Promise<T>): Promise<T> {
-  for (const untilMs = performance.now() + MASTER_BACK_MS; ; ) {
+async function withRetries<T>(send: () => Promise<T>): Promise<T> {
+  for (const untilMs = performance.now() + MASTER_RESTART_TIMEOUT_MS; ; ) {
     try {
-      return await ask()
+      return await send()
     } catch (error) {
       if (performance.now() > untilMs) throw error
-      await sleep(AGAIN_MS)
+      await sleep(POLL_INTERVAL_MS)
     }
   }
 }
 
-function openMaster(url: string, secret: string | undefined): Master {
-  const ask = async (query: string, body?: object): Promise<TextResponse> => {
-    const place = new URL(`/maintenance${query}`, url)
+function createMaintenanceClient(url: string, secret: string | undefined): MaintenanceClient {
+  const send = async (query: string, body?: object): Promise<TextResponse> => {
+    const endpoint = new URL(`/maintenance${query}`, url)
     let response: TextResponse
     try {
-      response = await askMasterPort(place, { ...(body && { body }), secret, timeoutMs: ANSWER_MS })
+      response = await sendAdminRequest(endpoint, {
+        ...(body && { body }),
+        secret,
+        timeoutMs: REQUEST_TIMEOUT_MS,
+      })
     } catch (cause) {
       throw new Fault(
         'maintain/no-master',
@@ -227,7 +232,7 @@ function openMaster(url: string, secret: string | undefined): Master {
       )
     }
     if (response.status === 401)
-      throw new Fault('maintain/no-master', `the master at ${url} ${secretRefused(secret)}`)
+      throw new Fault('maintain/no-master', `the master at ${url} ${describeAuthFailure(secret)}`)
     return response
   }
   const bodyOf = ({ text }: TextResponse): unknown => {
@@ -240,7 +245,7 @@ function openMaster(url: string, secret: string | undefined): Master {
   }
   return {
     async post(body) {
-      const response = await ask('', body)
+      const response = await send('', body)
       const { text } = response
       if (response.status !== 200 && response.status !== 409)
         throw new Fault(
@@ -251,7 +256,7 @@ function openMaster(url: string, secret: string | undefined): Master {
       return response.status === 200 ? { ok: true, value } : { ok: false, why: value['error'] ?? 'rejected' }
     },
     async status(lease) {
-      const response = await ask(lease === undefined ? '' : `?lease=${lease}`)
+      const response = await send(lease === undefined ? '' : `?lease=${lease}`)
       if (response.status !== 200)
         throw new Fault('maintain/no-master', `${url} responded with HTTP ${response.status}`)
       const status = bodyOf(response) as MaintenanceStatus
@@ -274,7 +279,7 @@ function renderStatus({ open, masters, clientCare }: MaintenanceStatus): string 
     open.length === 0 ? 'no client is under maintenance' : 'under maintenance',
     ...leases,
     '',
-    ...columns([
+    ...formatColumns([
       ['master', 'client', 'state'],
       ...masters.map(({ master, client, reason }) => [master, client, reason ?? 'serving']),
     ]),

@@ -4,15 +4,21 @@
  */
 import { readFileSync } from 'node:fs'
 import { MessageChannel } from 'node:worker_threads'
-import { clientIdIn, hostOf, socketsByAddress } from '#cli/shared/client-address.ts'
+import { resolveClientId, clientHostOf, createSocketClient } from '#cli/shared/client-address.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
-import { clusterIn, type FeedOpener, feedOpener, feedOptions, generationIn } from '#cli/shared/feed.ts'
+import {
+  resolveCluster,
+  type FeedOpener,
+  feedOpener,
+  feedOptions,
+  resolveGeneration,
+} from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { checkLinkAddress } from '#cli/shared/members.ts'
-import { joinerFor } from '#cli/gossip/join.ts'
-import { masterMember } from '#cli/gossip/master.ts'
+import { prepareJoin } from '#cli/gossip/join.ts'
+import { createMasterMember } from '#cli/gossip/master.ts'
 import { startThread } from '#cli/shared/worker.ts'
 import { checkLinkIsFree, requireSecretUnlessLocal } from '#net/listen.ts'
 import { tryFromHex } from '#lib/bytes.ts'
@@ -45,8 +51,8 @@ import { createReplicaStateFetcher } from '#master/source/proofs/replica-state.t
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
-import { masterSnapshotOptions, restoreMaster, restoreMastersClient } from '#cli/snapshot/support/master.ts'
-import { kindOfPlace } from '#cli/snapshot/support/places.ts'
+import { masterSnapshotOptions, restoreMaster, restoreExecutionClient } from '#cli/snapshot/support/master.ts'
+import { locationKind } from '#cli/snapshot/support/places.ts'
 
 const JWT_SECRET_BYTES = 32
 
@@ -89,7 +95,7 @@ export const masterCommand = defineCommand({
     const runtime = createRuntime(values.id, values)
     const { log, clock, random, transport, secret, scope } = runtime
     const genesis = values.genesisPath === undefined ? undefined : readGenesis(values.genesisPath)
-    if (genesis === undefined) refuseTrie(values)
+    if (genesis === undefined) rejectTrie(values)
     let openLog: FeedOpener | undefined
     const openerFor = (chainId: bigint): FeedOpener =>
       feedOpener(values.feed, values, {
@@ -97,37 +103,37 @@ export const masterCommand = defineCommand({
         warn: (message) => log.warn(message),
       })
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
-    for (const place of values.snapshots) kindOfPlace(place)
+    for (const location of values.snapshots) locationKind(location)
     openerFor(0n) // validates the feed options early; the chain ID may only be known from the client
-    const join = joinerFor(values, runtime)
-    const member = join && masterMember(values, join, runtime)
+    const join = prepareJoin(values, runtime)
+    const member = join && createMasterMember(values, join, runtime)
     await runService(runtime, async () => {
       const metrics = createMasterMetrics(runtime.meter)
       const http = createHttpClient()
       scope.defer(() => http.close())
       const isHttp = values.clientUrl.startsWith('http')
-      const clientDeps = { clock, random, http, webSocket: socketsByAddress(), log }
-      const clientAt = { url: values.clientUrl, headsUrl: values.clientHeadsUrl }
+      const clientDeps = { clock, random, http, webSocket: createSocketClient(), log }
+      const clientUrls = { url: values.clientUrl, headsUrl: values.clientHeadsUrl }
       const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
-        createExecutionClient({ ...clientAt, timeoutMs }, { ...clientDeps, log: to })
+        createExecutionClient({ ...clientUrls, timeoutMs }, { ...clientDeps, log: to })
       const client = watchClient(connect(), clock)
       // Large responses get their own connection, so that they do not block other calls. HTTP does not need
       // one.
       const heavy = genesis === undefined && !isHttp ? connect() : undefined
-      const connectBriefly = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
-      const brief = createBestEffortCalls(connectBriefly, { isPersistent: !isHttp, clock })
-      const askApart = isHttp
+      const connectBestEffort = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
+      const bestEffortCalls = createBestEffortCalls(connectBestEffort, { isPersistent: !isHttp, clock })
+      const cancellableRequest = isHttp
         ? undefined
         : createCancellableRequest(() => connect(undefined, silent), values.clientTimeoutMs, clock)
-      const engine = engineIn(values, { http, clock })
-      const askReplicas = createReplicaStateFetcher(
+      const engine = openEngineClient(values, { http, clock })
+      const fetchReplicaState = createReplicaStateFetcher(
         { ...values, secret, findStateServers: member?.findStateServers },
         runtime,
         scope.signal,
       )
       let started: Follower | undefined
       requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')
-      const operators = createAdminHandler(secret, {
+      const adminHandler = createAdminHandler(secret, {
         random,
         renderMetrics: () => runtime.meter.render(),
         maintenance: () => started?.maintenance,
@@ -141,7 +147,7 @@ export const masterCommand = defineCommand({
           port: values.port,
           bodyBytesMax: ADMIN_BODY_BYTES_MAX,
         },
-        operators,
+        adminHandler,
       )
 
       const channel = new MessageChannel()
@@ -161,19 +167,19 @@ export const masterCommand = defineCommand({
       if (isRestored) await startExecutor()
       requireSecretUnlessLocal(values.link, secret, 'link')
       await checkLinkIsFree(values.link, transport)
-      await restoreMastersClient(values, runtime)
+      await restoreExecutionClient(values, runtime)
       scope.defer(() => channel.port1.close())
       const follower = createFollower(
         {
           id: values.id,
-          cluster: clusterIn(values),
-          generation: generationIn(values),
+          cluster: resolveCluster(values),
+          generation: resolveGeneration(values),
           agree: values.agree,
           heartbeatMs: values.heartbeatMs,
-          clientId: clientIdIn(values),
+          clientId: resolveClientId(values),
           flushEveryMs: values.flushEveryMs,
           ...(values.peerClients && {
-            peering: { host: values.peerHost, clientHost: hostOf(values.clientUrl) },
+            peering: { host: values.peerHost, clientHost: clientHostOf(values.clientUrl) },
           }),
         },
         {
@@ -185,9 +191,9 @@ export const masterCommand = defineCommand({
             genesis === undefined
               ? statelessSource({
                   heavy: heavy ?? client,
-                  bestEffortCalls: brief,
+                  bestEffortCalls,
                   engine,
-                  fetchReplicaState: askReplicas,
+                  fetchReplicaState,
                   clock,
                   log,
                 })
@@ -210,7 +216,10 @@ export const masterCommand = defineCommand({
       )
       started = follower
       const pending = createPendingSource(
-        createPendingListener({ ...clientAt, timeoutMs: values.clientTimeoutMs }, { ...clientDeps, client }),
+        createPendingListener(
+          { ...clientUrls, timeoutMs: values.clientTimeoutMs },
+          { ...clientDeps, client },
+        ),
         { clock, metrics },
         (task) => scope.spawn('receive pending transactions', task),
       )
@@ -219,7 +228,7 @@ export const masterCommand = defineCommand({
         {
           statusSource: follower.statusSource,
           client,
-          cancellableRequest: askApart,
+          cancellableRequest,
           transport,
           clock,
           random,
@@ -241,7 +250,7 @@ export const masterCommand = defineCommand({
 })
 
 /** Rejects `--trie` for a master that has no genesis file. @throws Fault options/invalid */
-function refuseTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
+function rejectTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
   if (trie)
     throw new Fault(
       'options/invalid',
@@ -252,13 +261,13 @@ function refuseTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
 /**
  * Creates the Engine API client, or returns undefined without `--engine`. @throws Fault master/engine-secret
  */
-function engineIn(
+function openEngineClient(
   values: Pick<MasterOptions, 'engineUrl' | 'engineJwtPath' | 'clientTimeoutMs'>,
   deps: Parameters<typeof createEngineClient>[1],
 ): EngineClient | undefined {
   const { engineUrl: url, engineJwtPath: path, clientTimeoutMs: timeoutMs } = values
   if (url === undefined) return undefined
-  const text = path === undefined ? '' : readSecret(path)
+  const text = path === undefined ? '' : readJwtSecret(path)
   const secret = tryFromHex(text.startsWith('0x') ? text : `0x${text}`)
   if (secret?.length === JWT_SECRET_BYTES) {
     const token = (issuedAtSeconds: number): string => jsonWebToken(secret, issuedAtSeconds)
@@ -271,7 +280,7 @@ function engineIn(
   )
 }
 
-function readSecret(path: string): string {
+function readJwtSecret(path: string): string {
   try {
     return readFileSync(path, 'utf8').trim()
   } catch (cause) {

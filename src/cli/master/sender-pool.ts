@@ -5,7 +5,7 @@
 import { MessageChannel } from 'node:worker_threads'
 import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
 import type { Fork } from '#chain/fork/rules.ts'
-import type { SendersAsked, SendersFound } from '#cli/master/workers/senders.ts'
+import type { SendersRequest, SendersResponse } from '#cli/master/workers/senders.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Scope } from '#lib/scope.ts'
 import { startThread } from '#cli/shared/worker.ts'
@@ -17,14 +17,14 @@ export interface SenderPool {
 
 /** Starts `threads` worker threads, which take blocks round-robin and stop with the scope. */
 export async function startSenderPool(threads: number, scope: Scope): Promise<SenderPool> {
-  const waiting = new Map<number, (senders: Uint8Array | undefined) => void>()
+  const pending = new Map<number, (senders: Uint8Array | undefined) => void>()
   const mailboxes = await Promise.all(
     Array.from({ length: threads }, async (_, i) => {
       const channel = new MessageChannel()
-      const mailbox = createMailbox<SendersAsked, SendersFound>(channel.port1)
+      const mailbox = createMailbox<SendersRequest, SendersResponse>(channel.port1)
       mailbox.onMessage(({ id, senders }) => {
-        waiting.get(id)?.(senders)
-        waiting.delete(id)
+        pending.get(id)?.(senders)
+        pending.delete(id)
       })
       await startThread(scope, {
         name: `senders ${i + 1}`,
@@ -41,7 +41,7 @@ export async function startSenderPool(threads: number, scope: Scope): Promise<Se
     recover(transactions, fork) {
       if (transactions.length === 0) return Promise.resolve(new Uint8Array(0))
       const id = ++lastId
-      const found = new Promise<Uint8Array | undefined>((resolve) => waiting.set(id, resolve))
+      const found = new Promise<Uint8Array | undefined>((resolve) => pending.set(id, resolve))
       mailboxes[id % threads]?.post({ id, raw: transactions.map(({ raw }) => raw), fork })
       return found
     },

@@ -4,23 +4,26 @@
  */
 import type { MessagePort } from 'node:worker_threads'
 import type { Scope } from '#lib/scope.ts'
-import type { ThreadOrder } from '#cli/shared/worker.ts'
+import type { ThreadCommand } from '#cli/shared/worker.ts'
 
 /**
  * Returns a command handler that passes the port of each new RPC thread to `onPort`. All ports are closed
  * with the scope.
  */
-export function takeAnswerers(take: (port: MessagePort) => void, scope: Scope): (order: ThreadOrder) => void {
+export function acceptRpcThreads(
+  onPort: (port: MessagePort) => void,
+  scope: Scope,
+): (command: ThreadCommand) => void {
   const ports = new Set<MessagePort>()
   // Open message ports would keep the thread alive.
   scope.defer(() => {
     for (const port of ports) port.close()
   })
-  return (order) => {
-    if (order.kind !== 'addRpcThread') return
-    const { port } = order
+  return (command) => {
+    if (command.kind !== 'addRpcThread') return
+    const { port } = command
     ports.add(port)
     port.on('close', () => ports.delete(port))
-    take(port)
+    onPort(port)
   }
 }

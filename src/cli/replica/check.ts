@@ -6,10 +6,10 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Header } from '#chain/header/header.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
-import { openOwnChunks } from '#cli/snapshot/support/places.ts'
-import { createSteps } from '#cli/snapshot/support/steps.ts'
-import { openCopyReads } from './state-copy.ts'
+import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { openLocalChunks } from '#cli/snapshot/support/places.ts'
+import { createProgressCallback } from '#cli/snapshot/support/steps.ts'
+import { openSyncedStateReader } from './state-copy.ts'
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -54,7 +54,7 @@ export const checkCommand = defineCommand({
     await using scope = openScope('check')
     const kv = openLmdb({ path, mode: 'writer', durable: true })
     scope.defer(() => kv.close())
-    const copy = openCopyReads(values, scope)
+    const copy = openSyncedStateReader(values, scope)
     const store = openStore(kv, { compress: createZstd(), copy })
     if (store.identity() === undefined)
       throw new Fault('check/empty', `the store in ${values.dataPath} is still empty`)
@@ -66,24 +66,30 @@ export const checkCommand = defineCommand({
     const deps: CheckDeps = {
       scratch: () => openScratch(join(values.dataPath, 'check-scratch'), scope),
       onProgress: (done, of) =>
-        progress.show(() => `${bar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`),
+        progress.show(
+          () => `${progressBar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`,
+        ),
     }
-    const verdict = inSnapshot(store, (view) => view.baseMarker())
-      ? await checkOnChunks(store, { kv, base: openOwnChunks(values), scratch: deps.scratch() }, scope.signal)
+    const result = inSnapshot(store, (view) => view.baseMarker())
+      ? await checkSnapshotBacked(
+          store,
+          { kv, base: openLocalChunks(values), scratch: deps.scratch() },
+          scope.signal,
+        )
       : store.hasPartialState()
         ? inSnapshot(store, (snapshot) => checkSyncedState(snapshot, copy, deps))
         : reading(kv, (tx) => checkState(tx, deps))
-    report(verdict, (performance.now() - startedMs) / 1_000)
+    report(result, (performance.now() - startedMs) / 1_000)
   },
 })
 
 /** Checks a store whose base layer is a snapshot. @throws Fault snapshot/* */
-async function checkOnChunks(
+async function checkSnapshotBacked(
   store: Store,
   deps: Omit<StateDeps, 'copy' | 'step'>,
   signal: AbortSignal,
 ): Promise<CheckResult> {
-  const step = createSteps(signal)
+  const step = createProgressCallback(signal)
   const { number, stateRoot } = inSnapshot(store, (view) => view.header(view.heads.head.number)) as Header
   const state = await readState(number, (read) => inSnapshot(store, read), {
     ...deps,
@@ -97,16 +103,16 @@ async function checkOnChunks(
   return { kind: 'equal', block: number, root: stateRoot, ...counts }
 }
 
-function report(verdict: CheckResult, seconds: number): void {
-  if (verdict.kind === 'differs') {
-    const { what, expected, computed } = verdict
+function report(result: CheckResult, seconds: number): void {
+  if (result.kind === 'differs') {
+    const { what, expected, computed } = result
     throw new Fault(
       'check/mismatch',
       `store is inconsistent: ${what} is ${expected}, but the flat state yields ${computed}; delete the data directory to resync`,
       { what, expected, computed },
     )
   }
-  const { block, root, accounts, slots } = verdict
+  const { block, root, accounts, slots } = result
   process.stdout.write(
     `block ${block}: ${accounts} accounts and ${slots} slots match the header's state root ${toHex(root)} (${seconds.toFixed(1)} s)\n`,
   )

@@ -21,7 +21,7 @@ import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#s
 const CHUNK_BYTES = 65_536
 const CHUNKS_MAX = 64
 
-export interface ColdState {
+export interface MissingStateFetcher {
   /** Creates a port on which one thread reports missing keys. That thread must close it. */
   connect(): MessagePort
   /** Creates the state supplier for one trace, which waits for the state that it is missing. */
@@ -33,21 +33,21 @@ export interface ColdState {
  *
  * @returns undefined without `--masters`. Gateways then forward every such call to a master.
  */
-export function startColdState(
+export function startMissingStateFetcher(
   replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters'>,
   { clock, log, meter, random, scope, secret, transport }: Runtime,
-  mastersNow = (): readonly string[] => replica.masters,
-): ColdState | undefined {
+  currentMasters = (): readonly string[] => replica.masters,
+): MissingStateFetcher | undefined {
   if (replica.masters.length === 0) return undefined
   // Not durable: after a machine crash the store starts empty, and calls refill it.
   const kv = openRefillable({ path: basePath(replica), mode: 'writer', durable: false })
   scope.defer(() => kv.close())
-  const ask = createMasterClient(
+  const request = createMasterClient(
     {
       name: replica.id,
       secret,
       get masters() {
-        return mastersNow()
+        return currentMasters()
       },
     },
     {
@@ -63,12 +63,12 @@ export function startColdState(
     'drover_replica_state_keys_fetched_total',
     'State keys fetched on demand: accounts and storage slots that predate the feed.',
   )
-  const fetcher = createStateFetcher({ base: openBaseStore(kv), request: ask, log, kept })
+  const fetcher = createStateFetcher({ base: openBaseStore(kv), request, log, kept })
   return {
-    supply: createStateSupplierFactory({ request: ask, fetcher, clock }),
+    supply: createStateSupplierFactory({ request, fetcher, clock }),
     connect() {
       const { port1, port2 } = new MessageChannel()
-      port1.on('message', (cold: MissingKeys) => fetcher.enqueue(cold))
+      port1.on('message', (keys: MissingKeys) => fetcher.enqueue(keys))
       port1.unref()
       return port2
     },
@@ -76,7 +76,7 @@ export function startColdState(
 }
 
 /** Opens the base store read-only for a worker thread. The main thread must have opened it first. */
-export function openBaseReads(
+export function openBaseReader(
   replica: Pick<ReplicaOptions, 'dataPath'>,
   defer: (close: () => Promise<void>) => void,
 ): ReadonlyBaseStore {

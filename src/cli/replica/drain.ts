@@ -1,5 +1,5 @@
 /** `drover drain`: stops a running replica, or restarts its RPC threads, without failing any request. */
-import { sendOrder } from './replica-orders.ts'
+import { sendAdminCommand } from './replica-orders.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 
@@ -25,7 +25,7 @@ export const drainCommand = defineCommand({
   examples: ['drover drain --datadir ./r1'],
   options,
   async run({ values }) {
-    await sendOrder(values.dataPath, values.threadsOnly ? 'renew' : 'drain')
+    await sendAdminCommand(values.dataPath, values.threadsOnly ? 'renew' : 'drain')
     process.stdout.write(values.threadsOnly ? 'RPC threads restarted\n' : 'replica stopped\n')
   },
 })

@@ -1,7 +1,7 @@
 /** `drover export`: writes a store's blocks to an RLP chain file, in the format of `geth export`. */
 import { basename, dirname, join } from 'node:path'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { Fault } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -15,7 +15,7 @@ import type { Store } from '#store/store.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 
 /** Number of blocks that are read from one store snapshot and written together. */
-const BLOCKS_AT_ONCE = 64
+const BATCH_BLOCKS = 64
 
 const options = {
   dataPath: {
@@ -36,8 +36,8 @@ export const exportCommand = defineCommand({
   examples: ['drover export chain.rlp --datadir ./r1'],
   options,
   async run({ values, operands }) {
-    const [path, ...more] = operands
-    if (path === undefined || more.length > 0)
+    const [path, ...extra] = operands
+    if (path === undefined || extra.length > 0)
       throw new Fault(
         'options/missing',
         'expected exactly one output file, as in: drover export chain.rlp --datadir ./r1',
@@ -52,23 +52,23 @@ export const exportCommand = defineCommand({
           'store/part',
           'cannot export blocks: a replica with --serve state stores no transactions; use another store',
         )
-      const { first, head } = reach(store)
+      const { first, head } = blockRange(store)
       const to = Math.min(values.to ?? head, head)
-      const whole = await lastIn(file, store)
-      await file.truncate(whole.end)
+      const resume = await findResumePoint(file, store)
+      await file.truncate(resume.end)
       const progress = startProgress(process.stderr)
       const startedMs = performance.now()
-      const from = whole.number === undefined ? first + 1 : whole.number + 1
-      let at = whole.end
+      const from = resume.number === undefined ? first + 1 : resume.number + 1
+      let offset = resume.end
       for (let number = from; number <= to; ) {
-        const blocks = read(store, number, Math.min(to, number + BLOCKS_AT_ONCE - 1))
-        await file.write(at, blocks)
-        at += blocks.reduce((sum, { length }) => sum + length, 0)
+        const blocks = readBlocks(store, number, Math.min(to, number + BATCH_BLOCKS - 1))
+        await file.write(offset, blocks)
+        offset += blocks.reduce((sum, { length }) => sum + length, 0)
         number += blocks.length
-        const [done, of] = [number - from, to - from + 1]
+        const [done, total] = [number - from, to - from + 1]
         progress.show(
           () =>
-            `${bar(done, of)}  block ${number - 1}  ${timeLeft(done, of, performance.now() - startedMs)} left`,
+            `${progressBar(done, total)}  block ${number - 1}  ${timeLeft(done, total, performance.now() - startedMs)} left`,
         )
       }
       await file.sync()
@@ -80,7 +80,7 @@ export const exportCommand = defineCommand({
   },
 })
 
-function reach(store: Store): { first: number; head: number } {
+function blockRange(store: Store): { first: number; head: number } {
   const snapshot = store.snapshot()
   try {
     return { first: snapshot.chainFrom, head: snapshot.heads.head.number }
@@ -89,7 +89,7 @@ function reach(store: Store): { first: number; head: number } {
   }
 }
 
-function read(store: Store, from: number, to: number): Uint8Array[] {
+function readBlocks(store: Store, from: number, to: number): Uint8Array[] {
   const snapshot = store.snapshot()
   try {
     const blocks: Uint8Array[] = []
@@ -115,7 +115,7 @@ function read(store: Store, from: number, to: number): Uint8Array[] {
  * Finds the last block that the file has in common with the store, and the offset at which it ends. The
  * export resumes there and overwrites the rest.
  */
-async function lastIn(
+async function findResumePoint(
   file: DiskFile,
   store: Store,
 ): Promise<{ readonly number: number | undefined; readonly end: number }> {

@@ -3,15 +3,15 @@
  * same state and return the same results.
  */
 import { join } from 'node:path'
-import { openChunkReads } from '#cli/snapshot/support/places.ts'
+import { openChunkReader } from '#cli/snapshot/support/places.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { openStore } from '#store/open-store.ts'
-import { openBaseReads } from './cold-state.ts'
-import { openCopyReads } from './state-copy.ts'
+import { openBaseReader } from './cold-state.ts'
+import { openSyncedStateReader } from './state-copy.ts'
 
 /**
  * Returns a function that opens the store. Call it once the applier has created the store, which is then
@@ -24,11 +24,11 @@ export function storeOpener(
   { hasBase }: { readonly hasBase: boolean },
   scope: Scope,
 ): () => ReturnType<typeof openStore> {
-  const [copy, chunks] = [openCopyReads(options, scope), openChunkReads(options, scope)]
+  const [copy, chunks] = [openSyncedStateReader(options, scope), openChunkReader(options, scope)]
   return () => {
     const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
     scope.defer(() => kv.close())
-    const base = hasBase ? openBaseReads(options, scope.defer) : undefined
+    const base = hasBase ? openBaseReader(options, scope.defer) : undefined
     return openStore(kv, { compress: createZstd(), copy, chunks, base })
   }
 }

@@ -28,9 +28,9 @@ const READER_BYTES_MIN = 24_000_000
  * collections and then need a full one. A large one costs about twice its size, because dead array buffers
  * are freed only when it is collected.
  */
-const YOUNG_MB = { least: 8, most: 48 }
+const YOUNG_MB = { min: 8, max: 48 }
 /** Total read-ahead bytes per MB of young generation. */
-const AHEAD_BYTES_A_YOUNG_MB = 5_000_000
+const READ_AHEAD_BYTES_PER_YOUNG_MB = 5_000_000
 /** Consecutive records that each thread reads in its turn: a few MB on a busy chain. */
 const RUN_RECORDS = 128
 
@@ -45,11 +45,11 @@ export function readerStarter(
 ): StartReader {
   let reason: string | undefined
   const ended = (error: unknown): void => void (reason = messageOf(error))
-  const startAll: StartReader = async (stretch, signal) => {
-    const readers = Math.min(READERS_MAX, Math.max(1, Math.floor(stretch.aheadBytesMax / READER_BYTES_MIN)))
+  const startAll: StartReader = async (range, signal) => {
+    const readers = Math.min(READERS_MAX, Math.max(1, Math.floor(range.aheadBytesMax / READER_BYTES_MIN)))
     const start = (index: number): Reader => {
       const share = { index, of: readers, runRecords: RUN_RECORDS }
-      return startOne({ options, chainId, stretch: { ...stretch, share } }, ended, signal)
+      return startOne({ options, chainId, range: { ...range, share } }, ended, signal)
     }
     return interleaveReaders(
       Array.from({ length: readers }, (_, index) => start(index)),
@@ -64,21 +64,21 @@ function startOne(
   ended: (error: unknown) => void,
   signal: AbortSignal,
 ): Reader {
-  const youngMb = Math.floor(data.stretch.aheadBytesMax / AHEAD_BYTES_A_YOUNG_MB)
+  const youngMb = Math.floor(data.range.aheadBytesMax / READ_AHEAD_BYTES_PER_YOUNG_MB)
   const { port1, port2 } = new MessageChannel()
   const thread = openThread({
     name: 'reader',
     entry: new URL('./workers/reader.ts', import.meta.url),
     data: { ...data, box: port2 } satisfies ReaderThreadData,
     transfer: [port2],
-    resourceLimits: { maxYoungGenerationSizeMb: Math.min(YOUNG_MB.most, Math.max(YOUNG_MB.least, youngMb)) },
+    resourceLimits: { maxYoungGenerationSizeMb: Math.min(YOUNG_MB.max, Math.max(YOUNG_MB.min, youngMb)) },
   })
-  void thread.ended.catch(ended)
+  void thread.stopped.catch(ended)
   const end = async (): Promise<void> => {
     port1.close()
     thread.kill()
-    await thread.gone
+    await thread.exited
   }
   // Batches that the thread sent before it exited have arrived by then, or else their records are read again.
-  return connectReader(createMailbox<ReaderAck, ReaderBatch>(port1), { ended: thread.gone, end }, signal)
+  return connectReader(createMailbox<ReaderAck, ReaderBatch>(port1), { ended: thread.exited, end }, signal)
 }

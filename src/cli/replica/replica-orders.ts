@@ -10,41 +10,41 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { lockHolderPid, lockFile } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
 
-export const REPLICA_ORDERS = ['drain', 'renew'] as const
+export const ADMIN_COMMANDS = ['drain', 'renew'] as const
 /** `drain`: stop accepting requests, finish the open ones, and exit. `renew`: restart the RPC threads. */
-export type ReplicaOrder = (typeof REPLICA_ORDERS)[number]
+export type AdminCommand = (typeof ADMIN_COMMANDS)[number]
 
 const SIGNAL = 'SIGUSR2'
 /** Longer than the slowest command takes: the drain notice, the drain itself and the shutdown. */
-const DONE_WITHIN_MS = 120_000
-const LOOK_EVERY_MS = 50
+const COMMAND_TIMEOUT_MS = 120_000
+const POLL_INTERVAL_MS = 50
 /** If a command fails, the replica overwrites the command file with this prefix and the error. */
 const FAILED = 'failed: '
 
 /** Executes incoming commands one at a time until the process exits. The data directory must exist. */
-export function takeOrders(
+export function listenForAdminCommands(
   dataPath: string,
-  carryOut: (order: ReplicaOrder) => Promise<void>,
+  execute: (command: AdminCommand) => Promise<void>,
   log: Logger,
 ): void {
-  const file = orderFile(dataPath)
+  const file = commandFile(dataPath)
   let last = Promise.resolve()
-  const take = async (): Promise<void> => {
-    const order = REPLICA_ORDERS.find((one) => one === readOrder(file))
-    if (order === undefined)
+  const handlePending = async (): Promise<void> => {
+    const command = ADMIN_COMMANDS.find((one) => one === readCommand(file))
+    if (command === undefined)
       return log.warn('ignoring signal: no admin command is pending', { signal: SIGNAL, file })
-    log.info('received admin command', { command: order })
+    log.info('received admin command', { command })
     try {
-      await carryOut(order)
+      await execute(command)
       rmSync(file, { force: true })
     } catch (error) {
-      log.error('admin command failed', { command: order, error: messageOf(error) })
+      log.error('admin command failed', { command, error: messageOf(error) })
       writeFileSync(file, FAILED + messageOf(error))
     }
   }
   rmSync(file, { force: true }) // discards a command that was meant for an earlier process
   // The handler is never removed, because the signal would otherwise terminate the process.
-  process.on(SIGNAL, () => void (last = last.then(take)))
+  process.on(SIGNAL, () => void (last = last.then(handlePending)))
   const release = lockFile(lockPath(dataPath))
   process.once('exit', release)
 }
@@ -54,7 +54,7 @@ export function takeOrders(
  *
  * @throws Fault drain/no-replica, drain/failed, drain/timeout
  */
-export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<void> {
+export async function sendAdminCommand(dataPath: string, command: AdminCommand): Promise<void> {
   const pid = lockHolderPid(lockPath(dataPath))
   if (pid === undefined)
     throw new Fault(
@@ -62,24 +62,30 @@ export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<
       `no replica is running on ${dataPath}: use the --datadir that the replica was started with`,
       { dataPath },
     )
-  const file = orderFile(dataPath)
+  const file = commandFile(dataPath)
   try {
-    writeFileSync(`${file}.new`, order)
+    writeFileSync(`${file}.new`, command)
     renameSync(`${file}.new`, file)
     process.kill(pid, SIGNAL)
   } catch (cause) {
     const message = `cannot signal the replica (pid ${pid}): ${messageOf(cause)}; run this command as the replica's user`
     throw new Fault('drain/failed', message, { pid }, { cause })
   }
-  for (const end = performance.now() + DONE_WITHIN_MS; performance.now() < end; await sleep(LOOK_EVERY_MS)) {
-    const isGone = lockHolderPid(lockPath(dataPath)) !== pid
-    const left = readOrder(file)
-    if (left?.startsWith(FAILED)) {
+  for (
+    const end = performance.now() + COMMAND_TIMEOUT_MS;
+    performance.now() < end;
+    await sleep(POLL_INTERVAL_MS)
+  ) {
+    const hasExited = lockHolderPid(lockPath(dataPath)) !== pid
+    const content = readCommand(file)
+    if (content?.startsWith(FAILED)) {
       rmSync(file, { force: true })
-      throw new Fault('drain/failed', `the replica reported an error: ${left.slice(FAILED.length)}`, { pid })
+      throw new Fault('drain/failed', `the replica reported an error: ${content.slice(FAILED.length)}`, {
+        pid,
+      })
     }
-    if (order === 'drain' ? isGone : left === undefined) return
-    if (isGone)
+    if (command === 'drain' ? hasExited : content === undefined) return
+    if (hasExited)
       throw new Fault(
         'drain/failed',
         `the replica (pid ${pid}) exited before completing the command; see its log`,
@@ -95,11 +101,11 @@ export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<
   )
 }
 
-function readOrder(file: string): string | undefined {
+function readCommand(file: string): string | undefined {
   return existsSync(file) ? readFileSync(file, 'utf8').trim() : undefined
 }
 
-function orderFile(dataPath: string): string {
+function commandFile(dataPath: string): string {
   return join(dataPath, 'replica.order')
 }
 

@@ -7,9 +7,9 @@
  */
 import { availableParallelism } from 'node:os'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
-import type { AnswererThreadData } from '#cli/replica/workers/rpc.ts'
+import type { RpcThreadData } from '#cli/replica/workers/rpc.ts'
 import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
-import type { ComputerThreadData } from '#cli/replica/workers/compute.ts'
+import type { ComputeThreadData } from '#cli/replica/workers/compute.ts'
 import { Fault } from '#lib/fault.ts'
 import type { PortClaim } from '#io/node/net/port-claim.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
@@ -24,24 +24,24 @@ import {
 } from '#replica/rpc/compute/compute-messages.ts'
 import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
 import { streamAddress } from '#link/codec/link.ts'
-import type { ColdState } from './cold-state.ts'
-import { wantsCopier } from './state-copy.ts'
-import { emptyTraceSpools } from './trace-spools.ts'
-import { countRestarts, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
-import { holdThread, openThread, type Thread, type ThreadPlan } from '#cli/shared/worker.ts'
+import type { MissingStateFetcher } from './cold-state.ts'
+import { isStateSyncEnabled } from './state-copy.ts'
+import { clearTraceSpools } from './trace-spools.ts'
+import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
+import { spawnThread, openThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
 import type { TraceSettings } from '#cli/shared/traces.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { usesSnapshots } from '#cli/snapshot/support/places.ts'
 
-const ANSWER_THREADS_MAX = 8
-const COMPUTER_HEAP_MB = 512
+const RPC_THREADS_MAX = 8
+const COMPUTE_HEAP_MB = 512
 /**
  * V8 would grow the young generation to 64 MB during large responses, and keep the buffers of dead objects
  * until it is full.
  */
-const COMPUTER_YOUNG_MB = 3
+const COMPUTE_YOUNG_MB = 3
 /** Enough for one page of state leaves. V8 would use four times as much. */
-const COPIER_YOUNG_MB = 48
+const STATE_SYNC_YOUNG_MB = 48
 
 export interface ReplicaThreadsOptions {
   readonly replica: ApplierThreadData['options'] & TraceSettings
@@ -49,14 +49,14 @@ export interface ReplicaThreadsOptions {
   readonly port: Pick<PortClaim, 'port' | 'canShare'>
   readonly memory: SharedArrayBuffer
   readonly sharedStatus: SharedArrayBuffer
-  readonly cold: ColdState | undefined
+  readonly missingState: MissingStateFetcher | undefined
 }
 
 export interface ReplicaThreads {
   /** Stops accepting requests, finishes the open ones, and stops all RPC threads. */
   drain(noticeMs: number): Promise<void>
   /** Restarts the RPC threads one at a time. @throws Fault replica/port-not-shared */
-  renew(): Promise<void>
+  restartRpcThreads(): Promise<void>
 }
 
 /** Starts all threads of a replica, and resolves once they are running. They stop with the scope. */
@@ -64,77 +64,77 @@ export async function startReplicaThreads(
   options: ReplicaThreadsOptions,
   { log, clock, meter, scope }: Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'>,
 ): Promise<ReplicaThreads> {
-  const deps = { clock, log, restarts: countRestarts(clock) }
+  const deps = { clock, log, restarts: createRestartCounter(clock) }
   // Compute threads are restarted indefinitely. They run callers' heavy calls, and a call that runs out of
   // memory must not bring down the process, however often it is repeated.
-  const patiently = { clock, log, restarts: countRestarts(clock, Number.POSITIVE_INFINITY) }
+  const computeDeps = { clock, log, restarts: createRestartCounter(clock, Number.POSITIVE_INFINITY) }
   const { replica, sharedStatus } = options
   const streams = options.port.canShare ? rpcThreads(replica) : 1
-  const queue = createComputeQueue(replica, { clock, log, meter, supply: options.cold?.supply })
-  emptyTraceSpools(replica)
+  const queue = createComputeQueue(replica, { clock, log, meter, supply: options.missingState?.supply })
+  clearTraceSpools(replica)
   const pool = createPool(scope)
 
   // All threads start in parallel, which cuts the startup time to a third. LMDB's writer must open the store
   // first (store/lmdb), so the other threads wait for its message.
   const data = { options: replica, sharedStatus, memory: options.memory }
-  const holdWriter = (plan: Omit<ThreadPlan, 'data'>, copierPort?: MessagePort): Thread => {
+  const spawnWriter = (spec: Omit<ThreadSpec, 'data'>, stateSyncPort?: MessagePort): Thread => {
     const meterPort = meter.connectThread()
-    return holdThread(scope, {
-      ...plan,
-      data: { ...data, meterPort, copier: copierPort } satisfies ApplierThreadData,
-      transfer: copierPort ? [meterPort, copierPort] : [meterPort],
+    return spawnThread(scope, {
+      ...spec,
+      data: { ...data, meterPort, stateSyncPort } satisfies ApplierThreadData,
+      transfer: stateSyncPort ? [meterPort, stateSyncPort] : [meterPort],
     })
   }
-  const takesState = wantsCopier(replica) || replica.found?.state !== undefined
-  const copier =
-    takesState || usesSnapshots(replica)
-      ? holdWriter({
+  const syncsState = isStateSyncEnabled(replica) || replica.found?.state !== undefined
+  const stateSyncThread =
+    syncsState || usesSnapshots(replica)
+      ? spawnWriter({
           name: 'state-sync',
           entry: threadFile('state-sync'),
-          resourceLimits: { maxYoungGenerationSizeMb: COPIER_YOUNG_MB },
+          resourceLimits: { maxYoungGenerationSizeMb: STATE_SYNC_YOUNG_MB },
         })
       : undefined
-  const applier = holdWriter(
+  const applier = spawnWriter(
     { name: 'applier', entry: threadFile('applier') },
-    copier && takesState ? portTo(copier) : undefined,
+    stateSyncThread && syncsState ? portTo(stateSyncThread) : undefined,
   )
-  await copier?.started // it is the writer of the synced state, and must open it first
+  await stateSyncThread?.started // it is the writer of the synced state, and must open it first
 
-  const beginComputer = (): Promise<Thread> =>
-    pool.begin(() => computerPlan(options, queue, meter.connectThread()))
-  const begin = (slot: number, isFree: boolean): Promise<Thread> =>
-    pool.begin(() => {
+  const startComputeThread = (): Promise<Thread> =>
+    pool.start(() => computeThreadSpec(options, queue, meter.connectThread()))
+  const startRpcThread = (slot: number, isFree: boolean): Promise<Thread> =>
+    pool.start(() => {
       const link = { address: streamAddress(replica.link, slot), streams, isFree }
-      return answererPlan({
+      return rpcThreadSpec({
         options,
         queue,
         meterPort: meter.connectThread(),
         link,
         applier: portTo(applier),
-        copier: copier && portTo(copier),
+        stateSyncPort: stateSyncThread && portTo(stateSyncThread),
       })
     })
-  const answering = Array.from({ length: streams }, (_, slot) =>
-    openThreadSlot(`rpc ${slot}`, () => begin(slot, true), deps, scope),
+  const rpcSlots = Array.from({ length: streams }, (_, slot) =>
+    openThreadSlot(`rpc ${slot}`, () => startRpcThread(slot, true), deps, scope),
   )
-  const computing = Array.from({ length: replica.computeThreads }, (_, i) =>
-    openThreadSlot(`compute ${i}`, beginComputer, patiently, scope),
+  const computeSlots = Array.from({ length: replica.computeThreads }, (_, i) =>
+    openThreadSlot(`compute ${i}`, startComputeThread, computeDeps, scope),
   )
-  const [slots] = await Promise.all([Promise.all(answering), applier.started, ...computing])
+  const [slots] = await Promise.all([Promise.all(rpcSlots), applier.started, ...computeSlots])
   return {
     async drain(noticeMs) {
-      for (const slot of slots) slot.leave()
-      for (const slot of slots) slot.thread().order({ kind: 'drain', noticeMs })
-      await Promise.all(slots.map((slot) => slot.thread().gone))
+      for (const slot of slots) slot.detach()
+      for (const slot of slots) slot.thread().send({ kind: 'drain', noticeMs })
+      await Promise.all(slots.map((slot) => slot.thread().exited))
     },
-    async renew() {
+    async restartRpcThreads() {
       if (!options.port.canShare)
         throw new Fault(
           'replica/port-not-shared',
           'cannot restart RPC threads: this platform cannot share a port between threads; restart the process instead',
         )
       for (const [index, slot] of slots.entries()) {
-        await renewOne(slot, () => begin(index, false))
+        await replaceRpcThread(slot, () => startRpcThread(index, false))
         log.info('restarted RPC thread', { slot: index })
       }
     },
@@ -144,26 +144,26 @@ export async function startReplicaThreads(
 /** Creates a channel to `thread`, and returns the end for a new thread that will send it requests. */
 function portTo(thread: Thread): MessagePort {
   const { port1, port2 } = new MessageChannel()
-  thread.order({ kind: 'addRpcThread', port: port1 }, [port1])
+  thread.send({ kind: 'addRpcThread', port: port1 }, [port1])
   return port2
 }
 
 /** Replaces one RPC thread. The new thread starts serving before the old one drains. */
-async function renewOne(slot: ThreadSlot, begin: () => Promise<Thread>): Promise<void> {
+async function replaceRpcThread(slot: ThreadSlot, startNext: () => Promise<Thread>): Promise<void> {
   const old = slot.thread()
-  const young = await begin()
-  slot.put(young)
-  old.order({ kind: 'drain', noticeMs: 0 })
-  await Promise.race([old.heard('linkReleased'), old.gone])
-  young.order({ kind: 'openLink' })
-  await old.gone
+  const next = await startNext()
+  slot.replace(next)
+  old.send({ kind: 'drain', noticeMs: 0 })
+  await Promise.race([old.waitFor('linkReleased'), old.exited])
+  next.send({ kind: 'openLink' })
+  await old.exited
 }
 
-interface Planned extends ThreadPlan {
+interface PooledThreadSpec extends ThreadSpec {
   /** Called when the thread has started. */
-  readonly started?: (thread: Thread) => void
+  readonly onStart?: (thread: Thread) => void
   /** Called when the thread has exited. */
-  readonly gone: () => void
+  readonly onExit: () => void
 }
 
 /** Tracks the running threads and stops them with the scope. */
@@ -171,43 +171,43 @@ function createPool(scope: Scope) {
   const alive = new Set<Thread>()
   scope.defer(async () => {
     for (const thread of alive) thread.stop()
-    await Promise.all([...alive].map(({ gone }) => gone))
+    await Promise.all([...alive].map(({ exited }) => exited))
   })
   return {
-    async begin(plan: () => Planned): Promise<Thread> {
+    async start(createSpec: () => PooledThreadSpec): Promise<Thread> {
       scope.signal.throwIfAborted() // a scope that is already closing would not stop a new thread
-      const planned = plan()
-      const thread = openThread(planned)
+      const spec = createSpec()
+      const thread = openThread(spec)
       alive.add(thread)
-      void thread.gone.then(() => {
+      void thread.exited.then(() => {
         alive.delete(thread)
-        planned.gone()
+        spec.onExit()
       })
       await thread.started
-      planned.started?.(thread)
+      spec.onStart?.(thread)
       return thread
     },
   }
 }
 
-function answererPlan({
+function rpcThreadSpec({
   options,
   queue,
   meterPort,
   link,
   applier,
-  copier,
+  stateSyncPort,
 }: {
   readonly options: ReplicaThreadsOptions
   readonly queue: ComputeQueue
   readonly meterPort: MessagePort
-  readonly link: AnswererThreadData['link']
+  readonly link: RpcThreadData['link']
   readonly applier: MessagePort
-  readonly copier: MessagePort | undefined
-}): Planned {
+  readonly stateSyncPort: MessagePort | undefined
+}): PooledThreadSpec {
   const { replica, clientVersion, sharedStatus, memory, port } = options
   const heavy = replica.computeThreads > 0 ? new MessageChannel() : undefined
-  const cold = options.cold?.connect()
+  const missingKeysPort = options.missingState?.connect()
   const remove = heavy && queue.addRpcThread(createMailbox<ComputeReply, ComputeRequest>(heavy.port1))
   const data = {
     options: { ...replica, port: port.port },
@@ -218,30 +218,32 @@ function answererPlan({
     applier,
     link,
     compute: heavy?.port2,
-    cold,
-    copier,
+    missingKeysPort,
+    stateSyncPort,
     sharesPort: port.canShare,
-  } satisfies AnswererThreadData
+  } satisfies RpcThreadData
   return {
     name: `rpc at ${link.address}`,
     entry: threadFile('rpc'),
     data,
-    transfer: [meterPort, applier, copier, heavy?.port2, cold].filter((one) => one !== undefined),
-    gone() {
+    transfer: [meterPort, applier, stateSyncPort, heavy?.port2, missingKeysPort].filter(
+      (one) => one !== undefined,
+    ),
+    onExit() {
       remove?.()
       heavy?.port1.close()
     },
   }
 }
 
-function computerPlan(
-  { replica, clientVersion, sharedStatus, cold: state }: ReplicaThreadsOptions,
+function computeThreadSpec(
+  { replica, clientVersion, sharedStatus, missingState: state }: ReplicaThreadsOptions,
   queue: ComputeQueue,
   meterPort: MessagePort,
-): Planned {
+): PooledThreadSpec {
   const { port1, port2 } = new MessageChannel()
   const cancelled = new SharedArrayBuffer(CANCELLED_BYTES)
-  const cold = state?.connect()
+  const missingKeysPort = state?.connect()
   let remove: (() => void) | undefined
   return {
     name: 'compute',
@@ -253,15 +255,15 @@ function computerPlan(
       meterPort,
       cancelled,
       queue: port2,
-      cold,
-    } satisfies ComputerThreadData,
-    transfer: [meterPort, port2, ...(cold ? [cold] : [])],
-    resourceLimits: { maxOldGenerationSizeMb: COMPUTER_HEAP_MB, maxYoungGenerationSizeMb: COMPUTER_YOUNG_MB },
-    started(thread) {
+      missingKeysPort,
+    } satisfies ComputeThreadData,
+    transfer: [meterPort, port2, ...(missingKeysPort ? [missingKeysPort] : [])],
+    resourceLimits: { maxOldGenerationSizeMb: COMPUTE_HEAP_MB, maxYoungGenerationSizeMb: COMPUTE_YOUNG_MB },
+    onStart(thread) {
       const box = createMailbox<ComputeJob, ComputeJobResult>(port1)
       remove = queue.addWorker({ box, cancelled: createCancelFlag(cancelled), kill: () => thread.kill() })
     },
-    gone() {
+    onExit() {
       remove?.()
       port1.close()
     },
@@ -272,7 +274,7 @@ type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'rpcThreads' | 'compu
 
 function rpcThreads(replica: ThreadCounts): number {
   if (replica.rpcThreads > 0) return replica.rpcThreads
-  return Math.max(1, Math.min(ANSWER_THREADS_MAX, Math.floor(availableParallelism() / 2)))
+  return Math.max(1, Math.min(RPC_THREADS_MAX, Math.floor(availableParallelism() / 2)))
 }
 
 function threadFile(name: string): URL {

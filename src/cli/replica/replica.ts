@@ -2,19 +2,19 @@
  * `drover replica`: validates the options and starts a replica process, in which an applier thread follows
  * the feed and RPC threads serve JSON-RPC.
  */
-import { configIn } from '#cli/shared/genesis-path.ts'
-import { chainIn, feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
+import { readChainConfig } from '#cli/shared/genesis-path.ts'
+import { resolveChainId, feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { ownRelease } from '#cli/shared/release.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { checkLinkAddress } from '#cli/shared/members.ts'
-import { joinerFor } from '#cli/gossip/join.ts'
+import { prepareJoin } from '#cli/gossip/join.ts'
 import { joinAsReplica } from '#cli/gossip/replica.ts'
-import { type ReplicaOrder, takeOrders } from './replica-orders.ts'
-import { startColdState } from './cold-state.ts'
+import { type AdminCommand, listenForAdminCommands } from './replica-orders.ts'
+import { startMissingStateFetcher } from './cold-state.ts'
 import { startReplicaThreads } from './replica-threads.ts'
-import { wantsCopier } from './state-copy.ts'
+import { isStateSyncEnabled } from './state-copy.ts'
 import { traceOptions } from '#cli/shared/traces.ts'
 import { checkLinkIsFree, requireSecretUnlessLocal } from '#net/listen.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
@@ -32,13 +32,13 @@ import { traceLimits } from '#telemetry/tracing/tracer.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { parseBackfillBlocks, type BackfillOptions, backfillOptions } from '#replica/sync/backfill/options.ts'
-import { type ReplicaOptions, replicaOptions, servingOf } from '#replica/rpc/options.ts'
+import { type ReplicaOptions, replicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import { type StateSyncOptions, stateSyncOptions } from '#replica/state-sync/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from '#cli/shared/command.ts'
-import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/snapshot/support/places.ts'
+import { lockLocalChunks, locationKind, usesSnapshots } from '#cli/snapshot/support/places.ts'
 import { baseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 
@@ -98,17 +98,17 @@ export const replicaCommand = defineCommand({
     ...traceLimits,
   },
   async run({ values }) {
-    checkPart(values)
+    checkServeMode(values)
     const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
     const runtime = createRuntime(values.id, values)
     const { log, scope } = runtime
-    const join = joinerFor(values, runtime)
-    const whole = join === undefined ? checked(values) : undefined
-    if (whole === undefined) configIn(values)
+    const join = prepareJoin(values, runtime)
+    const validated = join === undefined ? validateOptions(values) : undefined
+    if (validated === undefined) readChainConfig(values)
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const address of values.masters) checkLinkAddress(address, '--masters')
-    for (const place of values.snapshots)
-      if (place !== GOSSIP_LOCATION || join === undefined) kindOfPlace(place)
+    for (const location of values.snapshots)
+      if (location !== GOSSIP_LOCATION || join === undefined) locationKind(location)
     requireSecretUnlessLocal(values.link, runtime.secret, 'link')
     const start = async () => {
       const claim = await claimPort(values.host, values.port)
@@ -119,53 +119,60 @@ export const replicaCommand = defineCommand({
           port: claim.port,
         })
       const joined = join && (await joinAsReplica(values, { join, sharedStatus }, runtime))
-      const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
+      const replica = {
+        ...(validated ?? validateOptions({ ...values, ...joined?.options })),
+        found: joined?.found(),
+      }
       if (
         replica.snapshots.length > 0 ||
         replica.found?.snapshots ||
         replica.basePath ||
         usesSnapshots(replica)
       )
-        claimOwnChunks(replica, scope)
+        lockLocalChunks(replica, scope)
       const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
       const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
       shareMemory(processMemory, memory)
-      const reading = setInterval(() => shareMemory(processMemory, memory), MEMORY_POLL_INTERVAL_MS)
-      scope.defer(() => clearInterval(reading))
+      const memoryTimer = setInterval(() => shareMemory(processMemory, memory), MEMORY_POLL_INTERVAL_MS)
+      scope.defer(() => clearInterval(memoryTimer))
       const threads = await startReplicaThreads(
         {
           ...{ replica, clientVersion: `drover/v${ownRelease()}`, port: claim },
           ...{
             memory,
             sharedStatus,
-            cold: startColdState(replica, runtime, joined && (() => joined.found().masters)),
+            missingState: startMissingStateFetcher(
+              replica,
+              runtime,
+              joined && (() => joined.found().masters),
+            ),
           },
         },
         runtime,
       )
       collectLessOften(processMemory) // only after the threads have loaded, because a V8 flag invalidates the compile cache
       void lowerPriority(V8_HELPERS, HELPERS_NICE)
-      const carryOut = async (order: ReplicaOrder): Promise<void> => {
-        if (order === 'renew') return threads.renew()
+      const execute = async (command: AdminCommand): Promise<void> => {
+        if (command === 'renew') return threads.restartRpcThreads()
         await threads.drain(values.drainNoticeMs)
         void scope.close().catch(() => {}) // the caller that awaits the service gets the error
       }
-      takeOrders(values.dataPath, carryOut, log)
-      return { link: values.link, overlay: joined?.overlay }
+      listenForAdminCommands(values.dataPath, execute, log)
+      return { link: values.link, overlay: joined?.gossipAddress }
     }
     await runService(runtime, start, { stopMs: STOP_MS })
   },
 })
 
 /** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
-function checkPart(values: ReplicaOptions & StateSyncOptions & BackfillOptions): void {
-  const { holds } = servingOf(values)
-  const given = {
+function checkServeMode(values: ReplicaOptions & StateSyncOptions & BackfillOptions): void {
+  const { holds } = parseServeOption(values)
+  const conflicts = {
     all: {},
     state: { 'block-history': parseBackfillBlocks(values) > 0 },
     index: { trie: values.trie, 'state-sync': values.stateSync, 'state-from': values.stateFrom.length > 0 },
   }[holds]
-  const [flag] = Object.entries(given).find(([, isGiven]) => isGiven) ?? []
+  const [flag] = Object.entries(conflicts).find(([, isSet]) => isSet) ?? []
   if (flag !== undefined)
     throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)
 }
@@ -176,7 +183,7 @@ function checkPart(values: ReplicaOptions & StateSyncOptions & BackfillOptions):
  *
  * @throws Fault options/*
  */
-function checked<V extends ReplicaOptions & StateSyncOptions & BackfillOptions & FeedSettings>(
+function validateOptions<V extends ReplicaOptions & StateSyncOptions & BackfillOptions & FeedSettings>(
   values: V,
 ): V & { readonly feed: string } {
   const { feed } = values
@@ -185,9 +192,9 @@ function checked<V extends ReplicaOptions & StateSyncOptions & BackfillOptions &
       'options/missing',
       '--feed is required: set it with --feed ADDRESS, DROVER_FEED or the config file, or find it with --join',
     )
-  const chainId = configIn(values)?.chainId ?? chainIn({ ...values, feed })
+  const chainId = readChainConfig(values)?.chainId ?? resolveChainId({ ...values, feed })
   feedOpener(feed, values, { chainId, mayCreate: false, role: 'replica' })
-  wantsCopier(values)
+  isStateSyncEnabled(values)
   if (parseBackfillBlocks(values) > 0 && values.masters.length === 0)
     throw new Fault(
       'options/invalid',

@@ -11,9 +11,9 @@ import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#replica/state-sync/snap/enode.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 
-type Place = Pick<ReplicaOptions, 'dataPath'>
+type DataDirOptions = Pick<ReplicaOptions, 'dataPath'>
 
-export function copyPath({ dataPath }: Place): string {
+export function syncedStatePath({ dataPath }: DataDirOptions): string {
   return join(dataPath, 'synced-state')
 }
 
@@ -22,7 +22,7 @@ export function copyPath({ dataPath }: Place): string {
  *
  * @throws Fault options/invalid, peer/address
  */
-export function wantsCopier({
+export function isStateSyncEnabled({
   stateSync,
   stateSyncEnode,
   stateFrom,
@@ -45,8 +45,12 @@ export function wantsCopier({
  *
  * @throws Fault state-sync/format, and the faults of `openLmdb`
  */
-export function openCopy(place: Place, mode: 'writer' | 'reader', scope: Pick<Scope, 'defer'>): KeyValue {
-  const kv = openLmdb({ path: copyPath(place), mode, durable: true, cacheBytes: 0 })
+export function openSyncedState(
+  options: DataDirOptions,
+  mode: 'writer' | 'reader',
+  scope: Pick<Scope, 'defer'>,
+): KeyValue {
+  const kv = openLmdb({ path: syncedStatePath(options), mode, durable: true, cacheBytes: 0 })
   scope.defer(() => kv.close())
   reading(kv, readSyncMarker)
   return kv
@@ -58,6 +62,11 @@ export function openCopy(place: Place, mode: 'writer' | 'reader', scope: Pick<Sc
  *
  * @returns undefined if the database does not exist
  */
-export function openCopyReads(place: Place, scope: Pick<Scope, 'defer'>): KeyValue | undefined {
-  return existsSync(dataFile(copyPath(place))) ? openCopy(place, 'reader', scope) : undefined
+export function openSyncedStateReader(
+  options: DataDirOptions,
+  scope: Pick<Scope, 'defer'>,
+): KeyValue | undefined {
+  return existsSync(dataFile(syncedStatePath(options)))
+    ? openSyncedState(options, 'reader', scope)
+    : undefined
 }

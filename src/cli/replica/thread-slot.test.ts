@@ -5,7 +5,7 @@ import { silent } from '#io/logger.ts'
 import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { countRestarts, openThreadSlot } from './thread-slot.ts'
+import { createRestartCounter, openThreadSlot } from './thread-slot.ts'
 import type { Thread } from '#cli/shared/worker.ts'
 
 const FIRST_PAUSE_MS = 50
@@ -14,14 +14,14 @@ const MAX = replicaRpcLimits.threadRestartsMax.value
 /** Creates a fake thread that exits when the test makes it. */
 function thread() {
   const ended = Promise.withResolvers<void>()
-  const gone = Promise.withResolvers<void>()
+  const exited = Promise.withResolvers<void>()
   ended.promise.catch(() => {})
   const one: Thread = {
     started: Promise.resolve(),
-    ended: ended.promise,
-    gone: gone.promise,
-    heard: () => Promise.resolve(),
-    order: () => {},
+    stopped: ended.promise,
+    exited: exited.promise,
+    waitFor: () => Promise.resolve(),
+    send: () => {},
     stop: () => {},
     kill: () => {},
   }
@@ -29,28 +29,28 @@ function thread() {
     one,
     fail(why: string, code = 'thread/failed') {
       ended.reject(new Fault(code, why))
-      gone.resolve()
+      exited.resolve()
     },
     end() {
       ended.resolve()
-      gone.resolve()
+      exited.resolve()
     },
   }
 }
 
-async function world() {
+async function setup() {
   const clock = createVirtualClock()
   const scope = openScope('test')
   const threads: ReturnType<typeof thread>[] = []
-  let beginFails = 0
-  const begin = async (): Promise<Thread> => {
-    if (beginFails-- > 0) throw new Fault('thread/failed', 'it does not start')
+  let startFailures = 0
+  const start = async (): Promise<Thread> => {
+    if (startFailures-- > 0) throw new Fault('thread/failed', 'it does not start')
     const next = thread()
     threads.push(next)
     return next.one
   }
-  const restarts = countRestarts(clock)
-  const slot = await openThreadSlot('rpc', begin, { clock, log: silent, restarts }, scope)
+  const restarts = createRestartCounter(clock)
+  const slot = await openThreadSlot('rpc', start, { clock, log: silent, restarts }, scope)
   const last = () => threads.at(-1) as ReturnType<typeof thread>
   return {
     ...{ clock, scope, slot, threads, last },
@@ -59,12 +59,12 @@ async function world() {
       for (const { end } of threads) end()
       return scope.close()
     },
-    failBeginnings: (times: number) => void (beginFails = times),
+    failStarts: (times: number) => void (startFailures = times),
   }
 }
 
 test('a thread slot restarts a failed thread with exponential backoff', async () => {
-  const { clock, close, slot, threads, last } = await world()
+  const { clock, close, slot, threads, last } = await setup()
   for (let pauseMs = FIRST_PAUSE_MS, times = 1; times <= MAX; times++, pauseMs *= 2) {
     last().fail('out of memory')
     await clock.advance(pauseMs - 1)
@@ -77,7 +77,7 @@ test('a thread slot restarts a failed thread with exponential backoff', async ()
 })
 
 test('a thread slot fails its scope after too many failures within a minute, ignoring older ones', async () => {
-  const { clock, close, scope, last } = await world()
+  const { clock, close, scope, last } = await setup()
   for (let times = 0; times < MAX; times++) {
     last().fail('early')
     await clock.advance(5_000)
@@ -95,7 +95,7 @@ test('a thread slot fails its scope after too many failures within a minute, ign
 })
 
 test('a thread slot fails its scope immediately on an error that a restart would repeat', async () => {
-  const { clock, close, scope, threads, last } = await world()
+  const { clock, close, scope, threads, last } = await setup()
   last().fail('127.0.0.1:8556 is taken', 'net/port-in-use')
   await clock.advance(10_000)
   assert.equal(threads.length, 1)
@@ -104,8 +104,8 @@ test('a thread slot fails its scope immediately on an error that a restart would
 })
 
 test('a thread slot retries a failed start and counts it as a failure', async () => {
-  const { clock, close, slot, last, threads, failBeginnings } = await world()
-  failBeginnings(2)
+  const { clock, close, slot, last, threads, failStarts } = await setup()
+  failStarts(2)
   last().fail('once')
   await clock.advance(FIRST_PAUSE_MS * (1 + 2 + 4))
   assert.equal(threads.length, 2)
@@ -114,35 +114,35 @@ test('a thread slot retries a failed start and counts it as a failure', async ()
 })
 
 test('a thread slot does not restart a thread that was stopped or already replaced', async () => {
-  const { clock, close, slot, threads, last } = await world()
-  const young = thread()
-  slot.put(young.one)
+  const { clock, close, slot, threads, last } = await setup()
+  const next = thread()
+  slot.replace(next.one)
   last().fail('while it drained')
   await clock.advance(1_000)
   assert.equal(threads.length, 1)
-  assert.equal(slot.thread(), young.one)
-  slot.leave()
-  young.end()
+  assert.equal(slot.thread(), next.one)
+  slot.detach()
+  next.end()
   await clock.advance(1_000)
   assert.equal(threads.length, 1)
   await close()
 })
 
 test('a thread slot restarts a replacement thread that fails', async () => {
-  const { clock, close, slot, threads, last } = await world()
-  const young = thread()
-  slot.put(young.one)
+  const { clock, close, slot, threads, last } = await setup()
+  const next = thread()
+  slot.replace(next.one)
   last().end()
   await clock.advance(0)
-  young.fail('later')
+  next.fail('later')
   await clock.advance(FIRST_PAUSE_MS)
   assert.equal(threads.length, 2)
   assert.equal(slot.thread(), last().one)
   await close()
 })
 
-test('countRestarts without a limit allows any number of restarts and caps the delay', () => {
-  const restarts = countRestarts(createVirtualClock(), Number.POSITIVE_INFINITY)
+test('createRestartCounter without a limit allows any number of restarts and caps the delay', () => {
+  const restarts = createRestartCounter(createVirtualClock(), Number.POSITIVE_INFINITY)
   const pauses = Array.from({ length: 3 * MAX }, () => restarts.next('out of memory'))
   assert.equal(pauses[0], FIRST_PAUSE_MS)
   assert.equal(pauses.at(-1), FIRST_PAUSE_MS * 2 ** MAX)

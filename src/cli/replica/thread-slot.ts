@@ -13,23 +13,23 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { Thread } from '#cli/shared/worker.ts'
 
 /** Fault code of a thread that crashed: a bug, a WebAssembly trap, or out of memory. */
-const LOST = 'thread/failed'
+const CRASH_CODE = 'thread/failed'
 const RESTARTS_MAX = replicaRpcLimits.threadRestartsMax.value
-const RESTARTS_WITHIN_MS = 60_000
-const PAUSE_MS_FIRST = 50
+const RESTART_WINDOW_MS = 60_000
+const FIRST_BACKOFF_MS = 50
 
 export interface ThreadSlot {
   thread(): Thread
   /** Puts a new thread into the slot. The caller must stop the old one. */
-  put(thread: Thread): void
+  replace(thread: Thread): void
   /** Stops supervising, so that the thread is not restarted when it exits. */
-  leave(): void
+  detach(): void
 }
 
 export interface ThreadSlotDeps {
   readonly clock: Clock
   readonly log: Logger
-  readonly restarts: Restarts
+  readonly restarts: RestartCounter
 }
 
 /**
@@ -39,21 +39,21 @@ export interface ThreadSlotDeps {
  */
 export async function openThreadSlot(
   name: string,
-  begin: () => Promise<Thread>,
+  start: () => Promise<Thread>,
   { clock, log, restarts }: ThreadSlotDeps,
   scope: Scope,
 ): Promise<ThreadSlot> {
-  let current = await begin()
-  let left = false
+  let current = await start()
+  let isDetached = false
 
   const replaceFailed = async (cause: unknown): Promise<void> => {
     for (let reason = cause; ; ) {
-      if ((faultCode(reason) ?? LOST) !== LOST) throw reason
+      if ((faultCode(reason) ?? CRASH_CODE) !== CRASH_CODE) throw reason
       const pauseMs = restarts.next(reason)
       log.error('thread failed: restarting it', { thread: name, reason: messageOf(reason), pauseMs })
       await clock.sleep(pauseMs, scope.signal)
       try {
-        current = await begin()
+        current = await start()
         return
       } catch (error) {
         reason = error
@@ -61,26 +61,26 @@ export async function openThreadSlot(
     }
   }
   scope.spawn(name, async (signal) => {
-    while (!left && !signal.aborted) {
+    while (!isDetached && !signal.aborted) {
       const thread = current
       try {
-        await thread.ended
+        await thread.stopped
       } catch (error) {
-        await thread.gone
+        await thread.exited
         // A thread that `replace` has already swapped out needs no restart.
-        if (!left && !signal.aborted && current === thread) await replaceFailed(error)
+        if (!isDetached && !signal.aborted && current === thread) await replaceFailed(error)
       }
       if (current === thread) return // it was stopped on purpose and has no successor
     }
   })
   return {
     thread: () => current,
-    put: (thread) => void (current = thread),
-    leave: () => void (left = true),
+    replace: (thread) => void (current = thread),
+    detach: () => void (isDetached = true),
   }
 }
 
-export interface Restarts {
+export interface RestartCounter {
   /** Counts a failure and returns the delay before the next start. @throws Fault thread/failed */
   next(cause: unknown): number
 }
@@ -90,14 +90,14 @@ export interface Restarts {
  *
  * @param max the number of failures tolerated within a minute
  */
-export function countRestarts(clock: Clock, max: number = RESTARTS_MAX): Restarts {
+export function createRestartCounter(clock: Clock, max: number = RESTARTS_MAX): RestartCounter {
   const times: number[] = []
   return {
     next(cause) {
       const nowMs = clock.nowMs()
-      while (times.length > 0 && nowMs - (times[0] as number) > RESTARTS_WITHIN_MS) times.shift()
+      while (times.length > 0 && nowMs - (times[0] as number) > RESTART_WINDOW_MS) times.shift()
       times.push(nowMs)
-      if (times.length <= max) return PAUSE_MS_FIRST * 2 ** Math.min(times.length - 1, RESTARTS_MAX)
+      if (times.length <= max) return FIRST_BACKOFF_MS * 2 ** Math.min(times.length - 1, RESTARTS_MAX)
       throw new Fault(
         'thread/failed',
         `${times.length} threads failed within a minute; last error: ${messageOf(cause)}`,

@@ -9,11 +9,11 @@ import type { Spools } from '#io/storage/spools.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 
-const FOLDER = 'spool'
+const DIRECTORY = 'spool'
 
 /** Opens the spool directory with the replica's size and age limits. */
-export function traceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spools {
-  return createSpools(join(dataPath, FOLDER), {
+export function openTraceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spools {
+  return createSpools(join(dataPath, DIRECTORY), {
     bytesMax: replicaRpcLimits.spoolsBytesMax.value,
     clientBytesMax: replicaRpcLimits.callerSpoolsBytesMax.value,
     freeBytesMin: replicaRpcLimits.spoolFreeBytesMin.value,
@@ -22,6 +22,6 @@ export function traceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spo
 }
 
 /** Deletes the spool files of an earlier process. Call it before the threads start. */
-export function emptyTraceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): void {
-  rmSync(join(dataPath, FOLDER), { recursive: true, force: true })
+export function clearTraceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): void {
+  rmSync(join(dataPath, DIRECTORY), { recursive: true, force: true })
 }

@@ -13,7 +13,7 @@ import { Fault, faultCode } from '#lib/fault.ts'
 import type { AddressKind, OptionTable } from '#lib/options.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { PORT_OF } from '#net/handshake-machine.ts'
-import type { Parsed } from './options/parse.ts'
+import type { ParsedOptions } from './options/parse.ts'
 
 interface Expectation {
   readonly accepts: readonly PortKind[]
@@ -82,7 +82,7 @@ function drover(kind: PortKind, ...others: readonly PortKind[]): Expectation {
  */
 export async function checkAddresses(
   table: OptionTable,
-  { values, origins }: Pick<Parsed<OptionTable>, 'values' | 'origins'>,
+  { values, origins }: Pick<ParsedOptions<OptionTable>, 'values' | 'origins'>,
   log: Logger,
 ): Promise<void> {
   const checks = Object.entries(table).map(async ([name, { flag, address: kind }]) => {

@@ -6,7 +6,7 @@ import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
 
 /** Creates a socket client that dials `ipc:PATH` as a Unix socket, and any other address as a WebSocket. */
-export function socketsByAddress(): WebSocketClient {
+export function createSocketClient(): WebSocketClient {
   const [webSocket, textSocket] = [createWebSocketClient(), createIpcClient()]
   return {
     connect: (url, options) => (url.startsWith('ipc:') ? textSocket : webSocket).connect(url, options),
@@ -14,7 +14,7 @@ export function socketsByAddress(): WebSocketClient {
 }
 
 /** Returns the host of an execution client. For an IPC socket, that is the loopback address. */
-export function hostOf(clientUrl: string): string {
+export function clientHostOf(clientUrl: string): string {
   return clientUrl.startsWith('ipc:') ? '127.0.0.1' : new URL(clientUrl).hostname
 }
 
@@ -22,7 +22,7 @@ export function hostOf(clientUrl: string): string {
  * Returns the configured ID of an execution client, or derives one from its address. A derived ID assumes
  * that all masters of one client run on the same machine or use the same address for it.
  */
-export function clientIdIn({
+export function resolveClientId({
   clientId,
   clientUrl,
 }: {
@@ -32,6 +32,6 @@ export function clientIdIn({
   if (clientId !== undefined) return clientId
   if (clientUrl.startsWith('ipc:')) return `${hostname()}:${resolve(clientUrl.slice('ipc:'.length))}`
   const { hostname: host, port } = new URL(clientUrl)
-  const isHere = host === 'localhost' || host === '[::1]' || host.startsWith('127.')
-  return `${isHere ? hostname() : host}:${port}`
+  const isLocal = host === 'localhost' || host === '[::1]' || host.startsWith('127.')
+  return `${isLocal ? hostname() : host}:${port}`
 }

@@ -5,9 +5,9 @@ import { nearest } from '#cli/shared/options/nearest.ts'
 import {
   environmentName,
   type Origin,
-  type Parsed,
+  type ParsedOptions,
   parseOptions,
-  type Written,
+  type OptionSources,
 } from '#cli/shared/options/parse.ts'
 import { Fault } from '#lib/fault.ts'
 import type { LimitTable } from '#lib/limit.ts'
@@ -22,12 +22,12 @@ export interface Command extends CommandHelp {
   /** Runs the command with the arguments that follow its name. */
   run(args: readonly string[], registry: Registry): Promise<void>
   /** Returns the flags and values that the command would take from the control store. */
-  stored?(written: Written): Promise<Readonly<Record<string, string>>>
+  stored?(sources: OptionSources): Promise<Readonly<Record<string, string>>>
 }
 
 export interface DefinedCommand extends Command {
   /** Runs the command with options that were already parsed, from its table or a superset of it. */
-  start(parsed: Parsed<OptionTable>): Promise<void>
+  start(parsed: ParsedOptions<OptionTable>): Promise<void>
 }
 
 /** What is known about a command before its code is loaded. */
@@ -45,13 +45,13 @@ export function defineCommand<const T extends OptionTable>(
   definition: CommandHelp & {
     readonly options: T
     readonly limits?: LimitTable
-    run(parsed: Parsed<T>): Promise<void>
+    run(parsed: ParsedOptions<T>): Promise<void>
   },
 ): DefinedCommand {
-  const start = async (parsed: Parsed<OptionTable>): Promise<void> => {
+  const start = async (parsed: ParsedOptions<OptionTable>): Promise<void> => {
     const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
     await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
-    return definition.run(parsed as Parsed<T>)
+    return definition.run(parsed as ParsedOptions<T>)
   }
   return {
     ...definition,
@@ -81,9 +81,12 @@ export function loadCommands(registry: Registry): Promise<(Command & { readonly 
  */
 export async function readSources(
   command: Pick<CommandHelp, 'name' | 'options' | 'operands'>,
-  { args, environment = process.env }: Pick<Written, 'args'> & Partial<Pick<Written, 'environment'>>,
+  {
+    args,
+    environment = process.env,
+  }: Pick<OptionSources, 'args'> & Partial<Pick<OptionSources, 'environment'>>,
   registry: Registry,
-): Promise<Written> {
+): Promise<OptionSources> {
   const { flags, operands } = parseCommandLine(command.options, args)
   if (command.operands === undefined && operands.length > 0)
     throw new Fault(
@@ -91,9 +94,9 @@ export async function readSources(
       `unexpected argument '${operands[0]}'; see drover ${command.name} --help`,
     )
   const path = flags['config'] ?? environment['DROVER_CONFIG']
-  const written = { args, environment, file: path === undefined ? {} : readConfigFile(path) }
-  await rejectUnknownNames(command, written, registry)
-  return written
+  const sources = { args, environment, file: path === undefined ? {} : readConfigFile(path) }
+  await rejectUnknownNames(command, sources, registry)
+  return sources
 }
 
 /**
@@ -102,7 +105,7 @@ export async function readSources(
  */
 async function rejectUnknownNames(
   command: Pick<CommandHelp, 'name' | 'options'>,
-  { environment, file = {} }: Written,
+  { environment, file = {} }: OptionSources,
   registry: Registry,
 ): Promise<void> {
   const flagsOf = ({ options }: Pick<CommandHelp, 'options'>) =>

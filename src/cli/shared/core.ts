@@ -26,7 +26,7 @@ export function installCommittedWasm(): void {
  * @returns undefined if the addon is not available on this platform
  */
 export function loadAddon(): (NativeCode & Allocator & DescriptorTable & BatchSender) | undefined {
-  return optional(`${CRATES}/native/${process.platform}-${process.arch}.node`)
+  return tryRequire(`${CRATES}/native/${process.platform}-${process.arch}.node`)
 }
 
 interface Secp256k1 {
@@ -45,13 +45,13 @@ interface Secp256k1 {
  */
 export function loadSecp256k1(): NativeCode | undefined {
   // Avoid the package's entry point, whose JavaScript fallback is slower than the WebAssembly module.
-  const library = optional<Secp256k1>('secp256k1/bindings')
+  const library = tryRequire<Secp256k1>('secp256k1/bindings')
   if (library === undefined) return undefined
   return {
     precompile(_spec, address, gas, input, out) {
       if (address !== ECRECOVER.address || gas < ECRECOVER.gas || input.length < ECRECOVER.inputBytes)
         return 0
-      const key = signersKey(library, input)
+      const key = recoverPublicKey(library, input)
       if (key === undefined) return 0
       new DataView(out.buffer, out.byteOffset).setUint32(0, ECRECOVER.gas, true)
       out.set(keccak256(key.subarray(1)).fill(0, 0, 12), 4)
@@ -61,7 +61,7 @@ export function loadSecp256k1(): NativeCode | undefined {
 }
 
 /** Recovers the signer's public key. @param input hash ‖ v ‖ r ‖ s, 32 bytes each */
-function signersKey(library: Secp256k1, input: Uint8Array): Uint8Array | undefined {
+function recoverPublicKey(library: Secp256k1, input: Uint8Array): Uint8Array | undefined {
   const [v, ...more] = trimZeros(input.subarray(32, 64))
   if ((v !== 27 && v !== 28) || more.length > 0) return undefined
   try {
@@ -72,7 +72,7 @@ function signersKey(library: Secp256k1, input: Uint8Array): Uint8Array | undefin
   }
 }
 
-function optional<T>(name: string): T | undefined {
+function tryRequire<T>(name: string): T | undefined {
   try {
     return createRequire(import.meta.url)(name) as T
   } catch {

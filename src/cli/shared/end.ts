@@ -13,7 +13,7 @@ const LINGER_MS = 200
 /**
  * Exits with `process.exitCode` once stdout is flushed and no handle is open, or `LINGER_MS` later if one is.
  */
-export function endSoon(): void {
+export function exitWhenIdle(): void {
   process.channel?.unref() // the channel to a supervisor must not keep the process alive
   // Wait for stdout indefinitely, since it may be a pager. Logs go to stderr, so a stalled log collector does
   // not keep a service alive.
@@ -24,16 +24,16 @@ export function endSoon(): void {
  * Makes the process exit quietly when the reader of stdout closes the pipe, as in `drover feed inspect |
  * head`.
  */
-export function endWithReader(): void {
+export function exitOnBrokenPipe(): void {
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code !== 'EPIPE') throw error
     process.on('SIGPIPE', () => {}) // Node ignores this signal until a handler for it is removed
-    dieOf('SIGPIPE')
+    raiseSignal('SIGPIPE')
   })
 }
 
 /** Terminates the process with the signal immediately, bypassing its handlers. */
-export function dieOf(signal: NodeJS.Signals): void {
+export function raiseSignal(signal: NodeJS.Signals): void {
   process.removeAllListeners(signal)
   process.kill(process.pid, signal)
 }

@@ -18,7 +18,7 @@ import {
 import { createRandom } from '#io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { TrimmableLog } from '#io/record-log/record-log.ts'
-import { secretIn, secretOptions, trimSecretIn, type TrimSecretSettings } from './secret.ts'
+import { resolveSecret, secretOptions, resolveTrimSecret, type TrimSecretSettings } from './secret.ts'
 import { tlsOptions, transportFor } from './tls.ts'
 
 /** Options of every command that opens a feed, in addition to `--feed`. */
@@ -93,23 +93,23 @@ export function feedOpener(
 ): FeedOpener {
   if (!isKafkaAddress(address)) {
     const service = trimSecret === undefined ? 'feed' : 'trim'
-    const secret = trimSecret ?? secretIn(settings)
+    const secret = trimSecret ?? resolveSecret(settings)
     const call = { role, name: `${hostname()}/${process.pid}`, service, secret } as const
     const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
     return () => openRemoteRecordLog(address, call, deps)
   }
-  const place = parseKafkaAddress(address)
-  const topic = topicOf(place, chainId)
+  const kafka = parseKafkaAddress(address)
+  const topic = topicOf(kafka, chainId)
   const security = securityOf(settings)
   let opened = 0
   return async () => {
     // The client library takes most of a second to load, in each thread.
     const { openKafkaRecordLog } = await import('#feed/kafka/record-log.ts')
     return openKafkaRecordLog({
-      brokers: place.brokers,
+      brokers: kafka.brokers,
       // Rotate the first broker: a stalled broker still accepts connections, and would otherwise be chosen
       // every time.
-      firstBroker: opened++ % place.brokers.length,
+      firstBroker: opened++ % kafka.brokers.length,
       topic,
       mayCreate,
       allowRetention: settings.kafkaAllowRetention,
@@ -124,9 +124,11 @@ export function feedOpener(
  *
  * @throws Fault options/secret if it is missing
  */
-export function neededTrimSecret(values: TrimSecretSettings & { readonly feed: string }): string | undefined {
+export function requireTrimSecret(
+  values: TrimSecretSettings & { readonly feed: string },
+): string | undefined {
   if (isKafkaAddress(values.feed)) return undefined
-  const secret = trimSecretIn(values)
+  const secret = resolveTrimSecret(values)
   if (secret === undefined)
     throw new Fault(
       'options/secret',
@@ -140,7 +142,7 @@ export function neededTrimSecret(values: TrimSecretSettings & { readonly feed: s
  *
  * @throws Fault options/feed if the two differ
  */
-export function clusterIn({
+export function resolveCluster({
   feed,
   cluster,
 }: {
@@ -149,7 +151,7 @@ export function clusterIn({
 }) {
   const named = clusterOf(feed)
   if (named !== undefined && cluster !== undefined && named !== cluster)
-    throw wrong(
+    throw feedOptionFault(
       `--feed names cluster ${named}, but --cluster is ${cluster}: make them match, or remove --cluster`,
     )
   return named ?? cluster
@@ -161,7 +163,7 @@ export function clusterIn({
  *
  * @throws Fault options/feed
  */
-export function chainIn({
+export function resolveChainId({
   feed,
   chainId,
 }: {
@@ -169,14 +171,14 @@ export function chainIn({
   readonly chainId?: number | undefined
 }): number {
   if (chainId === undefined && isKafkaAddress(feed))
-    throw wrong('a Kafka feed requires the chain ID: add --chain-id')
+    throw feedOptionFault('a Kafka feed requires the chain ID: add --chain-id')
   return chainId ?? 0
 }
 
 /**
  * Returns the generation number for a new feed: the configured one, else the one in a Kafka address, else 1.
  */
-export function generationIn({
+export function resolveGeneration({
   feed,
   controlGeneration,
 }: {
@@ -193,7 +195,8 @@ function clusterOf(address: string): string | undefined {
 
 function securityOf(settings: FeedSettings): KafkaSecurity {
   const path = settings.kafkaAuthoritiesPath
-  if (path !== undefined && !settings.kafkaTls) throw wrong('--kafka-ca requires TLS: add --kafka-tls')
+  if (path !== undefined && !settings.kafkaTls)
+    throw feedOptionFault('--kafka-ca requires TLS: add --kafka-tls')
   return {
     tlsAuthorities: settings.kafkaTls ? (path === undefined ? '' : readAuthorities(path)) : undefined,
     sasl: saslOf(settings),
@@ -203,10 +206,10 @@ function securityOf(settings: FeedSettings): KafkaSecurity {
 function saslOf({ kafkaSasl, kafkaUser, kafkaPassword }: FeedSettings): KafkaSasl | undefined {
   if (kafkaSasl === 'none') {
     if (kafkaUser === undefined && kafkaPassword === undefined) return undefined
-    throw wrong('--kafka-user and --kafka-password require a SASL mechanism: add --kafka-sasl')
+    throw feedOptionFault('--kafka-user and --kafka-password require a SASL mechanism: add --kafka-sasl')
   }
   if (kafkaUser === undefined || kafkaPassword === undefined)
-    throw wrong(`--kafka-sasl ${kafkaSasl} requires --kafka-user and --kafka-password`)
+    throw feedOptionFault(`--kafka-sasl ${kafkaSasl} requires --kafka-user and --kafka-password`)
   const mechanism = kafkaSasl.toUpperCase() as KafkaSasl['mechanism']
   return { mechanism, username: kafkaUser, password: kafkaPassword }
 }
@@ -215,10 +218,10 @@ function readAuthorities(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch (error) {
-    throw wrong(`cannot read --kafka-ca ${path}: ${messageOf(error)}`)
+    throw feedOptionFault(`cannot read --kafka-ca ${path}: ${messageOf(error)}`)
   }
 }
 
-function wrong(message: string): Fault {
+function feedOptionFault(message: string): Fault {
   return new Fault('options/feed', message)
 }

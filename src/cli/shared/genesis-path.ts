@@ -48,7 +48,7 @@ export function readGenesis(path: string): Genesis {
  *
  * @throws the faults of `readGenesis`
  */
-export function configIn({
+export function readChainConfig({
   genesisPath,
 }: {
   readonly genesisPath?: string | undefined

@@ -27,10 +27,10 @@ export function httpServerFor({
   // be opened.
   const connectionsMax = Math.min(httpConnectionsMax, Math.floor(0.9 * openFilesMax()))
   const server = createOwnHttpServer({ connectionsMax })
-  const compressing = {
+  const compression = {
     coder: createContentCoder(),
     bytesMin: COMPRESSION_BYTES_MIN,
     concurrencyMax: COMPRESSIONS_MAX,
   }
-  return { listen: (options, handler) => server.listen(options, compressResponses(handler, compressing)) }
+  return { listen: (options, handler) => server.listen(options, compressResponses(handler, compression)) }
 }

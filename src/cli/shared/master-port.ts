@@ -14,7 +14,7 @@ export interface MasterRequest {
 }
 
 /** Explains an HTTP 401 response. The text completes a sentence such as "the master at URL …". */
-export function secretRefused(secret: string | undefined): string {
+export function describeAuthFailure(secret: string | undefined): string {
   return secret === undefined
     ? 'requires the cluster secret: set --secret-file or DROVER_SECRET'
     : 'rejected the cluster secret: check --secret-file or DROVER_SECRET'
@@ -25,18 +25,18 @@ export function secretRefused(secret: string | undefined): string {
  *
  * @throws the faults of `httpRequest`
  */
-export async function askMasterPort(
+export async function sendAdminRequest(
   url: URL,
   { body, secret, timeoutMs }: MasterRequest,
 ): Promise<TextResponse> {
   const method = body === undefined ? 'GET' : 'POST'
   const text = body === undefined ? undefined : JSON.stringify(body)
-  const ask = (headers: Readonly<Record<string, string>>): Promise<TextResponse> =>
+  const send = (headers: Readonly<Record<string, string>>): Promise<TextResponse> =>
     httpRequest(url, { body: text, headers, timeoutMs })
-  const first = await ask({})
+  const first = await send({})
   if (first.status !== 401 || secret === undefined) return first
   const target = `${url.pathname}${url.search}`
   const signed = { method, target, body: utf8(text ?? '') }
   const authorization = signRequest(first.headers['www-authenticate'] ?? null, secret, signed)
-  return authorization === undefined ? first : ask({ authorization })
+  return authorization === undefined ? first : send({ authorization })
 }

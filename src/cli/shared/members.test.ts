@@ -8,7 +8,7 @@ import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openDirectory } from './members.ts'
 
-const naming = (...replicas: string[]): string => JSON.stringify({ replicas })
+const membersJson = (...replicas: string[]): string => JSON.stringify({ replicas })
 const none = { replicas: [], masters: [], membersPath: undefined }
 
 test('openDirectory reloads the members file and ignores invalid versions', async () => {
@@ -18,22 +18,22 @@ test('openDirectory reloads the members file and ignores invalid versions', asyn
   const scope = openScope('test')
   try {
     writeFileSync(membersPath, '{"replicas":["a:1"]}')
-    const { directory, readAgain } = openDirectory({ ...none, membersPath }, { clock, log: silent }, scope)
+    const { directory, reload } = openDirectory({ ...none, membersPath }, { clock, log: silent }, scope)
     const seen: string[] = []
     directory.watch('replica', (addresses) => seen.push(addresses.join()))
-    const wrong = [
+    const invalid = [
       '',
       '{',
       '{"replicas":[]}',
-      ...['http://a', 'a', 'a 1', 'a:', 'a:1x', '\u0000:1', 'unix:'].map((one) => naming(one)),
+      ...['http://a', 'a', 'a 1', 'a:', 'a:1x', '\u0000:1', 'unix:'].map((one) => membersJson(one)),
     ]
-    for (const text of [naming('a:1', 'b:1'), ...wrong]) {
+    for (const text of [membersJson('a:1', 'b:1'), ...invalid]) {
       writeFileSync(membersPath, text)
       await clock.advance(1_000)
     }
     assert.deepEqual(seen, ['a:1', 'a:1,b:1'])
     writeFileSync(membersPath, '{"replicas":["b:1"],"masters":["m:1"]}')
-    readAgain?.()
+    reload?.()
     assert.equal(seen.at(-1), 'b:1')
   } finally {
     await scope.close()

@@ -13,14 +13,14 @@ import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { GatewayOptions } from '#gateway/options.ts'
 
-const LOOK_EVERY_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 const addresses = v.array(v.pipe(v.string(), v.nonEmpty()))
 const membersFile = v.strictObject({ replicas: addresses, masters: v.optional(addresses) })
 
 export interface OpenedDirectory {
   readonly directory: Directory
   /** Reloads the members file immediately. Undefined if there is no file. */
-  readonly readAgain: (() => void) | undefined
+  readonly reload: (() => void) | undefined
 }
 
 /**
@@ -39,40 +39,40 @@ export function openDirectory(
   scope: Scope,
 ): OpenedDirectory {
   if (membersPath === undefined) {
-    const members = checked({ replica: replicas, master: masters }, '--replicas and --masters', found)
+    const members = validateMembers({ replica: replicas, master: masters }, '--replicas and --masters', found)
     const fixed = createDirectory(members)
     const watch: Directory['watch'] = (role, changed) =>
       (members[role].length > 0 ? fixed : (found ?? fixed)).watch(role, changed)
-    return { directory: { watch }, readAgain: undefined }
+    return { directory: { watch }, reload: undefined }
   }
   if (replicas.length + masters.length > 0)
     throw new Fault('options/members', '--members-file cannot be combined with --replicas or --masters')
   let text = readText(membersPath)
   const directory = createDirectory(parseMembers(text, membersPath))
-  let told = ''
-  const readAgain = (): void => {
+  let lastError = ''
+  const reload = (): void => {
     try {
-      const now = readText(membersPath)
-      if (now === text) return
-      const members = parseMembers(now, membersPath)
-      text = now
-      told = ''
+      const latest = readText(membersPath)
+      if (latest === text) return
+      const members = parseMembers(latest, membersPath)
+      text = latest
+      lastError = ''
       log.info('reloaded members file', { replicas: members.replica, masters: members.master })
       directory.set(members)
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      if (error.message !== told)
+      if (error.message !== lastError)
         log.error('cannot reload members file: keeping the previous members', { error: error.message })
-      told = error.message
+      lastError = error.message
     }
   }
   scope.spawn('watch the members file', async (signal) => {
     for (;;) {
-      await clock.sleep(LOOK_EVERY_MS, signal)
-      readAgain()
+      await clock.sleep(POLL_INTERVAL_MS, signal)
+      reload()
     }
   })
-  return { directory, readAgain }
+  return { directory, reload }
 }
 
 function readText(path: string): string {
@@ -91,16 +91,16 @@ export function parseMembers(text: string, path: string): Members {
   } catch (cause) {
     throw new Fault('options/members', `${path} is not valid JSON: ${messageOf(cause)}`, {}, { cause })
   }
-  if (!v.is(membersFile, value)) throw wrongShape(path)
-  return checked({ replica: value.replicas, master: value.masters ?? [] }, path)
+  if (!v.is(membersFile, value)) throw invalidFormat(path)
+  return validateMembers({ replica: value.replicas, master: value.masters ?? [] }, path)
 }
 
-function wrongShape(path: string): Fault {
+function invalidFormat(path: string): Fault {
   const example = '{"replicas": ["127.0.0.1:8556"], "masters": ["127.0.0.1:8641"]}'
   return new Fault('options/members', `${path} must contain lists of link addresses, as in ${example}`)
 }
 
-function checked(members: Members, from: string, found?: Directory): Members {
+function validateMembers(members: Members, from: string, found?: Directory): Members {
   const { replica, master } = members
   if (replica.length === 0 && found === undefined)
     throw new Fault('options/members', `${from}: a gateway needs at least one replica`)

@@ -6,7 +6,7 @@ import { ownRelease } from './release.ts'
 
 const READ_EVERY_MS = 1_000
 /** The data directory is measured less often, because it may hold thousands of files. */
-const FOLDER_EVERY_MS = 15_000
+const DISK_USAGE_EVERY_MS = 15_000
 
 /** Updates the gauges until the signal is aborted. @param dataPath the data directory, if the process has one */
 export async function measureProcess(
@@ -25,11 +25,11 @@ export async function measureProcess(
       version: [release],
     })
     .set(1, { version: release })
-  let folderMs = Number.NEGATIVE_INFINITY
+  let diskMeasuredMs = Number.NEGATIVE_INFINITY
   while (!signal.aborted) {
     memory.set(ownUsage().memoryBytes)
-    if (dataPath !== undefined && clock.nowMs() - folderMs >= FOLDER_EVERY_MS) {
-      folderMs = clock.nowMs()
+    if (dataPath !== undefined && clock.nowMs() - diskMeasuredMs >= DISK_USAGE_EVERY_MS) {
+      diskMeasuredMs = clock.nowMs()
       disk.set(await directoryBytes(dataPath))
     }
     await clock.sleep(READ_EVERY_MS, signal)

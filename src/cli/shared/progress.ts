@@ -5,7 +5,7 @@
 import { ERASE_LINE, isStyled } from './terminal.ts'
 
 const TERMINAL_EVERY_MS = 250
-const ELSEWHERE_EVERY_MS = 10_000
+const NON_TERMINAL_EVERY_MS = 10_000
 const BAR_CELLS = 24
 
 export interface Progress {
@@ -18,7 +18,7 @@ export interface Progress {
 /** Creates a rate-limited progress display that writes to `out`. */
 export function startProgress(out: NodeJS.WriteStream): Progress {
   const redraws = isStyled(out)
-  const everyMs = redraws ? TERMINAL_EVERY_MS : ELSEWHERE_EVERY_MS
+  const everyMs = redraws ? TERMINAL_EVERY_MS : NON_TERMINAL_EVERY_MS
   let shownMs = performance.now()
   const write = (line: string): void => void out.write(redraws ? `${ERASE_LINE}${line}` : `${line}\n`)
   return {
@@ -35,16 +35,16 @@ export function startProgress(out: NodeJS.WriteStream): Progress {
 }
 
 /** Renders a progress bar such as `[#####     ] 52 %`. */
-export function bar(done: number, of: number): string {
-  const part = of === 0 ? 1 : Math.min(done / of, 1)
-  const cells = Math.round(part * BAR_CELLS)
-  return `[${'#'.repeat(cells)}${' '.repeat(BAR_CELLS - cells)}] ${Math.floor(part * 100)} %`
+export function progressBar(done: number, total: number): string {
+  const fraction = total === 0 ? 1 : Math.min(done / total, 1)
+  const cells = Math.round(fraction * BAR_CELLS)
+  return `[${'#'.repeat(cells)}${' '.repeat(BAR_CELLS - cells)}] ${Math.floor(fraction * 100)} %`
 }
 
 /** Estimates the remaining time from the average rate so far, and formats it in seconds, minutes or hours. */
-export function timeLeft(done: number, of: number, elapsedMs: number): string {
+export function timeLeft(done: number, total: number, elapsedMs: number): string {
   if (done === 0) return 'unknown time'
-  const seconds = Math.round((elapsedMs * (of - done)) / done / 1_000)
+  const seconds = Math.round((elapsedMs * (total - done)) / done / 1_000)
   if (seconds < 120) return `${seconds} s`
   return seconds < 7_200 ? `${Math.round(seconds / 60)} min` : `${(seconds / 3_600).toFixed(1)} h`
 }

@@ -11,7 +11,7 @@
 import { installCommittedWasm, loadAddon } from './core.ts'
 import { httpServerFor, type HttpSettings } from './http.ts'
 import { loggerFor, type LogSettings } from './logging.ts'
-import { secretIn, type SecretSettings } from './secret.ts'
+import { resolveSecret, type SecretSettings } from './secret.ts'
 import { type TlsSettings, transportFor } from './tls.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { returnFreedMemory } from '#io/node/memory/allocator.ts'
@@ -71,7 +71,7 @@ export function createRuntime(
     random: createRandom(),
     transport: transportFor(settings),
     meter,
-    secret: secretIn(settings),
+    secret: resolveSecret(settings),
     scope,
     async listen(options, handler) {
       const listener = await server.listen(options, handler)

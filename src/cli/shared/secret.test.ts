@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { trimSecretIn, type TrimSecretSettings } from './secret.ts'
+import { resolveTrimSecret, type TrimSecretSettings } from './secret.ts'
 
 test('resolveTrimSecret requires at least 16 characters and a single source', (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-secret-'))
@@ -13,16 +13,16 @@ test('resolveTrimSecret requires at least 16 characters and a single source', (t
     writeFileSync(trimSecretPath, `${secret}\n`)
     return { trimSecretPath }
   }
-  const refuses = (settings: TrimSecretSettings, message: RegExp): void =>
-    assert.throws(() => trimSecretIn(settings), { code: 'options/secret', message })
+  const assertRejects = (settings: TrimSecretSettings, message: RegExp): void =>
+    assert.throws(() => resolveTrimSecret(settings), { code: 'options/secret', message })
   const enough = 'x'.repeat(16)
 
-  assert.equal(trimSecretIn({}), undefined)
-  assert.equal(trimSecretIn({ trimSecret: enough }), enough)
-  assert.equal(trimSecretIn(inFile(enough)), enough)
+  assert.equal(resolveTrimSecret({}), undefined)
+  assert.equal(resolveTrimSecret({ trimSecret: enough }), enough)
+  assert.equal(resolveTrimSecret(inFile(enough)), enough)
   for (const short of ['', enough.slice(1)]) {
-    refuses({ trimSecret: short }, /at least 16/)
-    refuses(inFile(short), /at least 16/)
+    assertRejects({ trimSecret: short }, /at least 16/)
+    assertRejects(inFile(short), /at least 16/)
   }
-  refuses({ ...inFile(enough), trimSecret: enough }, /are mutually exclusive/)
+  assertRejects({ ...inFile(enough), trimSecret: enough }, /are mutually exclusive/)
 })

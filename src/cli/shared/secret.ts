@@ -57,13 +57,13 @@ export interface TrimSecretSettings {
 }
 
 /** Returns the cluster secret, or undefined if none is configured. @throws Fault options/secret */
-export function secretIn({ secret, secretPath }: SecretSettings): string | undefined {
-  return secretFrom('secret', secret, secretPath)
+export function resolveSecret({ secret, secretPath }: SecretSettings): string | undefined {
+  return loadSecret('secret', secret, secretPath)
 }
 
 /** Returns the trim secret, or undefined if none is configured. @throws Fault options/secret */
-export function trimSecretIn({ trimSecret, trimSecretPath }: TrimSecretSettings): string | undefined {
-  return secretFrom('trim-secret', trimSecret, trimSecretPath)
+export function resolveTrimSecret({ trimSecret, trimSecretPath }: TrimSecretSettings): string | undefined {
+  return loadSecret('trim-secret', trimSecret, trimSecretPath)
 }
 
 /**
@@ -71,16 +71,16 @@ export function trimSecretIn({ trimSecret, trimSecretPath }: TrimSecretSettings)
  *
  * @throws Fault options/secret if both are set, the file cannot be read, or the secret is too short
  */
-export function secretFrom(
+export function loadSecret(
   flag: string,
-  given: string | undefined,
+  value: string | undefined,
   path: string | undefined,
 ): string | undefined {
-  if (given !== undefined && path !== undefined)
-    throw wrong(`--${flag} and --${flag}-file are mutually exclusive: set only one`)
-  const secret = path === undefined ? given : readSecret(flag, path)
+  if (value !== undefined && path !== undefined)
+    throw secretFault(`--${flag} and --${flag}-file are mutually exclusive: set only one`)
+  const secret = path === undefined ? value : readSecret(flag, path)
   if (secret !== undefined && secret.length < SECRET_CHARACTERS_MIN)
-    throw wrong(
+    throw secretFault(
       `--${flag} has only ${secret.length} characters: use at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
     )
   return secret
@@ -90,10 +90,10 @@ function readSecret(flag: string, path: string): string {
   try {
     return readFileSync(path, 'utf8').trim()
   } catch (error) {
-    throw wrong(`cannot read --${flag}-file ${path}: ${messageOf(error)}`)
+    throw secretFault(`cannot read --${flag}-file ${path}: ${messageOf(error)}`)
   }
 }
 
-function wrong(message: string): Fault {
+function secretFault(message: string): Fault {
   return new Fault('options/secret', message)
 }

@@ -7,7 +7,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import { collectAfterLoading } from '#io/node/memory/memory.ts'
 import type { Scope } from '#lib/scope.ts'
-import { dieOf } from './end.ts'
+import { raiseSignal } from './end.ts'
 import { reportFatal } from './fatal.ts'
 
 /** Timeout for a graceful shutdown, after which the process is killed. */
@@ -19,7 +19,7 @@ export const STOP_ALL_MS = 60_000
  * Signals within this window count as one. A terminal, systemd and bin/drover.mjs may all signal the process
  * at once, some of them twice.
  */
-const SAME_WORD_MS = 1_000
+const SIGNAL_DEBOUNCE_MS = 1_000
 
 /**
  * Starts a service, runs it until it is signalled or fails, and then closes its scope.
@@ -44,10 +44,11 @@ export async function runService(
   } = {},
 ): Promise<void> {
   const stop = Promise.withResolvers<string>()
-  let toldMs: number | undefined
+  let firstSignalMs: number | undefined
   const onSignal = (signal: NodeJS.Signals): void => {
-    if (toldMs !== undefined && performance.now() - toldMs > SAME_WORD_MS) dieOf(signal)
-    toldMs ??= performance.now()
+    if (firstSignalMs !== undefined && performance.now() - firstSignalMs > SIGNAL_DEBOUNCE_MS)
+      raiseSignal(signal)
+    firstSignalMs ??= performance.now()
     stop.resolve(signal)
   }
   process.on('SIGINT', onSignal)
@@ -61,11 +62,11 @@ export async function runService(
   let failure: unknown
   try {
     // A startup that is still waiting for other processes can be interrupted too.
-    const early = stop.promise.then(() => undefined)
-    const facts = await Promise.race([start(), scope.failed.then(() => undefined), early])
+    const interrupted = stop.promise.then(() => undefined)
+    const info = await Promise.race([start(), scope.failed.then(() => undefined), interrupted])
     collectAfterLoading()
     // Send errors are ignored, because `disconnect` already reports a supervisor that has exited.
-    if (facts !== undefined) process.send?.({ kind: 'ready', ...facts }, undefined, undefined, () => {})
+    if (info !== undefined) process.send?.({ kind: 'ready', ...info }, undefined, undefined, () => {})
     const reason = await Promise.race([stop.promise, scope.failed.then(() => 'closed')])
     log.info('stopping', { reason })
   } catch (error) {
@@ -75,7 +76,7 @@ export async function runService(
     setTimeout(() => {
       const message = `did not stop in time (${stopMs} ms) and was killed; check for a stalled disk or an overloaded machine`
       reportFatal(failure ?? new Fault('process/stop-timeout', message))
-      dieOf('SIGKILL')
+      raiseSignal('SIGKILL')
     }, stopMs).unref()
     // Closing a failed scope rethrows its failure.
     await scope.close().catch((error: unknown) => (failure ??= error))

@@ -4,7 +4,7 @@
  * running the command again resumes it.
  */
 import { openScope, type Scope } from '#lib/scope.ts'
-import { dieOf } from './end.ts'
+import { raiseSignal } from './end.ts'
 
 /**
  * Runs `task` in a new scope, with a signal that aborts when the process is asked to stop.
@@ -17,7 +17,7 @@ export async function runTask(
 ): Promise<void> {
   const stop = new AbortController()
   const onSignal = (signal: NodeJS.Signals): void => {
-    if (stop.signal.aborted) dieOf(signal)
+    if (stop.signal.aborted) raiseSignal(signal)
     stop.abort()
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, onSignal)

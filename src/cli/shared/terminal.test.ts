@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { openScreen } from '#cli/dashboard/screen.ts'
-import { startLiveLine } from '#cli/dev/live-line.ts'
+import { startStatusLine } from '#cli/dev/live-line.ts'
 import { createLogger } from '#telemetry/node/logger.ts'
 import { startProgress } from './progress.ts'
 import { isStyled } from './terminal.ts'
@@ -17,7 +17,7 @@ const WRITERS: Record<string, (out: NodeJS.WriteStream) => unknown> = {
       write: (line) => out.write(line),
     }).warn('a'),
   'a progress bar': (out) => startProgress(out).end('done'),
-  'the status line of drover dev': (out) => startLiveLine('http://127.0.0.1:1', out),
+  'the status line of drover dev': (out) => startStatusLine('http://127.0.0.1:1', out),
 }
 
 for (const [name, write] of Object.entries(WRITERS))

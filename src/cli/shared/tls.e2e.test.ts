@@ -13,15 +13,15 @@ test('transportFor rejects missing, invalid and mismatched TLS files', needs('op
   const authority = makeAuthority(dir, 'cluster')
   const [own, other] = [authority.issue('own'), authority.issue('other')]
   const all = { tlsCertPath: own.cert, tlsKeyPath: own.key, tlsCaPath: own.ca }
-  const refuses = (settings: TlsSettings, message: RegExp): void =>
+  const assertRejects = (settings: TlsSettings, message: RegExp): void =>
     assert.throws(() => transportFor(settings), { code: 'options/tls', message })
 
   transportFor({})
   transportFor(all)
-  refuses({ ...all, tlsKeyPath: undefined }, /must be set together: add --tls-key$/)
-  refuses({ tlsCaPath: own.ca }, /must be set together: add --tls-cert$/)
-  refuses({ ...all, tlsCaPath: join(dir, 'nothing') }, /cannot load --tls-ca \S+nothing: ENOENT/)
-  refuses({ ...all, tlsCertPath: own.key }, /cannot load --tls-cert \S+: /)
-  refuses({ ...all, tlsKeyPath: own.cert }, /cannot load --tls-key \S+: /)
-  refuses({ ...all, tlsKeyPath: other.key }, /--tls-key \S+ does not match --tls-cert/)
+  assertRejects({ ...all, tlsKeyPath: undefined }, /must be set together: add --tls-key$/)
+  assertRejects({ tlsCaPath: own.ca }, /must be set together: add --tls-cert$/)
+  assertRejects({ ...all, tlsCaPath: join(dir, 'nothing') }, /cannot load --tls-ca \S+nothing: ENOENT/)
+  assertRejects({ ...all, tlsCertPath: own.key }, /cannot load --tls-cert \S+: /)
+  assertRejects({ ...all, tlsKeyPath: own.cert }, /cannot load --tls-key \S+: /)
+  assertRejects({ ...all, tlsKeyPath: other.key }, /--tls-key \S+ does not match --tls-cert/)
 })

@@ -49,10 +49,10 @@ export interface TlsSettings {
  * @throws Fault options/tls
  */
 export function transportFor(settings: TlsSettings): Transport {
-  return createTransport(identityIn(settings))
+  return createTransport(loadIdentity(settings))
 }
 
-function identityIn({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIdentity | undefined {
+function loadIdentity({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIdentity | undefined {
   if (tlsCertPath === undefined && tlsKeyPath === undefined && tlsCaPath === undefined) return undefined
   const together =
     "for TLS inside the cluster (a gateway's HTTPS uses --https-cert), --tls-cert, --tls-key and --tls-ca must be set together"
@@ -61,7 +61,7 @@ function identityIn({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIde
   const key = readPem('tls-key', tlsKeyPath, { parse: createPrivateKey, together })
   const ca = readPem('tls-ca', tlsCaPath, { parse, together })
   if (!cert.parsed.checkPrivateKey(key.parsed))
-    throw wrong(`--tls-key ${tlsKeyPath} does not match --tls-cert ${tlsCertPath}`)
+    throw tlsFault(`--tls-key ${tlsKeyPath} does not match --tls-cert ${tlsCertPath}`)
   return { cert: cert.pem, key: key.pem, ca: ca.pem }
 }
 
@@ -70,7 +70,7 @@ function identityIn({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIde
  *
  * @throws Fault options/tls if a file is missing or invalid, or the two do not match
  */
-export function certificateFrom(
+export function loadCertificate(
   name: string,
   certPath: string | undefined,
   keyPath: string | undefined,
@@ -83,7 +83,7 @@ export function certificateFrom(
   const cert = readPem(`${name}-cert`, certPath, { parse, together })
   const key = readPem(`${name}-key`, keyPath, { parse: createPrivateKey, together })
   if (cert.parsed.checkPrivateKey(key.parsed)) return { cert: cert.pem, key: key.pem }
-  throw wrong(`--${name}-key ${keyPath} does not match --${name}-cert ${certPath}`)
+  throw tlsFault(`--${name}-key ${keyPath} does not match --${name}-cert ${certPath}`)
 }
 
 /**
@@ -97,15 +97,15 @@ export function readPem<T>(
   path: string | undefined,
   { parse, together }: { readonly parse: (pem: string) => T; readonly together: string },
 ): { readonly pem: string; readonly parsed: T } {
-  if (path === undefined) throw wrong(`${together}: add --${flag}`)
+  if (path === undefined) throw tlsFault(`${together}: add --${flag}`)
   try {
     const pem = readFileSync(path, 'utf8')
     return { pem, parsed: parse(pem) }
   } catch (error) {
-    throw wrong(`cannot load --${flag} ${path}: ${messageOf(error)}`)
+    throw tlsFault(`cannot load --${flag} ${path}: ${messageOf(error)}`)
   }
 }
 
-function wrong(message: string): Fault {
+function tlsFault(message: string): Fault {
   return new Fault('options/tls', message)
 }

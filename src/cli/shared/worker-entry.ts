@@ -8,46 +8,51 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { collectAfterLoading } from '#io/node/memory/memory.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { ownRelease } from './release.ts'
-import type { ThreadNews, ThreadOrder, ThreadSays } from './worker.ts'
+import type { ThreadMessage, ThreadCommand, ThreadEvent } from './worker.ts'
 
 /** What `runThread` provides to a thread's entry file. */
-export interface ThreadLife {
+export interface ThreadContext {
   readonly scope: Scope
   /** Sets the handler for all commands except `stop`. Commands that arrived earlier are replayed to it. */
-  onOrder(take: (order: ThreadOrder) => void): void
+  onCommand(handler: (command: ThreadCommand) => void): void
   /** Sends an event to the parent thread. */
-  say(kind: ThreadSays): void
+  emit(kind: ThreadEvent): void
   /** Stops the thread gracefully, like a `stop` from the parent. */
-  end(): void
+  stop(): void
 }
 
 /**
  * Calls `start`, and keeps the thread running until it is stopped or its scope fails. Errors are sent to the
  * parent, not thrown.
  */
-export async function runThread(name: string, start: (life: ThreadLife) => Promise<void>): Promise<void> {
+export async function runThread(
+  name: string,
+  start: (context: ThreadContext) => Promise<void>,
+): Promise<void> {
   const parent = parentPort
   assert(parent !== null, 'runThread must be called in a worker thread')
   const scope = openScope(name)
-  const told = Promise.withResolvers<void>()
-  const early: ThreadOrder[] = []
-  let take = (order: ThreadOrder): void => void early.push(order)
-  parent.on('message', (order: ThreadOrder) => (order.kind === 'stop' ? told.resolve() : take(order)))
-  const tell = (news: ThreadNews): void => parent.postMessage(news)
+  const stopRequested = Promise.withResolvers<void>()
+  const buffered: ThreadCommand[] = []
+  let handler = (command: ThreadCommand): void => void buffered.push(command)
+  parent.on('message', (command: ThreadCommand) =>
+    command.kind === 'stop' ? stopRequested.resolve() : handler(command),
+  )
+  const post = (message: ThreadMessage): void => parent.postMessage(message)
   try {
     assertRelease(process.argv[3])
     await start({
       scope,
-      say: (kind) => tell({ kind }),
-      end: () => told.resolve(),
-      onOrder(next) {
-        take = next
-        for (const order of early) next(order)
+      emit: (kind) => post({ kind }),
+      stop: () => stopRequested.resolve(),
+      onCommand(next) {
+        handler = next
+        for (const command of buffered) next(command)
       },
     })
     collectAfterLoading()
-    tell({ kind: 'started' })
-    await Promise.race([told.promise, scope.failed])
+    post({ kind: 'started' })
+    await Promise.race([stopRequested.promise, scope.failed])
     await scope.close()
   } catch (error) {
     const code = faultCode(error)
@@ -55,7 +60,7 @@ export async function runThread(name: string, start: (life: ThreadLife) => Promi
       code === undefined && error instanceof Error ? (error.stack ?? error.message) : messageOf(error)
     const task = scope.failedTask()
     const message = task === undefined ? why : `${task}: ${why}`
-    tell({ kind: 'failed', message, ...(code === undefined ? {} : { code }) })
+    post({ kind: 'failed', message, ...(code === undefined ? {} : { code }) })
     await scope.close().catch(() => {})
   } finally {
     parent.close()

@@ -7,7 +7,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import { ownRelease } from './release.ts'
 
-export interface ThreadPlan {
+export interface ThreadSpec {
   readonly name: string
   readonly entry: URL
   readonly data: object
@@ -19,12 +19,12 @@ export interface Thread {
   /** Resolves when the thread has started, and rejects with its error if it fails first. */
   readonly started: Promise<void>
   /** Resolves when the thread has stopped on request. Rejects with its Fault, or thread/failed, otherwise. */
-  readonly ended: Promise<void>
+  readonly stopped: Promise<void>
   /** Resolves when the thread has exited, for any reason. */
-  readonly gone: Promise<void>
+  readonly exited: Promise<void>
   /** Resolves once the thread has emitted this event. */
-  heard(kind: ThreadSays): Promise<void>
-  order(order: ThreadOrder, transfer?: readonly MessagePort[]): void
+  waitFor(kind: ThreadEvent): Promise<void>
+  send(send: ThreadCommand, transfer?: readonly MessagePort[]): void
   /** Requests a graceful stop. */
   stop(): void
   /** Terminates the thread immediately, which counts as a failure. */
@@ -32,12 +32,12 @@ export interface Thread {
 }
 
 /** Events that a thread can emit, other than `started` and `failed`. */
-export type ThreadSays = 'linkReleased'
-export type ThreadNews =
+export type ThreadEvent = 'linkReleased'
+export type ThreadMessage =
   | { readonly kind: 'started' }
   | { readonly kind: 'failed'; readonly code?: string; readonly message: string }
-  | { readonly kind: ThreadSays }
-export type ThreadOrder =
+  | { readonly kind: ThreadEvent }
+export type ThreadCommand =
   | { readonly kind: 'stop' }
   /**
    * To an RPC thread: stop accepting requests from gateways, and after `noticeMs` from anyone. The thread
@@ -49,13 +49,13 @@ export type ThreadOrder =
   /** To the applier and the state sync thread: the port of a new RPC thread. */
   | { readonly kind: 'addRpcThread'; readonly port: MessagePort }
 
-const FIRST_FILE = new URL('../main.ts', import.meta.url)
+const MAIN_FILE = new URL('../main.ts', import.meta.url)
 /** A thread loads whichever files are installed when it starts, and compares their release with this one. */
 const RELEASE = ownRelease()
 
 /** Starts a worker thread. The caller must watch it and stop it. */
-export function openThread({ name, entry, data, transfer = [], resourceLimits }: ThreadPlan): Thread {
-  const worker = new Worker(FIRST_FILE, {
+export function openThread({ name, entry, data, transfer = [], resourceLimits }: ThreadSpec): Thread {
+  const worker = new Worker(MAIN_FILE, {
     argv: [entry.href, RELEASE],
     workerData: data,
     transferList: transfer as never,
@@ -63,24 +63,24 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
     ...(resourceLimits && { resourceLimits }),
   })
   const started = Promise.withResolvers<void>()
-  const ended = Promise.withResolvers<void>()
-  const gone = Promise.withResolvers<void>()
-  const said = new Map<ThreadSays, PromiseWithResolvers<void>>()
+  const stopped = Promise.withResolvers<void>()
+  const exited = Promise.withResolvers<void>()
+  const events = new Map<ThreadEvent, PromiseWithResolvers<void>>()
   let stopping = false
-  const saying = (kind: ThreadSays): PromiseWithResolvers<void> => {
-    const known = said.get(kind) ?? Promise.withResolvers<void>()
-    said.set(kind, known)
+  const eventFor = (kind: ThreadEvent): PromiseWithResolvers<void> => {
+    const known = events.get(kind) ?? Promise.withResolvers<void>()
+    events.set(kind, known)
     return known
   }
   const fail = (error: unknown): void => {
     started.reject(error)
-    ended.reject(error)
+    stopped.reject(error)
   }
-  worker.on('message', (news: ThreadNews) => {
-    if (news.kind === 'started') started.resolve()
-    else if (news.kind === 'failed')
-      fail(new Fault(news.code ?? 'thread/failed', news.message, { thread: name }))
-    else saying(news.kind).resolve()
+  worker.on('message', (msg: ThreadMessage) => {
+    if (msg.kind === 'started') started.resolve()
+    else if (msg.kind === 'failed')
+      fail(new Fault(msg.code ?? 'thread/failed', msg.message, { thread: name }))
+    else eventFor(msg.kind).resolve()
   })
   worker.on('error', (error) =>
     fail(
@@ -93,42 +93,42 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
     ),
   )
   worker.on('exit', (code) => {
-    gone.resolve()
-    if (stopping) ended.resolve()
+    exited.resolve()
+    if (stopping) stopped.resolve()
     else
       fail(new Fault('thread/failed', `thread ${name} exited unexpectedly (code ${code})`, { thread: name }))
   })
   // Nobody has to await these promises, so suppress unhandled rejections.
-  for (const one of [started, ended]) one.promise.catch(() => {})
-  const order: Thread['order'] = (what, ports = []) => {
-    if (what.kind === 'stop' || what.kind === 'drain') stopping = true
-    worker.postMessage(what, ports as never)
+  for (const one of [started, stopped]) one.promise.catch(() => {})
+  const send: Thread['send'] = (command, ports = []) => {
+    if (command.kind === 'stop' || command.kind === 'drain') stopping = true
+    worker.postMessage(command, ports as never)
   }
   return {
     started: started.promise,
-    ended: ended.promise,
-    gone: gone.promise,
-    heard: (kind) => saying(kind).promise,
-    order,
-    stop: () => order({ kind: 'stop' }),
+    stopped: stopped.promise,
+    exited: exited.promise,
+    waitFor: (kind) => eventFor(kind).promise,
+    send,
+    stop: () => send({ kind: 'stop' }),
     kill: () => void worker.terminate(),
   }
 }
 
 /** Starts a thread that is tied to the scope: its failure fails the scope, and closing the scope stops it. */
-export function holdThread(scope: Scope, plan: ThreadPlan): Thread {
-  const thread = openThread(plan)
-  scope.spawn(plan.name, () => thread.ended)
+export function spawnThread(scope: Scope, spec: ThreadSpec): Thread {
+  const thread = openThread(spec)
+  scope.spawn(spec.name, () => thread.stopped)
   scope.defer(async () => {
     thread.stop()
-    await thread.ended.catch(() => {}) // the scope has the error already
+    await thread.stopped.catch(() => {}) // the scope has the error already
   })
   return thread
 }
 
 /** Starts a thread like `spawnThread`, and waits until it is running. */
-export async function startThread(scope: Scope, plan: ThreadPlan): Promise<Thread> {
-  const thread = holdThread(scope, plan)
+export async function startThread(scope: Scope, spec: ThreadSpec): Promise<Thread> {
+  const thread = spawnThread(scope, spec)
   await thread.started
   return thread
 }

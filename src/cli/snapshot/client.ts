@@ -2,10 +2,10 @@
  * `drover snapshot client`: backs up the data directory of an execution client into the snapshot repository.
  */
 import { defineCommand } from '#cli/shared/command.ts'
-import { socketsByAddress } from '#cli/shared/client-address.ts'
-import { copyClient, isPrivate, pathsIn, runShell } from '#cli/snapshot/support/client-files.ts'
+import { createSocketClient } from '#cli/shared/client-address.ts'
+import { backUpClient, isPrivate, listPaths, runShell } from '#cli/snapshot/support/client-files.ts'
 import { clientOptions } from '#cli/snapshot/support/master.ts'
-import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
+import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/steps.ts'
 import { Fault } from '#lib/fault.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { silent } from '#io/logger.ts'
@@ -15,9 +15,9 @@ import { lockRepository } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { type ClientBackup, inParallel } from '#snapshot/repository/repository.ts'
 import { bytesOf, chunkName } from '#store/chunks/manifest.ts'
-import { commonOptions, runRounds, shortId, type Task } from './task.ts'
+import { commonOptions, runScheduled, shortId, type SnapshotTask } from './task.ts'
 
-const ANSWER_MS = 10_000
+const REQUEST_TIMEOUT_MS = 10_000
 
 export const clientCommand = defineCommand({
   name: 'snapshot client',
@@ -52,31 +52,31 @@ export const clientCommand = defineCommand({
     ...commonOptions,
   },
   run: ({ values }) =>
-    runRounds(values, async (task) => {
+    runScheduled(values, async (task) => {
       const { clientPath, clientName: name, clientStop, clientStart } = values
       const { repository } = task
       await using lock = await lockRepository(repository.first, 'write', task)
-      const head = values.clientUrl === undefined ? undefined : await headOf(values.clientUrl, name, task)
+      const head = values.clientUrl === undefined ? undefined : await fetchHead(values.clientUrl, name, task)
       const takenAtMs = Date.now()
       let files: ClientBackup['files']
       try {
         if (clientStop !== undefined) await runShell(clientStop)
-        files = await copyClient(clientPath, task)
+        files = await backUpClient(clientPath, task)
       } finally {
         if (clientStart !== undefined) await runShell(clientStart)
       }
-      const awayMs = Date.now() - takenAtMs
-      await verifyClient({ files }, task).catch(async (error: unknown) => {
+      const downtimeMs = Date.now() - takenAtMs
+      await verifyClientBackup({ files }, task).catch(async (error: unknown) => {
         // Delete the damaged chunk, or the next backup would reuse it.
         if (error instanceof Fault && error.detail['hash'])
           await repository.first.remove(chunkName(String(error.detail['hash'])))
         throw error
       })
       lock.check()
-      const copy = await repository.publish('clients', { name, takenAtMs, head, files })
-      say(`excluded private files: ${pathsIn(clientPath).filter(isPrivate).join(', ') || 'none'}`)
-      say(
-        `created and verified client backup ${shortId(copy)}: ${files.length} files, ${sizeText(bytesOf(blobsOfClient(copy)))} (copied in ${timeText(awayMs)})`,
+      const backup = await repository.publish('clients', { name, takenAtMs, head, files })
+      printLine(`excluded private files: ${listPaths(clientPath).filter(isPrivate).join(', ') || 'none'}`)
+      printLine(
+        `created and verified client backup ${shortId(backup)}: ${files.length} files, ${formatSize(bytesOf(blobsOfClient(backup)))} (copied in ${formatDuration(downtimeMs)})`,
       )
     }),
 })
@@ -86,16 +86,19 @@ export const clientCommand = defineCommand({
  *
  * @throws Fault snapshot/client if backups with this name belong to another chain, master/client-*
  */
-async function headOf(url: string, name: string, task: Task): Promise<ClientBackup['head']> {
+async function fetchHead(url: string, name: string, task: SnapshotTask): Promise<ClientBackup['head']> {
   await using scope = openScope('client')
   const http = createHttpClient()
   scope.defer(() => http.close())
   const client = createExecutionClient(
-    { url, timeoutMs: ANSWER_MS },
-    { ...task, http, webSocket: socketsByAddress(), log: silent },
+    { url, timeoutMs: REQUEST_TIMEOUT_MS },
+    { ...task, http, webSocket: createSocketClient(), log: silent },
   )
   scope.spawn('connect', (signal) => client.run(() => {}, signal))
-  for (const untilMs = task.clock.nowMs() + ANSWER_MS; !client.connected() && task.clock.nowMs() < untilMs; )
+  for (
+    const untilMs = task.clock.nowMs() + REQUEST_TIMEOUT_MS;
+    !client.connected() && task.clock.nowMs() < untilMs;
+  )
     await task.clock.sleep(20)
   const chainId = String(BigInt(String(await client.call('eth_chainId', []))))
   const { number, timestamp } = (await client.call('eth_getBlockByNumber', ['latest', false])) as Record<
@@ -103,7 +106,7 @@ async function headOf(url: string, name: string, task: Task): Promise<ClientBack
     string
   >
   const { found } = await task.repository.list('clients')
-  if (found.some((copy) => copy.name === name && (copy.head?.chainId ?? chainId) !== chainId))
+  if (found.some((backup) => backup.name === name && (backup.head?.chainId ?? chainId) !== chainId))
     throw new Fault(
       'snapshot/client',
       `the existing backups named "${name}" belong to another chain: use a separate --snapshots for each chain`,
@@ -112,8 +115,11 @@ async function headOf(url: string, name: string, task: Task): Promise<ClientBack
 }
 
 /** Verifies a client backup by reading all of its chunks. @throws Fault snapshot/damaged, snapshot/storage */
-export function verifyClient(copy: Pick<ClientBackup, 'files'>, { repository, step }: Task): Promise<void> {
-  const blobs = blobsOfClient(copy)
+export function verifyClientBackup(
+  backup: Pick<ClientBackup, 'files'>,
+  { repository, step }: SnapshotTask,
+): Promise<void> {
+  const blobs = blobsOfClient(backup)
   return inParallel(blobs.entries(), ([i, blob]) =>
     step('verifying the client backup', i / blobs.length).then(() => repository.get(blob)),
   )

@@ -8,12 +8,12 @@ import { getPriority, setPriority } from 'node:os'
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
 import { anyFreePort } from '#cli/dev/free-port.ts'
-import { passedOn, startRole, untilWhole } from '#cli/snapshot/support/children.ts'
+import { toEnvironment, startRole, waitUntilSynced } from '#cli/snapshot/support/children.ts'
 import { holdReplica } from '#cli/snapshot/support/hold.ts'
-import { readAsMaster } from '#cli/snapshot/support/master.ts'
-import { openOwnChunks, usesSnapshots } from '#cli/snapshot/support/places.ts'
-import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
-import { openCopyReads } from '#cli/replica/state-copy.ts'
+import { replayAsMaster } from '#cli/snapshot/support/master.ts'
+import { openLocalChunks, usesSnapshots } from '#cli/snapshot/support/places.ts'
+import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/steps.ts'
+import { openSyncedStateReader } from '#cli/replica/state-copy.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
@@ -29,12 +29,19 @@ import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
 import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { keepOption, pruneAndSay } from './repository.ts'
-import { commonOptions, openFeed, runRounds, shortId, someOptions, type Task } from './task.ts'
+import { keepOption, pruneAndReport } from './repository.ts'
+import {
+  commonOptions,
+  openFeed,
+  runScheduled,
+  shortId,
+  feedAndScheduleOptions,
+  type SnapshotTask,
+} from './task.ts'
 
 const LOWEST_PRIORITY = 19
 /** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
-const FOLD_MS = 1_500
+const REBASE_PAUSE_MS = 1_500
 
 const options = {
   dataPath: {
@@ -44,7 +51,7 @@ const options = {
     value: 'dir',
     help: 'Data directory of a replica with the full state',
   },
-  ...someOptions,
+  ...feedAndScheduleOptions,
   keep: { ...keepOption, help: 'Prune afterwards, keeping this many snapshots (default: do not prune)' },
   loadPercent: {
     flag: 'duty-cycle',
@@ -93,22 +100,22 @@ export const createCommand = defineCommand({
   options,
   limits: { ...snapshotLimits, ...storageLimits },
   run: ({ values, operands }) =>
-    runRounds(values, async (task) => {
+    runScheduled(values, async (task) => {
       if (values.sync) await syncReplica(values, operands, task)
       else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
       const faults: Fault[] = []
       await collectFault(faults, create(values, task))
       // Prune even after a failure, because its chunks may have filled the disk.
       if (values.keep !== undefined && !task.scope.signal.aborted)
-        await pruneAndSay({ keep: values.keep }, task).catch((error: unknown) => {
+        await pruneAndReport({ keep: values.keep }, task).catch((error: unknown) => {
           if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
-          say(`skipped pruning: ${messageOf(error)}`)
+          printLine(`skipped pruning: ${messageOf(error)}`)
         })
       if (faults[0] !== undefined) throw faults[0]
     }),
 })
 
-async function create(values: Values, task: Task): Promise<void> {
+async function create(values: Values, task: SnapshotTask): Promise<void> {
   const { repository, scope, clock } = task
   const startedMs = clock.nowMs()
   const path = join(values.dataPath, 'store')
@@ -118,27 +125,27 @@ async function create(values: Values, task: Task): Promise<void> {
     )
   const kv = openLmdb({ path, mode: 'reader', durable: false })
   scope.defer(() => kv.close())
-  const copy = openCopyReads(values, scope)
+  const copy = openSyncedStateReader(values, scope)
   const store = openStore(kv, { compress: task.compress, copy })
   if (store.identity() === undefined) throw notReady('the store is still empty')
   const { feed } = values
   await using lock = await lockRepository(repository.first, 'write', task)
-  if (usesSnapshots(values)) await clock.sleep(FOLD_MS)
-  const wasThere = await repository.inventory()
+  if (usesSnapshots(values)) await clock.sleep(REBASE_PAUSE_MS)
+  const existedBefore = await repository.inventory()
   const snapshot = await takeSnapshot(values, {
-    ...{ ...task, lock, kv, copy, store, base: openOwnChunks(values).withFallback(repository) },
+    ...{ ...task, lock, kv, copy, store, base: openLocalChunks(values).withFallback(repository) },
     step: (what, share) => task.step(what, share).then(lock.check),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
     holdHistory: holdReplica(values.dataPath, scope),
-    checkpointAt: feed === undefined ? undefined : await checkpoints({ ...values, feed }, store, task),
+    checkpointAt: feed === undefined ? undefined : await prepareCheckpoint({ ...values, feed }, store, task),
   })
   const blobs = blobsOf(snapshot)
-  const sizes = `${sizeText(bytesOf(blobs))}, of which ${sizeText(bytesOf(blobs.filter((one) => !wasThere(one))))} are new`
-  say(
-    `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${timeText(clock.nowMs() - startedMs)})`,
+  const sizes = `${formatSize(bytesOf(blobs))}, of which ${formatSize(bytesOf(blobs.filter((one) => !existedBefore(one))))} are new`
+  printLine(
+    `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(clock.nowMs() - startedMs)})`,
   )
   if (feed === undefined)
-    say('without --feed, this snapshot can only start replicas, and does not count for retention')
+    printLine('without --feed, this snapshot can only start replicas, and does not count for retention')
 }
 
 /**
@@ -148,10 +155,10 @@ async function create(values: Values, task: Task): Promise<void> {
  *
  * @throws Fault feed/foreign, snapshot/not-ready
  */
-async function checkpoints(
+async function prepareCheckpoint(
   values: Values & { readonly feed: string },
   store: Store,
-  { repository, scope, step }: Task,
+  { repository, scope, step }: SnapshotTask,
 ): Promise<TakeDeps['checkpointAt']> {
   const { identity, position } = inSnapshot(store, (view) => ({
     identity: view.identity(),
@@ -176,15 +183,15 @@ async function checkpoints(
       ),
     async () => (path === undefined ? undefined : readFile(path).catch(() => undefined)),
   ]
-  const beginAt =
+  const startFrom =
     (from: Checkpoint | undefined): TakeDeps['checkpointAt'] =>
     async ({ joined }) =>
-      readAsMaster({ from, end: joined.position }, { feed: await connect(), step })
+      replayAsMaster({ from, end: joined.position }, { feed: await connect(), step })
   for (const read of sources) {
     const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
-    if (from?.identity === identity.feed && from.position + 1 >= first) return beginAt(from)
+    if (from?.identity === identity.feed && from.position + 1 >= first) return startFrom(from)
   }
-  if (first === 0) return beginAt(undefined)
+  if (first === 0) return startFrom(undefined)
   const why = path === undefined ? '' : `, and ${path} is unreadable, too old or from another feed`
   throw notReady(
     `the feed has been trimmed${why}: set --checkpoint to the feed-checkpoint file of a running master`,
@@ -195,9 +202,9 @@ async function checkpoints(
  * Starts a temporary replica and waits until it is synced. It stops at the end of the run, and no gateway
  * routes to it.
  */
-async function syncReplica(values: Values, more: readonly string[], task: Task): Promise<void> {
+async function syncReplica(values: Values, extraArgs: readonly string[], task: SnapshotTask): Promise<void> {
   const [port, link] = [await anyFreePort(), await anyFreePort()]
-  const place = [
+  const baseArgs = [
     '--id',
     'snapshotter',
     '--datadir',
@@ -209,11 +216,11 @@ async function syncReplica(values: Values, more: readonly string[], task: Task):
     '--link',
     `127.0.0.1:${link}`,
   ]
-  const variables = passedOn({ ...commonOptions, feed: someOptions.feed }, values)
-  const child = startRole('snapshotter', ['replica', ...place, '--rpc-threads', '1', ...more], {
+  const variables = toEnvironment({ ...commonOptions, feed: feedAndScheduleOptions.feed }, values)
+  const child = startRole('snapshotter', ['replica', ...baseArgs, '--rpc-threads', '1', ...extraArgs], {
     ...task,
     variables,
   })
   await child.ready
-  await untilWhole(`http://127.0.0.1:${port}`, (what, share) => task.step(what, share).then(child.check))
+  await waitUntilSynced(`http://127.0.0.1:${port}`, (what, share) => task.step(what, share).then(child.check))
 }

@@ -1,17 +1,17 @@
 /** `drover plan`: estimates the availability, machines, disk space and cost of N independent clusters. */
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
-import { columns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { openRepository } from '#cli/snapshot/support/places.ts'
-import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
+import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/steps.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
 import { type PlanInputs, planCapacity } from '#snapshot/plan.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
-import { lastTrial } from './standing.ts'
-import { commonOptions, openFeed, someOptions } from './task.ts'
+import { lastTestRestore } from './standing.ts'
+import { commonOptions, openFeed, feedAndScheduleOptions } from './task.ts'
 
 const inputOptions = {
   mtbfMs: {
@@ -76,7 +76,7 @@ const options = {
     value: 'url',
     help: 'Gateway to query for the number of masters and replicas',
   },
-  feed: someOptions.feed,
+  feed: feedAndScheduleOptions.feed,
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
   ...commonOptions,
 } as const satisfies OptionTable
@@ -107,9 +107,9 @@ export const planCommand = defineCommand({
         values[name] !== undefined ? 'given' : name in measured ? 'measured' : 'assumed',
       ]),
     )
-    if (values.json) return say(JSON.stringify({ ...planCapacity(inputs), inputs, sources }, null, 2))
-    const shown = { duration: timeText, bytes: sizeText, integer: String }
-    const given = names.map((name) => [
+    if (values.json) return printLine(JSON.stringify({ ...planCapacity(inputs), inputs, sources }, null, 2))
+    const shown = { duration: formatDuration, bytes: formatSize, integer: String }
+    const inputRows = names.map((name) => [
       `--${inputOptions[name].flag}`,
       shown[inputOptions[name].type](inputs[name]),
       `${sources[name]}`,
@@ -119,15 +119,20 @@ export const planCommand = defineCommand({
     ).map((plan) => [
       `${plan.clusters}${plan.clusters === inputs.clusters ? ' *' : ''}`,
       `${Math.min(100 * plan.availability, 99.9999999).toFixed(7)} %`,
-      ...[timeText(plan.downMsAYear), `${plan.machines}`, sizeText(plan.diskBytes), plan.cost.toFixed(0)],
+      ...[
+        formatDuration(plan.downMsAYear),
+        `${plan.machines}`,
+        formatSize(plan.diskBytes),
+        plan.cost.toFixed(0),
+      ],
     ])
-    const table = columns([
+    const table = formatColumns([
       ['clusters', 'availability', 'downtime/year', 'machines', 'disk', 'cost/month'],
       ...plans,
     ])
-    say(
+    printLine(
       [
-        ...columns(given),
+        ...formatColumns(inputRows),
         '',
         ...table,
         '',
@@ -158,7 +163,7 @@ async function measure(values: OptionValues<typeof options>): Promise<Partial<Pl
     snapshot && bytesOf(blobsOf(snapshot)),
     client && bytesOf(blobsOfClient(client)),
   ]
-  const trial = snapshot && (await lastTrial(repository))
+  const testRestore = snapshot && (await lastTestRestore(repository))
   const segments =
     feed === undefined
       ? undefined
@@ -170,8 +175,8 @@ async function measure(values: OptionValues<typeof options>): Promise<Partial<Pl
     ...(clientBytes && { clientBytes }),
     // Assumes that a client backup restores at the rate of the last test restore. The time to detect a
     // failure is unknown, and so not included.
-    ...(trial &&
-      snapshotBytes && { mttrMs: trial.restoreMs * Math.max(1, (clientBytes ?? 0) / snapshotBytes) }),
+    ...(testRestore &&
+      snapshotBytes && { mttrMs: testRestore.restoreMs * Math.max(1, (clientBytes ?? 0) / snapshotBytes) }),
     ...(segments && { feedBytes: segments.reduce((sum, { bytes }) => sum + bytes, 0) }),
   }
 }

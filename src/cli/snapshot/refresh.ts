@@ -6,11 +6,11 @@
  */
 import { defineCommand } from '#cli/shared/command.ts'
 import { clientOptions } from '#cli/control/client-command.ts'
-import { frontIn } from '#cli/control/options.ts'
+import { parseGroupName } from '#cli/control/options.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
-import { untilWhole } from '#cli/snapshot/support/children.ts'
+import { waitUntilSynced } from '#cli/snapshot/support/children.ts'
 import { runShell } from '#cli/snapshot/support/client-files.ts'
-import { createSteps, say } from '#cli/snapshot/support/steps.ts'
+import { createProgressCallback, printLine } from '#cli/snapshot/support/steps.ts'
 import { readGroup, switchFeed } from '#gateway/group/store.ts'
 import { addGeneration, CONFIG, parseGenerations } from '#control/client/cluster-config.ts'
 import { Fault } from '#lib/fault.ts'
@@ -79,10 +79,13 @@ export const refreshCommand = defineCommand({
   ],
   options,
   async run({ values }) {
-    const wrong = values.readyUrls.find((url) => !/^https?:\/\//.test(url))
-    if (wrong !== undefined)
-      throw new Fault('options/invalid', `--ready: ${wrong} is not the URL of a replica's HTTP port (--port)`)
-    const group = frontIn(values.group)
+    const invalid = values.readyUrls.find((url) => !/^https?:\/\//.test(url))
+    if (invalid !== undefined)
+      throw new Fault(
+        'options/invalid',
+        `--ready: ${invalid} is not the URL of a replica's HTTP port (--port)`,
+      )
+    const group = parseGroupName(values.group)
     const { openControl } = await import('#cli/control/open.ts')
     const control = openControl(values, loggerFor('refresh', { logLevel: 'warn', logFormat: 'auto' }))
     await refresh({ ...values, group }, control).finally(() => control.close())
@@ -90,21 +93,21 @@ export const refreshCommand = defineCommand({
 })
 
 async function refresh(values: Values, control: Control): Promise<void> {
-  const { cluster, old, generation, feeds, agree } = await planned(values, control)
+  const { cluster, old, generation, feeds, agree } = await prepareGeneration(values, control)
   const variablesOf = (number: number) => ({
     ...{ DROVER_CONTROL: values.control, DROVER_CLUSTER: cluster },
     ...{ DROVER_GENERATION: `${number}`, DROVER_FEED: feeds.get(number)?.feed ?? values.newFeed },
   })
-  say(`starting generation ${generation} alongside ${old}, with --master-quorum ${agree}`)
+  printLine(`starting generation ${generation} alongside ${old}, with --master-quorum ${agree}`)
   await runShell(values.start, variablesOf(generation))
-  const step = createSteps(AbortSignal.timeout(values.timeoutMs))
-  for (const url of values.readyUrls) await untilWhole(url, step, `${cluster}/${generation}`)
-  const waits = (why: string): void => say(`waiting: ${why}`)
+  const step = createProgressCallback(AbortSignal.timeout(values.timeoutMs))
+  for (const url of values.readyUrls) await waitUntilSynced(url, step, `${cluster}/${generation}`)
+  const onWaiting = (why: string): void => printLine(`waiting: ${why}`)
   const { feed } = await switchFeed(
     { ...values, cluster, generation },
-    { control, clock: createClock(), onWaiting: waits },
+    { control, clock: createClock(), onWaiting },
   )
-  say(`switch complete: the gateways serve ${feed}`)
+  printLine(`switch complete: the gateways serve ${feed}`)
   if (values.stop !== undefined) await runShell(values.stop, variablesOf(old))
 }
 
@@ -113,7 +116,7 @@ async function refresh(values: Values, control: Control): Promise<void> {
  *
  * @throws Fault switch/no-group, control/*
  */
-async function planned({ group, newFeed, agree }: Values, control: Control) {
+async function prepareGeneration({ group, newFeed, agree }: Values, control: Control) {
   const [, cluster, number] =
     /^(.*)\/(\d+)$/.exec((await readGroup(control, group)).record?.floor.feed ?? '') ?? []
   if (cluster === undefined)

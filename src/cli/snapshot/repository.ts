@@ -1,24 +1,24 @@
 /** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
 import { existsSync } from 'node:fs'
 import { defineCommand } from '#cli/shared/command.ts'
-import { columns } from '#cli/shared/options/shown.ts'
-import { kindOfPlace } from '#cli/snapshot/support/places.ts'
-import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
+import { formatColumns } from '#cli/shared/options/shown.ts'
+import { locationKind } from '#cli/snapshot/support/places.ts'
+import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/steps.ts'
 import { Fault } from '#lib/fault.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { blobsOfClient, prune, type PruneOptions } from '#snapshot/repository/prune.ts'
 import { verifySnapshot } from '#snapshot/repository/verify.ts'
 import { blobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
-import { verifyClient } from './client.ts'
+import { verifyClientBackup } from './client.ts'
 import {
   chooseSnapshot,
   commonOptions,
   openFeed,
-  runRounds,
+  runScheduled,
   shortId,
-  someOptions,
-  type Task,
+  feedAndScheduleOptions,
+  type SnapshotTask,
 } from './task.ts'
 
 export const keepOption = { flag: 'keep', type: 'integer', min: 1 } as const
@@ -28,19 +28,19 @@ export const listCommand = defineCommand({
   description: 'With --feed, also shows which snapshots can still join that feed.',
   examples: ['drover snapshot list --snapshots ./snapshots --feed 127.0.0.1:8650'],
   options: {
-    feed: someOptions.feed,
+    feed: feedAndScheduleOptions.feed,
     json: { flag: 'json', type: 'switch', help: 'Print JSON' },
     ...commonOptions,
   },
   run: ({ values }) =>
-    runRounds(values, async ({ repository, scope }) => {
-      const [{ found, faults }, copies] = [
+    runScheduled(values, async ({ repository, scope }) => {
+      const [{ found, faults }, backups] = [
         await repository.list('manifests'),
         await repository.list('clients'),
       ]
       const { feed } = values
       const { address } = repository.first
-      if (kindOfPlace(address) === 'folder' && !existsSync(address))
+      if (locationKind(address) === 'folder' && !existsSync(address))
         throw new Fault(
           'snapshot/none',
           `directory ${address} does not exist: check --snapshots, or create a first snapshot`,
@@ -50,14 +50,14 @@ export const listCommand = defineCommand({
           ? await joinCheckFromRecords(await openFeed({ ...values, feed }, found[0], scope), found)
           : undefined
       const snapshots = found.map((one) => ({ ...summaryOf(one), whyNot: whyNot?.(one) }))
-      const clients = copies.found.map(({ files, ...copy }) => ({
-        ...copy,
+      const clients = backups.found.map(({ files, ...backup }) => ({
+        ...backup,
         bytes: bytesOf(blobsOfClient({ files })),
       }))
       const cells = (one: (typeof clients | typeof snapshots)[number]) => [
         shortId(one),
-        timeText(Date.now() - one.takenAtMs),
-        sizeText(one.bytes),
+        formatDuration(Date.now() - one.takenAtMs),
+        formatSize(one.bytes),
       ]
       const rows = [
         ['snapshot', 'age', 'size', 'generation', 'block', 'position', 'layers', 'restores'],
@@ -68,16 +68,18 @@ export const listCommand = defineCommand({
         ]),
         ...clients.map((one) => [...cells(one), '', '', '', '', `execution client "${one.name}"`]),
       ]
-      say(values.json ? JSON.stringify({ snapshots, clients }, null, 2) : columns(rows).join('\n'))
-      const [fault] = [...faults, ...copies.faults]
+      printLine(
+        values.json ? JSON.stringify({ snapshots, clients }, null, 2) : formatColumns(rows).join('\n'),
+      )
+      const [fault] = [...faults, ...backups.faults]
       if (fault !== undefined) throw fault
     }),
 })
 
 function summaryOf(snapshot: Manifest) {
-  const { layers, checkpoint, blocks: _blocks, hot: _hot, joinPoint: _point, ...facts } = snapshot
+  const { layers, checkpoint, blocks: _blocks, hot: _hot, joinPoint: _point, ...summary } = snapshot
   return {
-    ...facts,
+    ...summary,
     layers: layers.length - 1,
     bytes: bytesOf(blobsOf(snapshot)),
     startsMasters: checkpoint !== undefined,
@@ -92,16 +94,16 @@ export const verifyCommand = defineCommand({
   examples: ['drover snapshot verify --snapshots ./snapshots 3fa9c1'],
   options: commonOptions,
   run: ({ values, operands: [id] }) =>
-    runRounds(values, async (task) => {
+    runScheduled(values, async (task) => {
       const { repository } = task
-      const copy = id && (await repository.list('clients')).found.find((one) => one.id.startsWith(id))
-      if (copy)
-        return verifyClient(copy, task).then(() =>
-          say(`verified client backup ${shortId(copy)}: all ${copy.files.length} files are intact`),
+      const backup = id && (await repository.list('clients')).found.find((one) => one.id.startsWith(id))
+      if (backup)
+        return verifyClientBackup(backup, task).then(() =>
+          printLine(`verified client backup ${shortId(backup)}: all ${backup.files.length} files are intact`),
         )
       const snapshot = await chooseSnapshot(repository, id)
       const { accounts, slots, codes } = await verifySnapshot(snapshot, task)
-      say(
+      printLine(
         `verified snapshot ${shortId(snapshot)}: ${accounts} accounts, ${slots} slots and ${codes} codes match the state root of block ${snapshot.block.number}, ${snapshot.stateRoot}`,
       )
     }),
@@ -133,12 +135,12 @@ export const pruneCommand = defineCommand({
     },
     ...commonOptions,
   },
-  run: ({ values }) => runRounds(values, (task) => pruneAndSay(values, task)),
+  run: ({ values }) => runScheduled(values, (task) => pruneAndReport(values, task)),
 })
 
 /** Prunes the repository under its lock, and prints a summary. */
-export async function pruneAndSay(options: PruneOptions, task: Task): Promise<void> {
+export async function pruneAndReport(options: PruneOptions, task: SnapshotTask): Promise<void> {
   await using lock = await lockRepository(task.repository.first, 'prune', task)
   const { removed, kept, freedBytes } = await prune(task.repository, options, lock)
-  say(`${removed} removed, ${kept} kept, ${sizeText(freedBytes)} freed`)
+  printLine(`${removed} removed, ${kept} kept, ${formatSize(freedBytes)} freed`)
 }

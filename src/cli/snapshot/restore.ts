@@ -4,8 +4,8 @@
  */
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
-import { claimOwnChunks, FREE_BYTES_MIN, openOwnChunks } from '#cli/snapshot/support/places.ts'
-import { say } from '#cli/snapshot/support/steps.ts'
+import { lockLocalChunks, FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/places.ts'
+import { printLine } from '#cli/snapshot/support/steps.ts'
 import { Fault } from '#lib/fault.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
@@ -17,7 +17,7 @@ import { restoreStore } from '#snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
-import { chooseSnapshot, commonOptions, runRounds, shortId, type Task } from './task.ts'
+import { chooseSnapshot, commonOptions, runScheduled, shortId, type SnapshotTask } from './task.ts'
 
 export const restoreCommand = defineCommand({
   name: 'snapshot restore',
@@ -38,13 +38,13 @@ export const restoreCommand = defineCommand({
     ...commonOptions,
   },
   run: ({ values, operands: [id] }) =>
-    runRounds(values, async (task) => {
+    runScheduled(values, async (task) => {
       const snapshot = await chooseSnapshot(task.repository, id)
       const kv = openRefillable({ path: join(values.dataPath, 'store'), mode: 'writer', durable: false })
       task.scope.defer(() => kv.close())
-      if (!snapshot.hasPlainKeys) claimOwnChunks(values, task.scope)
-      await restoreWhole(snapshot, values, { ...task, kv, base: openOwnChunks(values, FREE_BYTES_MIN) })
-      say(
+      if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)
+      await restoreFully(snapshot, values, { ...task, kv, base: openLocalChunks(values, FREE_BYTES_MIN) })
+      printLine(
         `restored snapshot ${shortId(snapshot)} to ${values.dataPath}: a replica there will resume after block ${snapshot.block.number}`,
       )
     }),
@@ -55,10 +55,10 @@ export const restoreCommand = defineCommand({
  *
  * @throws Fault snapshot/*, store/*
  */
-export async function restoreWhole(
+export async function restoreFully(
   snapshot: Manifest,
   options: { readonly trie: boolean },
-  task: Task & { readonly kv: KeyValue; readonly base: Repository },
+  task: SnapshotTask & { readonly kv: KeyValue; readonly base: Repository },
 ): Promise<Store> {
   const store = openStore(task.kv, { compress: task.compress })
   const feed = store.identity()?.feed

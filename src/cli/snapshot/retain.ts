@@ -5,11 +5,11 @@
  */
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
-import { neededTrimSecret } from '#cli/shared/feed.ts'
+import { requireTrimSecret } from '#cli/shared/feed.ts'
 import { trimSecretOptions } from '#cli/shared/secret.ts'
-import { readAsMaster } from '#cli/snapshot/support/master.ts'
-import { FREE_BYTES_MIN, openOwnChunks } from '#cli/snapshot/support/places.ts'
-import { say, timeText } from '#cli/snapshot/support/steps.ts'
+import { replayAsMaster } from '#cli/snapshot/support/master.ts'
+import { FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/places.ts'
+import { printLine, formatDuration } from '#cli/snapshot/support/steps.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
@@ -31,26 +31,26 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { keepOption } from './repository.ts'
-import { restoreWhole } from './restore.ts'
-import { type Trial, TRIAL } from './standing.ts'
+import { restoreFully } from './restore.ts'
+import { type TestRestore, TEST_RESTORE_KEY } from './standing.ts'
 import {
   chooseSnapshot,
   commonOptions,
   openFeed,
-  runRounds,
+  runScheduled,
   shortId,
-  someOptions,
-  type Task,
+  feedAndScheduleOptions,
+  type SnapshotTask,
 } from './task.ts'
 
 /** Some hundred blocks, with the heartbeats between them. */
-const TRIAL_RECORDS = 5_000
+const TEST_RECORDS = 5_000
 /** Safety margin for client backups, because clocks differ and the client's head may be unknown. */
 const CLIENT_MARGIN_MS = 600_000
 
 const options = {
-  ...someOptions,
-  feed: { ...someOptions.feed, required: true },
+  ...feedAndScheduleOptions,
+  feed: { ...feedAndScheduleOptions.feed, required: true },
   dataPath: {
     flag: 'datadir',
     type: 'text',
@@ -80,33 +80,33 @@ export const retainCommand = defineCommand({
     'drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 \\\n    --trim-secret-file trim.secret --datadir ./scratch --interval 1d',
   ],
   options,
-  run: ({ values }) => runRounds(values, (task) => retain(values, task)),
+  run: ({ values }) => runScheduled(values, (task) => retain(values, task)),
 })
 
-async function retain(values: Values, task: Task): Promise<void> {
+async function retain(values: Values, task: SnapshotTask): Promise<void> {
   const { repository, scope } = task
-  const trimSecret = neededTrimSecret(values)
+  const trimSecret = requireTrimSecret(values)
   const { chainId } = await chooseSnapshot(repository)
   await using lock = await lockRepository(repository.first, 'write', task)
   // A test restore may take hours, so each use opens a new connection.
   const connect = (): Promise<TrimmableLog> => openFeed(values, { chainId, trimSecret }, scope)
   const usable = await usableSnapshots((await repository.list('manifests')).found, await connect())
   const [newest] = usable
-  const restoreMs = await tryOut(newest, values, { ...task, connect })
-  const trial: Trial = { id: newest.id, atMs: Date.now(), restoreMs }
-  await repository.first.put(TRIAL, utf8(JSON.stringify(trial)))
-  say(
-    `restored and verified snapshot ${shortId(newest)} of block ${newest.block.number} (restored in ${timeText(restoreMs)})`,
+  const restoreMs = await testRestore(newest, values, { ...task, connect })
+  const result: TestRestore = { id: newest.id, atMs: Date.now(), restoreMs }
+  await repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result)))
+  printLine(
+    `restored and verified snapshot ${shortId(newest)} of block ${newest.block.number} (restored in ${formatDuration(restoreMs)})`,
   )
   const feed = await connect()
   await usableSnapshots([newest], feed)
-  const [why, before] = (await reasonsToKeep(usable.slice(0, values.keep), values, { ...task, feed })).reduce(
-    (a, b) => (b[1] < a[1] ? b : a),
-  )
+  const [why, before] = (
+    await retentionConstraints(usable.slice(0, values.keep), values, { ...task, feed })
+  ).reduce((a, b) => (b[1] < a[1] ? b : a))
   lock.check()
-  const [was, { first }] = [await feed.bounds(), await feed.trim(before)]
-  say(
-    `trimmed ${first - was.first} records: the feed now starts at ${first}, and records from ${before} on are kept for ${why}`,
+  const [previous, { first }] = [await feed.bounds(), await feed.trim(before)]
+  printLine(
+    `trimmed ${first - previous.first} records: the feed now starts at ${first}, and records from ${before} on are kept for ${why}`,
   )
 }
 
@@ -135,35 +135,35 @@ async function usableSnapshots(
  *
  * @returns the duration of the restore alone, in milliseconds
  */
-async function tryOut(
+async function testRestore(
   snapshot: Manifest,
   values: Values,
-  task: Task & { readonly connect: () => Promise<RecordLog> },
+  task: SnapshotTask & { readonly connect: () => Promise<RecordLog> },
 ): Promise<number> {
   const { repository, scope, step, clock } = task
   const dataPath = join(values.dataPath, 'trial-scratch')
   const [kv, base, startedMs] = [
     openScratch(dataPath, scope),
-    openOwnChunks({ dataPath }, FREE_BYTES_MIN),
+    openLocalChunks({ dataPath }, FREE_BYTES_MIN),
     clock.nowMs(),
   ]
-  const store = await restoreWhole(snapshot, { trie: false }, { ...task, kv, base })
+  const store = await restoreFully(snapshot, { trie: false }, { ...task, kv, base })
   const restoreMs = Math.ceil(clock.nowMs() - startedMs)
   await verifySnapshot(snapshot, { ...task, repository: base.withFallback(repository) }, snapshot.blocks)
   const feed = await task.connect()
-  await applySome(store, feed, task)
+  await applyTestRecords(store, feed, task)
   const from = decodeCheckpoint(await repository.get(snapshot.checkpoint as Blob))
   if (from === undefined)
     throw new Fault(
       'snapshot/schema',
       "the snapshot's master checkpoint was written by another release: create a new snapshot",
     )
-  await readAsMaster({ from, end: (await feed.bounds()).next }, { feed, step })
+  await replayAsMaster({ from, end: (await feed.bounds()).next }, { feed, step })
   return restoreMs
 }
 
-async function applySome(store: Store, feed: RecordLog, task: Task): Promise<void> {
-  const standing = await prepareStore(store, undefined, feed, task.scope.signal)
+async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTask): Promise<void> {
+  const start = await prepareStore(store, undefined, feed, task.scope.signal)
   const [sharedStatus, metrics] = [
     createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     createApplierMetrics(createMeterRegistry()),
@@ -171,10 +171,10 @@ async function applySome(store: Store, feed: RecordLog, task: Task): Promise<voi
   const applier = new Applier(
     { horizon: { kind: 'all' }, verify: 'digest', prove: 'none' },
     { ...task, store, sharedStatus, metrics, log: silent, moved() {} },
-    standing,
+    start,
   )
-  for await (const record of recordsBetween(feed, standing.position, standing.position + TRIAL_RECORDS)) {
-    await task.step('applying the feed', (record.position - standing.position) / TRIAL_RECORDS)
+  for await (const record of recordsBetween(feed, start.position, start.position + TEST_RECORDS)) {
+    await task.step('applying the feed', (record.position - start.position) / TEST_RECORDS)
     applier.apply([record])
   }
   const why = applier.halted()
@@ -187,21 +187,21 @@ async function applySome(store: Store, feed: RecordLog, task: Task): Promise<voi
  *
  * @returns pairs of a description and the first feed position that it needs
  */
-export async function reasonsToKeep(
+export async function retentionConstraints(
   kept: readonly Manifest[],
   { retainAgeMs }: Pick<Values, 'retainAgeMs'>,
-  { repository, feed }: Pick<Task, 'repository'> & { readonly feed: RecordLog },
+  { repository, feed }: Pick<SnapshotTask, 'repository'> & { readonly feed: RecordLog },
 ): Promise<[string, number][]> {
   const { found, faults } = await repository.list('clients')
   if (faults[0] !== undefined) throw faults[0]
-  const reasons = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
-  reasons.push(['--retention-time', await positionAt(feed, Date.now() - retainAgeMs)])
-  const isThere = await repository.inventory()
-  for (const [name, copies] of Map.groupBy(found, (copy) => copy.name)) {
+  const constraints = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
+  constraints.push(['--retention-time', await positionAt(feed, Date.now() - retainAgeMs)])
+  const exists = await repository.inventory()
+  for (const [name, backups] of Map.groupBy(found, (backup) => backup.name)) {
     // Use the newest complete backup, because a restore falls back to an older one in the same way.
-    const copy = copies.find((one) => blobsOfClient(one).every(isThere)) ?? (copies.at(-1) as ClientBackup)
-    const atMs = Math.min(copy.takenAtMs, copy.head?.atMs ?? copy.takenAtMs)
-    reasons.push([`the newest client backup "${name}"`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
+    const backup = backups.find((one) => blobsOfClient(one).every(exists)) ?? (backups.at(-1) as ClientBackup)
+    const atMs = Math.min(backup.takenAtMs, backup.head?.atMs ?? backup.takenAtMs)
+    constraints.push([`the newest client backup "${name}"`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
   }
-  return reasons
+  return constraints
 }

@@ -4,7 +4,7 @@
  */
 import type { FeedSettings } from '#cli/shared/feed.ts'
 import { openRepository, type LocationSettings } from '#cli/snapshot/support/places.ts'
-import { timeText } from '#cli/snapshot/support/steps.ts'
+import { formatDuration } from '#cli/snapshot/support/steps.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
 import { joinCheckFromRecords, writtenAtMs } from '#snapshot/repository/feed-coverage.ts'
@@ -13,34 +13,37 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 import { openFeed, shortId } from './task.ts'
 
 /** Name of the repository object that records the last test restore. */
-export const TRIAL = 'trials/last'
+export const TEST_RESTORE_KEY = 'trials/last'
 
 /** The last test restore by `drover snapshot retain`. It is informational only. */
-export interface Trial {
+export interface TestRestore {
   readonly id: string
   readonly atMs: number
   readonly restoreMs: number
 }
 
 /** Reads the record of the last test restore. Returns undefined if it is missing or malformed. */
-export async function lastTrial({ first }: Repository): Promise<Trial | undefined> {
-  const text = new TextDecoder().decode(await collectFault([], first.get(TRIAL)))
+export async function lastTestRestore({ first }: Repository): Promise<TestRestore | undefined> {
+  const text = new TextDecoder().decode(await collectFault([], first.get(TEST_RESTORE_KEY)))
   return /^\{"id":"\w+","atMs":[1-9]\d*,"restoreMs":[1-9]\d*\}$/.test(text)
-    ? (JSON.parse(text) as Trial)
+    ? (JSON.parse(text) as TestRestore)
     : undefined
 }
 
 /**
  * Renders the snapshot section as lines of text. With a feed, it also checks who can join from a snapshot.
  */
-export async function snapshotLines(
+export async function snapshotStatusLines(
   values: LocationSettings & FeedSettings & { readonly feed: string | undefined },
 ): Promise<string[]> {
   await using scope = openScope('status')
   const repository = await openRepository(values, scope.signal)
-  const [{ found, faults }, trial] = [await repository.list('manifests'), await lastTrial(repository)]
+  const [{ found, faults }, testRestore] = [
+    await repository.list('manifests'),
+    await lastTestRestore(repository),
+  ]
   const [[newest], { feed }] = [found, values]
-  const ago = (atMs: number): string => `${timeText(Date.now() - atMs)} ago`
+  const ago = (atMs: number): string => `${formatDuration(Date.now() - atMs)} ago`
   const joining =
     newest && feed !== undefined
       ? await collectFault(
@@ -50,7 +53,7 @@ export async function snapshotLines(
       : newest && 'add --feed to check whether new members can join from this snapshot'
   return [
     `snapshot   ${newest ? `${shortId(newest)} of block ${newest.block.number}, taken ${ago(newest.takenAtMs)}` : 'none'}`,
-    `restored   ${trial ? `${shortId(trial)} in ${timeText(trial.restoreMs)}, tested ${ago(trial.atMs)}` : 'never tested: see drover snapshot retain'}`,
+    `restored   ${testRestore ? `${shortId(testRestore)} in ${formatDuration(testRestore.restoreMs)}, tested ${ago(testRestore.atMs)}` : 'never tested: see drover snapshot retain'}`,
     ...(joining ? [`joining    ${joining}`] : []),
     ...faults.map(({ message }) => `  ${message}`),
   ]
@@ -65,5 +68,5 @@ async function joiningText(all: readonly Manifest[], feed: RecordLog): Promise<s
   if (why !== undefined) return `NO usable snapshot: ${why}. Create a new one`
   const marginMs = best.takenAtMs - ((await writtenAtMs(feed, first)) ?? best.takenAtMs)
   const who = best.checkpoint ? 'new replicas and masters' : 'new replicas, but NO masters,'
-  return `${who} can join from ${shortId(best)} until another ${timeText(marginMs)} of the feed is trimmed (drover snapshot retain never trims that far)`
+  return `${who} can join from ${shortId(best)} until another ${formatDuration(marginMs)} of the feed is trimmed (drover snapshot retain never trims that far)`
 }

@@ -3,14 +3,14 @@
  * scheduled runs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { FEED_FORMS } from '#cli/feed/address.ts'
+import { FEED_ADDRESS_HELP } from '#cli/feed/address.ts'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { loggerFor, logOptions, type LogSettings } from '#cli/shared/logging.ts'
-import { createRoundMetrics, serveMetrics } from '#cli/snapshot/support/metrics.ts'
-import { openOnePlace, type LocationSettings } from '#cli/snapshot/support/places.ts'
-import { createSteps } from '#cli/snapshot/support/steps.ts'
+import { createRunMetrics, serveMetrics } from '#cli/snapshot/support/metrics.ts'
+import { openSingleLocation, type LocationSettings } from '#cli/snapshot/support/places.ts'
+import { createProgressCallback } from '#cli/snapshot/support/steps.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -32,8 +32,8 @@ const RETRY_MS = 600_000
 
 export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
 
-export const someOptions = {
-  feed: { flag: 'feed', type: 'text', address: 'feed', value: 'address', help: FEED_FORMS },
+export const feedAndScheduleOptions = {
+  feed: { flag: 'feed', type: 'text', address: 'feed', value: 'address', help: FEED_ADDRESS_HELP },
   everyMs: {
     flag: 'interval',
     type: 'duration',
@@ -45,7 +45,7 @@ export const someOptions = {
   ...metricsOptions,
 } as const satisfies OptionTable
 
-export interface Task {
+export interface SnapshotTask {
   readonly repository: Repository
   /** Closes at the end of each run. */
   readonly scope: Scope
@@ -64,7 +64,7 @@ type Settings = LocationSettings &
  * Calls `run` once, or with `--interval` repeatedly until the process is stopped. A scheduled run that fails
  * with a Fault is logged and retried, unless the options are invalid.
  */
-export function runRounds(values: Settings, round: (task: Task) => Promise<void>): Promise<void> {
+export function runScheduled(values: Settings, run: (task: SnapshotTask) => Promise<void>): Promise<void> {
   installCommittedWasm()
   const { everyMs, loadPercent = 100 } = values
   const deps = {
@@ -73,19 +73,22 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
     random: createRandom(),
     log: loggerFor('snapshot', values),
   }
-  return runTask('snapshot', async (whole, stop) => {
-    const repository = await openOnePlace(values, whole.signal)
-    const meter = createProcessMeter({ clock: deps.clock, log: deps.log, scope: whole })
-    const metrics = values.metricsPort === undefined ? undefined : createRoundMetrics(meter)
+  return runTask('snapshot', async (processScope, stop) => {
+    const repository = await openSingleLocation(values, processScope.signal)
+    const meter = createProcessMeter({ clock: deps.clock, log: deps.log, scope: processScope })
+    const metrics = values.metricsPort === undefined ? undefined : createRunMetrics(meter)
     await metrics?.measureNewest(repository)
-    await serveMetrics(values, { meter, log: deps.log, scope: whole })
-    const step = createSteps(stop, { loadPercent, log: everyMs === undefined ? undefined : deps.log })
+    await serveMetrics(values, { meter, log: deps.log, scope: processScope })
+    const step = createProgressCallback(stop, {
+      loadPercent,
+      log: everyMs === undefined ? undefined : deps.log,
+    })
     while (!stop.aborted) {
       let nextMs = performance.now() + (everyMs ?? 0)
       let outcome: 'succeeded' | 'failed' = 'succeeded'
       try {
         await using scope = openScope('round')
-        await round({ ...deps, repository, scope, step })
+        await run({ ...deps, repository, scope, step })
       } catch (error) {
         if (everyMs === undefined || !(error instanceof Fault) || error.code.startsWith('options/'))
           throw error

@@ -4,7 +4,7 @@ import { totalBytes } from './disk/snapshots.ts'
 import type { Member } from './member/member.ts'
 
 /** Declares a member's gauges, and returns a function that updates them and renders all metrics. */
-export function controlMetrics(member: Member, meter: ScrapableMeter): RenderMetrics {
+export function createControlMetrics(member: Member, meter: ScrapableMeter): RenderMetrics {
   const leader = meter.gauge(
     'drover_control_leader_id',
     'Raft leader ID, as seen by this member, or 0 if there is none.',

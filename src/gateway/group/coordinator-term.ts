@@ -14,7 +14,7 @@ import { sameHead } from '#chain/block/decided-head.ts'
 import { switchesOf } from '#gateway/head/leases/messages.ts'
 import type { FromGateway } from './codec.ts'
 import type { GroupConnections } from './connections.ts'
-import { type GroupSettings, timesOf } from './options.ts'
+import { type GroupSettings, leaseTimings } from './options.ts'
 import { FeedSwitcher, type FeedSwitcherDeps } from './feed-switcher.ts'
 
 export interface CoordinatorTermDeps extends FeedSwitcherDeps {
@@ -83,7 +83,7 @@ export class CoordinatorTerm {
     return (
       !this.#isOutranked &&
       !this.#switcher.lacksFeed &&
-      behindMs < timesOf(this.state.leaseDurationMs).recoveryMs
+      behindMs < leaseTimings(this.state.leaseDurationMs).recoveryMs
     )
   }
 

@@ -29,7 +29,7 @@ import { LeaderElection } from './leader-election.ts'
 import { type FeedSummary, Feeds } from './feeds.ts'
 import { CoordinatorTerm } from './coordinator-term.ts'
 import { type ConnectionEvents, GroupConnections, type GroupConnectionsDeps } from './connections.ts'
-import { type GroupSettings, timesOf } from './options.ts'
+import { type GroupSettings, leaseTimings } from './options.ts'
 import { ReadLease } from './read-lease.ts'
 import type { FeedSwitcherDeps } from './feed-switcher.ts'
 
@@ -61,7 +61,7 @@ type MarkedHead = GroupHead & { readonly isOwn?: true }
 export class GatewayGroup implements Head {
   readonly wait: WaitQueue['wait']
   readonly #settings: GroupSettings
-  readonly #times: ReturnType<typeof timesOf>
+  readonly #times: ReturnType<typeof leaseTimings>
   readonly #deps: GatewayGroupDeps
   readonly #waits: WaitQueue
   readonly #current: CurrentHead<MarkedHead>
@@ -88,7 +88,7 @@ export class GatewayGroup implements Head {
     const incarnation = toHex(deps.random.bytes(INCARNATION_ID_BYTES)).slice(2)
     const settings = { ...given, id: `${given.id.slice(0, NAME_CHARACTERS_MAX)}/${incarnation}` }
     this.#settings = settings
-    this.#times = timesOf(settings.leaseDurationMs)
+    this.#times = leaseTimings(settings.leaseDurationMs)
     this.#deps = deps
     this.#waits = createWaitQueue(deps.clock, (untilMs) => this.#graceMs(untilMs))
     this.wait = this.#waits.wait

@@ -15,7 +15,7 @@ import { withClockDrift } from '#gateway/head/leases/coordinator.ts'
 import { type GroupHead, latest } from '#gateway/head/leases/messages.ts'
 import type { HeadRecord } from './codec.ts'
 import type { CoordinatorTerm } from './coordinator-term.ts'
-import { type GroupSettings, timesOf } from './options.ts'
+import { type GroupSettings, leaseTimings } from './options.ts'
 
 /**
  * Placeholder for the members of a deleted record. It never reports, so the coordinator waits until their
@@ -103,7 +103,7 @@ export class LeaderElection {
   #isCoordinatorSilent(): boolean {
     return (
       this.#deps.clock.nowMs() >=
-      this.#deps.silentSinceMs() + timesOf(this.#settings.leaseDurationMs).silenceMs
+      this.#deps.silentSinceMs() + leaseTimings(this.#settings.leaseDurationMs).silenceMs
     )
   }
 
@@ -112,7 +112,7 @@ export class LeaderElection {
     if (revision !== this.#seen.revision) this.#seen = { revision, sinceMs: nowMs }
     if (record === undefined) return
     if (record.term !== this.record?.term)
-      this.#doubtFromMs = nowMs + timesOf(this.#settings.leaseDurationMs).silenceMs
+      this.#doubtFromMs = nowMs + leaseTimings(this.#settings.leaseDurationMs).silenceMs
     this.record = record
     this.#termMax = Math.max(this.#termMax, record.term)
   }
@@ -131,7 +131,10 @@ export class LeaderElection {
     const { leaseDurationMs } = this.#settings
     const { writing, inheritedUntilMs } = lead.state
     const leaseMsMax = sentMs < inheritedUntilMs ? record.leaseMsMax : leaseDurationMs
-    const authority = { kind: 'authority', untilMs: sentMs + timesOf(leaseDurationMs).authorityMs } as const
+    const authority = {
+      kind: 'authority',
+      untilMs: sentMs + leaseTimings(leaseDurationMs).authorityMs,
+    } as const
     // Renew authority before the write, so that leases are still issued while the control store is full.
     if (!record.isDoubted) lead.step(authority)
     if (record.isDoubted || writing !== undefined || leaseMsMax !== record.leaseMsMax) {
@@ -153,7 +156,7 @@ export class LeaderElection {
       stored.record ?? (this.record && { ...this.record, isDoubted: true, members: [UNKNOWN_MEMBER] })
     if (old?.holder !== undefined) {
       if (!old.isDoubted) return this.#doubt(stored, old)
-      if (nowMs < this.#seen.sinceMs + withClockDrift(timesOf(old.leaseMsMax).authorityMs)) return
+      if (nowMs < this.#seen.sinceMs + withClockDrift(leaseTimings(old.leaseMsMax).authorityMs)) return
     }
     const floor = floorAfter(old?.floor)
     if (floor === undefined || nowMs < this.#campaignFromMs) return
@@ -169,7 +172,7 @@ export class LeaderElection {
     this.record = record
     this.#termMax = record.term
     this.lead = begin(record)
-    this.lead.step({ kind: 'authority', untilMs: nowMs + timesOf(leaseDurationMs).authorityMs })
+    this.lead.step({ kind: 'authority', untilMs: nowMs + leaseTimings(leaseDurationMs).authorityMs })
     follow(record.holder)
   }
 

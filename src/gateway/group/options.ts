@@ -62,7 +62,7 @@ export interface GroupSettings extends OptionValues<typeof gatewayGroupOptions> 
 }
 
 /** Derives all timings from the lease duration, so that a coordinator is replaced before its leases expire. */
-export function timesOf(leaseDurationMs: number) {
+export function leaseTimings(leaseDurationMs: number) {
   return {
     tickMs: leaseDurationMs / 20,
     /** Age at which a lease is renewed. */

@@ -11,7 +11,7 @@ import {
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { timesOf } from './options.ts'
+import { leaseTimings } from './options.ts'
 
 /** A wall clock jump of this size may mean that the machine, and its monotonic clock, was suspended. */
 const JUMP_MS = 50
@@ -31,7 +31,7 @@ export class ReadLease {
    */
   silentSinceMs = -Infinity
   readonly #holder = createHolder()
-  readonly #times: ReturnType<typeof timesOf>
+  readonly #times: ReturnType<typeof leaseTimings>
   readonly #deps: ReadLeaseDeps
   #requestedMs = -Infinity
   #isRequesting = false
@@ -40,7 +40,7 @@ export class ReadLease {
   #hasLeft = false
 
   constructor(leaseDurationMs: number, deps: ReadLeaseDeps) {
-    this.#times = timesOf(leaseDurationMs)
+    this.#times = leaseTimings(leaseDurationMs)
     this.#deps = deps
   }
 

@@ -6,7 +6,7 @@
  * until the link closes.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteParts } from '#lib/bytes.ts'
+import type { ByteDeps } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -30,7 +30,7 @@ export function createIncomingStream(
   let current: ChunkBuffer | undefined
   let state: 'open' | 'complete' | 'broken' = 'open'
   let why = ''
-  let reader: PromiseWithResolvers<ByteParts | undefined> | undefined
+  let reader: PromiseWithResolvers<ByteDeps | undefined> | undefined
   const timeOut = (cause: string) => (): void => {
     events.onCancel()
     abort(cause)
@@ -38,7 +38,7 @@ export function createIncomingStream(
   /** Idle timeout. It runs until the first read, and afterwards while a reader is waiting. */
   let timeout = clock.after(STALL_TIMEOUT_MS, timeOut('streamed response was not read in time'))
 
-  const take = (): ByteParts => {
+  const take = (): ByteDeps => {
     current = received
     received = new ChunkBuffer(chunks)
     return current.parts

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { concatBytes, type ByteParts, utf8 } from '#lib/bytes.ts'
+import { concatBytes, type ByteDeps, utf8 } from '#lib/bytes.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
@@ -86,7 +86,7 @@ async function readAll(stream: ByteStream, advance: () => Promise<void>): Promis
     const reading = Promise.resolve(stream.next())
     reading.catch(() => {}) // awaited below
     await advance()
-    const parts: ByteParts | undefined = await reading
+    const parts: ByteDeps | undefined = await reading
     if (parts === undefined) return concatBytes(...all)
     for (const part of parts) all.push((part as Uint8Array).slice())
   }
@@ -151,7 +151,7 @@ test('an encoded response is streamed above 1 MiB and buffered below', async () 
     const got =
       item?.kind === 'streamed'
         ? await readAll(item.stream, advance)
-        : concatBytes(...((item as { parts: ByteParts }).parts as Uint8Array[]))
+        : concatBytes(...((item as { parts: ByteDeps }).parts as Uint8Array[]))
     assert.deepEqual(got, bytes)
   }
 })

@@ -4,7 +4,7 @@
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import { CALLS_IN_FLIGHT_MAX, CALLS_WAITING_MAX } from '#master/client-limits.ts'
+import { CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX } from '#master/client-limits.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 
 export interface RpcError {
@@ -43,10 +43,10 @@ export function createCallTracker(
 
   return {
     async request(method, params) {
-      if (semaphore.waiting >= CALLS_WAITING_MAX)
+      if (semaphore.waiting >= CALLS_QUEUED_MAX)
         throw new Fault(
           'master/client-busy',
-          `${CALLS_WAITING_MAX} calls are already queued for the execution client`,
+          `${CALLS_QUEUED_MAX} calls are already queued for the execution client`,
         )
       await semaphore.acquire()
       const id = ++lastId

@@ -4,7 +4,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import { Fault } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { DIAL_AGAIN_MS } from '#master/client-limits.ts'
+import { WEB_SOCKET_RETRY_MS } from '#master/client-limits.ts'
 import { createExecutionClient } from './client.ts'
 
 const BLOCK_MS = 2_000
@@ -120,7 +120,7 @@ test('ExecutionClient does not poll while it has a WebSocket, and finds one that
   await life.clock.advance(BLOCK_MS)
   assert.equal(life.dials, 1)
   life.socket = 'heads'
-  await life.clock.advance(DIAL_AGAIN_MS + BLOCK_MS)
+  await life.clock.advance(WEB_SOCKET_RETRY_MS + BLOCK_MS)
   assert.ok(life.subscribed)
   const polls = life.pollsMs.length
   await life.clock.advance(10 * BLOCK_MS)

@@ -194,7 +194,7 @@ class ReconnectingClient implements ExecutionClient {
     let hasResponded = false
     const onResponse = (): void => {
       if (subscribeError !== undefined && !hasResponded) {
-        this.#redialAtMs = clock.nowMs() + limits.DIAL_AGAIN_MS
+        this.#redialAtMs = clock.nowMs() + limits.WEB_SOCKET_RETRY_MS
         if (!this.#polled)
           log.info('execution client has no WebSocket subscription; polling for heads', {
             client: this.#redactedUrl,

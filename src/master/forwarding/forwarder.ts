@@ -18,7 +18,7 @@ import { isResponseTooLarge, type RpcError } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { methodNotFound, toGethError } from '#master/client/normalize-errors.ts'
 import { Semaphore } from '#lib/semaphore.ts'
-import { USERS_IN_FLIGHT_MAX } from '#master/client-limits.ts'
+import { FORWARDED_IN_FLIGHT_MAX } from '#master/client-limits.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { CallLimiter } from './call-limiter.ts'
@@ -47,7 +47,7 @@ export function createForwarder(deps: {
   readonly metrics: MasterMetrics
 }): LinkHandler<undefined> {
   const { client, cancellableRequest, clientState, metrics } = deps
-  const semaphore = new Semaphore(USERS_IN_FLIGHT_MAX)
+  const semaphore = new Semaphore(FORWARDED_IN_FLIGHT_MAX)
   const limiters = { reads: new CallLimiter(), transactions: new CallLimiter() }
   return async (body, work) => {
     const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)

@@ -214,13 +214,13 @@ export type ReplicaOptions = OptionValues<typeof replicaOptions>
  * Splits `--serve` into its two settings: whether only verified blocks are served, and which data the replica
  * stores.
  */
-export function servingOf({ serve }: { readonly serve: string }): {
+export function parseServeOption({ serve }: { readonly serve: string }): {
   serve: 'eager' | 'verified'
   holds: Part
 } {
-  const words = serve.split(',')
+  const items = serve.split(',')
   return {
-    serve: words.includes('verified') ? 'verified' : 'eager',
-    holds: PARTS.find((part) => words.includes(part)) ?? 'all',
+    serve: items.includes('verified') ? 'verified' : 'eager',
+    holds: PARTS.find((part) => items.includes(part)) ?? 'all',
   }
 }

@@ -140,7 +140,7 @@ function roundRobin(
  */
 export function createJoinPointFetcher(
   options: Caller & Pick<StateSyncOptions, 'stateFrom'>,
-  deps: CallDeps & { readonly copier: Exchange },
+  deps: CallDeps & { readonly stateSyncThread: Exchange },
 ): FetchJoinPoint {
   return (feedFirst, signal) => {
     const done = new AbortController()
@@ -149,7 +149,7 @@ export function createJoinPointFetcher(
       async (address) => {
         const sendRequest =
           address === undefined
-            ? createStateRequester(deps.copier)
+            ? createStateRequester(deps.stateSyncThread)
             : await callMember({ ...options, address }, deps, anySignal(signal, done.signal))
         const point = decodeJoinPoint((await sendRequest('joinPoint', {})).point)
         if (point.joined.position >= feedFirst) return point

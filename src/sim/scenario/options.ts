@@ -67,7 +67,7 @@ const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   'dishonest-master': 0.3,
   'deep-reorgs': 0,
 }
-const ATTACHED_CHANCE_ELSE = 0.5
+const DEFAULT_ATTACHED_CHANCE = 0.5
 /** Maximum number of blocks that execution clients have before a cluster attaches to them. */
 const BLOCKS_BEFORE_MAX = 20
 
@@ -77,7 +77,7 @@ export function drawBlocksBefore(
   tries: Tries | undefined,
   random: Prng,
 ): number | undefined {
-  const isAttached = random.chance(ATTACHED_CHANCE[scenario] ?? ATTACHED_CHANCE_ELSE)
+  const isAttached = random.chance(ATTACHED_CHANCE[scenario] ?? DEFAULT_ATTACHED_CHANCE)
   const blocks = random.between(0, BLOCKS_BEFORE_MAX)
   return isAttached && tries === undefined ? blocks : undefined
 }
@@ -101,7 +101,7 @@ export function faultsMsOf({ scenario, faultsMs }: ScenarioOptions): number {
  * Block times for the maintenance scenario, in which the length of a maintenance window does not depend on
  * the block time.
  */
-const MAINTAINED_BLOCK_MS = [250, 2_000, 12_000]
+const MAINTENANCE_BLOCK_MS = [250, 2_000, 12_000]
 
 /**
  * Minimum number of masters, by scenario. In `liars`, two must remain to form a quorum after a third is
@@ -117,7 +117,7 @@ const MASTERS_MIN: Partial<Record<ScenarioName, number>> = {
 export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   const { scenario, masters, replicas, blockMs } = options
   const drawn = { masters: random.between(1, 3), replicas: random.between(1, 3) }
-  const isMaintained = scenario === 'maintenance'
+  const isMaintenance = scenario === 'maintenance'
   const sizes = {
     masters: masters ?? Math.max(MASTERS_MIN[scenario] ?? 1, drawn.masters),
     // One may be wrong while another one is stalled.
@@ -127,6 +127,6 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
     streams: random.between(1, 2),
     partBytesMax: random.pick([600, 1_100, 900_000]),
   }
-  const paced = isMaintained ? { ...sizes, blockMs: random.pick(MAINTAINED_BLOCK_MS) } : sizes
+  const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }
 }

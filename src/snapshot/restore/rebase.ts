@@ -116,18 +116,18 @@ async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortS
  */
 export async function storeBlocks(
   { blocks }: Pick<Manifest, 'blocks'>,
-  parts: BlockDeps,
+  deps: BlockDeps,
   signal: AbortSignal,
 ): Promise<string | undefined> {
   for (;;) {
-    const number = inSnapshot(parts.store, ({ chainFrom }) => chainFrom - 1)
+    const number = inSnapshot(deps.store, ({ chainFrom }) => chainFrom - 1)
     const chunk = blocks.find(({ last }) => Number(last) >= number)
     if (chunk === undefined || Number(chunk.first) > number) return undefined
-    const rows = await collectFault([], allRows(parts.base.rows([chunk])))
+    const rows = await collectFault([], allRows(deps.base.rows([chunk])))
     if (rows === undefined) return chunkName(chunk.hash)
-    do await parts.clock.sleep(0, signal)
-    while (prependSome(rows, parts))
-    if (inSnapshot(parts.store, ({ chainFrom }) => chainFrom > Number(chunk.first))) return undefined
+    do await deps.clock.sleep(0, signal)
+    while (prependSome(rows, deps))
+    if (inSnapshot(deps.store, ({ chainFrom }) => chainFrom > Number(chunk.first))) return undefined
   }
 }
 

@@ -8,7 +8,7 @@ export async function metricsResponse(render: RenderMetrics): Promise<HttpRespon
 }
 
 /** Creates a handler that serves `/live` and `/metrics`. */
-export function createMetricsPages(render: RenderMetrics): HttpHandler {
+export function createMetricsHandler(render: RenderMetrics): HttpHandler {
   return ({ method, target }) => {
     if (method !== 'GET' && method !== 'HEAD') return plain(405, 'method not allowed')
     switch (target.split('?')[0]) {

@@ -14,7 +14,7 @@ test('openLineFile keeps the file owner-only, before and after rotation', async 
     rmSync(dir, { recursive: true })
   })
   const path = join(dir, 'audit')
-  const file = await openLineFile(path, { bytesMax: 1, queuedBytesMax: 100, written() {}, lost() {} })
+  const file = await openLineFile(path, { bytesMax: 1, queuedBytesMax: 100, onWritten() {}, onLost() {} })
   for (const line of ['first\n', 'second\n']) {
     file.append(line)
     await file.flushed()

@@ -13,8 +13,8 @@ export interface LineFileOptions {
   /** A larger file is rotated to PATH.1. */
   readonly bytesMax: number
   readonly queuedBytesMax: number
-  readonly written: () => void
-  readonly lost: (lines: number, cause: unknown) => void
+  readonly onWritten: () => void
+  readonly onLost: (lines: number, cause: unknown) => void
 }
 
 /**
@@ -24,7 +24,7 @@ export interface LineFileOptions {
  */
 export async function openLineFile(
   path: string,
-  { bytesMax, queuedBytesMax, written, lost }: LineFileOptions,
+  { bytesMax, queuedBytesMax, onWritten, onLost }: LineFileOptions,
 ) {
   await appendFile(path, '', OWNER_ONLY).catch((cause: unknown) => {
     throw new Fault('disk/failed', `${path} cannot be written: ${messageOf(cause)}`, { path }, { cause })
@@ -42,14 +42,14 @@ export async function openLineFile(
       await sleep(BATCH_MS)
       const lines = queue.splice(0)
       queuedBytes = 0
-      await write(lines).then(written, (cause: unknown) => lost(lines.length, cause))
+      await write(lines).then(onWritten, (cause: unknown) => onLost(lines.length, cause))
     }
     writing = undefined
   }
   return {
     /** Queues a line, which must include its line feed. */
     append(line: string): void {
-      if (queuedBytes + line.length > queuedBytesMax) return lost(1, 'the disk is too slow')
+      if (queuedBytes + line.length > queuedBytesMax) return onLost(1, 'the disk is too slow')
       queue.push(line)
       queuedBytes += line.length
       writing ??= drain()

@@ -17,7 +17,7 @@ interface RowChange {
 type Transactions = readonly (readonly RowChange[])[]
 
 /** Wraps a store so that `rowsOf` returns the rows that `work` writes, grouped by transaction. */
-export function recording(kv: KeyValue): { kv: KeyValue; rowsOf(work: () => void): Transactions } {
+export function recordWrites(kv: KeyValue): { kv: KeyValue; rowsOf(work: () => void): Transactions } {
   const transactions: RowChange[][] = []
   const write: KeyValue['write'] = (each) => {
     const rows: RowChange[] = []

@@ -93,14 +93,17 @@ function withRoot(frame: Frame, stateRoot: Uint8Array): Frame {
   return { ...frame, block: { ...block, header: headerFromFields({ ...block.header, stateRoot }) } }
 }
 
-interface Picking<T> {
+interface PickContext<T> {
   readonly world: World
   readonly random: () => number
   readonly hot: T[]
   readonly profile: Profile
 }
 
-function pickSlots({ world, random, hot, profile }: Picking<[number, number]>, number: number): SlotChange[] {
+function pickSlots(
+  { world, random, hot, profile }: PickContext<[number, number]>,
+  number: number,
+): SlotChange[] {
   const picked = new Map<number, [number, number]>()
   while (picked.size < profile.slots) {
     const kind = random()
@@ -123,7 +126,7 @@ function pickSlots({ world, random, hot, profile }: Picking<[number, number]>, n
   }))
 }
 
-function pickAccounts({ world, random, hot, profile }: Picking<number>, number: number): AccountChange[] {
+function pickAccounts({ world, random, hot, profile }: PickContext<number>, number: number): AccountChange[] {
   const picked = new Set<number>()
   while (picked.size < profile.accounts) {
     const kind = random()

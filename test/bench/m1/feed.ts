@@ -36,8 +36,8 @@ export interface M1FeedOptions {
   readonly blocks: number
   readonly next: () => Frame
   /** Blocks between the head and the finalized block. */
-  readonly finalBelowHead: number
-  readonly say: (line: string) => void
+  readonly finalityDepth: number
+  readonly log: (line: string) => void
 }
 
 export async function startM1Feed(options: M1FeedOptions): Promise<M1Feed> {
@@ -99,15 +99,15 @@ async function onKafka(options: M1FeedOptions): Promise<Started> {
 
 async function fill(
   append: RecordLog['append'],
-  { blocks, next, finalBelowHead, say }: M1FeedOptions,
+  { blocks, next, finalityDepth, log }: M1FeedOptions,
 ): Promise<void> {
   const compress = createZstd()
   const recent: Frame[] = []
   await append([generation()])
   for (let i = 0; i < blocks; i++) {
     recent.push(next())
-    if (recent.length > finalBelowHead) recent.shift()
+    if (recent.length > finalityDepth) recent.shift()
     await append(recordsOf(recent.at(-1) as Frame, recent[0], compress))
-    if ((i + 1) % 200 === 0) say(`${i + 1} of ${blocks} blocks are on the feed`)
+    if ((i + 1) % 200 === 0) log(`${i + 1} of ${blocks} blocks are on the feed`)
   }
 }

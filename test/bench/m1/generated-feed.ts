@@ -12,7 +12,7 @@ import { createWorld } from './world.ts'
 
 const WORLD_SLOTS = 1_000_000
 /** Blocks between the head and the finalized block. */
-const FINAL_BELOW_HEAD = 64
+const FINALITY_DEPTH = 64
 
 export interface GeneratedFeed {
   readonly generation: Uint8Array
@@ -24,7 +24,7 @@ interface GeneratedState {
   /** Computes the state root after a block, for replicas that keep a trie. */
   readonly rootOf?: (frame: Frame) => Uint8Array
   /** Called with each generated block. */
-  readonly made?: (frame: Frame) => void
+  readonly onFrame?: (frame: Frame) => void
   readonly slots?: number
 }
 
@@ -32,7 +32,7 @@ interface GeneratedState {
 export function generateFeed(
   genesis: Genesis,
   profile: Profile,
-  { rootOf, made, slots = WORLD_SLOTS }: GeneratedState = {},
+  { rootOf, onFrame, slots = WORLD_SLOTS }: GeneratedState = {},
 ): GeneratedFeed {
   const { header, config } = genesis
   const compress = createZstd()
@@ -46,10 +46,10 @@ export function generateFeed(
     }),
     next() {
       const frame = next()
-      made?.(frame)
+      onFrame?.(frame)
       recent.push(frame)
-      if (recent.length > FINAL_BELOW_HEAD) recent.shift()
-      return recordsOf(frame, recent.length === FINAL_BELOW_HEAD ? recent[0] : undefined, compress)
+      if (recent.length > FINALITY_DEPTH) recent.shift()
+      return recordsOf(frame, recent.length === FINALITY_DEPTH ? recent[0] : undefined, compress)
     },
   }
 }

@@ -36,7 +36,7 @@ export const CHAIN_ID = 31_337n
 /** The unit of the `blocks` field of `stat`. */
 const BLOCK_BYTES = 512
 const PAGE_BYTES = 4_096
-const COPIED_AT_ONCE = 1 << 20
+const COPY_BUFFER_BYTES = 1 << 20
 const ROWS_PER_TRANSACTION = 30_000
 /** Increase this when the world's content changes. */
 const WORLD_VERSION = 1
@@ -70,21 +70,21 @@ export const identity: StoreIdentity = {
 export async function preloadedStores(
   slots: number,
   names: readonly string[],
-  say: (line: string) => void,
+  log: (line: string) => void,
   trie?: 'trie',
 ): Promise<{ folder: string; paths: readonly string[] }> {
-  const kept = join(tmpdir(), `drover-bench-m1-${slots}-${SCHEMA}.${WORLD_VERSION}${trie ?? ''}`)
-  if (!existsSync(kept)) {
-    say(`writing ${slots} slots to ${kept}, which later runs reuse`)
-    const making = mkdtempSync(`${kept}-`)
+  const template = join(tmpdir(), `drover-bench-m1-${slots}-${SCHEMA}.${WORLD_VERSION}${trie ?? ''}`)
+  if (!existsSync(template)) {
+    log(`writing ${slots} slots to ${template}, which later runs reuse`)
+    const making = mkdtempSync(`${template}-`)
     await make(making, slots, trie !== undefined)
-    renameSync(making, kept)
+    renameSync(making, template)
   }
   const folder = mkdtempSync(join(tmpdir(), 'drover-bench-'))
   const paths = names.map((name) => {
     const path = join(folder, name)
     mkdirSync(path)
-    copyPages(join(kept, 'data.mdb'), join(path, 'data.mdb'))
+    copyPages(join(template, 'data.mdb'), join(path, 'data.mdb'))
     return path
   })
   return { folder, paths }
@@ -98,7 +98,7 @@ export async function preloadedStores(
 function copyPages(from: string, to: string): void {
   const [source, target] = [openSync(from, 'r'), openSync(to, 'w')]
   const used = fstatSync(source).blocks * BLOCK_BYTES
-  const chunk = new Uint8Array(COPIED_AT_ONCE)
+  const chunk = new Uint8Array(COPY_BUFFER_BYTES)
   for (let at = 0; at < used; ) {
     const length = readSync(source, chunk, 0, chunk.length, at)
     for (let page = 0; page < length; page += PAGE_BYTES)

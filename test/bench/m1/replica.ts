@@ -55,24 +55,24 @@ export function recordsOf(frame: Frame, finalized: Frame | undefined, compress: 
     bytes: encodeFrame(frame, compress),
   })
   const final = finalized && refOf(finalized.block.header)
-  const marks = final && { safe: final, finalized: final }
-  return [...parts, { kind: 'headEvent', head: refOf(header), checked: [], ...marks } as const].map(record)
+  const finality = final && { safe: final, finalized: final }
+  return [...parts, { kind: 'headEvent', head: refOf(header), checked: [], ...finality } as const].map(record)
 }
 
 export interface BenchReplica {
-  take(records: readonly Uint8Array[]): void
+  apply(records: readonly Uint8Array[]): void
   /** Applies finalized blocks in large batches until none is left. */
   catchUp(): Promise<void>
   /** Applies the rest of the feed, or stops when the head reaches block `until`. */
-  gather(until?: number): Promise<void>
+  applyRemaining(until?: number): Promise<void>
   head(): number
   /** Runs all the work that a replica defers until it is idle. */
-  tidy(): void
+  compact(): void
   /**
    * Runs one transaction of the deferred work, which a new block would have to wait for. Returns false if
    * there was none.
    */
-  tidyOnce(): boolean
+  compactOnce(): boolean
   snapshot(): Snapshot
 }
 
@@ -105,24 +105,24 @@ export async function startReplica(
     return snapshot.heads.head.number
   }
   return {
-    take(records) {
+    apply(records) {
       const from = applier.position()
       applier.apply(records.map((bytes, i): LogRecord => ({ position: from + i, bytes })))
     },
     async catchUp() {
       applier = new Applier(options, deps, await catchUp(options, { ...deps, feed, startReader }, signal))
     },
-    async gather(until = Number.POSITIVE_INFINITY) {
+    async applyRemaining(until = Number.POSITIVE_INFINITY) {
       const { next } = await feed.bounds()
       while (applier.position() < next && head() < until)
         applier.buffer(await feed.read(applier.position(), { maxBytes: READ_BYTES }))
       applier.flush()
     },
     head,
-    tidy() {
+    compact() {
       while (applier.compact());
     },
-    tidyOnce: () => applier.compact(),
+    compactOnce: () => applier.compact(),
     snapshot: () => store.snapshot(),
   }
 }

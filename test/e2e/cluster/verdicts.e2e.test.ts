@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { readDocument } from '#cli/dashboard/remote-document.ts'
+import { fetchDashboardStatus } from '#cli/dashboard/remote-document.ts'
 import { fetchStatus, renderStatus } from '#cli/dashboard/status.ts'
 import type { ClusterStatus, Verdict } from '#dashboard/contract.ts'
 import { smallDisksMissing } from '#test/support/small-disk.ts'
@@ -71,7 +71,7 @@ test('in an attached cluster, reads that need the execution client fail while th
     }
     const verdict = async (title: string): Promise<Verdict> =>
       waitFor(title, TIMEOUT_MS, async () => {
-        const document = await readDocument(page)
+        const document = await fetchDashboardStatus(page)
         return document.verdict.title === title ? document.verdict : undefined
       })
     await verdict('Healthy')

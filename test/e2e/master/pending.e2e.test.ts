@@ -3,7 +3,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { socketsByAddress } from '#cli/shared/client-address.ts'
+import { createSocketClient } from '#cli/shared/client-address.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
@@ -24,7 +24,7 @@ const noSocket: WebSocketClient = {
 }
 
 /** Collects the announcements of the client at this address. */
-async function listenTo(url: string, webSocket = socketsByAddress()) {
+async function listenTo(url: string, webSocket = createSocketClient()) {
   const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
   const deps = { clock, random, http, webSocket, log: silent }
   const client = createExecutionClient({ url, timeoutMs: 5_000 }, deps)
@@ -54,7 +54,7 @@ test(
     const [from, to] = await anvil.rpc<string[]>('eth_accounts')
     const send = (): Promise<string> => anvil.rpc('eth_sendTransaction', { from, to, value: '0x1' })
     try {
-      for (const webSocket of [socketsByAddress(), noSocket]) {
+      for (const webSocket of [createSocketClient(), noSocket]) {
         await using listener = await listenTo(anvil.http, webSocket)
         const hashes = [await send(), await send(), await send()]
         await waitFor(

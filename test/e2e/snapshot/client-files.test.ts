@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import test, { type TestContext } from 'node:test'
-import { copyClient, pathsIn, restoreClient } from '#cli/snapshot/support/client-files.ts'
+import { backUpClient, listPaths, restoreClient } from '#cli/snapshot/support/client-files.ts'
 import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import { memoryRepository } from './memory-objects.ts'
 
@@ -28,7 +28,7 @@ async function copied(t: TestContext) {
   }
   const { repository, objects } = memoryRepository()
   const parts = { repository, step: async () => {} }
-  const copy: ClientBackup = { id: '', name: '', takenAtMs: 0, files: await copyClient(from, parts) }
+  const copy: ClientBackup = { id: '', name: '', takenAtMs: 0, files: await backUpClient(from, parts) }
   const restore = ({ step = parts.step, start = async () => {}, copies = [copy] }) =>
     restoreClient(to, { find: async () => copies, start }, { repository, step })
   return { from, to, copy, parts, objects, restore }
@@ -41,13 +41,13 @@ test('a client backup excludes private files and follows no symlink', async (t) 
     ['geth/chaindata/1.sst'],
   )
   symlinkSync(tmpdir(), join(from, 'geth', 'ancient'))
-  await assert.rejects(copyClient(from, parts), { message: /is a symbolic link/ })
+  await assert.rejects(backUpClient(from, parts), { message: /is a symbolic link/ })
 })
 
 test('a killed restore keeps its downloaded pieces, and starting the client is retried until it succeeds once', async (t) => {
   const { to, copy, parts, objects, restore } = await copied(t)
   await assert.rejects(restore({ step: fail }))
-  await assert.rejects(copyClient(to, parts), { message: /interrupted/ })
+  await assert.rejects(backUpClient(to, parts), { message: /interrupted/ })
   await objects.remove(`chunks/${copy.files[0]?.blobs[0]?.hash}`)
   for (let i = 0; i < 2; i++) await assert.rejects(restore({ start: fail }), { message: /killed/ })
   await restore({})
@@ -59,9 +59,9 @@ test('a resumed restore changes nothing if other files have appeared since it wa
   const { to, restore } = await copied(t)
   await assert.rejects(restore({ step: fail }))
   writeFileSync(join(to, 'geth/chaindata/2.sst'), '')
-  const before = pathsIn(to)
+  const before = listPaths(to)
   await assert.rejects(restore({}), { message: /2\.sst was added after/ })
-  assert.deepEqual(pathsIn(to), before)
+  assert.deepEqual(listPaths(to), before)
 })
 
 test('a restore rejects a backup that names a key file or an outside path, and falls back from a damaged one', async (t) => {
@@ -73,5 +73,5 @@ test('a restore rejects a backup that names a key file or an outside path, and f
   for (const path of ['keystore/a', '../a', 'a/../../b', '/a'])
     await assert.rejects(restore({ copies: [naming(path)] }), { message: /forbidden path/ })
   await restore({ copies: [naming('lost'), copy] })
-  assert.deepEqual(pathsIn(to), ['geth/chaindata/1.sst'])
+  assert.deepEqual(listPaths(to), ['geth/chaindata/1.sst'])
 })

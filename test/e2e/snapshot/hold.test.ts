@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, utimesSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { holdReplica, obeyHolds } from '#cli/snapshot/support/hold.ts'
+import { holdReplica, watchHolds } from '#cli/snapshot/support/hold.ts'
 import { silent } from '#io/logger.ts'
 import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -39,7 +39,7 @@ test('a replica holds history for a snapshot up to a limit, and releases the hol
   }
   const until = (isSo: () => boolean) => waitFor(String(isSo), 60_000, () => isSo() || undefined)
   let bytes = 0
-  const held = obeyHolds(dir, { store: { historyBytes: () => bytes }, sharedStatus, log: silent }, scope)
+  const held = watchHolds(dir, { store: { historyBytes: () => bytes }, sharedStatus, log: silent }, scope)
   await holdReplica(dir, scope)(3)
   await until(() => held() === 'localLayer')
   assert.equal(keptFrom(), 3)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { reasonsToKeep } from '#cli/snapshot/retain.ts'
+import { retentionConstraints } from '#cli/snapshot/retain.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { chunkName } from '#store/chunks/manifest.ts'
 import '#test/support/wasm.ts'
@@ -38,7 +38,9 @@ test('the feed is retained back to the newest client backup that has all its chu
   }
   const keptFrom = async (): Promise<number> =>
     Math.min(
-      ...(await reasonsToKeep([], { retainAgeMs: 0 }, { repository, feed })).map(([, position]) => position),
+      ...(await retentionConstraints([], { retainAgeMs: 0 }, { repository, feed })).map(
+        ([, position]) => position,
+      ),
     )
   const [, , newest] = [await copyAt(2), await copyAt(4), await copyAt(8)]
   assert.equal(await keptFrom(), 8)

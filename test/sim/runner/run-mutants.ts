@@ -29,7 +29,7 @@ const COPIED = [
 ]
 const RUN_MS_MAX = 1_800_000
 
-export interface Chosen {
+export interface MutantFilter {
   /** Selects the mutants whose name contains this text, or all of them if undefined. */
   readonly only: string | undefined
   /** The number of mutants to skip at the start, for splitting a long run. */
@@ -43,7 +43,7 @@ interface Seeds {
 
 /** Runs the selected mutants, and returns whether each was caught by an expected guarantee or by its test. */
 export async function runMutants(
-  { only, skip }: Chosen,
+  { only, skip }: MutantFilter,
   { jobs, ...seeds }: Seeds & { readonly jobs: number },
 ): Promise<boolean> {
   const chosen = [
@@ -56,17 +56,17 @@ export async function runMutants(
   ]
     .filter(({ name }) => only === undefined || name.includes(only))
     .slice(skip)
-  const waiting = [...chosen]
+  const queue = [...chosen]
   let survivors = 0
   let isStopped = false
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
-  const lane = async (): Promise<void> => {
+  const runWorker = async (): Promise<void> => {
     const folder = mkdtempSync(join(tmpdir(), 'drover-mutants-'))
     try {
       for (const path of COPIED) cpSync(join(root, path), join(folder, path), { recursive: true })
       symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
-      for (let next = waiting.shift(); next !== undefined && !isStopped; next = waiting.shift()) {
-        const verdict = await judge(next, folder, seeds)
+      for (let next = queue.shift(); next !== undefined && !isStopped; next = queue.shift()) {
+        const verdict = await runMutant(next, folder, seeds)
         // An interrupted run has no verdict.
         if (isStopped) break
         console.log(verdict.line)
@@ -76,7 +76,7 @@ export async function runMutants(
       rmSync(folder, { recursive: true, force: true })
     }
   }
-  await Promise.all(Array.from({ length: Math.min(jobs, chosen.length) }, lane))
+  await Promise.all(Array.from({ length: Math.min(jobs, chosen.length) }, runWorker))
   console.log(`${chosen.length} mutants, ${survivors} not caught${isStopped ? ', stopped early' : ''}`)
   return survivors === 0 && !isStopped
 }
@@ -86,10 +86,10 @@ interface Verdict {
   readonly line: string
 }
 
-async function judge(mutant: Mutant | TestedMutant, folder: string, seeds: Seeds): Promise<Verdict> {
+async function runMutant(mutant: Mutant | TestedMutant, folder: string, seeds: Seeds): Promise<Verdict> {
   const file = join(folder, mutant.file)
-  const whole = readFileSync(join(root, mutant.file), 'utf8')
-  if (whole.split(mutant.find).length !== 2) {
+  const original = readFileSync(join(root, mutant.file), 'utf8')
+  if (original.split(mutant.find).length !== 2) {
     return {
       isCaught: false,
       line: `STALE     ${mutant.name}: its search text does not occur exactly once in ${mutant.file}`,
@@ -97,44 +97,44 @@ async function judge(mutant: Mutant | TestedMutant, folder: string, seeds: Seeds
   }
   writeFileSync(
     file,
-    whole.replace(mutant.find, () => mutant.replace),
+    original.replace(mutant.find, () => mutant.replace),
   )
   const verdict = await ('test' in mutant ? byTest(mutant, folder) : bySeeds(mutant, folder, seeds))
-  writeFileSync(file, whole)
+  writeFileSync(file, original)
   return verdict
 }
 
-async function byTest({ name, test: [file, words] }: TestedMutant, folder: string): Promise<Verdict> {
+async function byTest({ name, test: [file, pattern] }: TestedMutant, folder: string): Promise<Verdict> {
   const { stdout } = await run(folder, [
     '--test',
     '--test-reporter=tap',
-    `--test-name-pattern=${words}`,
+    `--test-name-pattern=${pattern}`,
     file,
   ])
   const missing = /# SKIP (.*)/.exec(stdout)?.[1]
   if (missing !== undefined) return { isCaught: false, line: `NOT RUN   ${name}: ${missing}` }
   // Match the test's name, because a mutant that breaks loading fails under the name of the file.
-  const failed = new RegExp(`^not ok \\d+ - (.*${words}.*)`, 'm').exec(stdout)?.[1]
+  const failed = new RegExp(`^not ok \\d+ - (.*${pattern}.*)`, 'm').exec(stdout)?.[1]
   return {
     isCaught: failed !== undefined,
     line: failed ? `caught    ${name}: ${failed}` : `SURVIVED  ${name}`,
   }
 }
 
-async function bySeeds(mutant: Mutant, folder: string, { from, ...asked }: Seeds): Promise<Verdict> {
-  const seeds = Math.max(asked.seeds, mutant.seedsMin ?? 0)
+async function bySeeds(mutant: Mutant, folder: string, { from, ...requested }: Seeds): Promise<Verdict> {
+  const seeds = Math.max(requested.seeds, mutant.seedsMin ?? 0)
   const startedMs = performance.now()
   const args = ['--from', String(from), '--seeds', String(seeds), '--scenario', mutant.scenario]
   const { stdout, stderr } = await run(folder, ['tools/sim.ts', ...args, '--until-failure'])
-  const [, promised, what = ''] = /VIOLATION {2}(\w+): (.*)/.exec(stdout) ?? []
+  const [, guarantee, what = ''] = /VIOLATION {2}(\w+): (.*)/.exec(stdout) ?? []
   const seed = /seed (\d+) failed/.exec(stdout)?.[1]
   const seconds = ((performance.now() - startedMs) / 1_000).toFixed(0)
-  if (promised === undefined || seed === undefined) {
+  if (guarantee === undefined || seed === undefined) {
     const line = `SURVIVED  ${mutant.name} (${seeds} seeds of ${mutant.scenario}, ${seconds} s) ${stderr.slice(0, 300)}`
     return { isCaught: false, line }
   }
-  const isCaught = mutant.caughtBy.includes(promised)
-  const line = `${isCaught ? 'caught  ' : 'MISTAKEN'}  ${mutant.name}: ${promised} on seed ${seed} of ${mutant.scenario} (${seconds} s): ${what.slice(0, 140)}`
+  const isCaught = mutant.caughtBy.includes(guarantee)
+  const line = `${isCaught ? 'caught  ' : 'MISTAKEN'}  ${mutant.name}: ${guarantee} on seed ${seed} of ${mutant.scenario} (${seconds} s): ${what.slice(0, 140)}`
   return { isCaught, line }
 }
 

@@ -10,7 +10,7 @@ import { search, SEARCHES } from '#sim/head-switch/explore.ts'
 import { HEAD_SWITCH_WORLDS } from '#sim/head-switch/worlds.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
-import { refuse } from '#tools/flags.ts'
+import { exitWithError } from '#tools/flags.ts'
 import { createDriver } from './in-process.ts'
 
 const TRACE_LINES = 30
@@ -29,7 +29,10 @@ export async function runWorlds(
   const all = Object.keys(worlds)
   const names = all.filter((name) => scenario === subject || scenario === `${subject}-${name}`)
   if (names.length === 0)
-    refuse('sim', `--scenario: expected one of ${[subject, ...all].join(`, ${subject}-`)}, got ${scenario}`)
+    exitWithError(
+      'sim',
+      `--scenario: expected one of ${[subject, ...all].join(`, ${subject}-`)}, got ${scenario}`,
+    )
   const drive = createDriver()
   const sums = new Map(names.map((name) => [name, new Map<string, number>()]))
   Error.stackTraceLimit = verbosity === 'full' ? 10 : 0

@@ -7,13 +7,13 @@ import { installCommittedWasm } from '#cli/shared/core.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
-export interface SendersAsked {
+export interface SendersRequest {
   readonly id: number
   /** Transactions in their canonical encoding. The caller has already checked that they decode. */
   readonly raw: readonly Uint8Array[]
   readonly fork: Fork
 }
-export interface SendersFound {
+export interface SendersResponse {
   readonly id: number
   readonly senders: Uint8Array | undefined
 }
@@ -23,7 +23,7 @@ const { port } = workerData as { readonly port: MessagePort }
 await runThread('senders', async ({ scope }) => {
   installCommittedWasm()
   scope.defer(() => port.close())
-  const mailbox = createMailbox<SendersFound, SendersAsked>(port)
+  const mailbox = createMailbox<SendersResponse, SendersRequest>(port)
   mailbox.onMessage(({ id, raw, fork }) => mailbox.post({ id, senders: recoverAll(raw, fork) }))
 })
 

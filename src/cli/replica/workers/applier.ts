@@ -2,13 +2,13 @@
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { chainIn, feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
-import { takeAnswerers } from '#cli/replica/answerer-ports.ts'
+import { resolveChainId, feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
+import { acceptRpcThreads } from '#cli/replica/answerer-ports.ts'
 import { readerStarter } from '#cli/replica/reader-thread.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
-import { hearFound } from '#cli/gossip/found.ts'
-import { secretIn } from '#cli/shared/secret.ts'
+import { subscribeToPeers } from '#cli/gossip/found.ts'
+import { resolveSecret } from '#cli/shared/secret.ts'
 import { transportFor } from '#cli/shared/tls.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -29,7 +29,7 @@ import {
   createSharedStatus,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
-import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
+import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
@@ -37,8 +37,8 @@ import type { BackfillOptions } from '#replica/sync/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
-import { startOlderBlocks } from './older-blocks.ts'
-import { startApplierPart } from '#cli/snapshot/support/replica.ts'
+import { startBackfill } from './older-blocks.ts'
+import { startSnapshotSync } from '#cli/snapshot/support/replica.ts'
 import type { Applier } from '#replica/sync/follow/applier.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
 
@@ -55,43 +55,43 @@ export interface ApplierThreadData {
   /**
    * Port to the state sync thread. Undefined if the replica syncs no state, and in that thread's own data.
    */
-  readonly copier?: MessagePort | undefined
+  readonly stateSyncPort?: MessagePort | undefined
 }
 
 const MAINTAIN_EVERY_MS = 60_000
 
-const { options, sharedStatus, meterPort, memory, copier } = workerData as ApplierThreadData
+const { options, sharedStatus, meterPort, memory, stateSyncPort } = workerData as ApplierThreadData
 
-await runThread('applier', async ({ scope, onOrder }) => {
+await runThread('applier', async ({ scope, onCommand }) => {
   installCommittedWasm()
-  scope.defer(() => copier?.close())
+  scope.defer(() => stateSyncPort?.close())
   const log = loggerFor(options.id, options)
   const genesis = options.genesisPath === undefined ? undefined : readGenesis(options.genesisPath)
-  const chainId = genesis?.config.chainId ?? BigInt(chainIn(options))
-  const kv = openTrusted(join(options.dataPath, 'store'), log)
+  const chainId = genesis?.config.chainId ?? BigInt(resolveChainId(options))
+  const kv = openWriter(join(options.dataPath, 'store'), log)
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))
   const compress = createZstd()
   const meter = createThreadMeter(meterPort, 'applier', scope)
-  const answerers = createRpcThreadMux()
-  onOrder(
-    takeAnswerers(
-      (port) => port.on('close', answerers.add(createMailbox<ApplierNotification, RpcThreadRequest>(port))),
+  const rpcThreads = createRpcThreadMux()
+  onCommand(
+    acceptRpcThreads(
+      (port) => port.on('close', rpcThreads.add(createMailbox<ApplierNotification, RpcThreadRequest>(port))),
       scope,
     ),
   )
 
   const clock = createClock()
-  const store = openStore(kv, { compress, trie: options.trie, holds: servingOf(options).holds })
+  const store = openStore(kv, { compress, trie: options.trie, holds: parseServeOption(options).holds })
   const progress = createSharedStatus(sharedStatus)
   const config = storedConfig(genesis?.config, () => store, progress)
-  const found = hearFound(options.found, scope)
+  const found = subscribeToPeers(options.found, scope)
   let applier: Applier | undefined
   const commit: Applier['tryCommit'] = (change) => applier?.tryCommit(change) === true
-  const aside = { store, commit, sharedStatus: progress, clock, log }
-  startOlderBlocks(options, { ...aside, found, config, meter }, scope)
-  const restore = startApplierPart(options, { ...aside, kv, found }, scope)
+  const backgroundDeps = { store, commit, sharedStatus: progress, clock, log }
+  startBackfill(options, { ...backgroundDeps, found, config, meter }, scope)
+  const restore = startSnapshotSync(options, { ...backgroundDeps, kv, found }, scope)
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
@@ -112,15 +112,15 @@ await runThread('applier', async ({ scope, onOrder }) => {
         metrics: createApplierMetrics(meter),
         genesis,
         fetchJoinPoint:
-          copier &&
+          stateSyncPort &&
           createJoinPointFetcher(
-            { ...options, secret: secretIn(options) },
+            { ...options, secret: resolveSecret(options) },
             {
               clock,
               random: createRandom(),
               found,
               transport: transportFor(options),
-              copier: relayTo(createMailbox(copier)),
+              stateSyncThread: relayTo(createMailbox(stateSyncPort)),
             },
           ),
         openLog: feedOpener(options.feed, options, {
@@ -128,7 +128,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
           mayCreate: false,
           role: 'replica',
         }),
-        rpcThreads: answerers.all,
+        rpcThreads: rpcThreads.all,
         startReader: readerStarter(options, chainId, { clock, log }),
         memory: { read: () => readShared(memory) },
       },
@@ -141,7 +141,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
  * Opens the store for writing. One that a machine crash may have corrupted is discarded, and then refilled
  * from a snapshot or the feed.
  */
-function openTrusted(path: string, log: Logger): LmdbKeyValue {
+function openWriter(path: string, log: Logger): LmdbKeyValue {
   const cacheBytes = Math.max(0, freeBytes(readShared(memory)))
   const onUnsynced = (): void =>
     log.warn(

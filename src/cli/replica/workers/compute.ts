@@ -5,9 +5,9 @@
 import { getPriority, setPriority } from 'node:os'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/core.ts'
-import { configIn } from '#cli/shared/genesis-path.ts'
+import { readChainConfig } from '#cli/shared/genesis-path.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
-import { traceSpools } from '#cli/replica/trace-spools.ts'
+import { openTraceSpools } from '#cli/replica/trace-spools.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { dropInstances } from '#wasm/evm.ts'
 import { releaseWhenIdle, threadUsage } from '#io/node/memory/idle-release.ts'
@@ -26,7 +26,7 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { storeOpener } from '#cli/replica/reader-store.ts'
 
-export interface ComputerThreadData {
+export interface ComputeThreadData {
   readonly options: ReplicaOptions & RepositoryOptions & LogSettings
   readonly clientVersion: string
   readonly sharedStatus: SharedArrayBuffer
@@ -34,16 +34,16 @@ export interface ComputerThreadData {
   readonly cancelled: SharedArrayBuffer
   readonly queue: MessagePort
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
-  readonly cold: MessagePort | undefined
+  readonly missingKeysPort: MessagePort | undefined
 }
 
 /** A nice value. It only affects this thread. */
 const PRIORITY = 10
 /** Node has no `sched_yield`, but a minimal sleep has the same effect. */
-const GIVE_WAY_MS = 0.01
+const YIELD_MS = 0.01
 
 const neverSet = new Int32Array(new SharedArrayBuffer(4))
-const data = workerData as ComputerThreadData
+const data = workerData as ComputeThreadData
 const { options, queue } = data
 
 await runThread('compute', async ({ scope }) => {
@@ -54,7 +54,7 @@ await runThread('compute', async ({ scope }) => {
   // Open message ports would keep the thread alive.
   scope.defer(() => {
     queue.close()
-    data.cold?.close()
+    data.missingKeysPort?.close()
   })
   const clock = createClock()
   const release = (): void => {
@@ -62,7 +62,7 @@ await runThread('compute', async ({ scope }) => {
     collectGarbage()
   }
   scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUsage, release, clock }, signal))
-  const openStore = storeOpener(options, { hasBase: data.cold !== undefined }, scope)
+  const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
   startComputeWorker(
     {
       clientVersion: data.clientVersion,
@@ -70,12 +70,12 @@ await runThread('compute', async ({ scope }) => {
       callTimeMaxMs: options.callTimeMaxMs,
     },
     {
-      yieldCpu: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
-      missed: (cold) => data.cold?.postMessage(cold),
+      yieldCpu: () => void Atomics.wait(neverSet, 0, 0, YIELD_MS),
+      missed: (keys) => data.missingKeysPort?.postMessage(keys),
       openStore,
-      spools: traceSpools(options),
+      spools: openTraceSpools(options),
       sharedStatus: createSharedStatus(data.sharedStatus),
-      config: configIn(options),
+      config: readChainConfig(options),
       clock,
       log: loggerFor(options.id, options),
       meter: createThreadMeter(data.meterPort, 'compute', scope),

@@ -4,7 +4,7 @@
  */
 import { statfsSync } from 'node:fs'
 import type { FeedSettings } from '#cli/shared/feed.ts'
-import { secretIn } from '#cli/shared/secret.ts'
+import { resolveSecret } from '#cli/shared/secret.ts'
 import { transportFor } from '#cli/shared/tls.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createRandom } from '#io/node/random/random.ts'
@@ -24,7 +24,7 @@ const CHUNKS_MAX = 64
  * Backfills older blocks from other replicas and from masters, in the background. Does nothing if
  * `--block-history` requests none.
  */
-export function startOlderBlocks(
+export function startBackfill(
   options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings,
   deps: Omit<BackfillDeps, 'clients' | 'hasFreeSpace'> & {
     readonly found: (() => DiscoveredPeers) | undefined
@@ -33,14 +33,18 @@ export function startOlderBlocks(
 ): void {
   const blocks = parseBackfillBlocks(options)
   if (blocks === 0) return
-  const lineDeps = {
+  const linkDeps = {
     ...{ ...deps, transport: transportFor(options), random: createRandom() },
     ...{ chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX), signal: scope.signal },
   }
   const clients = options.masters.map((master) =>
-    createMasterClient({ name: options.id, masters: [master], secret: secretIn(options) }, lineDeps),
+    createMasterClient({ name: options.id, masters: [master], secret: resolveSecret(options) }, linkDeps),
   )
-  const members = createBackfillFetcher({ ...options, secret: secretIn(options) }, lineDeps, scope.signal)
+  const members = createBackfillFetcher(
+    { ...options, secret: resolveSecret(options) },
+    linkDeps,
+    scope.signal,
+  )
   const hasFreeSpace = (): boolean => {
     const { bavail, bsize } = statfsSync(options.dataPath)
     return bavail * bsize > options.freeDiskBytesMin

@@ -11,11 +11,11 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 export interface ReaderThreadData {
   readonly options: FeedSettings & { readonly feed: string }
   readonly chainId: bigint
-  readonly stretch: FeedRange
+  readonly range: FeedRange
   readonly box: MessagePort
 }
 
-const { options, chainId, stretch, box } = workerData as ReaderThreadData
+const { options, chainId, range, box } = workerData as ReaderThreadData
 
 await runThread('reader', async ({ scope }) => {
   installCommittedWasm()
@@ -24,7 +24,7 @@ await runThread('reader', async ({ scope }) => {
     const feed = await feedOpener(options.feed, options, { chainId, mayCreate: false, role: 'replica' })()
     try {
       const mailbox = createMailbox<ReaderBatch, ReaderAck>(box)
-      await readAhead(stretch, { feed, compress: createZstd(), box: mailbox }, signal)
+      await readAhead(range, { feed, compress: createZstd(), box: mailbox }, signal)
     } finally {
       await feed.close()
     }

@@ -4,11 +4,11 @@
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm, loadAddon } from '#cli/shared/core.ts'
-import { configIn } from '#cli/shared/genesis-path.ts'
+import { readChainConfig } from '#cli/shared/genesis-path.ts'
 import { httpServerFor } from '#cli/shared/http.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
-import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
-import { traceSpools } from '#cli/replica/trace-spools.ts'
+import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
+import { openTraceSpools } from '#cli/replica/trace-spools.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/shared/traces.ts'
 import { dropInstances } from '#wasm/evm.ts'
@@ -29,7 +29,7 @@ import {
   createSharedStatus,
 } from '#store/progress/shared-status.ts'
 import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
-import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
+import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import type { HttpListener } from '#io/net/http.ts'
 import { type RpcService, startRpcService } from '#replica/rpc/server/rpc-service.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
@@ -37,7 +37,7 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { storeOpener } from '#cli/replica/reader-store.ts'
 
-export interface AnswererThreadData {
+export interface RpcThreadData {
   readonly options: ReplicaOptions &
     RepositoryOptions &
     LogSettings &
@@ -50,11 +50,11 @@ export interface AnswererThreadData {
   readonly meterPort: MessagePort
   readonly applier: MessagePort
   /** Relays other members' state requests to the state sync thread. Undefined without that thread. */
-  readonly copier: MessagePort | undefined
+  readonly stateSyncPort: MessagePort | undefined
   /** Port to the compute queue, for heavy calls. Undefined without compute threads. */
   readonly compute: MessagePort | undefined
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
-  readonly cold: MessagePort | undefined
+  readonly missingKeysPort: MessagePort | undefined
   /**
    * This thread's link address, the replica's number of links, and whether the address is free or still held
    * by the thread that this one replaces.
@@ -73,21 +73,21 @@ const DRAIN_IDLE_MS = 1_000
 /** How long a draining RPC thread may take to finish its requests. */
 const DRAIN_TIMEOUT_MS = 10_000
 
-const data = workerData as AnswererThreadData
+const data = workerData as RpcThreadData
 const { options, memory, applier, link } = data
 
-await runThread('rpc', async ({ scope, onOrder, say, end }) => {
+await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
   installCommittedWasm()
   const log = loggerFor(options.id, options)
   const meter = createThreadMeter(data.meterPort, 'rpc', scope)
   // Open message ports would keep the thread alive.
   scope.defer(() => {
     applier.close()
-    data.copier?.close()
+    data.stateSyncPort?.close()
     data.compute?.close()
-    data.cold?.close()
+    data.missingKeysPort?.close()
   })
-  const openStore = storeOpener(options, { hasBase: data.cold !== undefined }, scope)
+  const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
   const clock = createClock()
   const guard = startMemoryGuard(
     {
@@ -106,13 +106,13 @@ await runThread('rpc', async ({ scope, onOrder, say, end }) => {
   if (link.isFree) linkFree.resolve()
   scope.defer(() => linkFree.resolve())
 
-  const serving = await startRpcService(
+  const service = await startRpcService(
     {
       id: options.id,
       link: link.address,
       streams: link.streams,
       clientVersion: data.clientVersion,
-      ...{ serve: servingOf(options).serve, prove: options.prove, secret: secretIn(options) },
+      ...{ serve: parseServeOption(options).serve, prove: options.prove, secret: resolveSecret(options) },
       callGasMax: options.callGasMax,
       callTimeMaxMs: options.callTimeMaxMs,
       cacheBytes: options.cacheBytes,
@@ -122,10 +122,10 @@ await runThread('rpc', async ({ scope, onOrder, say, end }) => {
     },
     {
       openStore,
-      spools: traceSpools(options),
-      missed: (cold) => data.cold?.postMessage(cold),
-      serveState: data.copier && relayTo(createMailbox(data.copier)),
-      config: configIn(options),
+      spools: openTraceSpools(options),
+      missed: (keys) => data.missingKeysPort?.postMessage(keys),
+      serveState: data.stateSyncPort && relayTo(createMailbox(data.stateSyncPort)),
+      config: readChainConfig(options),
       sharedStatus,
       applier: createMailbox<RpcThreadRequest, ApplierNotification>(applier),
       transport: transportFor(options),
@@ -143,23 +143,23 @@ await runThread('rpc', async ({ scope, onOrder, say, end }) => {
   )
   // If the replica is already serving, wait for the store. Otherwise this thread would reject requests that
   // the others serve.
-  if (sharedStatus.isReady()) await serving.storeOpened
-  const close = await listen(serving, scope)
+  if (sharedStatus.isReady()) await service.storeOpened
+  const close = await listen(service, scope)
 
   const drain = async (noticeMs: number): Promise<void> => {
-    const draining = serving.drain()
-    void draining.closed.then(() => say('linkReleased'))
+    const draining = service.drain()
+    void draining.closed.then(() => emit('linkReleased'))
     await clock.sleep(noticeMs, scope.signal)
-    const tooLong = clock.sleep(DRAIN_TIMEOUT_MS, scope.signal)
+    const timeout = clock.sleep(DRAIN_TIMEOUT_MS, scope.signal)
     await Promise.all([
       close({ graceMs: DRAIN_TIMEOUT_MS, idleGraceMs: DRAIN_IDLE_MS }),
-      Promise.race([draining.done, tooLong]),
+      Promise.race([draining.done, timeout]),
     ])
-    end()
+    stop()
   }
-  onOrder((order) => {
-    if (order.kind === 'openLink') linkFree.resolve()
-    if (order.kind === 'drain') scope.spawn('drain', () => drain(order.noticeMs))
+  onCommand((command) => {
+    if (command.kind === 'openLink') linkFree.resolve()
+    if (command.kind === 'drain') scope.spawn('drain', () => drain(command.noticeMs))
   })
   log.info('JSON-RPC server started', { http: urlOf(options), link: link.address })
 })
@@ -170,7 +170,7 @@ type Close = HttpListener['close']
  * Starts the HTTP server. The returned function stops accepting connections and gives open ones time to
  * finish.
  */
-async function listen(serving: RpcService, scope: Scope): Promise<Close> {
+async function listen(service: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
   const listener = await httpServerFor().listen(
@@ -180,13 +180,13 @@ async function listen(serving: RpcService, scope: Scope): Promise<Close> {
       host,
       port,
       bodyBytesMax,
-      gate: serving.gate,
-      onBroken: serving.onBroken,
+      gate: service.gate,
+      onBroken: service.onBroken,
       ...shared,
     },
     withSockets(
-      serving.handle,
-      serving.sockets,
+      service.handle,
+      service.sockets,
       createWebSocketServer({ messageBytesMax: bodyBytesMax, sender: loadAddon() }),
     ),
   )

@@ -7,12 +7,12 @@ import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/core.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
-import { hearFound } from '#cli/gossip/found.ts'
-import { secretIn } from '#cli/shared/secret.ts'
-import { openChunkReads } from '#cli/snapshot/support/places.ts'
-import { startCopierPart } from '#cli/snapshot/support/replica.ts'
-import { takeAnswerers } from '#cli/replica/answerer-ports.ts'
-import { copyPath, openCopy } from '#cli/replica/state-copy.ts'
+import { subscribeToPeers } from '#cli/gossip/found.ts'
+import { resolveSecret } from '#cli/shared/secret.ts'
+import { openChunkReader } from '#cli/snapshot/support/places.ts'
+import { startChunkService } from '#cli/snapshot/support/replica.ts'
+import { acceptRpcThreads } from '#cli/replica/answerer-ports.ts'
+import { syncedStatePath, openSyncedState } from '#cli/replica/state-copy.ts'
 import { transportFor } from '#cli/shared/tls.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
 import { Fault } from '#lib/fault.ts'
@@ -35,9 +35,9 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 
 const { options, sharedStatus, meterPort } = workerData as ApplierThreadData
 
-await runThread('state-sync', async ({ scope, onOrder }) => {
+await runThread('state-sync', async ({ scope, onCommand }) => {
   installCommittedWasm()
-  const copy = openCopy(options, 'writer', scope)
+  const copy = openSyncedState(options, 'writer', scope)
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
   let store: Store | undefined
   const deps = {
@@ -52,33 +52,37 @@ await runThread('state-sync', async ({ scope, onOrder }) => {
       if (store !== undefined) return store
       const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
       scope.defer(() => kv.close())
-      return (store = openStore(kv, { compress: createZstd(), copy, chunks: openChunkReads(options, scope) }))
+      return (store = openStore(kv, {
+        compress: createZstd(),
+        copy,
+        chunks: openChunkReader(options, scope),
+      }))
     },
     dialer: createPeerDialer(
       loadOrCreateNodeKey(join(options.dataPath, 'node.key')),
       () => new KeccakStream(),
     ),
-    found: hearFound(options.found, scope),
+    found: subscribeToPeers(options.found, scope),
     transport: transportFor(options),
     log: loggerFor(options.id, options),
     meter,
     condition: createApplierMetrics(meter).condition,
   }
-  const keepChunks: StateSyncDeps['startChunkFetcher'] = (onStalled) =>
-    startCopierPart(options, { ...deps, onStalled }, scope)
-  const give = startStateSync(
-    { ...options, secret: secretIn(options) },
-    { ...deps, startChunkFetcher: keepChunks },
+  const startChunkFetcher: StateSyncDeps['startChunkFetcher'] = (onStalled) =>
+    startChunkService(options, { ...deps, onStalled }, scope)
+  const serve = startStateSync(
+    { ...options, secret: resolveSecret(options) },
+    { ...deps, startChunkFetcher },
     scope,
   )
-  onOrder(takeAnswerers((port) => serveRelayed(createMailbox(port), give), scope))
+  onCommand(acceptRpcThreads((port) => serveRelayed(createMailbox(port), serve), scope))
 })
 
 function requireFreeSpace(): void {
-  const { bavail, bsize } = statfsSync(copyPath(options))
+  const { bavail, bsize } = statfsSync(syncedStatePath(options))
   if (bavail * bsize >= options.freeDiskBytesMin) return
   throw new Fault(
     'state-sync/disk-low',
-    `low disk space: only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free for ${copyPath(options)}; free some space, or lower --min-free-disk`,
+    `low disk space: only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free for ${syncedStatePath(options)}; free some space, or lower --min-free-disk`,
   )
 }

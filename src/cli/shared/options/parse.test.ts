@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { parseOptions, type Written } from './parse.ts'
+import { parseOptions, type OptionSources } from './parse.ts'
 
 const table = {
   port: { flag: 'port', type: 'integer', default: '8545', min: 1, max: 65_535, help: 'where to listen' },
@@ -20,7 +20,8 @@ const table = {
   cacheBytes: { flag: 'cache', type: 'bytes', default: '64MiB', help: 'memory for answers' },
 } as const satisfies OptionTable
 
-const parse = (written: Partial<Written>) => parseOptions(table, { args: [], environment: {}, ...written })
+const parse = (sources: Partial<OptionSources>) =>
+  parseOptions(table, { args: [], environment: {}, ...sources })
 const faultOf = (act: () => unknown): Fault => {
   try {
     act()

@@ -11,7 +11,7 @@ import { normalizeAddress } from './address.ts'
 export type Origin = 'flag' | 'environment' | 'config file' | 'control store' | 'default' | 'absent'
 
 /** The raw sources from which options are resolved. */
-export interface Written {
+export interface OptionSources {
   /** Arguments after the command's name. */
   readonly args: readonly string[]
   readonly environment: Readonly<Record<string, string | undefined>>
@@ -21,7 +21,7 @@ export interface Written {
   readonly stored?: Readonly<Record<string, string>> | undefined
 }
 
-export interface Parsed<T extends OptionTable> {
+export interface ParsedOptions<T extends OptionTable> {
   readonly values: OptionValues<T>
   readonly origins: { readonly [K in keyof T]: Origin }
   /** Arguments that are not options, in order. */
@@ -34,44 +34,44 @@ export function environmentName(flag: string): string {
 }
 
 /** Resolves and validates every option. @throws Fault options/unknown, options/invalid, options/missing */
-export function parseOptions<T extends OptionTable>(table: T, written: Written): Parsed<T> {
-  const parsed = resolveOptions(table, written)
+export function parseOptions<T extends OptionTable>(table: T, sources: OptionSources): ParsedOptions<T> {
+  const parsed = resolveOptions(table, sources)
   for (const [name, spec] of Object.entries(table)) {
     if (!spec.required || parsed.values[name] !== undefined) continue
-    const sources = `${flagUsage(spec)}, ${environmentName(spec.flag)} or the config file`
-    throw new Fault('options/missing', `--${spec.flag} is required: set it with ${sources}`)
+    const hint = `${flagUsage(spec)}, ${environmentName(spec.flag)} or the config file`
+    throw new Fault('options/missing', `--${spec.flag} is required: set it with ${hint}`)
   }
   return parsed
 }
 
 /** Like `parseOptions`, but allows a required option to be missing. @throws Fault options/unknown, options/invalid */
-export function resolveOptions<T extends OptionTable>(table: T, written: Written): Parsed<T> {
-  const { flags, operands } = parseCommandLine(table, written.args)
+export function resolveOptions<T extends OptionTable>(table: T, sources: OptionSources): ParsedOptions<T> {
+  const { flags, operands } = parseCommandLine(table, sources.args)
   const values: Record<string, unknown> = {}
   const origins: Record<string, Origin> = {}
   for (const [name, spec] of Object.entries(table)) {
-    const { text, origin } = lookUp(spec, flags[spec.flag], written)
+    const { text, origin } = lookUp(spec, flags[spec.flag], sources)
     origins[name] = origin
     values[name] =
       text === undefined ? (spec.type === 'switch' ? false : undefined) : valueOf(spec, text, origin)
   }
-  return { values: values as OptionValues<T>, origins: origins as Parsed<T>['origins'], operands }
+  return { values: values as OptionValues<T>, origins: origins as ParsedOptions<T>['origins'], operands }
 }
 
 function lookUp(
   spec: OptionSpec,
   flag: string | undefined,
-  written: Written,
+  sources: OptionSources,
 ): { text: string | undefined; origin: Origin } {
   if (flag !== undefined) return { text: flag, origin: 'flag' }
-  const variable = written.environment[environmentName(spec.flag)]
+  const variable = sources.environment[environmentName(spec.flag)]
   if (variable !== undefined) return { text: variable, origin: 'environment' }
-  const entry = written.file?.[spec.flag]
+  const entry = sources.file?.[spec.flag]
   if (entry !== undefined) {
     const text = Array.isArray(entry) ? entry.join(',') : String(entry)
     return { text, origin: 'config file' }
   }
-  const stored = written.stored?.[spec.flag]
+  const stored = sources.stored?.[spec.flag]
   if (stored !== undefined) return { text: stored, origin: 'control store' }
   return spec.default === undefined
     ? { text: undefined, origin: 'absent' }
@@ -79,10 +79,10 @@ function lookUp(
 }
 
 function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
-  const invalid = (want: string): Fault =>
-    new Fault('options/invalid', `--${spec.flag} (from ${origin}) must be ${want}, not "${text}"`)
-  const bounded = (value: number | undefined, want: string): number => {
-    if (value === undefined || !Number.isSafeInteger(value)) throw invalid(want)
+  const invalid = (expected: string): Fault =>
+    new Fault('options/invalid', `--${spec.flag} (from ${origin}) must be ${expected}, not "${text}"`)
+  const bounded = (value: number | undefined, expected: string): number => {
+    if (value === undefined || !Number.isSafeInteger(value)) throw invalid(expected)
     if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${spec.min}`)
     if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${spec.max}`)
     return value

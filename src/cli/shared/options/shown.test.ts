@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { quantity, shownValue } from './shown.ts'
+import { formatQuantity, formatValue } from './shown.ts'
 
 test('formatValue redacts a secret, and shows only the scheme, host and port of a secret URL', () => {
   const secret = { flag: 'secret', type: 'text', secret: 'value', help: '' } as const
   const masters = { flag: 'masters', type: 'list', secret: 'url', help: '' } as const
-  assert.equal(shownValue(secret, 'tell nobody'), '••••')
-  assert.equal(shownValue(secret, undefined), '')
+  assert.equal(formatValue(secret, 'tell nobody'), '••••')
+  assert.equal(formatValue(secret, undefined), '')
   assert.equal(
-    shownValue(masters, ['https://me:pass@node.example:8546/v3/KEY', 'http://127.0.0.1:8640/']),
+    formatValue(masters, ['https://me:pass@node.example:8546/v3/KEY', 'http://127.0.0.1:8640/']),
     'https://••••@node.example:8546/••••,http://127.0.0.1:8640/',
   )
 })
@@ -22,5 +22,5 @@ test('formatQuantity uses the largest unit that leaves no fraction', () => {
     [1_800_000, 'ms', '30m'],
     [1_024, 'requests', '1,024 requests'],
   ] as const
-  for (const [value, unit, text] of cases) assert.equal(quantity(value, unit), text)
+  for (const [value, unit, text] of cases) assert.equal(formatQuantity(value, unit), text)
 })

@@ -4,30 +4,30 @@ import type { LimitUnit } from '#lib/limit.ts'
 import { REDACTED, redactUrl } from '#lib/url-format.ts'
 
 /** Formats an option's value, with secrets redacted. Returns an empty string if the option is not set. */
-export function shownValue(spec: OptionSpec, value: unknown): string {
+export function formatValue(spec: OptionSpec, value: unknown): string {
   if (value === undefined) return ''
   if (spec.secret === 'value') return REDACTED
-  if (Array.isArray(value)) return value.map((one) => shownText(spec, String(one))).join(',')
-  if (spec.type === 'bytes') return quantity(Number(value), 'bytes')
-  if (spec.type === 'duration') return quantity(Number(value), 'ms')
-  if (spec.type === 'horizon') return shownHorizon(value as Horizon)
-  return shownText(spec, String(value))
+  if (Array.isArray(value)) return value.map((one) => formatText(spec, String(one))).join(',')
+  if (spec.type === 'bytes') return formatQuantity(Number(value), 'bytes')
+  if (spec.type === 'duration') return formatQuantity(Number(value), 'ms')
+  if (spec.type === 'horizon') return formatHorizon(value as Horizon)
+  return formatText(spec, String(value))
 }
 
-function shownHorizon(horizon: Horizon): string {
+function formatHorizon(horizon: Horizon): string {
   switch (horizon.kind) {
     case 'blocks':
       return String(horizon.blocks)
     case 'time':
-      return quantity(1_000 * horizon.seconds, 'ms')
+      return formatQuantity(1_000 * horizon.seconds, 'ms')
     case 'bytes':
-      return quantity(horizon.bytes, 'bytes')
+      return formatQuantity(horizon.bytes, 'bytes')
     case 'all':
       return 'all'
   }
 }
 
-function shownText(spec: OptionSpec, text: string): string {
+function formatText(spec: OptionSpec, text: string): string {
   return spec.secret === 'url' ? redactUrl(text) : text
 }
 
@@ -43,7 +43,7 @@ const MILLISECONDS = [
 ] as const
 
 /** Formats a quantity exactly, in the largest unit that leaves no fraction. */
-export function quantity(value: number, unit: LimitUnit): string {
+export function formatQuantity(value: number, unit: LimitUnit): string {
   if (unit !== 'bytes' && unit !== 'ms') return `${value.toLocaleString('en')} ${unit}`
   const found = (unit === 'bytes' ? BYTES : MILLISECONDS).find(
     ([size]) => value >= size && value % size === 0,
@@ -54,7 +54,7 @@ export function quantity(value: number, unit: LimitUnit): string {
 }
 
 /** Aligns rows into lines of text. Each column is as wide as its widest cell, plus two spaces. */
-export function columns(rows: readonly (readonly string[])[]): string[] {
+export function formatColumns(rows: readonly (readonly string[])[]): string[] {
   const widths: number[] = []
   for (const row of rows)
     for (const [at, cell] of row.entries()) widths[at] = Math.max(widths[at] ?? 0, cell.length)

@@ -9,14 +9,14 @@ import type { Scope } from '#lib/scope.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import { httpRequest } from '#cli/shared/http-request.ts'
 
-const [LOOK_EVERY_MS, ANSWER_MS] = [1_000, 5_000]
+const [POLL_INTERVAL_MS, REQUEST_TIMEOUT_MS] = [1_000, 5_000]
 const MAIN = fileURLToPath(new URL('../../main.ts', import.meta.url))
 
 /**
  * Converts text, list and switch options to environment variables for a child process. Flags would expose
  * secrets, because other users can read a command line.
  */
-export function passedOn<T extends OptionTable>(
+export function toEnvironment<T extends OptionTable>(
   table: T,
   values: Readonly<Record<keyof T, unknown>>,
 ): Record<string, string> {
@@ -36,7 +36,7 @@ export function passedOn<T extends OptionTable>(
  */
 export function startRole(
   name: string,
-  words: readonly string[],
+  args: readonly string[],
   deps: {
     readonly variables: Readonly<Record<string, string>>
     readonly log: Logger
@@ -47,7 +47,7 @@ export function startRole(
   let failure: Fault | undefined
   const onExit = (reason: string): Fault =>
     (failure = new Fault('dev/role-failed', `${name} exited (${reason}): see its output above`))
-  const child = superviseChild(name, [MAIN, ...words], { log, restart: () => false, onExit, variables })
+  const child = superviseChild(name, [MAIN, ...args], { log, restart: () => false, onExit, variables })
   scope.defer(() => child.stop())
   return {
     ready: child.ready,
@@ -63,18 +63,20 @@ export function startRole(
  * @param feed `CLUSTER/GENERATION`, which the replica must follow
  * @throws Fault options/invalid if it follows another feed
  */
-export async function untilWhole(url: string, step: ProgressCallback, feed?: string): Promise<void> {
+export async function waitUntilSynced(url: string, step: ProgressCallback, feed?: string): Promise<void> {
   // Require two successes in a row, because state sync starts shortly after the replica becomes ready.
-  for (let times = 0; ; await sleep(LOOK_EVERY_MS)) {
-    const ready = await httpRequest(new URL('/ready', url), { timeoutMs: ANSWER_MS }).catch(messageOf)
+  for (let successes = 0; ; await sleep(POLL_INTERVAL_MS)) {
+    const ready = await httpRequest(new URL('/ready', url), { timeoutMs: REQUEST_TIMEOUT_MS }).catch(
+      messageOf,
+    )
     const isReady = typeof ready !== 'string' && ready.status === 200 && (await follows(url, feed))
-    const metrics = isReady ? await textAt(url, '/metrics') : undefined
+    const metrics = isReady ? await fetchText(url, '/metrics') : undefined
     const share =
       metrics === undefined
         ? 0
         : Number(/^drover_replica_state_sync_progress_ratio (\S+)/m.exec(metrics)?.[1] ?? 1)
-    times = share === 1 ? times + 1 : 0
-    if (times === 2) return
+    successes = share === 1 ? successes + 1 : 0
+    if (successes === 2) return
     await step(`waiting for the replica at ${url}${typeof ready === 'string' ? `: ${ready}` : ''}`, share)
   }
 }
@@ -82,8 +84,8 @@ export async function untilWhole(url: string, step: ProgressCallback, feed?: str
 /** Checks that the replica follows `feed`. Returns false until the replica reports which feed it follows. */
 async function follows(url: string, feed: string | undefined): Promise<boolean> {
   if (feed === undefined) return true
-  const status = await textAt(url, '/', JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' }))
-  const { cluster, generation } = resultIn(status) ?? {}
+  const status = await fetchText(url, '/', JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' }))
+  const { cluster, generation } = parseResult(status) ?? {}
   if (cluster === undefined) return false
   if (`${cluster}/${generation}` === feed) return true
   throw new Fault(
@@ -92,7 +94,7 @@ async function follows(url: string, feed: string | undefined): Promise<boolean> 
   )
 }
 
-function resultIn(text = ''): { readonly cluster?: string; readonly generation?: number } | undefined {
+function parseResult(text = ''): { readonly cluster?: string; readonly generation?: number } | undefined {
   try {
     return JSON.parse(text).result
   } catch {
@@ -101,8 +103,8 @@ function resultIn(text = ''): { readonly cluster?: string; readonly generation?:
 }
 
 /** Returns undefined unless the request succeeds. */
-async function textAt(url: string, path: string, body?: string): Promise<string | undefined> {
-  const response = await httpRequest(new URL(path, url), { body, timeoutMs: ANSWER_MS }).catch(
+async function fetchText(url: string, path: string, body?: string): Promise<string | undefined> {
+  const response = await httpRequest(new URL(path, url), { body, timeoutMs: REQUEST_TIMEOUT_MS }).catch(
     () => undefined,
   )
   return response?.status === 200 ? response.text : undefined

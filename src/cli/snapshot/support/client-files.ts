@@ -42,27 +42,27 @@ interface Deps {
  *
  * @throws Fault snapshot/client, snapshot/storage
  */
-export function copyClient(folder: string, { repository, step }: Deps): Promise<ClientBackup['files']> {
-  return explained(folder, async () => {
-    if (existsSync(join(folder, UNFINISHED))) throw new Error('it contains an interrupted restore')
-    const before = filesIn(folder)
+export function backUpClient(dir: string, { repository, step }: Deps): Promise<ClientBackup['files']> {
+  return withClientFault(dir, async () => {
+    if (existsSync(join(dir, UNFINISHED))) throw new Error('it contains an interrupted restore')
+    const before = listFiles(dir)
     if (before.length === 0) throw new Error('it contains no files')
-    refuseLocked(folder)
-    const [isThere, allBytes] = [
+    rejectIfLocked(dir)
+    const [exists, totalBytes] = [
       await repository.inventory(),
       before.reduce((sum, { size }) => sum + size, 0),
     ]
     const files = before.map(({ path, mode }) => ({ path, mode, blobs: [] as Blob[] }))
     let doneBytes = 0
     await inParallel(files, async ({ path, blobs }) => {
-      await using file = await open(join(folder, path), O_RDONLY | O_NOFOLLOW)
+      await using file = await open(join(dir, path), O_RDONLY | O_NOFOLLOW)
       for (let at = 0, { size } = await file.stat(); at < size; at += CHUNK_BYTES_MAX) {
-        const piece = await readFully(file, at, Math.min(CHUNK_BYTES_MAX, size - at))
-        blobs.push(await repository.put(piece, isThere))
-        await step("copying the client's data directory", (doneBytes += piece.length) / allBytes)
+        const chunk = await readFully(file, at, Math.min(CHUNK_BYTES_MAX, size - at))
+        blobs.push(await repository.put(chunk, exists))
+        await step("copying the client's data directory", (doneBytes += chunk.length) / totalBytes)
       }
     })
-    if (JSON.stringify(filesIn(folder)) !== JSON.stringify(before))
+    if (JSON.stringify(listFiles(dir)) !== JSON.stringify(before))
       throw new Error('it changed during the backup: stop the client first')
     return files
   })
@@ -77,39 +77,38 @@ export function copyClient(folder: string, { repository, step }: Deps): Promise<
  * @throws Fault snapshot/*
  */
 export function restoreClient(
-  folder: string,
+  dir: string,
   {
     find,
     start,
   }: { readonly find: () => Promise<readonly ClientBackup[]>; readonly start: () => Promise<void> },
   deps: Deps,
 ): Promise<void> {
-  return explained(folder, async () => {
-    await mkdir(folder, { recursive: true })
-    const isToFill = existsSync(join(folder, UNFINISHED)) || pathsIn(folder).every(isPrivate)
-    const copies = isToFill ? await find() : []
-    for (const copy of copies) {
+  return withClientFault(dir, async () => {
+    await mkdir(dir, { recursive: true })
+    const needsRestore = existsSync(join(dir, UNFINISHED)) || listPaths(dir).every(isPrivate)
+    const backups = needsRestore ? await find() : []
+    for (const backup of backups) {
       try {
-        await fill(folder, copy, deps)
+        await restoreBackup(dir, backup, deps)
         break
       } catch (error) {
-        if (faultCode(error) !== 'snapshot/damaged' || copy === copies.at(-1)) throw error
+        if (faultCode(error) !== 'snapshot/damaged' || backup === backups.at(-1)) throw error
       }
     }
-    if (existsSync(join(folder, UNSTARTED)))
-      await start().then(() => rm(join(folder, UNSTARTED), { force: true }))
+    if (existsSync(join(dir, UNSTARTED))) await start().then(() => rm(join(dir, UNSTARTED), { force: true }))
   })
 }
 
-async function fill(folder: string, copy: ClientBackup, { repository, step }: Deps): Promise<void> {
-  const paths = new Set(copy.files.map(({ path }) => path))
-  await beginFilling(folder, paths)
-  const allBytes = bytesOf(blobsOfClient(copy))
+async function restoreBackup(dir: string, backup: ClientBackup, { repository, step }: Deps): Promise<void> {
+  const paths = new Set(backup.files.map(({ path }) => path))
+  await prepareRestore(dir, paths)
+  const totalBytes = bytesOf(blobsOfClient(backup))
   let doneBytes = 0
-  await inParallel(copy.files, async ({ path, mode, blobs }) => {
-    await mkdir(dirname(join(folder, path)), { recursive: true })
+  await inParallel(backup.files, async ({ path, mode, blobs }) => {
+    await mkdir(dirname(join(dir, path)), { recursive: true })
     await using file = await open(
-      join(folder, path),
+      join(dir, path),
       O_RDWR | O_CREAT | O_APPEND | O_NOFOLLOW,
       (mode & 0o777) | 0o600,
     )
@@ -122,30 +121,30 @@ async function fill(folder: string, copy: ClientBackup, { repository, step }: De
     await file.truncate(bytesOf(blobs.slice(0, kept)))
     for (const [i, blob] of blobs.entries()) {
       if (i >= kept) await file.writeFile(await repository.get(blob))
-      await step("restoring the client's data directory", (doneBytes += blob.bytes) / allBytes)
+      await step("restoring the client's data directory", (doneBytes += blob.bytes) / totalBytes)
     }
     await file.sync()
   })
-  for (const inner of new Set([...paths].map(dirname))) await createDisk(join(folder, inner)).syncDirectory()
-  await rename(join(folder, UNFINISHED), join(folder, UNSTARTED))
-  await createDisk(folder).syncDirectory()
+  for (const inner of new Set([...paths].map(dirname))) await createDisk(join(dir, inner)).syncDirectory()
+  await rename(join(dir, UNFINISHED), join(dir, UNSTARTED))
+  await createDisk(dir).syncDirectory()
 }
 
 /** Prepares the directory and writes the marker. It deletes only files that an earlier attempt wrote. */
-async function beginFilling(folder: string, paths: ReadonlySet<string>): Promise<void> {
-  const wrong = [...paths].find((path) => isPrivate(path) || path.startsWith(sep))
-  if (wrong !== undefined) throw new Error(`the backup contains the forbidden path ${wrong}`)
-  const mark = join(folder, UNFINISHED)
-  const written = new Set(existsSync(mark) ? readFileSync(mark, 'utf8').split('\0') : [])
-  const there = filesIn(folder).map(({ path }) => path)
-  const foreign = there.find((path) => !written.has(path))
+async function prepareRestore(dir: string, paths: ReadonlySet<string>): Promise<void> {
+  const forbidden = [...paths].find((path) => isPrivate(path) || path.startsWith(sep))
+  if (forbidden !== undefined) throw new Error(`the backup contains the forbidden path ${forbidden}`)
+  const marker = join(dir, UNFINISHED)
+  const written = new Set(existsSync(marker) ? readFileSync(marker, 'utf8').split('\0') : [])
+  const existing = listFiles(dir).map(({ path }) => path)
+  const foreign = existing.find((path) => !written.has(path))
   if (foreign !== undefined)
     throw new Error(
-      `${foreign} was added after an interrupted restore; empty the directory, or delete ${mark} to keep it as it is`,
+      `${foreign} was added after an interrupted restore; empty the directory, or delete ${marker} to keep it as it is`,
     )
-  refuseLocked(folder)
-  for (const path of there) if (!paths.has(path)) await rm(join(folder, path))
-  await createDisk(folder).replace(UNFINISHED, utf8([...paths].join('\0')))
+  rejectIfLocked(dir)
+  for (const path of existing) if (!paths.has(path)) await rm(join(dir, path))
+  await createDisk(dir).replace(UNFINISHED, utf8([...paths].join('\0')))
 }
 
 export const isPrivate = (path: string): boolean => PRIVATE.test(path)
@@ -154,12 +153,12 @@ export const isPrivate = (path: string): boolean => PRIVATE.test(path)
  * Lists the relative paths of all files and symbolic links under `root`. A private directory counts as one
  * entry.
  */
-export function pathsIn(root: string, folder = root): string[] {
-  return readdirSync(folder, { withFileTypes: true })
+export function listPaths(root: string, dir = root): string[] {
+  return readdirSync(dir, { withFileTypes: true })
     .flatMap((entry) => {
-      const path = relative(root, join(folder, entry.name))
+      const path = relative(root, join(dir, entry.name))
       if (isPrivate(path) || entry.isFile() || entry.isSymbolicLink()) return path
-      return entry.isDirectory() ? pathsIn(root, join(root, path)) : []
+      return entry.isDirectory() ? listPaths(root, join(root, path)) : []
     })
     .sort()
 }
@@ -168,8 +167,8 @@ export function pathsIn(root: string, folder = root): string[] {
  * Lists the non-private files with their metadata. Symbolic links are rejected, because the client's user
  * could point one at a file that only the user of this command may read.
  */
-function filesIn(root: string) {
-  return pathsIn(root)
+function listFiles(root: string) {
+  return listPaths(root)
     .filter((path) => !isPrivate(path))
     .map((path) => {
       const stats = lstatSync(join(root, path))
@@ -180,9 +179,9 @@ function filesIn(root: string) {
 }
 
 /** Detects a running client by the file lock that its database holds. */
-function refuseLocked(folder: string): void {
+function rejectIfLocked(dir: string): void {
   const locks = existsSync('/proc/locks') ? readFileSync('/proc/locks', 'utf8') : ''
-  const locked = filesIn(folder).find(
+  const locked = listFiles(dir).find(
     ({ path, ino }) => /lock|\.lck$/i.test(basename(path)) && locks.includes(`:${ino} `),
   )
   if (locked !== undefined)
@@ -191,14 +190,14 @@ function refuseLocked(folder: string): void {
     )
 }
 
-async function explained<T>(folder: string, work: () => Promise<T>): Promise<T> {
+async function withClientFault<T>(dir: string, work: () => Promise<T>): Promise<T> {
   try {
     return await work()
   } catch (cause) {
     if (cause instanceof Fault) throw cause
     throw new Fault(
       'snapshot/client',
-      `cannot use client data directory ${folder}: ${messageOf(cause)}`,
+      `cannot use client data directory ${dir}: ${messageOf(cause)}`,
       {},
       { cause },
     )

@@ -16,8 +16,8 @@ import type { RebaseDeps } from '#snapshot/restore/rebase.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 
-const LIFE_MS = snapshotLimits.snapshotLockTtlMs.value
-const LOOK_EVERY_MS = 500
+const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
+const POLL_INTERVAL_MS = 500
 
 const holdFile = (dataPath: string): string => join(dataPath, 'snapshot.hold')
 
@@ -39,13 +39,13 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
     }
   }
   scope.spawn('renew the hold', async (signal) => {
-    for (;;) await sleep(LIFE_MS / 12, undefined, { signal }).then(() => collectFault([], write())) // an expired hold is detected later
+    for (;;) await sleep(TTL_MS / 12, undefined, { signal }).then(() => collectFault([], write())) // an expired hold is detected later
   })
   scope.defer(() => rmSync(file, { force: true }))
   return async (from) => {
     text = String(from ?? '')
     await write()
-    if (from !== undefined) await sleep(1.5 * LOOK_EVERY_MS)
+    if (from !== undefined) await sleep(1.5 * POLL_INTERVAL_MS)
   }
 }
 
@@ -55,7 +55,7 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
  *
  * @returns a function that reports which layer is held, if any
  */
-export function obeyHolds(
+export function watchHolds(
   dataPath: string,
   {
     store,
@@ -70,7 +70,7 @@ export function obeyHolds(
 ): RebaseDeps['held'] {
   let hold: { readonly text: string; bytesMax: number } | undefined
   scope.spawn('watch snapshot holds', async (signal) => {
-    for (; ; await sleep(LOOK_EVERY_MS, undefined, { signal })) {
+    for (; ; await sleep(POLL_INTERVAL_MS, undefined, { signal })) {
       const text = await readHold(holdFile(dataPath)).catch(() => undefined) // no hold file
       signal.throwIfAborted()
       const bytes = text ? store.historyBytes() : 0
@@ -92,6 +92,6 @@ export function obeyHolds(
 }
 
 async function readHold(file: string): Promise<string | undefined> {
-  if (Date.now() - (await stat(file)).mtimeMs > LIFE_MS) return undefined
+  if (Date.now() - (await stat(file)).mtimeMs > TTL_MS) return undefined
   return /^\d{0,10}$/.exec(await readFile(file, 'utf8'))?.[0]
 }

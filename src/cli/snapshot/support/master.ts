@@ -29,8 +29,8 @@ import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { restoreClient, runShell } from './client-files.ts'
-import { openOwnChunks, openRepository, type LocationSettings } from './places.ts'
-import { createSteps } from './steps.ts'
+import { openLocalChunks, openRepository, type LocationSettings } from './places.ts'
+import { createProgressCallback } from './steps.ts'
 
 /**
  * Recent blocks to restore. A master never reads blocks from its store that are older than fork choice
@@ -72,15 +72,15 @@ type Settings = MasterOptions & LocationSettings & OptionValues<typeof clientOpt
  *
  * @throws Fault snapshot/*, options/missing
  */
-export async function restoreMastersClient(options: Settings, { log, scope }: Runtime): Promise<void> {
+export async function restoreExecutionClient(options: Settings, { log, scope }: Runtime): Promise<void> {
   const { clientPath, clientName, clientStart, snapshots } = options
   if (clientPath === undefined) return
   if (snapshots.length === 0) throw new Fault('options/missing', '--client-datadir requires --snapshots')
   const repository = await openRepository(options, scope.signal)
   const find = async (): Promise<ClientBackup[]> => {
     const { found, faults } = await repository.list('clients')
-    const copies = found.filter(({ name }) => name === clientName)
-    if (copies.length > 0) return copies
+    const backups = found.filter(({ name }) => name === clientName)
+    if (backups.length > 0) return backups
     throw (
       faults[0] ??
       new Fault(
@@ -93,7 +93,11 @@ export async function restoreMastersClient(options: Settings, { log, scope }: Ru
     log.info('restored execution client data directory', { path: clientPath })
     if (clientStart !== undefined) await runShell(clientStart)
   }
-  await restoreClient(clientPath, { find, start }, { repository, step: createSteps(scope.signal, { log }) })
+  await restoreClient(
+    clientPath,
+    { find, start },
+    { repository, step: createProgressCallback(scope.signal, { log }) },
+  )
 }
 
 /**
@@ -107,27 +111,27 @@ export async function restoreMaster(
   openFeed: () => Promise<RecordLog>,
   { log, scope }: Runtime,
 ): Promise<void> {
-  await using reading = openScope('feed')
+  await using feedScope = openScope('feed')
   const feed = await openFeed()
-  reading.defer(() => feed.close())
-  const [folder, repository] = [createDisk(options.dataPath), await openRepository(options, scope.signal)]
-  const kept = await folder.readAll(CHECKPOINT_FILE).then((bytes) => bytes && decodeCheckpoint(bytes))
+  feedScope.defer(() => feed.close())
+  const [disk, repository] = [createDisk(options.dataPath), await openRepository(options, scope.signal)]
+  const saved = await disk.readAll(CHECKPOINT_FILE).then((bytes) => bytes && decodeCheckpoint(bytes))
   const restore = async (snapshot: Manifest): Promise<void> => {
     const checkpoint = await repository.get(snapshot.checkpoint as Blob)
     if (options.genesisPath !== undefined && snapshot.hasPlainKeys) {
       const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable: true })
-      await using closing = openScope('restore')
-      closing.defer(() => kv.close())
+      await using storeScope = openScope('restore')
+      storeScope.defer(() => kv.close())
       const blocks = snapshot.blocks.filter(
         ({ last }) => Number(last) >= snapshot.block.number - MASTER_BLOCKS,
       )
-      const parts = { kv, repository, base: openOwnChunks(options), compress: createZstd() }
-      const step = createSteps(scope.signal, { log })
-      await restoreStore({ ...snapshot, blocks }, options, { ...parts, step })
+      const deps = { kv, repository, base: openLocalChunks(options), compress: createZstd() }
+      const step = createProgressCallback(scope.signal, { log })
+      await restoreStore({ ...snapshot, blocks }, options, { ...deps, step })
     }
-    await folder.replace(CHECKPOINT_FILE, checkpoint)
+    await disk.replace(CHECKPOINT_FILE, checkpoint)
   }
-  const cursor = kept && { feed: kept.identity, position: kept.position + 1 }
+  const cursor = saved && { feed: saved.identity, position: saved.position + 1 }
   await restoreIfNeeded({ cursor, restore, needs: 'checkpoint' }, { feed, repository, log })
 }
 
@@ -138,7 +142,7 @@ export async function restoreMaster(
  * @returns the encoded checkpoint at that position
  * @throws Fault feed/too-old
  */
-export async function readAsMaster(
+export async function replayAsMaster(
   { from, end }: { readonly from: Checkpoint | undefined; readonly end: number },
   { feed, step }: { readonly feed: RecordLog; readonly step: ProgressCallback },
 ): Promise<Uint8Array> {

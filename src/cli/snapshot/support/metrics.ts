@@ -3,7 +3,7 @@ import { httpServerFor } from '#cli/shared/http.ts'
 import { urlOf } from '#lib/url-format.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter, ScrapableMeter } from '#io/meter.ts'
-import { createMetricsPages } from '#telemetry/metrics/pages.ts'
+import { createMetricsHandler } from '#telemetry/metrics/pages.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { MetricsOptions } from '#snapshot/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
@@ -18,16 +18,16 @@ export async function serveMetrics(
   { meter, log, scope }: { readonly meter: ScrapableMeter; readonly log: Logger; readonly scope: Scope },
 ): Promise<void> {
   if (port === undefined) return
-  const pages = await httpServerFor().listen(
+  const listener = await httpServerFor().listen(
     { kind: 'metrics', host, port, bodyBytesMax: 0 },
-    createMetricsPages(() => meter.render()),
+    createMetricsHandler(() => meter.render()),
   )
-  scope.defer(() => pages.close({ graceMs: 0 }))
-  log.info('serving metrics', { metrics: urlOf(pages) })
+  scope.defer(() => listener.close({ graceMs: 0 }))
+  log.info('serving metrics', { metrics: urlOf(listener) })
 }
 
 /** Registers the metrics for scheduled runs and for the newest snapshot. */
-export function createRoundMetrics(meter: Meter) {
+export function createRunMetrics(meter: Meter) {
   const runs = meter.counter('drover_snapshot_runs_total', 'Scheduled snapshot runs, by outcome.', {
     outcome: ['succeeded', 'failed'],
   })

@@ -7,7 +7,7 @@ import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
 import { checkLinkAddress } from '#cli/shared/members.ts'
-import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
+import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { openExchange } from '#net/exchange.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -26,9 +26,9 @@ import { openLookups, type ReadKey } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 
 /** Marks a directory as owned by a replica, which deletes all other snapshots from it. */
-const OWN_MARK = 'owned-by-replica'
-const WANTED_CHANNEL = 'missing chunks'
-const WANTED_AGAIN_MS = 1_000
+const OWNER_MARKER = 'owned-by-replica'
+const MISSING_CHUNKS_CHANNEL = 'missing chunks'
+const REPORT_INTERVAL_MS = 1_000
 /** Free space to leave, because a snapshot directory may share its disk with a store. */
 export const FREE_BYTES_MIN = 64 << 20
 
@@ -41,20 +41,20 @@ type Owner = { readonly dataPath: string }
  *
  * @throws Fault options/*
  */
-export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
-  if (place === GOSSIP_LOCATION)
+export function locationKind(location: string): 'folder' | 's3' | 'peer' {
+  if (location === GOSSIP_LOCATION)
     throw new Fault(
       'options/invalid',
       '--snapshots gossip is only valid for a replica with --join; for a directory of that name, use ./gossip',
     )
-  if (/^s3:\/\/[^/]/.test(place)) return 's3'
-  if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(place))
+  if (/^s3:\/\/[^/]/.test(location)) return 's3'
+  if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(location))
     throw new Fault(
       'options/invalid',
-      `--snapshots: ${place} is not a directory, s3://BUCKET/PREFIX or peer:ADDRESS`,
+      `--snapshots: ${location} is not a directory, s3://BUCKET/PREFIX or peer:ADDRESS`,
     )
-  if (!place.startsWith('peer:')) return 'folder'
-  checkLinkAddress(place.slice('peer:'.length), '--snapshots')
+  if (!location.startsWith('peer:')) return 'folder'
+  checkLinkAddress(location.slice('peer:'.length), '--snapshots')
   return 'peer'
 }
 
@@ -63,27 +63,37 @@ export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
  * options/*
  */
 export async function openRepository(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
-  const places = await Promise.all(settings.snapshots.map((place) => openPlace(place, settings, signal)))
-  return new Repository(places, { sha256, checksum })
+  const locations = await Promise.all(
+    settings.snapshots.map((location) => openLocation(location, settings, signal)),
+  )
+  return new Repository(locations, { sha256, checksum })
 }
 
-type Opening = LocationSettings & { readonly taker?: string }
+type OpenSettings = LocationSettings & { readonly callerName?: string }
 
 /** Opens one location as an object store. @throws Fault options/* */
-export async function openPlace(place: string, settings: Opening, signal: AbortSignal): Promise<ObjectStore> {
-  const kind = kindOfPlace(place)
-  if (kind === 'folder') return openDirectoryStorage(place, FREE_BYTES_MIN)
-  if (kind === 'peer') return openPeer(place, settings, signal)
-  return (await import('#snapshot/storage/s3.ts')).openS3(place, settings.s3Endpoint, signal)
+export async function openLocation(
+  location: string,
+  settings: OpenSettings,
+  signal: AbortSignal,
+): Promise<ObjectStore> {
+  const kind = locationKind(location)
+  if (kind === 'folder') return openDirectoryStorage(location, FREE_BYTES_MIN)
+  if (kind === 'peer') return openPeer(location, settings, signal)
+  return (await import('#snapshot/storage/s3.ts')).openS3(location, settings.s3Endpoint, signal)
 }
 
 /** Opens a `peer:ADDRESS` location, which reads objects from another replica over its link. */
-export function openPeer(place: string, settings: Opening, signal: AbortSignal): ObjectStore {
-  const call = { address: place.slice('peer:'.length), name: processName(), secret: secretIn(settings) }
+export function openPeer(location: string, settings: OpenSettings, signal: AbortSignal): ObjectStore {
+  const call = {
+    address: location.slice('peer:'.length),
+    name: processName(),
+    secret: resolveSecret(settings),
+  }
   const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
   const dial = (until: AbortSignal) =>
     openExchange({ ...call, role: 'replica' }, deps, until).then(createStateRequester)
-  return peerObjects(place, { dial, clock: deps.clock, callerName: settings.taker }, signal)
+  return peerObjects(location, { dial, clock: deps.clock, callerName: settings.callerName }, signal)
 }
 
 export const processName = (): string => `${hostname()}/${process.pid}`
@@ -92,32 +102,32 @@ export const processName = (): string => `${hostname()}/${process.pid}`
  * Opens a repository with exactly one location, for commands that modify or verify it. @throws Fault
  * options/*
  */
-export function openOnePlace(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
-  const [place, other] = settings.snapshots
-  if (place === undefined || other !== undefined)
+export function openSingleLocation(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
+  const [location, other] = settings.snapshots
+  if (location === undefined || other !== undefined)
     throw new Fault(
       'options/missing',
       '--snapshots must name exactly one location: a directory, s3://BUCKET/PREFIX or peer:ADDRESS',
     )
-  if (existsSync(join(place, OWN_MARK)))
+  if (existsSync(join(location, OWNER_MARKER)))
     throw new Fault(
       'options/invalid',
-      `--snapshots: ${place} belongs to a replica, which would delete other snapshots in it; choose another directory`,
+      `--snapshots: ${location} belongs to a replica, which would delete other snapshots in it; choose another directory`,
     )
   return openRepository(settings, signal)
 }
 
-export const ownChunksPath = ({ dataPath }: Owner): string => join(dataPath, 'snapshot')
+export const localChunksPath = ({ dataPath }: Owner): string => join(dataPath, 'snapshot')
 
 /**
  * Checks whether the replica has a local chunk directory, which stays in use even if `--snapshots` is
  * removed.
  */
-export const usesSnapshots = (owner: Owner): boolean => existsSync(ownChunksPath(owner))
+export const usesSnapshots = (owner: Owner): boolean => existsSync(localChunksPath(owner))
 
 /** Opens the replica's local chunk directory as a repository. */
-export function openOwnChunks(owner: Owner, freeBytesMin = 0): Repository {
-  return new Repository([openDirectoryStorage(ownChunksPath(owner), freeBytesMin)], { sha256, checksum })
+export function openLocalChunks(owner: Owner, freeBytesMin = 0): Repository {
+  return new Repository([openDirectoryStorage(localChunksPath(owner), freeBytesMin)], { sha256, checksum })
 }
 
 /**
@@ -126,21 +136,21 @@ export function openOwnChunks(owner: Owner, freeBytesMin = 0): Repository {
  *
  * @throws Fault options/invalid, store/locked
  */
-export function claimOwnChunks(
+export function lockLocalChunks(
   owner: Owner & Pick<BaseOptions, 'basePath' | 'snapshots'>,
   scope: Scope,
 ): void {
-  const link = ownChunksPath(owner)
+  const link = localChunksPath(owner)
   const path = resolve(owner.basePath ?? link)
   try {
-    for (const folder of [owner.dataPath, path]) mkdirSync(folder, { recursive: true })
-    const isShared = owner.snapshots.some((place) => resolve(place) === path)
-    if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWN_MARK))))
+    for (const dir of [owner.dataPath, path]) mkdirSync(dir, { recursive: true })
+    const isShared = owner.snapshots.some((location) => resolve(location) === path)
+    if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWNER_MARKER))))
       throw new Error('it is a snapshot repository; each replica needs its own empty directory')
     if (!existsSync(link)) symlinkSync(path, link)
     if (realpathSync(link) !== realpathSync(path))
       throw new Error(`move the files of ${link} there, and delete that directory or link`)
-    writeFileSync(join(path, OWN_MARK), '')
+    writeFileSync(join(path, OWNER_MARKER), '')
   } catch (cause) {
     throw new Fault(
       'options/invalid',
@@ -156,42 +166,44 @@ export function claimOwnChunks(
  * Opens snapshot lookups for a thread that reads state. A chunk that has not been downloaded yet is read
  * directly from any `--snapshots` location that is a directory.
  */
-export function openChunkReads(
+export function openChunkReader(
   owner: Owner & Pick<RepositoryOptions, 'snapshots'>,
   scope: Pick<Scope, 'defer'>,
 ): (id: string) => ReadKey {
-  const folders = [
-    ownChunksPath(owner),
-    ...owner.snapshots.filter((place) => place !== GOSSIP_LOCATION && kindOfPlace(place) === 'folder'),
+  const dirs = [
+    localChunksPath(owner),
+    ...owner.snapshots.filter(
+      (location) => location !== GOSSIP_LOCATION && locationKind(location) === 'folder',
+    ),
   ]
-  const locations = folders.map((folder) => openDirectoryFiles(folder, 'for a while'))
-  for (const place of locations) scope.defer(place.close)
-  return openLookups({ locations, checksum, onMissing: tellWanted(scope) })
+  const locations = dirs.map((dir) => openDirectoryFiles(dir, 'for a while'))
+  for (const location of locations) scope.defer(location.close)
+  return openLookups({ locations, checksum, onMissing: createMissingChunkReporter(scope) })
 }
 
 /**
  * Returns a function that reports a missing chunk to the chunk fetcher's thread, at most about once a second
  * per chunk.
  */
-export function tellWanted(scope: Pick<Scope, 'defer'>): (name: string) => void {
-  let channel: BroadcastChannel | undefined = new BroadcastChannel(WANTED_CHANNEL)
+export function createMissingChunkReporter(scope: Pick<Scope, 'defer'>): (name: string) => void {
+  let channel: BroadcastChannel | undefined = new BroadcastChannel(MISSING_CHUNKS_CHANNEL)
   scope.defer(() => {
     channel?.close()
     channel = undefined
   })
-  let told = { names: new Set<string>(), untilMs: 0 }
+  let reported = { names: new Set<string>(), untilMs: 0 }
   return (name) => {
-    if (performance.now() > told.untilMs)
-      told = { names: new Set(), untilMs: performance.now() + WANTED_AGAIN_MS }
-    if (!told.names.has(name)) channel?.postMessage(name)
-    told.names.add(name)
+    if (performance.now() > reported.untilMs)
+      reported = { names: new Set(), untilMs: performance.now() + REPORT_INTERVAL_MS }
+    if (!reported.names.has(name)) channel?.postMessage(name)
+    reported.names.add(name)
   }
 }
 
 /** Returns a live set of the chunks that other threads have reported missing. */
-export function hearWanted(scope: Scope): Set<string> {
-  const [wanted, channel] = [new Set<string>(), new BroadcastChannel(WANTED_CHANNEL)]
-  channel.onmessage = ({ data }) => wanted.add(data as string)
+export function collectMissingChunks(scope: Scope): Set<string> {
+  const [missing, channel] = [new Set<string>(), new BroadcastChannel(MISSING_CHUNKS_CHANNEL)]
+  channel.onmessage = ({ data }) => missing.add(data as string)
   scope.defer(() => channel.close())
-  return wanted
+  return missing
 }

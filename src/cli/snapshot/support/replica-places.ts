@@ -12,12 +12,12 @@ import type { ObjectStore } from '#io/storage/object-store.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import { GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
-import { openPeer, openPlace, type LocationSettings, processName } from './places.ts'
+import { openPeer, openLocation, type LocationSettings, processName } from './places.ts'
 
 const SLOT_PAUSE_MS = 1_000
-const TELL_WAIT_EVERY_MS = 60_000
+const WAIT_LOG_INTERVAL_MS = 60_000
 
-export interface PlaceDeps {
+export interface LocationDeps {
   readonly found: (() => DiscoveredPeers) | undefined
   readonly clock: Clock
   readonly log: Logger
@@ -31,37 +31,37 @@ export interface PlaceDeps {
  */
 export async function openReplicaRepository(
   settings: LocationSettings & { readonly id: string; readonly pausesMax: number },
-  { found, clock, log }: PlaceDeps,
+  { found, clock, log }: LocationDeps,
   signal: AbortSignal,
 ): Promise<Repository> {
-  const [random, own] = [createRandom(), { ...settings, taker: `${processName()} ${settings.id}` }]
-  const given = await Promise.all(
-    (usesOverlayUnasked(settings, found) ? [GOSSIP_LOCATION] : settings.snapshots).map(async (place) =>
-      place === GOSSIP_LOCATION ? undefined : openPlace(place, own, signal),
+  const [random, own] = [createRandom(), { ...settings, callerName: `${processName()} ${settings.id}` }]
+  const configured = await Promise.all(
+    (defaultsToGossip(settings, found) ? [GOSSIP_LOCATION] : settings.snapshots).map(async (location) =>
+      location === GOSSIP_LOCATION ? undefined : openLocation(location, own, signal),
     ),
   )
   const open = (link: string): ObjectStore => asMember(openPeer(`peer:${link}`, own, signal), log)
   let members = new Map<string, ObjectStore>()
-  const membersNow = (): ObjectStore[] => {
+  const currentMembers = (): ObjectStore[] => {
     members = new Map(found?.().snapshots?.map((link) => [link, members.get(link) ?? open(link)]))
     return members.size > 0 ? [...members.values()] : [NO_MEMBER]
   }
-  let toldMs = Number.NEGATIVE_INFINITY
+  let loggedMs = Number.NEGATIVE_INFINITY
   const pause = async (pauses: number): Promise<boolean> => {
     if (pauses >= settings.pausesMax) return false
-    if (clock.nowMs() - toldMs > TELL_WAIT_EVERY_MS) {
-      toldMs = clock.nowMs()
+    if (clock.nowMs() - loggedMs > WAIT_LOG_INTERVAL_MS) {
+      loggedMs = clock.nowMs()
       log.info('all peers with this snapshot are busy serving other replicas: waiting for a slot')
     }
     await clock.sleep(SLOT_PAUSE_MS * (1 + random.unit()), signal)
     return true
   }
-  const now = (): ObjectStore[] => given.flatMap((place) => place ?? membersNow())
+  const now = (): ObjectStore[] => configured.flatMap((location) => location ?? currentMembers())
   return new Repository({ now, pause }, { sha256, checksum })
 }
 
 /** Checks whether the replica falls back to gossip discovery because `--snapshots` is not set. */
-export function usesOverlayUnasked({ snapshots }: LocationSettings, found: PlaceDeps['found']): boolean {
+export function defaultsToGossip({ snapshots }: LocationSettings, found: LocationDeps['found']): boolean {
   return snapshots.length === 0 && found?.().snapshots !== undefined
 }
 
@@ -78,12 +78,12 @@ function asMember(peer: ObjectStore, log: Logger): ObjectStore {
   return { ...peer, list: (folder) => peer.list(folder).catch(none) }
 }
 
-const refuse = (): Promise<never> =>
+const rejectNoMember = (): Promise<never> =>
   Promise.reject(new Fault('snapshot/storage', 'no gossip member currently serves a snapshot'))
 const NO_MEMBER: ObjectStore = {
   address: GOSSIP_LOCATION,
   list: async () => [],
-  get: refuse,
-  put: refuse,
-  remove: refuse,
+  get: rejectNoMember,
+  put: rejectNoMember,
+  remove: rejectNoMember,
 }

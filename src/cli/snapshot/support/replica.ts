@@ -8,7 +8,7 @@ import { anySignal } from '#lib/abort.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
-import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
+import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
 import { objectReadHandlers } from '#snapshot/repository/peer.ts'
@@ -19,26 +19,26 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
-import { obeyHolds } from './hold.ts'
+import { watchHolds } from './hold.ts'
 import {
-  hearWanted,
-  openChunkReads,
-  openOwnChunks,
-  ownChunksPath,
+  collectMissingChunks,
+  openChunkReader,
+  openLocalChunks,
+  localChunksPath,
   type LocationSettings,
-  tellWanted,
+  createMissingChunkReporter,
   usesSnapshots,
 } from './places.ts'
-import { openReplicaRepository, type PlaceDeps, usesOverlayUnasked } from './replica-places.ts'
-import { createSteps } from './steps.ts'
+import { openReplicaRepository, type LocationDeps, defaultsToGossip } from './replica-places.ts'
+import { createProgressCallback } from './steps.ts'
 
 /** Requests for one chunk while all peers are busy (about a minute), before `state-sync/stalled` is reported. */
 const BUSY_RETRIES_MAX = 40
-const LOOK_EVERY_MS = 50
+const POLL_INTERVAL_MS = 50
 
 type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettings
 
-interface Deps extends PlaceDeps {
+interface Deps extends LocationDeps {
   readonly sharedStatus: SharedStatus
 }
 
@@ -48,18 +48,18 @@ interface Deps extends PlaceDeps {
  * @returns a function that restores the store from a snapshot if needed, which the applier calls before it
  *   opens the store to readers. Undefined if the replica uses no snapshots.
  */
-export function startApplierPart(
+export function startSnapshotSync(
   options: Settings,
   deps: Deps & Pick<RebaseDeps, 'commit'> & { readonly kv: KeyValue; readonly store: Store },
   scope: Scope,
 ): ((feed: RecordLog) => Promise<void>) | undefined {
   const { store, sharedStatus, clock, log } = deps
-  const held = obeyHolds(options.dataPath, deps, scope)
+  const held = watchHolds(options.dataPath, deps, scope)
   if (!usesSnapshots(options)) return undefined
-  const all = { ...deps, held, base: openOwnChunks(options), compress: createZstd() }
-  const reads = { chunks: openChunkReads(options, scope), wanted: tellWanted(scope) }
+  const all = { ...deps, held, base: openLocalChunks(options), compress: createZstd() }
+  const reads = { chunks: openChunkReader(options, scope), wanted: createMissingChunkReporter(scope) }
   scope.spawn('rebase onto snapshots', async (signal) => {
-    while (!sharedStatus.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
+    while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
     if (store.hasPartialState()) await runRebaseLoop({ ...all, ...reads }, signal)
   })
   return async (feed) => {
@@ -70,18 +70,18 @@ export function startApplierPart(
       )
     const done = new AbortController()
     // Wait for a slot indefinitely, because a restore that gave up would have to start over.
-    const patient = { ...options, pausesMax: Number.POSITIVE_INFINITY }
-    const places = await openReplicaRepository(patient, deps, anySignal(scope.signal, done.signal))
-    const repository = all.base.withFallback(places)
+    const withoutWaitLimit = { ...options, pausesMax: Number.POSITIVE_INFINITY }
+    const remote = await openReplicaRepository(withoutWaitLimit, deps, anySignal(scope.signal, done.signal))
+    const repository = all.base.withFallback(remote)
     const identity = store.identity()
     const cursor = identity && {
       feed: identity.feed,
       position: inSnapshot(store, ({ position }) => position),
     }
-    const step = createSteps(scope.signal, { log })
+    const step = createProgressCallback(scope.signal, { log })
     const restore = (snapshot: Manifest) =>
-      restoreStore(snapshot, { ...options, ...servingOf(options) }, { ...all, repository, step })
-    const isOptional = usesOverlayUnasked(options, deps.found)
+      restoreStore(snapshot, { ...options, ...parseServeOption(options) }, { ...all, repository, step })
+    const isOptional = defaultsToGossip(options, deps.found)
     await restoreIfNeeded({ cursor, restore, isOptional, needs: 'state' }, { feed, repository, log }).finally(
       () => done.abort(),
     )
@@ -89,22 +89,22 @@ export function startApplierPart(
 }
 
 /** Starts the chunk fetcher in the state sync thread, and returns the handlers that serve chunks to peers. */
-export function startCopierPart(
+export function startChunkService(
   options: Settings,
   deps: Deps & Pick<ChunkFetcherDeps, 'onStalled'> & { readonly openStore: () => Store },
   scope: Scope,
 ): StateHandlers {
   const [base, files] = [
-    openOwnChunks(options, options.freeDiskBytesMin),
-    openDirectoryFiles(ownChunksPath(options), 'briefly'),
+    openLocalChunks(options, options.freeDiskBytesMin),
+    openDirectoryFiles(localChunksPath(options), 'briefly'),
   ]
   scope.defer(files.close)
   if (usesSnapshots(options))
     scope.spawn('fetch snapshot chunks', async (signal) => {
-      const wanted = hearWanted(scope)
+      const wanted = collectMissingChunks(scope)
       const pausesMax = BUSY_RETRIES_MAX
       const repository = await openReplicaRepository({ ...options, pausesMax }, deps, signal)
-      do await deps.clock.sleep(LOOK_EVERY_MS, signal)
+      do await deps.clock.sleep(POLL_INTERVAL_MS, signal)
       while (deps.sharedStatus.sequence() === 0)
       const store = deps.openStore()
       if (store.hasPartialState())

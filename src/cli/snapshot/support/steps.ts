@@ -3,7 +3,7 @@
  * results.
  */
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
-import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
@@ -20,7 +20,7 @@ const WORK_MS_MIN = 10
  *
  * @param loadPercent the duty cycle, in percent
  */
-export function createSteps(
+export function createProgressCallback(
   signal: AbortSignal,
   { log, loadPercent = 100 }: { readonly log?: Logger | undefined; readonly loadPercent?: number } = {},
 ): ProgressCallback {
@@ -33,7 +33,9 @@ export function createSteps(
     const left = (): string => timeLeft(share - phase.share, 1 - phase.share, nowMs - phase.atMs)
     // The carriage return lets the next output overwrite the bar.
     if (log === undefined)
-      progress.show(() => `${bar(share, 1)}  ${what}, ${left()} left${isStyled(process.stderr) ? '\r' : ''}`)
+      progress.show(
+        () => `${progressBar(share, 1)}  ${what}, ${left()} left${isStyled(process.stderr) ? '\r' : ''}`,
+      )
     else if (nowMs - loggedMs >= LOG_EVERY_MS) {
       loggedMs = nowMs
       log.info('snapshot operation in progress', { what, percent: Math.floor(100 * share), left: left() })
@@ -49,13 +51,13 @@ export function createSteps(
 }
 
 /** Prints a line to stdout, after erasing the progress bar. */
-export function say(line: string): void {
+export function printLine(line: string): void {
   if (isStyled(process.stderr)) process.stderr.write(ERASE_LINE)
   process.stdout.write(`${line}\n`)
 }
 
 /** Formats a size in decimal units, such as `1.5 GB`. */
-export function sizeText(bytes: number): string {
+export function formatSize(bytes: number): string {
   const power = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3))
   return power === 0
     ? `${Math.round(bytes)} B`
@@ -63,6 +65,6 @@ export function sizeText(bytes: number): string {
 }
 
 /** Formats a duration in seconds, minutes, hours or days. */
-export function timeText(ms: number): string {
+export function formatDuration(ms: number): string {
   return ms >= 2 * 86_400_000 ? `${(ms / 86_400_000).toFixed(1)} d` : timeLeft(1, 2, Math.max(0, ms))
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteParts } from '#lib/bytes.ts'
+import type { ByteDeps } from '#lib/bytes.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpListener, HttpResponse } from '#io/net/http.ts'
@@ -38,7 +38,7 @@ async function get(target: string, accepts = 'gzip', method = 'GET') {
   return { ...response, bytes: Buffer.from(response.body, 'latin1') }
 }
 
-function streamOf(pieces: readonly (ByteParts | Error)[], more: Partial<ByteStream> = {}): ByteStream {
+function streamOf(pieces: readonly (ByteDeps | Error)[], more: Partial<ByteStream> = {}): ByteStream {
   const left = [...pieces]
   return {
     async next() {
@@ -119,7 +119,7 @@ test('short bodies, images, event streams and HEAD responses are not compressed'
 })
 
 test('a compressed stream is flushed when its source pauses', async () => {
-  const paused = Promise.withResolvers<ByteParts>()
+  const paused = Promise.withResolvers<ByteDeps>()
   let asked = 0
   responses = {
     stream: () => ({

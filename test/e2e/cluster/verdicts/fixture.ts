@@ -1,6 +1,6 @@
 /** Test fixture for the verdict cases (cases.ts): a cluster of seven members with an open dashboard. */
 import { join } from 'node:path'
-import { followDocument, readDocument } from '#cli/dashboard/remote-document.ts'
+import { followDashboardStatus, fetchDashboardStatus } from '#cli/dashboard/remote-document.ts'
 import type { Verdict } from '#dashboard/contract.ts'
 import { openRig, type Rig } from '#test/chaos/rig.ts'
 import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
@@ -64,8 +64,10 @@ export async function openDashboard(args: readonly string[]): Promise<DashboardC
   const dashboard = new DroverProcess('dashboard', '--port', '0', ...args)
   const { url } = (await dashboard.start(TIMEOUT_MS)) as { readonly url: string }
   const closed = new AbortController()
-  const verdicts = [(await readDocument(url)).verdict]
-  const reading = followDocument(url, ({ verdict }) => verdicts.push(verdict), { signal: closed.signal })
+  const verdicts = [(await fetchDashboardStatus(url)).verdict]
+  const reading = followDashboardStatus(url, ({ verdict }) => verdicts.push(verdict), {
+    signal: closed.signal,
+  })
   return {
     pid: dashboard.pid as number,
     async waitForVerdict(title, effect = /^/) {
