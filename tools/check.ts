@@ -6,7 +6,7 @@ import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { checkCrateHashes } from './crate-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
-import { checkRuleSetBoundaries } from './rule-set-borders.ts'
+import { checkRuleSetBoundaries } from './rule-set-boundaries.ts'
 
 interface Verdict {
   readonly name: string

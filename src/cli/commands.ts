@@ -100,7 +100,7 @@ export const registry: Registry = [
   {
     name: 'feed upgrade',
     summary: 'Upgrade a feed to the newest record schema',
-    load: async () => (await import('./feed/feed-raise.ts')).feedUpgradeCommand,
+    load: async () => (await import('./feed/feed-upgrade.ts')).feedUpgradeCommand,
   },
   {
     name: 'feed verify',
@@ -140,32 +140,32 @@ export const registry: Registry = [
   {
     name: 'control members',
     summary: 'List the members of the control store',
-    load: async () => (await import('./control/steering.ts')).membersCommand,
+    load: async () => (await import('./control/membership.ts')).membersCommand,
   },
   {
     name: 'control add',
     summary: 'Add a member to the control store',
-    load: async () => (await import('./control/steering.ts')).addCommand,
+    load: async () => (await import('./control/membership.ts')).addCommand,
   },
   {
     name: 'control remove',
     summary: 'Remove a member from the control store',
-    load: async () => (await import('./control/steering.ts')).removeCommand,
+    load: async () => (await import('./control/membership.ts')).removeCommand,
   },
   {
     name: 'control move-leader',
     summary: 'Transfer leadership to another member',
-    load: async () => (await import('./control/steering.ts')).moveLeaderCommand,
+    load: async () => (await import('./control/membership.ts')).moveLeaderCommand,
   },
   {
     name: 'control setting',
     summary: 'Manage options that all processes of a role share',
-    load: async () => (await import('./control/tables.ts')).settingCommand(loadRoles),
+    load: async () => (await import('./control/cluster-config.ts')).settingCommand(loadRoles),
   },
   {
     name: 'control generation',
     summary: "Manage the cluster's generations and their feeds",
-    load: async () => (await import('./control/tables.ts')).generationCommand,
+    load: async () => (await import('./control/cluster-config.ts')).generationCommand,
   },
   {
     name: 'maintain',

@@ -9,7 +9,7 @@ import {
   resolveOptions,
   type OptionSources,
 } from '#cli/shared/options/parse.ts'
-import { formatColumns, formatQuantity, formatValue } from '#cli/shared/options/shown.ts'
+import { formatColumns, formatQuantity, formatValue } from '#cli/shared/options/format.ts'
 import type { LimitUnit } from '#lib/limit.ts'
 import type { OptionSpec, OptionTable } from '#lib/options.ts'
 import { requireCommand } from './program.ts'

@@ -2,7 +2,7 @@
 import { Fault } from '#lib/fault.ts'
 import { registry } from './commands.ts'
 import { runProgram } from './program.ts'
-import { raiseSignal, exitWhenIdle, exitOnBrokenPipe } from './shared/end.ts'
+import { raiseSignal, exitWhenIdle, exitOnBrokenPipe } from './shared/exit.ts'
 import { reportFatal } from './shared/fatal.ts'
 
 /** Time for a service that is still checking its addresses to install its own handler. */

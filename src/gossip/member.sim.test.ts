@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import type { Frame } from '#gossip/codec/frames.ts'
 import { aggregate, holders, snapshotHolders } from './membership/query-results.ts'
 import { directoryOf, snapshotServers, stateServers } from './membership/discovery.ts'

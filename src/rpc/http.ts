@@ -10,7 +10,7 @@ import type { ResponseText } from './response.ts'
 import { CODE, errorText } from './errors.ts'
 import { conditionText } from '#telemetry/condition-table.ts'
 import type { RenderMetrics } from '#io/meter.ts'
-import { metricsResponse } from '#telemetry/metrics/pages.ts'
+import { metricsResponse } from '#telemetry/metrics/endpoints.ts'
 
 /**
  * The request fields that this layer uses. This type and the next match those of the HTTP interface

@@ -17,7 +17,7 @@ export const DIST = join(ROOT, 'dist')
 const ENTRIES = [
   'src/cli/main.ts',
   'src/cli/*/workers/*.ts',
-  'src/cli/dev/keeper.ts',
+  'src/cli/dev/watchdog.ts',
   'src/io/node/disk/life-probe.ts',
 ]
 /**

@@ -12,7 +12,7 @@ import { memberOptions } from '#control/server/options.ts'
 import { checkAddresses } from '#cli/shared/check-addresses.ts'
 import { controlOptions, controlOptionError } from './options.ts'
 import type { runtimeOptions } from './serve.ts'
-import { readConfig, storedOptions } from './stored.ts'
+import { readConfig, storedOptions } from './stored-options.ts'
 
 const controlStoreOptions = {
   ...controlOptions,

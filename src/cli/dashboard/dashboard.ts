@@ -1,6 +1,6 @@
 /** `drover dashboard`: serves the web dashboard of a cluster. */
 import { defineCommand } from '#cli/shared/command.ts'
-import { connectDevControl } from '#cli/dev/orders.ts'
+import { connectDevControl } from '#cli/dev/dashboard-channel.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { prepareJoin } from '#cli/gossip/join.ts'

@@ -3,7 +3,7 @@
  * terminal on exit.
  */
 import type { Readable } from 'node:stream'
-import { LEVEL_SYMBOLS } from './picture-text.ts'
+import { LEVEL_SYMBOLS } from './status-view.ts'
 
 const ENTER = '\u001b[?1049h\u001b[?25l' // switch to the alternate screen and hide the cursor
 const LEAVE = '\u001b[?25h\u001b[?1049l'

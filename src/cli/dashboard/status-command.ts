@@ -1,10 +1,10 @@
 /** `drover status`: prints the cluster's health once, as a live view (`--watch`), or as gossip sees it (`--members`). */
-import { fetchMasterPositions, mastersOptions } from '#cli/feed/master-place.ts'
+import { fetchMasterPositions, mastersOptions } from '#cli/feed/master-positions.ts'
 import { memberQueryOptions, printMembers } from '#cli/gossip/members.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { resolveSecret } from '#cli/shared/secret.ts'
-import { snapshotStatusLines } from '#cli/snapshot/standing.ts'
+import { snapshotStatusLines } from '#cli/snapshot/status.ts'
 import { statusFromGateway } from '#dashboard/model/view-model.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'

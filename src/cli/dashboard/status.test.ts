@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
-import { fetchMasterPositions, type MasterPosition } from '#cli/feed/master-place.ts'
+import { fetchMasterPositions, type MasterPosition } from '#cli/feed/master-positions.ts'
 import { renderMasters, renderStatus } from './status.ts'
 
 const masterAt = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPosition => ({

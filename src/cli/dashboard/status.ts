@@ -1,13 +1,13 @@
 /** Fetches a gateway's status and formats it for `drover status`. */
-import { formatColumns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
 import { conditionText, notReadyReason } from '#telemetry/condition-table.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { statusFromGateway } from '#dashboard/model/view-model.ts'
 import { independenceOf } from '#dashboard/model/independence.ts'
 import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
-import { renderSyncProgress } from './picture-text.ts'
-import { type MasterPosition, findMissingMasters } from '#cli/feed/master-place.ts'
+import { renderSyncProgress } from './status-view.ts'
+import { type MasterPosition, findMissingMasters } from '#cli/feed/master-positions.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 
 const TIMEOUT_MS = 5_000

@@ -11,8 +11,8 @@ import { followCluster } from '#dashboard/follow.ts'
 import { clusterOptions } from '#dashboard/options.ts'
 import { readDashboardToken, tokenOptions } from './access.ts'
 import { clusterConnectionOptions, prepareClusterMonitor } from './cluster.ts'
-import { renderStatusView } from './picture-text.ts'
-import { markIfStale, followDashboardStatus, fetchDashboardStatus } from './remote-document.ts'
+import { renderStatusView } from './status-view.ts'
+import { markIfStale, followDashboardStatus, fetchDashboardStatus } from './remote-status.ts'
 import { onQuitKey, openScreen } from './screen.ts'
 
 const DRAW_EVERY_MS = 500

@@ -5,7 +5,7 @@
 import { Fault } from '#lib/fault.ts'
 import type { DevCommand } from '#dashboard/page/dev-commands.ts'
 import { freePortFrom } from './free-port.ts'
-import { serveDevCommands } from './orders.ts'
+import { serveDevCommands } from './dashboard-channel.ts'
 import type { StartedRoles } from './roles.ts'
 import type { Child } from './supervisor.ts'
 

@@ -3,7 +3,7 @@
  * and Kafka, preserving record positions.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'

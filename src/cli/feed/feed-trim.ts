@@ -2,7 +2,7 @@
  * `drover feed trim`: manually deletes the oldest records of a feed, unless a known replica or master still
  * needs them.
  */
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import {
   resolveChainId,
   feedOpener,
@@ -24,7 +24,7 @@ import {
   type MasterPosition,
   mastersOptions,
   findMissingMasters,
-} from './master-place.ts'
+} from './master-positions.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 
 const options = {

@@ -1,6 +1,6 @@
 /** `drover feed serve` hosts the embedded feed; `drover feed inspect` shows the records of a feed. */
 import { describeBlock } from '#chain/block/block-ref.ts'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'

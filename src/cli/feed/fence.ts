@@ -3,7 +3,7 @@
  * feed and appends it (docs/proof.md).
  */
 import { defineCommand } from '#cli/shared/command.ts'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
 import { resolveSecret, secretOptions } from '#cli/shared/secret.ts'
 import { Fault, messageOf } from '#lib/fault.ts'

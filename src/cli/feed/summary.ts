@@ -1,6 +1,6 @@
 /** The summary of `drover feed inspect --summary`: a feed's range, size, generation, blocks and record counts. */
 import { describeBlock } from '#chain/block/block-ref.ts'
-import { formatQuantity } from '#cli/shared/options/shown.ts'
+import { formatQuantity } from '#cli/shared/options/format.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import type { LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'

@@ -32,10 +32,10 @@ import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { edgeOptions } from './options.ts'
-import { openExternalEndpoints } from './outside.ts'
+import { openExternalEndpoints } from './external-endpoints.ts'
 import { openPorts } from './ports.ts'
 import { defineCommand } from '#cli/shared/command.ts'
-import { openGroupConfig } from '#cli/control/front.ts'
+import { openGroupConfig } from '#cli/control/gateway-group.ts'
 
 /**
  * Nice value of the thread pool, so that compressing large responses does not take CPU time from cheap reads.

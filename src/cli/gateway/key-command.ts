@@ -2,8 +2,8 @@
 import { randomBytes } from 'node:crypto'
 import { clientCommand, printLines } from '#cli/control/client-command.ts'
 import { parsePositiveInteger } from '#cli/control/options.ts'
-import { formatColumns } from '#cli/shared/options/shown.ts'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import {
   ANONYMOUS,
   addApiKey,

@@ -17,7 +17,7 @@ import {
 import { Fault, messageOf } from '#lib/fault.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
 import { methodsMatching } from '#gateway/rate-limit/costs.ts'
-import { watchFiles } from './follow-files.ts'
+import { watchFiles } from './watch-files.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
 const entryShape = v.pipe(

@@ -1,7 +1,7 @@
 /** Opens a gateway's HTTP listeners: the public port, with access control, and the optional admin port. */
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { loadCertificate } from '#cli/shared/tls.ts'
-import { loadAddon } from '#cli/shared/core.ts'
+import { loadAddon } from '#cli/shared/wasm.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { messageOf } from '#lib/fault.ts'
 import { urlOf } from '#lib/url-format.ts'
@@ -17,7 +17,7 @@ import { accessLimits } from '#gateway/auth/limits.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import type { GatewayOptions } from '#gateway/options.ts'
 import { json } from '#rpc/http.ts'
-import { watchFiles } from './follow-files.ts'
+import { watchFiles } from './watch-files.ts'
 import { followKeys } from './key-sources.ts'
 import type { EdgeOptions } from './options.ts'
 

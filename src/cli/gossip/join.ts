@@ -9,7 +9,7 @@ import { hostOf } from '#gossip/membership/discovery.ts'
 import { type Member, type MemberSettings, startMember } from '#gossip/member.ts'
 import type { GossipOptions } from '#gossip/options.ts'
 import type { MemberRecord } from '#gossip/codec/facts.ts'
-import { type MemberCache, openMemberCache } from './notes.ts'
+import { type MemberCache, openMemberCache } from './member-cache.ts'
 
 const CACHED_PEERS_MAX = 8
 const ANY_HOST = /^(0\.0\.0\.0|\[::\]|::)(?=:\d+$)/

@@ -1,5 +1,5 @@
 /** Formats the human-readable output of `drover status --members`. */
-import { formatColumns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
 import type { Bounded } from '#gossip/membership/query-results.ts'
 import { parseNames } from '#gossip/membership/settings.ts'
 import type { Ranked } from '#gossip/membership/trending.ts'

@@ -4,8 +4,8 @@
  */
 import { availableParallelism } from 'node:os'
 import { MessageChannel } from 'node:worker_threads'
-import { installCommittedWasm } from '#cli/shared/core.ts'
-import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { readGenesis } from '#cli/shared/genesis-file.ts'
 import { resolveCluster, feedOpener, feedOptions, resolveGeneration } from '#cli/shared/feed.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'

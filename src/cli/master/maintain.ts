@@ -3,8 +3,8 @@
  * first acquires a maintenance lease from the client's master, which ensures that another client is serving
  * and that no other is under maintenance.
  */
-import { formatColumns } from '#cli/shared/options/shown.ts'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
 import { resolveSecret, secretOptions } from '#cli/shared/secret.ts'
 import { spawn } from 'node:child_process'

@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { MessageChannel } from 'node:worker_threads'
 import { resolveClientId, clientHostOf, createSocketClient } from '#cli/shared/client-address.ts'
-import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { readGenesis } from '#cli/shared/genesis-file.ts'
 import {
   resolveCluster,
   type FeedOpener,
@@ -52,7 +52,7 @@ import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { masterSnapshotOptions, restoreMaster, restoreExecutionClient } from '#cli/snapshot/support/master.ts'
-import { locationKind } from '#cli/snapshot/support/places.ts'
+import { locationKind } from '#cli/snapshot/support/locations.ts'
 
 const JWT_SECRET_BYTES = 32
 

@@ -1,5 +1,5 @@
 /** `drover drain`: stops a running replica, or restarts its RPC threads, without failing any request. */
-import { sendAdminCommand } from './replica-orders.ts'
+import { sendAdminCommand } from './admin-commands.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 

@@ -1,6 +1,6 @@
 /** `drover export`: writes a store's blocks to an RLP chain file, in the format of `geth export`. */
 import { basename, dirname, join } from 'node:path'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { Fault } from '#lib/fault.ts'

@@ -3,15 +3,15 @@
  * same state and return the same results.
  */
 import { join } from 'node:path'
-import { openChunkReader } from '#cli/snapshot/support/places.ts'
+import { openChunkReader } from '#cli/snapshot/support/locations.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { openStore } from '#store/open-store.ts'
-import { openBaseReader } from './cold-state.ts'
-import { openSyncedStateReader } from './state-copy.ts'
+import { openBaseReader } from './missing-state.ts'
+import { openSyncedStateReader } from './synced-state.ts'
 
 /**
  * Returns a function that opens the store. Call it once the applier has created the store, which is then

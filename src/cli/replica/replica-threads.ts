@@ -24,14 +24,14 @@ import {
 } from '#replica/rpc/compute/compute-messages.ts'
 import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
 import { streamAddress } from '#link/codec/link.ts'
-import type { MissingStateFetcher } from './cold-state.ts'
-import { isStateSyncEnabled } from './state-copy.ts'
+import type { MissingStateFetcher } from './missing-state.ts'
+import { isStateSyncEnabled } from './synced-state.ts'
 import { clearTraceSpools } from './trace-spools.ts'
 import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { spawnThread, openThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
 import type { TraceSettings } from '#cli/shared/traces.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
-import { usesSnapshots } from '#cli/snapshot/support/places.ts'
+import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
 
 const RPC_THREADS_MAX = 8
 const COMPUTE_HEAP_MB = 512

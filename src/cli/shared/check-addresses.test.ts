@@ -14,7 +14,7 @@ import { initiateHandshake } from '#net/handshake.ts'
 import { type ServiceName, PORT_OF } from '#net/handshake-machine.ts'
 import { listenForServices } from '#net/listen.ts'
 import { checkAddresses } from './check-addresses.ts'
-import { installCommittedWasm } from './core.ts'
+import { installCommittedWasm } from './wasm.ts'
 import { httpServerFor } from './http.ts'
 
 installCommittedWasm()

@@ -8,7 +8,7 @@
  * is a directory in `src` plus a command that passes it the services it needs. A service that every process
  * needs belongs here.
  */
-import { installCommittedWasm, loadAddon } from './core.ts'
+import { installCommittedWasm, loadAddon } from './wasm.ts'
 import { httpServerFor, type HttpSettings } from './http.ts'
 import { loggerFor, type LogSettings } from './logging.ts'
 import { resolveSecret, type SecretSettings } from './secret.ts'
@@ -24,7 +24,7 @@ import type { HttpServer } from '#io/net/http.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
-import { measureProcess } from './own-meters.ts'
+import { measureProcess } from './process-metrics.ts'
 
 /** Grace period for in-flight HTTP requests when the process stops. */
 const CLOSE_GRACE_MS = 2_000

@@ -7,7 +7,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import { collectAfterLoading } from '#io/node/memory/memory.ts'
 import type { Scope } from '#lib/scope.ts'
-import { raiseSignal } from './end.ts'
+import { raiseSignal } from './exit.ts'
 import { reportFatal } from './fatal.ts'
 
 /** Timeout for a graceful shutdown, after which the process is killed. */

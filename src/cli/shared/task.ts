@@ -4,7 +4,7 @@
  * running the command again resumes it.
  */
 import { openScope, type Scope } from '#lib/scope.ts'
-import { raiseSignal } from './end.ts'
+import { raiseSignal } from './exit.ts'
 
 /**
  * Runs `task` in a new scope, with a signal that aborts when the process is asked to stop.

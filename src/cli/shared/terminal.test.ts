@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { openScreen } from '#cli/dashboard/screen.ts'
-import { startStatusLine } from '#cli/dev/live-line.ts'
+import { startStatusLine } from '#cli/dev/status-line.ts'
 import { createLogger } from '#telemetry/node/logger.ts'
 import { startProgress } from './progress.ts'
 import { isStyled } from './terminal.ts'

@@ -1,16 +1,16 @@
 /** `drover plan`: estimates the availability, machines, disk space and cost of N independent clusters. */
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
-import { formatColumns } from '#cli/shared/options/shown.ts'
-import { installCommittedWasm } from '#cli/shared/core.ts'
-import { openRepository } from '#cli/snapshot/support/places.ts'
-import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/steps.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { openRepository } from '#cli/snapshot/support/locations.ts'
+import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope } from '#lib/scope.ts'
 import { type PlanInputs, planCapacity } from '#snapshot/plan.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
-import { lastTestRestore } from './standing.ts'
+import { lastTestRestore } from './status.ts'
 import { commonOptions, openFeed, feedAndScheduleOptions } from './task.ts'
 
 const inputOptions = {

@@ -1,9 +1,9 @@
 /** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
 import { existsSync } from 'node:fs'
 import { defineCommand } from '#cli/shared/command.ts'
-import { formatColumns } from '#cli/shared/options/shown.ts'
-import { locationKind } from '#cli/snapshot/support/places.ts'
-import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/steps.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
+import { locationKind } from '#cli/snapshot/support/locations.ts'
+import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'

@@ -4,8 +4,8 @@
  */
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
-import { lockLocalChunks, FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/places.ts'
-import { printLine } from '#cli/snapshot/support/steps.ts'
+import { lockLocalChunks, FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/locations.ts'
+import { printLine } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'

@@ -8,8 +8,8 @@ import { defineCommand } from '#cli/shared/command.ts'
 import { requireTrimSecret } from '#cli/shared/feed.ts'
 import { trimSecretOptions } from '#cli/shared/secret.ts'
 import { replayAsMaster } from '#cli/snapshot/support/master.ts'
-import { FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/places.ts'
-import { printLine, formatDuration } from '#cli/snapshot/support/steps.ts'
+import { FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/locations.ts'
+import { printLine, formatDuration } from '#cli/snapshot/support/progress.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
@@ -32,7 +32,7 @@ import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-
 import type { Store } from '#store/store.ts'
 import { keepOption } from './repository.ts'
 import { restoreFully } from './restore.ts'
-import { type TestRestore, TEST_RESTORE_KEY } from './standing.ts'
+import { type TestRestore, TEST_RESTORE_KEY } from './status.ts'
 import {
   chooseSnapshot,
   commonOptions,

@@ -1,7 +1,7 @@
 /** HTTP endpoints of the feed host for operators: /live and /metrics. */
 import type { HttpHandler } from '#io/net/http.ts'
 import type { RenderMetrics, ScrapableMeter } from '#io/meter.ts'
-import { createMetricsHandler } from '#telemetry/metrics/pages.ts'
+import { createMetricsHandler } from '#telemetry/metrics/endpoints.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 
 /**

@@ -4,8 +4,8 @@
  */
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#cli/shared/core.ts'
-import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { readGenesis } from '#cli/shared/genesis-file.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'

@@ -3,7 +3,7 @@ import { type MessagePort, workerData } from 'node:worker_threads'
 import type { Fork } from '#chain/fork/rules.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 

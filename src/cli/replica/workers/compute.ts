@@ -4,8 +4,8 @@
  */
 import { getPriority, setPriority } from 'node:os'
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#cli/shared/core.ts'
-import { readChainConfig } from '#cli/shared/genesis-path.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { readChainConfig } from '#cli/shared/genesis-file.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { openTraceSpools } from '#cli/replica/trace-spools.ts'
 import { createClock } from '#io/node/clock/clock.ts'

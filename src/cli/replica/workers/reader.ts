@@ -1,6 +1,6 @@
 /** Entry file of a thread that reads the feed ahead of a replica's applier. */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'

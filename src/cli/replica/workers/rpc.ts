@@ -3,8 +3,8 @@
  * and WebSocket and to gateways over the link.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm, loadAddon } from '#cli/shared/core.ts'
-import { readChainConfig } from '#cli/shared/genesis-path.ts'
+import { installCommittedWasm, loadAddon } from '#cli/shared/wasm.ts'
+import { readChainConfig } from '#cli/shared/genesis-file.ts'
 import { httpServerFor } from '#cli/shared/http.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'

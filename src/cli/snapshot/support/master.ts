@@ -29,8 +29,8 @@ import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { restoreClient, runShell } from './client-files.ts'
-import { openLocalChunks, openRepository, type LocationSettings } from './places.ts'
-import { createProgressCallback } from './steps.ts'
+import { openLocalChunks, openRepository, type LocationSettings } from './locations.ts'
+import { createProgressCallback } from './progress.ts'
 
 /**
  * Recent blocks to restore. A master never reads blocks from its store that are older than fork choice

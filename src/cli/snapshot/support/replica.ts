@@ -28,9 +28,9 @@ import {
   type LocationSettings,
   createMissingChunkReporter,
   usesSnapshots,
-} from './places.ts'
-import { openReplicaRepository, type LocationDeps, defaultsToGossip } from './replica-places.ts'
-import { createProgressCallback } from './steps.ts'
+} from './locations.ts'
+import { openReplicaRepository, type LocationDeps, defaultsToGossip } from './replica-locations.ts'
+import { createProgressCallback } from './progress.ts'
 
 /** Requests for one chunk while all peers are busy (about a minute), before `state-sync/stalled` is reported. */
 const BUSY_RETRIES_MAX = 40

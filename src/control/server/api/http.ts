@@ -23,7 +23,7 @@ import type { Driver } from '#control/server/member/driver.ts'
 import { effectiveLimit, type Responder, BUSY } from '#control/server/member/member.ts'
 import { isSameProof } from '#net/handshake-codec.ts'
 import type { RenderMetrics } from '#io/meter.ts'
-import { metricsResponse } from '#telemetry/metrics/pages.ts'
+import { metricsResponse } from '#telemetry/metrics/endpoints.ts'
 import { handleRequest } from './handler.ts'
 
 const REQUESTS = ['get', 'list', 'changes', 'run', 'members']

@@ -3,7 +3,7 @@
  * test's own code.
  */
 import type { TestContext } from 'node:test'
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { checksum } from '#sim/storage/checksum.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'

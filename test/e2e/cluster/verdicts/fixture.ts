@@ -1,6 +1,6 @@
 /** Test fixture for the verdict cases (cases.ts): a cluster of seven members with an open dashboard. */
 import { join } from 'node:path'
-import { followDashboardStatus, fetchDashboardStatus } from '#cli/dashboard/remote-document.ts'
+import { followDashboardStatus, fetchDashboardStatus } from '#cli/dashboard/remote-status.ts'
 import type { Verdict } from '#dashboard/contract.ts'
 import { openRig, type Rig } from '#test/chaos/rig.ts'
 import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'

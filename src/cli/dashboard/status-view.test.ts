@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { ClusterStatus, Member } from '#dashboard/contract.ts'
-import { renderStatusView } from './picture-text.ts'
+import { renderStatusView } from './status-view.ts'
 
 const member = (id: string, role: Member['role'], more: Partial<Member> = {}): Member => ({
   ...{ id, role, state: 'at head', since: 0, behind: 0, catchUpMs: null, active: true, head: 5_166 },

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
 import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
-import { findUpgradeBlocker } from './feed-raise.ts'
+import { findUpgradeBlocker } from './feed-upgrade.ts'
 
 const replica = (id: string, recordVersion: number | null): ReplicaSummary => ({
   ...{ address: id, id, phase: 'ready', position: 9, head: 9, lag: 0, inFlight: 0, streams: 1 },

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { DevCommand } from '#dashboard/page/dev-commands.ts'
-import { serveDevCommands, type Peer, connectDevControl } from './orders.ts'
+import { serveDevCommands, type Peer, connectDevControl } from './dashboard-channel.ts'
 
 /** Returns both ends of an in-memory channel. */
 function channel(): readonly [Peer, Peer] {

@@ -5,7 +5,7 @@
 import type { Command } from '#cli/shared/command.ts'
 import { nearest } from '#cli/shared/options/nearest.ts'
 import { resolveOptions } from '#cli/shared/options/parse.ts'
-import { formatColumns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
 import {
   addGeneration,
   valuesUnder,
@@ -18,7 +18,7 @@ import { isKafkaAddress, parseKafkaAddress } from '#feed/kafka/address.ts'
 import { masterOptions } from '#master/options.ts'
 import { clientCommand, printLines } from './client-command.ts'
 import { parseAddress, parsePositiveInteger, controlOptionError } from './options.ts'
-import { type Role, roleName, sharedOptions } from './stored.ts'
+import { type Role, roleName, sharedOptions } from './stored-options.ts'
 
 /**
  * Defines `drover control setting`. `loadRoles` is called only to validate a new value against its role's

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { masterOptions } from '#master/options.ts'
-import { storedOptions } from './stored.ts'
+import { storedOptions } from './stored-options.ts'
 
 function optionsOf(rows: Record<string, string>, own = {}): Record<string, string> {
   const config = Object.entries(rows).map(([key, value]) => ({ key: `config/${key}`, value, revision: 1 }))

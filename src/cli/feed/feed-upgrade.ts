@@ -3,7 +3,7 @@
  * records that it cannot read, so the command fails while any gateway reports a replica or master without
  * support for that schema.
  */
-import { installCommittedWasm } from '#cli/shared/core.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { boundaryViolations } from './rule-set-borders.ts'
+import { boundaryViolations } from './rule-set-boundaries.ts'
 
 test('boundaryViolations reports chain-specific checks outside the folder of that chain', () => {
   for (const text of [

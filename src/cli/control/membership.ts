@@ -2,7 +2,7 @@
  * `drover control members | add | remove | move-leader`: shows and changes the Raft membership of the
  * built-in control store.
  */
-import { formatColumns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
 import type { ControlClient } from '#control/client/client.ts'
 import type { MemberSpec, Topology } from '#control/client/requests.ts'
 import type { Control } from '#control/control.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { formatQuantity, formatValue } from './shown.ts'
+import { formatQuantity, formatValue } from './format.ts'
 
 test('formatValue redacts a secret, and shows only the scheme, host and port of a secret URL', () => {
   const secret = { flag: 'secret', type: 'text', secret: 'value', help: '' } as const

@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import type { ClusterStatus } from '#dashboard/contract.ts'
-import { markIfStale, followDashboardStatus } from './remote-document.ts'
+import { markIfStale, followDashboardStatus } from './remote-status.ts'
 
 test('followDashboardStatus reassembles events that span chunks, and reconnects when the stream ends', async () => {
   let streams = 0

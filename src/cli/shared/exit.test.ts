@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import test from 'node:test'
 
-const MODULE_PATH = join(import.meta.dirname, 'end.ts')
+const MODULE_PATH = join(import.meta.dirname, 'exit.ts')
 
 const nodeArgs = (code: string): string[] => [
   '--input-type=module',

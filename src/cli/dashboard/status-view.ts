@@ -1,5 +1,5 @@
 /** Renders the dashboard's cluster status as text for `drover status --watch`. */
-import { formatColumns } from '#cli/shared/options/shown.ts'
+import { formatColumns } from '#cli/shared/options/format.ts'
 import { progressBar } from '#cli/shared/progress.ts'
 import type { ClusterStatus, ResourceUsage, Independence, Level, Member } from '#dashboard/contract.ts'
 

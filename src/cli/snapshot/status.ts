@@ -3,8 +3,8 @@
  * members can still join the feed.
  */
 import type { FeedSettings } from '#cli/shared/feed.ts'
-import { openRepository, type LocationSettings } from '#cli/snapshot/support/places.ts'
-import { formatDuration } from '#cli/snapshot/support/steps.ts'
+import { openRepository, type LocationSettings } from '#cli/snapshot/support/locations.ts'
+import { formatDuration } from '#cli/snapshot/support/progress.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
 import { joinCheckFromRecords, writtenAtMs } from '#snapshot/repository/feed-coverage.ts'

@@ -12,7 +12,7 @@ import type { ObjectStore } from '#io/storage/object-store.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import { GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
-import { openPeer, openLocation, type LocationSettings, processName } from './places.ts'
+import { openPeer, openLocation, type LocationSettings, processName } from './locations.ts'
 
 const SLOT_PAUSE_MS = 1_000
 const WAIT_LOG_INTERVAL_MS = 60_000

@@ -6,7 +6,7 @@ import { returnFreedMemory } from '#io/node/memory/allocator.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { reserveDescriptors } from '#io/node/process/descriptors.ts'
 import { openFilesMax, ownUsage } from '#io/node/process/usage.ts'
-import { loadAddon } from './core.ts'
+import { loadAddon } from './wasm.ts'
 
 const MIB = 1024 * 1024
 const addon = loadAddon()
