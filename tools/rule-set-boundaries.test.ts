@@ -12,6 +12,6 @@ test('boundaryViolations reports chain-specific checks outside the folder of tha
     "if ('bor' in config.json) return",
   ]) {
     assert.equal(boundaryViolations({ path: 'src/evm/call/call.ts', text }).length, 1, text)
-    assert.deepEqual(boundaryViolations({ path: 'src/chain/bor/seal.ts', text }), [])
+    assert.deepEqual(boundaryViolations({ path: 'src/chain/bor/rule-set.ts', text }), [])
   }
 })

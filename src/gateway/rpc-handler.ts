@@ -20,7 +20,6 @@ import {
   withHeader,
 } from '#rpc/http.ts'
 import { AdmittedRequest } from './auth/caller.ts'
-import { Explanation } from './routing/explanation.ts'
 import type { Admission } from './routing/admission.ts'
 import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
 import { type MethodScan, scanMethods } from './forward/method-scan.ts'
@@ -37,6 +36,7 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 const SERVED = { outcome: 'served' } as const
 const UNAVAILABLE = { outcome: 'unavailable' } as const
 const OVERLOADED = { outcome: 'overloaded' } as const
+const EXPLANATION_CHARACTERS_MAX = 2_000
 
 export interface RpcHandlerDeps {
   readonly pins: FreshnessChecker
@@ -240,5 +240,21 @@ class HttpCaller implements Caller {
   /** A getter, because the signal is expensive to create. */
   get signal(): AbortSignal {
     return this.#request.signal
+  }
+}
+
+/**
+ * Collects the routing steps of one request for the `X-Drover-Explain` response header. Steps identify
+ * members by name, never by address.
+ */
+class Explanation {
+  /** A set, because the calls of a batch repeat the same steps. */
+  readonly #steps = new Set<string>()
+
+  readonly add = (step: string): void => void this.#steps.add(step)
+
+  text(): string {
+    const all = [...this.#steps].join('; ') || 'served by the gateway'
+    return all.slice(0, EXPLANATION_CHARACTERS_MAX).replace(/[^ -~]/g, '?')
   }
 }

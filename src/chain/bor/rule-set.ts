@@ -10,16 +10,32 @@ import { gasLimitDifference } from '#chain/ethereum/rule-set.ts'
 import type { RuleSet, ProtocolStep } from '#chain/fork/rule-set.ts'
 import type { Header } from '#chain/header/header.ts'
 import { type EvmChainRules, type PrecompileRule, RULE_SET } from '#wasm/evm-values.ts'
-import { bigintTo } from '#lib/bytes.ts'
-import { recoverSealer } from './seal.ts'
+import { bigintTo, bigintFrom } from '#lib/bytes.ts'
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpList } from '#chain/codec/rlp-fields.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { recoverAddress } from '#wasm/recover.ts'
 import { commitStateCalls, STATE_SYNC } from './state-sync.ts'
 
 /** Forks that Ethereum activates by timestamp and Polygon by block number. */
 export const SHARED_FORKS = ['shanghai', 'cancun', 'prague'] as const
 export const BOR_FORKS = [
-  'jaipur', 'delhi', 'indore', 'ahmedabad', 'bhilai', 'rio', 'madhugiri', 'madhugiriPro', 'dandeli', 'lisovo',
-  'lisovoPro', 'giugliano',
-] as const // biome-ignore format: one table
+  'jaipur',
+  'delhi',
+  'indore',
+  'ahmedabad',
+  'bhilai',
+  'rio',
+  'madhugiri',
+  'madhugiriPro',
+  'dandeli',
+  'lisovo',
+  'lisovoPro',
+  'giugliano',
+] as const
+const VANITY_BYTES = 32
+const SEAL_BYTES = 65
+const EXTRA_FIELD = 12 // biome-ignore format: one table
 export type BorFork = (typeof SHARED_FORKS | typeof BOR_FORKS)[number]
 
 /** The values of `config.bor` for a range of blocks in which none of them changes. */
@@ -105,4 +121,24 @@ function evmRulesOf({ has, burntContract }: BorParameters): EvmChainRules {
     ...(has('madhugiri') && { transactionGasMax: 2n ** 25n }),
     precompiles,
   }
+}
+
+/**
+ * Recovers a block's producer from its seal. `extraData` starts with 32 vanity bytes and ends with the
+ * producer's signature.
+ *
+ * @param signedFields how many leading header fields the seal covers
+ * @returns undefined if the header has no valid seal, as in block 0
+ */
+function recoverSealer({ rlp, extraData }: Header, signedFields: number): Address | undefined {
+  if (extraData.length < VANITY_BYTES + SEAL_BYTES) return undefined
+  const seal = extraData.subarray(-SEAL_BYTES)
+  const fields = rlpList(decodeRlp(rlp), 'a header').slice(0, signedFields)
+  const hash = keccak256(encodeRlp(fields.with(EXTRA_FIELD, extraData.subarray(0, -SEAL_BYTES))))
+  return recoverAddress(
+    hash,
+    seal[64] as number,
+    bigintFrom(seal.subarray(0, 32)),
+    bigintFrom(seal.subarray(32, 64)),
+  )
 }

@@ -16,8 +16,13 @@ import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
 import type { ClientState, MasterStatus } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
+import { jsonObject } from '#chain/codec/json-fields.ts'
+import type { Exchange } from '#net/exchange.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { createStateResponder } from '#link/codec/state-sync.ts'
 import { createForwarder } from './forwarder.ts'
-import { serveClientEnode } from './client-enode.ts'
 import type { MasterStatusSource } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
 
@@ -92,5 +97,34 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
     )
     scope.defer(() => port.close())
     deps.log.info('listening for gateways', { link: port.address })
+  })
+}
+
+/**
+ * Serves the enode of this master's execution client to a replica that runs state sync, and adds that replica
+ * as a trusted peer on request.
+ */
+function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger): Exchange {
+  const call = async (method: string, ...params: string[]): Promise<unknown> => {
+    const outcome = await client.request(method, params)
+    if ('result' in outcome) return outcome.result
+    throw new Fault(
+      'master/client-error',
+      `the execution client rejected ${method} (${outcome.error.message}): connect the master over IPC, or start the replica with --state-sync-enode enode://…`,
+    )
+  }
+  return createStateResponder({
+    enode: async () => ({ enode: String(jsonObject(await call('admin_nodeInfo'), 'node info')['enode']) }),
+    async admit({ id }) {
+      const enode = `enode://${toHex(id).slice(2)}`
+      await call('admin_addTrustedPeer', enode)
+      log.info(
+        'execution client has no free peer slot; added the syncing replica as a trusted peer until the client restarts',
+        {
+          enode,
+        },
+      )
+      return {}
+    },
   })
 }

@@ -21,9 +21,9 @@ import { assert } from '#lib/assert.ts'
 import { bigintFrom, bigintTo, concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
 import { blockJson } from '#rpc/encode/encode.ts'
+import type { StateView } from '#chain/state-view.ts'
 import { address, CHAIN_ID, contractAddress, sender, SENDERS } from './genesis.ts'
 import { genesisModel, type Model, nextModel, slotOf, type TransactionSpec } from './model.ts'
-import { recordReads } from './record-reads.ts'
 import { type StateTries, triesOf } from './state-tries.ts'
 
 /** A block of the simulated chain, with all the data needed to serve requests about it. */
@@ -277,4 +277,23 @@ function jsonOf(block: Block): BuiltBlock['json'] {
     full: JSON.stringify(blockJson(parts, 'full')),
     hashes: JSON.stringify(blockJson(parts, 'hashes')),
   }
+}
+
+/** Wraps `state` in a view that records every account read through it, for the block's witness. */
+function recordReads(state: Required<StateView>): {
+  readonly view: StateView
+  readonly reads: ReadonlySet<Hex>
+} {
+  const reads = new Set<Hex>()
+  const view: StateView = {
+    account(address, out) {
+      reads.add(toHex(address))
+      return state.account(address, out)
+    },
+    slot: (address, slot, out) => state.slot(address, slot, out),
+    hasStorage: (address) => state.hasStorage(address),
+    code: (codeHash) => state.code(codeHash),
+    blockHash: (number, out) => state.blockHash(number, out),
+  }
+  return { view, reads }
 }

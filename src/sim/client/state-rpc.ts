@@ -4,11 +4,11 @@
  * state with geth's error messages.
  */
 import { bigintTo, fromHex, equalBytes, toHex } from '#lib/bytes.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import type { ClientView } from './consensus.ts'
 import { contractAddress, CONTRACT_CODE } from './genesis.ts'
-import { proofText } from './proof.ts'
-import { witnessText } from './witness.ts'
+import { proofPath } from './state-tries.ts'
 
 /** A result as JSON text, or the message of a JSON-RPC error. */
 export type Outcome = string | { readonly errorMessage: string }
@@ -90,4 +90,39 @@ function rootText({ header }: BuiltBlock): string {
 
 function quantity(value: bigint | number | undefined): string {
   return `"0x${(value ?? 0).toString(16)}"`
+}
+
+/**
+ * Returns the eth_getProof result at a block as JSON text, limited to the fields that Drover and the
+ * simulated users read.
+ *
+ * @param slots storage keys, each 32 bytes in hex
+ */
+function proofText(address: string, slots: readonly string[], { tries }: BuiltBlock): string {
+  const { accounts, storage, storageRoot } = tries()
+  const who = fromHex(address)
+  const isContract = equalBytes(who, contractAddress)
+  return JSON.stringify({
+    address,
+    accountProof: proofPath(who, accounts).map((node) => toHex(node)),
+    storageHash: isContract ? toHex(storageRoot) : EMPTY_TRIE_ROOT,
+    storageProof: slots.map((key) => ({
+      key,
+      proof: isContract ? proofPath(fromHex(key), storage).map((node) => toHex(node)) : [],
+    })),
+  })
+}
+
+/**
+ * Returns the debug_executionWitness result as JSON text. The contract's storage trie is included in full,
+ * because deleting a slot needs its sibling nodes. Accounts are never deleted in the simulation.
+ */
+function witnessText({ parent, reads }: BuiltBlock & { readonly parent: BuiltBlock }): string {
+  const { accounts, storage } = parent.tries()
+  const nodes = new Set([...reads].flatMap((address) => proofPath(fromHex(address), accounts)))
+  const callsContract = [...reads].some((address) => equalBytes(fromHex(address), contractAddress))
+  if (callsContract) for (const { rlp } of storage) nodes.add(rlp)
+  const state = [...nodes].map((node) => toHex(node))
+  const codes = callsContract ? [toHex(CONTRACT_CODE)] : []
+  return `{"headers":[${parent.json.hashes}],"codes":${JSON.stringify(codes)},"state":${JSON.stringify(state)},"keys":null}`
 }

@@ -9,9 +9,9 @@
 import { assert } from '#lib/assert.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
+import type { Fields, Logger } from '#io/logger.ts'
 import { createSimClock } from './clock.ts'
 import type { ClockSkew, Incarnation, Program } from './incarnation.ts'
-import { createSimLogger } from './log.ts'
 import type { SchedulerEvent } from './scheduler.ts'
 import type { World } from './world.ts'
 
@@ -32,6 +32,11 @@ const RESTART_MS_MIN = 50
 const RESTART_MS_MAX = 400
 /** A process that does not stop within this time is killed. */
 const STOP_MS_MAX = 5_000
+/**
+ * Messages that production code logs only after a bug or store corruption. Logging one is a violation, so
+ * they must match the production text exactly.
+ */
+const BUG_MESSAGES: readonly string[] = ['a request failed', 'a call failed']
 
 export class SimProcess {
   readonly name: string
@@ -194,4 +199,32 @@ export class SimProcess {
     this.#held = []
     incarnation.end()
   }
+}
+
+/**
+ * Simulated `Logger` of one process incarnation. It writes warnings and errors to the trace, and also info
+ * lines if the trace is verbose.
+ */
+function createSimLogger(name: string, world: World, isAlive: () => boolean): Logger {
+  const write = (level: string, message: string, fields: Fields): void => {
+    if (!isAlive()) return
+    world.trace.line(name, `${level} ${message}${formatFields(fields)}`)
+    if (BUG_MESSAGES.includes(message))
+      world.violate('bug', `${name} logged: ${message}${formatFields(fields)}`)
+  }
+  const logger = (own: Fields): Logger => ({
+    error: (message, fields) => write('error', message, { ...own, ...fields }),
+    warn: (message, fields) => write('warn', message, { ...own, ...fields }),
+    info: (message, fields) => {
+      if (world.isVerbose) write('info', message, { ...own, ...fields })
+    },
+    debug: () => {},
+    with: (fields) => logger({ ...own, ...fields }),
+  })
+  return logger({})
+}
+
+function formatFields(fields: Fields): string {
+  const entries = Object.entries(fields).filter(([, value]) => value !== undefined)
+  return entries.length === 0 ? '' : ` {${entries.map(([k, v]) => `${k}: ${String(v)}`).join(', ')}}`
 }

@@ -4,8 +4,10 @@
  */
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { Scheduler } from './scheduler.ts'
-import { createTrace, type Trace } from './trace.ts'
 import { type Invariant, Violation } from './violation.ts'
+
+/** Maximum number of lines retained. Later lines are dropped. */
+const TRACE_LINES_MAX = 20_000
 
 export interface World {
   readonly random: Prng
@@ -32,5 +34,25 @@ export function createWorld(seed: number, verbosity: 'short' | 'full'): World {
       trace.line('VIOLATION', violation.message)
     },
     violation: () => violation,
+  }
+}
+
+/**
+ * Trace of a simulation run: one timestamped line per event. The same seed produces the same trace, byte for
+ * byte.
+ */
+interface Trace {
+  line(source: string, message: string): void
+  lines(): readonly string[]
+}
+
+function createTrace(nowMs: () => number): Trace {
+  const lines: string[] = []
+  return {
+    line(source, message) {
+      if (lines.length < TRACE_LINES_MAX)
+        lines.push(`${(nowMs() / 1_000).toFixed(4).padStart(9)} ${source.padEnd(10)} ${message}`)
+    },
+    lines: () => lines,
   }
 }

@@ -8,8 +8,13 @@ type Row = readonly [name: string, file: string, find: string, replace: string]
 function mutantsOf(world: string, folder: string, rows: readonly Row[]): Mutant[] {
   const seedsMin = world === 'machines' ? 2_000 : 300
   return rows.map(([name, file, find, replace]) => ({
-    ...{ name: `control: ${name}`, file: `${folder}${file}.ts`, find, replace },
-    ...{ caughtBy: ['control', 'live', 'bug'], scenario: `control-${world}`, seedsMin },
+    name: `control: ${name}`,
+    file: `${folder}${file}.ts`,
+    find,
+    replace,
+    caughtBy: ['control', 'live', 'bug'],
+    scenario: `control-${world}`,
+    seedsMin,
   }))
 }
 
@@ -134,9 +139,14 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
       'this.changed.set(row.key, row)',
       'if (row.revision > 0) this.changed.set(row.key, row)',
     ],
-    ['a watch repeats its last change', 'store/history', 'revision <= after', 'revision < after - 1'],
-    ['a watch skips compacted changes', 'store/history', 'if (after < this.#floor) return undefined', ''],
-    ['a watch reports no changes', 'store/history', 'key.startsWith(prefix)', 'false'],
+    ['a watch repeats its last change', 'store/store', 'revision <= after', 'revision < after - 1'],
+    ['a watch skips compacted changes', 'store/store', 'if (after < this.#floor) return undefined', ''],
+    [
+      'a watch reports no changes',
+      'store/store',
+      'slice(first).filter(({ key }) => key.startsWith(prefix))',
+      'slice(first).filter(() => false)',
+    ],
     ['a watch misses deletions', 'store/store', 'this.history.add(', 'if (value !== null) this.history.add('],
     ['a lease expires early', 'member/writes', 'Number(row.value) * DRIFT', 'Number(row.value) / 2'],
     ['a deposed leader responds with the results of another', 'member/driver', 'this.writes.abandon()', ''],

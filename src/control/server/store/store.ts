@@ -10,10 +10,13 @@ import {
   errorReply,
   type RunRequest,
 } from '#control/client/requests.ts'
-import { byKey, type Item } from '#control/control.ts'
+import { byKey, type Item, type Change } from '#control/control.ts'
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
-import { History } from './history.ts'
 import { tombstone, type Row, rowBytes, Table } from './table.ts'
+
+/** Change history kept for watches; one that is further behind fails with `control/too-old`. */
+const HISTORY_BYTES_MAX = 1024 * 1024
+const CHANGE_BYTES = 64
 
 export type Operation =
   | RunRequest
@@ -196,4 +199,46 @@ export class Store {
     if (row.lease !== 0)
       this.#leased.set(row.lease, (this.#leased.get(row.lease) ?? new Set<string>()).add(row.key))
   }
+}
+
+/**
+ * Recent changes of the control store, for watches. They are kept in memory only, so after a restart the
+ * history begins at the snapshot.
+ */
+class History {
+  #changes: Change[] = []
+  #bytes = 0
+  /** All changes after this revision are retained. */
+  #floor: number
+
+  constructor(revision: number) {
+    this.#floor = revision
+  }
+
+  add(change: Change): void {
+    this.#changes.push(change)
+    this.#bytes += bytesOf(change)
+    if (this.#bytes <= HISTORY_BYTES_MAX) return
+    let dropped = 0
+    // Drop a quarter at a time, because each trim copies the whole array.
+    while (this.#bytes > 0.75 * HISTORY_BYTES_MAX) {
+      const oldest = this.#changes[dropped++] as Change
+      this.#bytes -= bytesOf(oldest)
+      this.#floor = oldest.revision
+    }
+    this.#changes = this.#changes.slice(dropped)
+  }
+
+  /**
+   * Returns the changes under `prefix` after revision `after`, or undefined if some may have been dropped.
+   */
+  since(after: number, prefix: string): Change[] | undefined {
+    if (after < this.#floor) return undefined
+    const first = this.#changes.findLastIndex(({ revision }) => revision <= after) + 1
+    return this.#changes.slice(first).filter(({ key }) => key.startsWith(prefix))
+  }
+}
+
+function bytesOf({ key, value }: Change): number {
+  return CHANGE_BYTES + key.length + (value?.length ?? 0)
 }

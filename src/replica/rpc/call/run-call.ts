@@ -5,7 +5,7 @@ import type { Logger } from '#io/logger.ts'
 import { type ResponseItem, EncodedResult } from '#rpc/response.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
-import { CODE, errorText, resultParts, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { CODE, errorText, resultParts, resultText, type RpcError, RpcFailure, failed } from '#rpc/errors.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -21,13 +21,18 @@ import {
   type Fallback,
   DeadlineExceeded,
   OffloadRequired,
+  findNumber,
 } from '#replica/rpc/view/rpc-context.ts'
 import { forwardedRequest, plainRequest } from './forwarded-request.ts'
-import { precheckTrace } from './trace-precheck.ts'
 import type { Handler, Methods } from './handler.ts'
 import { type Cursor, type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
+import { rawFilter } from '#rpc/decode/filter.ts'
+import { blockSelector, hash32 } from '#rpc/decode/params.ts'
+
+const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
+const BY_BLOCK_HASH = /^debug_(traceBlockByHash|intermediateRoots)$/
 
 export interface CallOptions {
   /** The result of web3_clientVersion. */
@@ -198,4 +203,36 @@ function forward(call: Call, otherwise: Fallback, request: string): CallResponse
       ? errorText(call.idText, otherwise.error)
       : resultText(call.idText, JSON.stringify(otherwise.result))
   return { item: { kind: 'forward', request, otherwise: text } }
+}
+
+/**
+ * Rejects a trace call whose block or transaction is not at or below the served head, before it is forwarded.
+ * A replica that stores only state or only the index (`--serve`) leaves traces to an execution client, which
+ * may be ahead of that head.
+ *
+ * @throws RpcFailure, BlockNotYetServed, ForwardRequired
+ */
+function precheckTrace({ method, params }: Call, context: RpcContext): void {
+  const given: readonly unknown[] = Array.isArray(params) ? params : []
+  if (BY_TRANSACTION.test(method)) return rejectUnknownTransaction(hash32(given[0], 0), context)
+  const block = BY_BLOCK_HASH.test(method) ? { index: 0, by: 'hash' } : methodOf(method)?.block
+  const value = block && given[block.index]
+  if (block === undefined || value == null) return
+  const range = block.by === 'range' && typeof value === 'object' ? rawFilter(value) : undefined
+  for (const named of range ? [range['fromBlock'], range['toBlock']] : [value])
+    try {
+      if (named != null && findNumber(context, blockSelector(named, block.index)) === undefined)
+        throw failed('server', 'header not found')
+    } catch (error) {
+      if (!(error instanceof NonCanonicalBlock)) throw error
+    }
+}
+
+function rejectUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext): void {
+  if (snapshot.holds === 'state')
+    throw failed('limit', 'no replica with --serve index has responded, try again')
+  const number = snapshot.transaction(hash)?.number
+  // On an attached cluster, an unknown transaction may be older than the store.
+  if (number === undefined ? snapshot.chainFrom === 0 : number > head.head.number)
+    throw failed('server', 'transaction not found')
 }

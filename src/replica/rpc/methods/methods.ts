@@ -9,10 +9,14 @@ import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { openRpcDocument } from '#rpc/open-rpc.ts'
 import { readParams, required } from '#rpc/decode/params.ts'
-import { executionMethods } from './execution.ts'
+import { createAccessList } from './access-list.ts'
+import { callMethods } from './calls.ts'
+import { fillTransaction } from './fill-transaction.ts'
+import { createSimulate } from './simulate.ts'
 import { type RpcContext, earliestNumber, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Handler, Handlers, Methods } from '#replica/rpc/call/handler.ts'
+import { createCallRunner } from '#evm/call/call.ts'
 import { parityMethods } from './parity-methods.ts'
 import { blockMethods } from './block.ts'
 import { configMethods } from './config.ts'
@@ -128,4 +132,15 @@ function capabilities({ head, snapshot }: RpcContext): Json {
 
 function ownProofs(snapshot: Snapshot, from: (oldest: number) => Json): Json {
   return snapshot.trieRows() === undefined ? { disabled: true } : from(snapshot.historyFrom)
+}
+
+/** Assembles the methods that run the EVM. Those that run a single call share one EVM instance. */
+function executionMethods(suggestedTip: (context: RpcContext) => bigint) {
+  const runner = createCallRunner()
+  return {
+    ...callMethods(runner),
+    eth_createAccessList: createAccessList(runner, suggestedTip),
+    eth_fillTransaction: fillTransaction(runner, suggestedTip),
+    eth_simulateV1: createSimulate(),
+  } satisfies Handlers
 }

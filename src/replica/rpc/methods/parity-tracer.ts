@@ -3,13 +3,13 @@
  * are those of geth's flatCallTracer, but with Parity's error messages and including value transfers to
  * precompiles.
  */
-import type { TouchedAccount } from '#wasm/run-watcher.ts'
-import { toHex } from '#lib/bytes.ts'
-import type { Json } from '#rpc/encode/encode.ts'
+import type { TouchedAccount, TouchedSlot } from '#wasm/run-watcher.ts'
+import { toHex, equalBytes, type Hex } from '#lib/bytes.ts'
+import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import { watchFlatFrames } from '#replica/rpc/tracers/flat-call-tracer.ts'
 import type { TracedResult, Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
-import { stateDiff } from './state-diff.ts'
+import { exists } from '#evm/trace/touched-delta.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
 
@@ -104,4 +104,40 @@ function withoutLocation({
   ...trace
 }: FlatTrace): FlatTrace {
   return trace
+}
+
+type AccountChange = 'created' | 'deleted' | 'updated'
+
+/**
+ * Builds Parity's stateDiff: each account that a transaction changed, field by field. `=` means unchanged,
+ * `+` created, `-` deleted, and `*` changed, with both values.
+ */
+export function stateDiff(accounts: readonly TouchedAccount[]): Json {
+  const out: Record<Hex, Json> = {}
+  for (const account of accounts) {
+    const { before, after, slots } = account
+    if (!exists(before) && !exists(after)) continue
+    const kind = !exists(before) ? 'created' : exists(after) ? 'updated' : 'deleted'
+    const changed = slots.filter((slot) => !equalBytes(slot.before, slot.after))
+    const fields = {
+      balance: fieldChange(quantityText(before.balance), quantityText(after.balance), kind),
+      code: fieldChange(toHex(before.code), toHex(after.code), kind),
+      nonce: fieldChange(quantityText(before.nonce), quantityText(after.nonce), kind),
+    }
+    if (changed.length === 0 && Object.values(fields).every((field) => field === '=')) continue
+    out[toHex(account.address)] = { ...fields, storage: storageOf(changed, kind) }
+  }
+  return out
+}
+
+function storageOf(slots: readonly TouchedSlot[], kind: AccountChange): Json {
+  return Object.fromEntries(
+    slots.map(({ key, before, after }) => [toHex(key), fieldChange(toHex(before), toHex(after), kind)]),
+  )
+}
+
+function fieldChange(from: Hex, to: Hex, kind: AccountChange): Json {
+  if (kind === 'created') return { '+': to }
+  if (kind === 'deleted') return { '-': from }
+  return from === to ? '=' : { '*': { from, to } }
 }

@@ -9,7 +9,7 @@ import { SPEC } from '#wasm/evm-values.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { createReplayTracer } from './parity-tracer.ts'
-import { stateDiff } from './state-diff.ts'
+import { stateDiff } from './parity-tracer.ts'
 
 const values = (balance: bigint, nonce = 0n) => ({
   ...{ balance, nonce, codeHash: fromHex(EMPTY_CODE_HASH), code: new Uint8Array(0) },

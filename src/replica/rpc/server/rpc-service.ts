@@ -43,7 +43,6 @@ import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts
 import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
 import { ApplierClient } from './applier-client.ts'
 import { createFilterStore } from './filter-store.ts'
-import { headOptions } from './head-options.ts'
 import { linkStatus } from './link-status.ts'
 
 export interface RpcServiceOptions extends RpcHandlerOptions {
@@ -257,4 +256,18 @@ async function openLink(
       tracer,
     },
   )
+}
+
+/**
+ * Selects the options that affect which head a replica reports at a feed position. A gateway uses only
+ * replicas that agree on them.
+ */
+function headOptions({
+  serve,
+  prove,
+}: {
+  readonly serve: 'eager' | 'verified'
+  readonly prove: string
+}): Readonly<Record<string, string>> {
+  return serve === 'verified' ? { 'proof-level': prove, serve } : { serve: 'all' }
 }

@@ -12,7 +12,7 @@
  * The applier never chooses a head itself. It halts at a decision whose frame fails verification, and then
  * keeps reading without writing for as long as a fence or a reorg can still remove that frame.
  */
-import type { HeadMove } from '#chain/block/head-move.ts'
+import { type HeadMove, MOVE_BLOCKS_MAX, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { Horizon } from '#lib/options.ts'
@@ -43,7 +43,6 @@ import {
 import { headerBlockTimeMs } from './state-history.ts'
 import { Compactor } from './compaction.ts'
 import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
-import { HeadMoveQueue } from '#replica/sync/commit/head-move-queue.ts'
 import { keptAbove } from '#feed/fork-choice/tree.ts'
 import type { ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 
@@ -376,5 +375,24 @@ export class Applier {
     this.#pendingRows = 0
     this.#finalityMoved = false
     this.#frames.committed()
+  }
+}
+
+/** Queues head moves (the blocks removed and added) until the RPC threads are notified of them. */
+class HeadMoveQueue {
+  #moves: HeadMove[] = []
+
+  push(position: number, { join, undo, apply }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
+    // A block whose frame is merely replaced stays canonical, and its header commits to the same logs.
+    const same = apply.filter(({ hash }, i) => hash === undo.at(-1 - i)?.hash)
+    const [removed, added] = [undo.slice(0, undo.length - same.length), apply.slice(same.length)]
+    const count = removed.length + added.length
+    if (count === 0) return
+    const change = count > MOVE_BLOCKS_MAX ? 'cut' : { join: same.at(-1) ?? join, removed, added }
+    if (this.#moves.push({ position, change }) > MOVES_KEPT_MAX) this.#moves.shift()
+  }
+
+  drain(): readonly HeadMove[] {
+    return this.#moves.splice(0)
   }
 }

@@ -8,11 +8,8 @@
  * the events of every move after it was opened, even if older moves are still waiting for their blocks.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { createHeaderMatcher } from './heads.ts'
-import { BlockPartCache } from './block-part-cache.ts'
-import { type BlockEvent, EventQueue, type BlockPart, type Delivery } from './event-queue.ts'
+import { type BlockEvent, EventQueue, type BlockPart, type Delivery, type Matcher } from './event-queue.ts'
 import { createLogMatcher, type LogCriteria } from './logs.ts'
-import { createReceiptMatcher, type ReceiptCriteria } from './receipts.ts'
 import { type ServedMove, reportedBlocks } from './served-move.ts'
 
 /** Size limit of the headers and receipts that are cached for later events about the same block. */
@@ -150,4 +147,86 @@ function lose(ids: readonly string[], why: LossReason, effects: SubscriptionEffe
 
 function keyOf(part: BlockPart, block: BlockHash): string {
   return `${part} ${block}`
+}
+
+/** Matcher for `newHeads` subscriptions: every consumer receives every header. */
+function createHeaderMatcher(): Matcher<unknown> {
+  const all = new Set<string>()
+  return {
+    add: (id) => void all.add(id),
+    delete: (id) => void all.delete(id),
+    match: (_event, json, isDue) => [{ ids: [...all].filter(isDue), result: json }],
+  }
+}
+
+interface ReceiptCriteria {
+  /** Hashes in lower case; an empty list means all transactions. */
+  readonly transactions: readonly string[]
+}
+
+/**
+ * Matcher for `transactionReceipts` subscriptions. A consumer receives one result per new head, with all its
+ * receipts or those of selected transactions.
+ */
+function createReceiptMatcher(): Matcher<ReceiptCriteria> {
+  const all = new Set<string>()
+  const filtered = new Map<string, ReadonlySet<string>>()
+  return {
+    add(id, { transactions }) {
+      if (transactions.length === 0) all.add(id)
+      else filtered.set(id, new Set(transactions))
+    },
+    delete(id) {
+      all.delete(id)
+      filtered.delete(id)
+    },
+    match(_, json, isDue) {
+      if (json === '[]') return []
+      const deliveries: Delivery[] = [{ ids: [...all].filter(isDue), result: json }]
+      if (filtered.size === 0) return deliveries
+      const receipts = JSON.parse(json) as readonly { readonly transactionHash: string }[]
+      for (const [id, wanted] of filtered) {
+        const chosen = receipts.filter(({ transactionHash }) => wanted.has(transactionHash))
+        if (chosen.length > 0 && isDue(id)) deliveries.push({ ids: [id], result: JSON.stringify(chosen) })
+      }
+      return deliveries
+    },
+  }
+}
+
+/**
+ * Size-limited cache of the most recently read headers and receipts, as JSON text. A reorg needs most of them
+ * again.
+ */
+class BlockPartCache {
+  readonly #charactersMax: number
+  readonly #texts = new Map<string, string>()
+  #characters = 0
+
+  constructor(charactersMax: number) {
+    this.#charactersMax = charactersMax
+  }
+
+  get(key: string): string | undefined {
+    return this.#texts.get(key)
+  }
+
+  /**
+   * Inserts a text and evicts the oldest ones. The new text stays even if it exceeds the limit, because an
+   * event is waiting for it.
+   */
+  set(key: string, text: string): void {
+    this.#drop(key)
+    this.#texts.set(key, text)
+    this.#characters += text.length
+    for (const oldest of this.#texts.keys()) {
+      if (this.#characters <= this.#charactersMax || oldest === key) break
+      this.#drop(oldest)
+    }
+  }
+
+  #drop(key: string): void {
+    this.#characters -= this.#texts.get(key)?.length ?? 0
+    this.#texts.delete(key)
+  }
 }
