@@ -14,13 +14,22 @@ function follow(t: TestContext, mode: 'pushes' | 'has no WebSockets') {
   let push = (_text: string): void => {}
   const status = (): string =>
     JSON.stringify({
-      ...{ upSeconds: 9, chainId: 1, head: { number: world.number }, safe: null, finalized: null },
-      ...{ heads: [], replicas: [], masters: [], conditions: [], requestsPerSecond: 0 },
+      upSeconds: 9,
+      chainId: 1,
+      head: { number: world.number },
+      safe: null,
+      finalized: null,
+      heads: [],
+      replicas: [],
+      masters: [],
+      conditions: [],
+      requestsPerSecond: 0,
       failedInLastMinute: 0,
       leader: null,
     } satisfies GatewayReport)
   const deps: Partial<ClusterDeps> = {
-    ...{ clock, readClient: () => undefined },
+    clock,
+    readClient: () => undefined,
     http: {
       async request(url) {
         world.asked.push(url)

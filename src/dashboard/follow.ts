@@ -72,7 +72,8 @@ export function followCluster(
   const model = new ViewModel(subscribers.capabilities, time())
   const follow = followMembers(
     {
-      ...{ ...deps, secret: settings.secret },
+      ...deps,
+      secret: settings.secret,
       onStatus: (address, status) => update(() => model.onMemberStatus(address, status, time())),
       onLost: (address) => update(() => model.onMemberLost(address)),
     },
@@ -112,7 +113,11 @@ export function followCluster(
   scope.spawn('scrape metrics', (signal) =>
     scrapeMetrics(
       {
-        ...{ addresses, readClient: deps.readClient, http, clock, isWatched: subscribers.isWatched },
+        addresses,
+        readClient: deps.readClient,
+        http,
+        clock,
+        isWatched: subscribers.isWatched,
         onMetrics: (summary) => model.onMetrics(summary),
       },
       signal,

@@ -6,26 +6,37 @@ import { statusFromGateway } from './model/view-model.ts'
 const AT_MS = 1_700_000_000_000
 
 const replica = (id: string, more: Partial<GatewayReport['replicas'][number]> = {}) => ({
-  ...{ address: `unix:/${id}`, id, phase: 'ready' as const, phaseSeconds: 60, lag: 0 },
-  ...{ routable: true, conditions: [], ...more },
+  address: `unix:/${id}`,
+  id,
+  phase: 'ready' as const,
+  phaseSeconds: 60,
+  lag: 0,
+  routable: true,
+  conditions: [],
+  ...more,
 })
 const master = (id: string, more: Partial<GatewayReport['masters'][number]> = {}) => ({
-  ...{ address: `unix:/${id}`, id, client: 'connected' as const, clientSeconds: 60, behind: 0, ...more },
+  address: `unix:/${id}`,
+  id,
+  client: 'connected' as const,
+  clientSeconds: 60,
+  behind: 0,
+  ...more,
 })
 const report = (more: Partial<GatewayReport> = {}): GatewayReport => ({
-  ...{
-    upSeconds: 90,
-    chainId: 1,
-    head: { number: 7 },
-    heads: [],
-    safe: null,
-    finalized: null,
-    requestsPerSecond: 0,
-    failedInLastMinute: 0,
-    leader: null,
-    conditions: [],
-  },
-  ...{ replicas: [replica('r1'), replica('r2')], masters: [master('m1')], ...more },
+  upSeconds: 90,
+  chainId: 1,
+  head: { number: 7 },
+  heads: [],
+  safe: null,
+  finalized: null,
+  requestsPerSecond: 0,
+  failedInLastMinute: 0,
+  leader: null,
+  conditions: [],
+  replicas: [replica('r1'), replica('r2')],
+  masters: [master('m1')],
+  ...more,
 })
 const title = (status: GatewayReport): string => statusFromGateway(status, AT_MS).verdict.title
 

@@ -22,18 +22,20 @@ const cluster = (
     ...['r1', 'r2', 'r3'].map((id) => member(id, 'replica', changed[id])),
     member('gateway', 'gateway', changed['gateway']),
   ],
-  ...{
-    served: { number: 5_166 },
-    traffic: { failed: 0 },
-    dev: null,
-    chain: { hasPartialState: false },
-    ...more,
-  },
+  served: { number: 5_166 },
+  traffic: { failed: 0 },
+  dev: null,
+  chain: { hasPartialState: false },
+  ...more,
 })
 
 const down = (since = 2_000): Partial<MemberSummary> => ({ state: 'down', since })
 const lagging = (more: Partial<MemberSummary> = {}): Partial<MemberSummary> => ({
-  ...{ state: 'catching up', since: 2_000, behind: 1_200, active: false, ...more },
+  state: 'catching up',
+  since: 2_000,
+  behind: 1_200,
+  active: false,
+  ...more,
 })
 
 const has = (...conditions: readonly string[]): Partial<MemberSummary> => ({ conditions })

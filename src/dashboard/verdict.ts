@@ -36,7 +36,10 @@ export function computeVerdict(input: VerdictInput): Verdict {
   const replicas = of('replica')
   const facts: Facts = {
     ...input,
-    ...{ client: of('client')[0], gateway: of('gateway')[0], masters: of('master'), replicas },
+    client: of('client')[0],
+    gateway: of('gateway')[0],
+    masters: of('master'),
+    replicas,
     serving: replicas.filter(({ active }) => active),
   }
   for (const problem of Object.keys(PROBLEMS) as Problem[]) {
@@ -123,7 +126,9 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
   const [message = '', more = ''] = condition?.message.split(': ') ?? []
   const times = about.map(({ catchUpMs }) => catchUpMs)
   const text = PROBLEMS[problem]({
-    ...{ who: names(about), isOne: about.length === 1, isDev: dev !== null },
+    who: names(about),
+    isOne: about.length === 1,
+    isDev: dev !== null,
     head: served === null ? 'no block' : `block ${count(served.number)}`,
     ahead: blocks(about[0]?.behind ?? 0),
     left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),

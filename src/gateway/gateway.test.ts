@@ -224,7 +224,8 @@ test('eth_sendRawTransactionSync waits until a served block includes the transac
   for (const replica of replicas)
     replica.respond = () => ({ batch: false, items: [{ kind: 'responded', json: '{"result":null}' }] })
   assert.deepEqual((await call('eth_sendRawTransactionSync', [RAW, 1_500], 3_000)).error, {
-    ...{ code: 4, data: HASH },
+    code: 4,
+    data: HASH,
     message: "The transaction was added to the transaction pool but wasn't processed in 1.5s",
   })
   assert.match((await call('eth_sendRawTransactionSync', [RAW, '1'])).error.message, /invalid argument 1/)
@@ -531,9 +532,12 @@ test('a queued request reaches no replica if its caller disconnects or it times 
   for (const { signal } of users)
     void Promise.resolve(
       gateway.handle({
-        ...{ method: 'POST', target: '/', headers: { 'content-type': 'application/json' } },
+        method: 'POST',
+        target: '/',
+        headers: { 'content-type': 'application/json' },
         body: utf8('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}'),
-        ...{ remote: '192.0.2.1', signal },
+        remote: '192.0.2.1',
+        signal,
       }),
     ).then(() => answered++)
   await clock.advance(10)

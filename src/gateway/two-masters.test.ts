@@ -40,11 +40,19 @@ async function rig() {
   replica.respond = (body, { head }) => respondAt(chain, fromUtf8(body), head)
   const gateway = startGateway(
     {
-      ...{ id: 'test', secret: SECRET, bodyBytesMax: 10_000, requestTimeMaxMs: 30_000 },
-      ...{ callerRequestsMax: 512, requestsInFlightMax: 100, requestsQueuedMax: 100 },
+      id: 'test',
+      secret: SECRET,
+      bodyBytesMax: 10_000,
+      requestTimeMaxMs: 30_000,
+      callerRequestsMax: 512,
+      requestsInFlightMax: 100,
+      requestsQueuedMax: 100,
     },
     {
-      ...{ transport, clock, log: silent, meter: createMeterRegistry() },
+      transport,
+      clock,
+      log: silent,
+      meter: createMeterRegistry(),
       directory: createDirectory({ replica: ['replica:1'], master: MASTERS }),
       random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
     },
@@ -75,8 +83,15 @@ async function rig() {
     const now = () => {
       if (!execution.hangs()) clientNumber = execution.head()
       return {
-        ...{ isDraining: false, applied: 0, decided: [], isMaintained: false, isDevNode: false },
-        ...{ clientNumber, behind: chain.number - clientNumber, leader: undefined, conditions: [] },
+        isDraining: false,
+        applied: 0,
+        decided: [],
+        isMaintained: false,
+        isDevNode: false,
+        clientNumber,
+        behind: chain.number - clientNumber,
+        leader: undefined,
+        conditions: [],
       }
     }
     // Poll as the master's follower does.
@@ -90,7 +105,11 @@ async function rig() {
       { id: address, link: address, secret: SECRET },
       {
         statusSource: { joined: Promise.resolve(identity), now, onChange: () => () => {} },
-        ...{ client, transport, clock, random: createPrng(address), log: silent },
+        client,
+        transport,
+        clock,
+        random: createPrng(address),
+        log: silent,
         metrics: createMasterMetrics(createMeterRegistry()),
       },
       scope,

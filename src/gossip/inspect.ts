@@ -81,8 +81,12 @@ function reportOf(
   const replicas = known.filter(({ record }) => record.role === 'replica')
   return {
     members: known.map(({ owner, record, facts, health, lastSeenMs, reporters }) => ({
-      ...{ ...record, ...(responses.get(owner) ?? facts.report?.value) },
-      ...{ gossip: owner, health, votesAgainst: reporters.size, hasResponded: responses.has(owner) },
+      ...record,
+      ...(responses.get(owner) ?? facts.report?.value),
+      gossip: owner,
+      health,
+      votesAgainst: reporters.size,
+      hasResponded: responses.has(owner),
       silentSeconds: responses.has(owner) ? 0 : Math.round(-lastSeenMs / 1_000),
     })),
     replicas: { head: aggregate(replicas, responses, 'head'), load: aggregate(replicas, responses, 'load') },

@@ -79,7 +79,8 @@ export async function startMember(
     about: () => new Uint8Array(),
   }
   const listener = await listenForServices(settings.listen, identity, {
-    ...{ ...deps, logger: deps.log },
+    ...deps,
+    logger: deps.log,
     take: (connection, { name }) => member?.links.add(connection, name, 'accepted'),
   })
   scope.defer(() => listener.close())
@@ -138,13 +139,15 @@ export class Member {
       resolved: 'duplicate --id resolved',
     })
     this.links = new Links(own, {
-      ...{ ...deps, isAwaited },
+      ...deps,
+      isAwaited,
       onFrame: (peer, frame) => this.onFrame(peer, frame),
       onLost: (peer, cause) => this.#onLost(peer, cause),
       onSent: (bytes) => metrics.sentBytes.add(bytes),
     })
     const gossip = new GossipDriver(self, {
-      ...{ ...deps, links: this.links },
+      ...deps,
+      links: this.links,
       contacts: () => this.#joinAddresses(),
       onBroadcast: (payload) => this.#onBroadcast(payload),
       onNeighbour: () => this.#onNeighbour(),

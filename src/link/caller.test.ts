@@ -15,14 +15,23 @@ test('LinkCaller closes the connection once unread statuses exceed the limit', (
   let queuedBytes = 0
   let isClosed = false
   const connection: Connection = {
-    ...{ peer: 'g:1', drained: async () => {}, onMessage() {}, onLost() {} },
+    peer: 'g:1',
+    drained: async () => {},
+    onMessage() {},
+    onLost() {},
     send: (...parts) => parts.forEach(({ length }) => (queuedBytes += length)),
     queuedBytes: () => queuedBytes,
     close: () => (isClosed = true),
   }
   const caller = new LinkCaller(connection, 'g', {
-    ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
-    ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, onClose() {} },
+    clock,
+    transport: createMemoryTransport(clock),
+    random: createPrng(1),
+    log: silent,
+    status: () => undefined,
+    onChange: () => () => {},
+    isDraining: () => false,
+    onClose() {},
   })
   const status = new Uint8Array(100_000)
   for (let i = 0; i < 1_000 && !isClosed; i++) caller.status(status)
@@ -36,13 +45,23 @@ test('LinkCaller rejects a request as overloaded at the in-flight limit', () => 
   const sent: ToCaller[] = []
   let receive = (_message: Uint8Array): void => {}
   const connection: Connection = {
-    ...{ peer: 'g:1', drained: async () => {}, queuedBytes: () => 0, onLost() {}, close() {} },
+    peer: 'g:1',
+    drained: async () => {},
+    queuedBytes: () => 0,
+    onLost() {},
+    close() {},
     onMessage: (handler) => void (receive = handler),
     send: (...parts) => void sent.push(decodeToCaller(concatBytes(...parts))),
   }
   const caller = new LinkCaller(connection, 'g', {
-    ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
-    ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, onClose() {} },
+    clock,
+    transport: createMemoryTransport(clock),
+    random: createPrng(1),
+    log: silent,
+    status: () => undefined,
+    onChange: () => () => {},
+    isDraining: () => false,
+    onClose() {},
     forward: () => new Promise<never>(() => {}),
   })
   const max = REQUESTS_PER_LINK_MAX

@@ -8,8 +8,13 @@ import { COLLECTED_BYTES_MAX, PIECE_BYTES_MAX } from '#link/codec/response.ts'
 import { PendingRequests } from './requests.ts'
 
 const idle: Connection = {
-  ...{ peer: 'm:1', drained: async () => {}, queuedBytes: () => 0 },
-  ...{ send() {}, onMessage() {}, onLost() {}, close() {} },
+  peer: 'm:1',
+  drained: async () => {},
+  queuedBytes: () => 0,
+  send() {},
+  onMessage() {},
+  onLost() {},
+  close() {},
 }
 
 test('PendingRequests rejects a body that exceeds the message size and keeps the link open', async () => {
@@ -60,7 +65,8 @@ test('PendingRequests drops a long response under memory pressure and cancels th
   const requests = new PendingRequests(
     { ...idle, send: (...parts) => void sent.push(...parts) },
     {
-      ...{ clock: createVirtualClock(), chunks: createBufferPool(65_536, 16) },
+      clock: createVirtualClock(),
+      chunks: createBufferPool(65_536, 16),
       memory: { isShort: (bytes) => wanted.push(bytes) > 1 },
     },
   )

@@ -33,16 +33,14 @@ async function rig(secret = 'sesame') {
   await startLinkServer(
     { address: 'm:1', secret, member: { ...member, genesisHash, headOptions } },
     {
-      ...{
-        transport,
-        clock,
-        random: createPrng(1),
-        log: silent,
-        status: () => STATUS,
-        onChange(take) {
-          changed = take
-          return () => {}
-        },
+      transport,
+      clock,
+      random: createPrng(1),
+      log: silent,
+      status: () => STATUS,
+      onChange(take) {
+        changed = take
+        return () => {}
       },
       forward: () => ({ batch: false, items: [{ kind: 'responded', json: '1' }] }),
     },
@@ -53,8 +51,12 @@ async function rig(secret = 'sesame') {
       connection,
       { address: 'm:1', group: 'm:1', name: 'test', role, secret: given },
       {
-        ...{ clock, random: createPrng(2), chunks: createBufferPool(CHUNK_BYTES, 1) },
-        ...{ onOpen() {}, onStatus: () => void statuses[role]++, onFeedEnd() {} },
+        clock,
+        random: createPrng(2),
+        chunks: createBufferPool(CHUNK_BYTES, 1),
+        onOpen() {},
+        onStatus: () => void statuses[role]++,
+        onFeedEnd() {},
       },
     )
     opened.catch(() => {})

@@ -15,12 +15,10 @@ const metrics = createMasterMetrics(meter)
 
 function port(secret?: string) {
   const handler = createAdminHandler(secret, {
-    ...{
-      random: createPrng(1),
-      renderMetrics: meter.render,
-      maintenance: () => undefined,
-      fencing: () => undefined,
-    },
+    random: createPrng(1),
+    renderMetrics: meter.render,
+    maintenance: () => undefined,
+    fencing: () => undefined,
   })
   return async (method: string, target: string, headers: Record<string, string> = {}, body = '{}') => {
     const { signal } = new AbortController()

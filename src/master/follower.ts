@@ -167,7 +167,9 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   scope.defer(() => link.close())
   readBack.claimEpoch()
   const identity = await joinFeed(options, {
-    ...{ link, readBack, random: deps.random },
+    link,
+    readBack,
+    random: deps.random,
     chain: {
       newFeed: () => retryForever(session, chain.newFeed, signal),
       accept: (found) => retryForever(session, () => chain.accept(found), signal),
@@ -175,8 +177,13 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   })
   const blockTime = createBlockTime()
   const publisher = new Publisher({
-    ...{ ...deps, link, readBack, work },
-    ...{ blockTimeMs: blockTime.ms, partBytesMax: options.partBytesMax, clientId: options.clientId },
+    ...deps,
+    link,
+    readBack,
+    work,
+    blockTimeMs: blockTime.ms,
+    partBytesMax: options.partBytesMax,
+    clientId: options.clientId,
     receivedAtMs: ({ hash }) => (hash === session.clientHead?.hash ? session.clientHeadAtMs : undefined),
   })
   const joined = { identity, readBack }
@@ -188,7 +195,8 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   startPublishing(session, { ...joinedFeed, clientVersion: chain.version, opened: given.opened }, scope)
 
   const feed = {
-    ...{ ...deps, ...joined },
+    ...deps,
+    ...joined,
     index: readBack.index,
     frames: frameReaderOf(link),
     finalizedNumber: () => readBack.heads()?.floor.number ?? 0,

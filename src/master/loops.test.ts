@@ -34,8 +34,12 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
     const session = {
       options: { heartbeatMs: 1_000 },
       deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
-      ...{ headChanged: createNotify(), conditions: new Map(), isDevNode: true, phase: 'syncing' },
-      ...{ heartbeatNow() {}, statusChanged() {} },
+      headChanged: createNotify(),
+      conditions: new Map(),
+      isDevNode: true,
+      phase: 'syncing',
+      heartbeatNow() {},
+      statusChanged() {},
     } as unknown as Session
     const blockTime = { recordHead() {}, ms: () => undefined } as never
     const { signal } = new AbortController()

@@ -14,11 +14,16 @@ import {
 
 const SECRET = 'what only the cluster knows'
 const call: ServiceRequest = {
-  ...{ role: 'replica', name: 'r1', cluster: 'herd', service: 'feed' },
-  ...{ versions: { from: 3, to: 5 }, secret: SECRET },
+  role: 'replica',
+  name: 'r1',
+  cluster: 'herd',
+  service: 'feed',
+  versions: { from: 3, to: 5 },
+  secret: SECRET,
 }
 const server: ServerIdentity = {
-  ...{ name: 'the feed host', cluster: 'herd' },
+  name: 'the feed host',
+  cluster: 'herd',
   services: { feed: { versions: { from: 2, to: 4 }, secret: SECRET } },
   about: (_service, version) => utf8(`spoken in version ${version}`),
 }
@@ -66,7 +71,9 @@ test('the handshake exchanges identities and negotiates the newest common versio
   const { messages, host, caller } = runHandshake()
   assert.deepEqual(caller, { role: 'replica', name: 'r1', cluster: 'herd', service: 'feed', version: 4 })
   assert.deepEqual(host, {
-    ...{ name: 'the feed host', cluster: 'herd', version: 4 },
+    name: 'the feed host',
+    cluster: 'herd',
+    version: 4,
     about: utf8('spoken in version 4'),
   })
   assert.equal(messages.length, 4)

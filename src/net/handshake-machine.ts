@@ -110,7 +110,13 @@ export interface HandshakeMachine<Other> {
 export function createCallerHandshake(call: ServiceRequest, nonce: Uint8Array): HandshakeMachine<ServerInfo> {
   const { role, name, service, versions, secret } = call
   const hello = encodeHandshake({
-    ...{ kind: 'hello', role, name, cluster: call.cluster ?? '', service, versions, nonce },
+    kind: 'hello',
+    role,
+    name,
+    cluster: call.cluster ?? '',
+    service,
+    versions,
+    nonce,
   })
   const transcript = [hello]
   let version: number | undefined

@@ -104,19 +104,16 @@ function dumpSnapshot(snapshot: Snapshot, last: number): unknown {
     })
     const { transactionHash, ...context } = snapshot.logContext(number) ?? {}
     return {
-      ...{
-        hash,
-        logContext: context,
-        logs,
-        hashes: snapshot.transactionHashes(number),
-        first: transactionHash?.(0),
-      },
-      ...{ header: snapshot.header(number), number: hash && snapshot.numberOf(hash) },
-      ...{
-        block: snapshot.block(number),
-        raw: snapshot.rawBlock(number),
-        receipts: snapshot.receipts(number),
-      },
+      hash,
+      logContext: context,
+      logs,
+      hashes: snapshot.transactionHashes(number),
+      first: transactionHash?.(0),
+      header: snapshot.header(number),
+      number: hash && snapshot.numberOf(hash),
+      block: snapshot.block(number),
+      raw: snapshot.rawBlock(number),
+      receipts: snapshot.receipts(number),
       state: number > last ? undefined : stateAt(snapshot, number),
     }
   })

@@ -281,9 +281,14 @@ function visitLogs({ receipts }: Frame, visit: (log: StoredLog) => boolean): voi
       const bytes = encodeLog(log, transactionIndex)
       const topicCount = log.topics.length
       const row = {
-        ...{ logIndex: logIndex++, transactionIndex, bytes, topicCount },
-        ...{ addressAt: LOG_ADDRESS_AT, topicsAt: LOG_FIXED_BYTES },
-        ...{ dataAt: LOG_FIXED_BYTES + TOPIC_BYTES * topicCount, dataTo: bytes.length },
+        logIndex: logIndex++,
+        transactionIndex,
+        bytes,
+        topicCount,
+        addressAt: LOG_ADDRESS_AT,
+        topicsAt: LOG_FIXED_BYTES,
+        dataAt: LOG_FIXED_BYTES + TOPIC_BYTES * topicCount,
+        dataTo: bytes.length,
       }
       if (!visit(row)) return
     }

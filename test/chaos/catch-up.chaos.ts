@@ -45,7 +45,10 @@ export const scenario: ChaosScenario = {
     writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
     const feed = generateFeed(readGenesis(genesisFile), M1)
     const cluster = await startCluster({
-      ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas: LIMITS_MB.length },
+      client: 'ws://127.0.0.1:9',
+      genesisFile,
+      masters: 0,
+      replicas: LIMITS_MB.length,
       onFeed: (log) => log.append([feed.generation]),
     })
     try {

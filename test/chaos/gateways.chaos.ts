@@ -70,12 +70,10 @@ export const scenario: ChaosScenario = {
       verdict: `${faults} faults. Drover: ${summaryOf(ours)}. Two geth: ${summaryOf(geth)}`,
       violations: [...ours.violations, ...violations],
       counts: {
-        ...{
-          ...ours.counts,
-          faults,
-          reorgs: chain.reorgs,
-          holdMsMedianAtMost: holdMsAtMost(await holdsAt(group.urls), 0.5),
-        },
+        ...ours.counts,
+        faults,
+        reorgs: chain.reorgs,
+        holdMsMedianAtMost: holdMsAtMost(await holdsAt(group.urls), 0.5),
         ...Object.fromEntries(Object.entries(geth.counts).map(([name, count]) => [`geth ${name}`, count])),
       },
     }

@@ -116,9 +116,7 @@ interface Counts {
   readonly wrong: string[]
 }
 
-const noCounts = (): Counts => ({
-  ...{ answered: 0, refused: 0, rejections: new Set<string>(), wrong: [] },
-})
+const noCounts = (): Counts => ({ answered: 0, refused: 0, rejections: new Set<string>(), wrong: [] })
 
 /** Fetches the expected responses before the load starts. All replicas must agree on them. */
 async function fetchExpected(
@@ -247,7 +245,11 @@ async function openRig(
   try {
     const cluster = await startCluster({
       ...UNCACHED,
-      ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas, horizon: STATE_HISTORY },
+      client: 'ws://127.0.0.1:9',
+      genesisFile,
+      masters: 0,
+      replicas,
+      horizon: STATE_HISTORY,
       // The result must not depend on a slow machine, so calls may run as long as a gateway waits for them.
       replicaOptions: ['--trie', '--rpc-evm-timeout', '30s'],
       onFeed: (log) => log.append([feed.generation]),

@@ -67,14 +67,24 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
   const bytes = () => pick(['0x', '0x00', `0x02${'00'.repeat(100)}`, `0x${'ff'.repeat(2_000)}`])
   const criteria = () => ({ address: some(address), topics: [some(hash), null] })
   const call = () => ({
-    ...{ from: address(), to: address(), data: bytes() },
+    from: address(),
+    to: address(),
+    data: bytes(),
     [pick(['gas', 'value', 'nonce', 'gasPrice', 'maxFeePerGas', 'maxFeePerBlobGas', 'chainId'])]: quantity(),
   })
   const overrides = () => ({ [address()]: { [pick(['balance', 'nonce'])]: quantity() } })
   const blockOverrides = () => ({ [pick(['number', 'time', 'gasLimit', 'baseFeePerGas'])]: quantity() })
   const types = () => ['trace', 'stateDiff', 'vmTrace'].filter(() => prng.chance(0.5))
   const byType = {
-    ...{ address, quantity, number, hash, bytes, call, slot: quantity, text: bytes, object: () => ({}) },
+    address,
+    quantity,
+    number,
+    hash,
+    bytes,
+    call,
+    slot: quantity,
+    text: bytes,
+    object: () => ({}),
     block: () => pick([number(), number(), hash(), { blockHash: hash(), requireCanonical: true }]),
     boolean: () => prng.chance(0.5),
     decimal: () => pick([0, 1, 50, 100, 1e15]),
@@ -82,7 +92,9 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
     traceFilter: () => ({ fromBlock: 'latest', toBlock: number(), toAddress: some(address) }),
   } satisfies Record<TypeName & Uncapitalize<TypeName>, () => unknown>
   const around = (called: () => unknown): Generators => ({
-    ...{ call: called, types, options: () => pick(TRACERS) },
+    call: called,
+    types,
+    options: () => pick(TRACERS),
     calls: () => [called(), called()].map((one) => [one, types()]),
     simulation: () => ({ blockStateCalls: [{ calls: [called(), called()] }], traceTransfers: true }),
   })

@@ -164,8 +164,10 @@ async function collect(target: DroverProcess, round: number): Promise<Target['se
 function arenaBytes(pid: number | undefined): number {
   const smaps = readFileSync(`/proc/${pid}/smaps`, 'utf8')
   const mappings = [...smaps.matchAll(/^(\w+)-(\w+) (.*)[^]*?^Anonymous: +(\d+)/gm)].map((found) => ({
-    ...{ start: Number(`0x${found[1]}`), end: Number(`0x${found[2]}`) },
-    ...{ isHeap: found[3]?.endsWith('[heap]'), bytes: Number(found[4]) * 1_024 },
+    start: Number(`0x${found[1]}`),
+    end: Number(`0x${found[2]}`),
+    isHeap: found[3]?.endsWith('[heap]'),
+    bytes: Number(found[4]) * 1_024,
   }))
   const ends = new Set(mappings.map(({ end }) => end))
   return mappings

@@ -206,7 +206,10 @@ async function verify(
     verdict: `${granted} windows of two execution clients, ${kills} concurrent kills; no overlap, ${rejections.length} rejected on the feed, each with a reason, all ended`,
     violations,
     counts: {
-      ...{ seed, windows: granted, kills, refused_on_the_feed: rejections.length },
+      seed,
+      windows: granted,
+      kills,
+      refused_on_the_feed: rejections.length,
       waited: [...reasons].map(([why, times]) => `${times} × ${why}`).join('; '),
       blocks: rig.network.chain.length,
     },

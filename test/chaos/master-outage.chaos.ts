@@ -92,7 +92,8 @@ async function openRig(): Promise<Rig> {
     cluster = await startCluster({
       client: network.clients.map(({ node }) => node.webSocket),
       genesisFile: network.net.genesisFile,
-      ...{ masters: 2, replicas: 2 },
+      masters: 2,
+      replicas: 2,
       masterAddress(link) {
         const cable = new Cable(link.slice('unix:'.length))
         cables.push(cable)

@@ -43,7 +43,9 @@ export const scenario: ChaosScenario = {
     stack.defer(() => network.stop())
     const cluster = await startCluster({
       client: [network.builder.webSocket, `ipc:${network.clients[0]?.node.ipc}`],
-      ...{ genesisFile: network.net.genesisFile, masters: 2, replicas: 1 },
+      genesisFile: network.net.genesisFile,
+      masters: 2,
+      replicas: 1,
       ...(flags['feed'] === 'kafka' && { feed: await startKafka(stack) }),
       hostOptions: ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET],
     })

@@ -124,7 +124,10 @@ async function startGeneration(number: number, { socket }: AttachedRig, { dir, f
     return Promise.all(processes.map((one) => one.start(WAIT_MS)))
   }
   return {
-    ...{ feed, master, replica, url: `http://127.0.0.1:${port}` },
+    feed,
+    master,
+    replica,
+    url: `http://127.0.0.1:${port}`,
     start: (cluster: string) => (started ??= start(cluster)),
     isRunning: () => processes.some(({ isRunning }) => isRunning),
     stop: async () => void (await Promise.all(processes.map((one) => one.stop()))),

@@ -71,7 +71,12 @@ function attached() {
       return JSON.parse(tamper(json, method)).result
     }
   return {
-    ...{ kv, store, sharedStatus, clock, start, whole: chain.kv },
+    kv,
+    store,
+    sharedStatus,
+    clock,
+    start,
+    whole: chain.kv,
     /** Runs the replica from start to stop, and returns the last values of its gauges. */
     async run(
       ms: number,

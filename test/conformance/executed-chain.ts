@@ -36,8 +36,11 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
   const store = openStore(kv, { compress: createZstd(), trie: true })
   store.initialise(
     {
-      ...{ cluster: 'suite', feed: 'suite', generation: 1 },
-      ...{ chainId: config.chainId, genesisHash: genesis.header.hash },
+      cluster: 'suite',
+      feed: 'suite',
+      generation: 1,
+      chainId: config.chainId,
+      genesisHash: genesis.header.hash,
     },
     genesis,
   )
@@ -72,11 +75,19 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
       sharedStatus.announce(head.number)
       return createRpcHandler(
         {
-          ...{ clientVersion: 'drover/test', serve: 'eager', cacheBytes: 1_000_000 },
-          ...{ callGasMax: 50_000_000, callTimeMaxMs: 60_000 },
+          clientVersion: 'drover/test',
+          serve: 'eager',
+          cacheBytes: 1_000_000,
+          callGasMax: 50_000_000,
+          callTimeMaxMs: 60_000,
         },
         {
-          ...{ store, sharedStatus, config, clock: createClock(), log: silent, meter: createMeterRegistry() },
+          store,
+          sharedStatus,
+          config,
+          clock: createClock(),
+          log: silent,
+          meter: createMeterRegistry(),
           onceChanged: () => () => {},
         },
       )

@@ -62,7 +62,10 @@ export async function startAttached(options: {
     throw new Error(`no correct response: ${log.slice(-LOG_CHARACTERS)}`, { cause: error })
   }
   return {
-    ...{ url, stop, process: dev, firstResponseMs: performance.now() - startedMs },
+    url,
+    stop,
+    process: dev,
+    firstResponseMs: performance.now() - startedMs,
     async kill(id) {
       const killed = processOf(dev.pid, id)
       if (killed === undefined) throw new Error(`${id} is not running`)

@@ -132,9 +132,7 @@ async function openPage(cdp: CdpConnection, url: string, { width, scheme, motion
       errors.push(JSON.stringify(params))
   })
   await Promise.all(['Runtime.enable', 'Log.enable', 'Page.enable'].map((method) => ask(method)))
-  await ask('Emulation.setDeviceMetricsOverride', {
-    ...{ width, height: 800, deviceScaleFactor: 1, mobile: false },
-  })
+  await ask('Emulation.setDeviceMetricsOverride', { width, height: 800, deviceScaleFactor: 1, mobile: false })
   await ask('Emulation.setEmulatedMedia', {
     features: [
       { name: 'prefers-color-scheme', value: scheme },

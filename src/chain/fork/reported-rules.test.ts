@@ -7,7 +7,9 @@ import { reportedConfig, reportedForks } from './reported-rules.ts'
 const BLOBS = { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716 }
 const MORE = { target: 10, max: 15, baseFeeUpdateFraction: 8_346_193 }
 const PRAGUE = {
-  ...{ activationTime: 0, chainId: '0x539', blobSchedule: BLOBS },
+  activationTime: 0,
+  chainId: '0x539',
+  blobSchedule: BLOBS,
   precompiles: { KZG_POINT_EVALUATION: '0x0a' },
   systemContracts: {
     HISTORY_STORAGE_ADDRESS: '0x0000f90827f1c53a10cb7a02335b175320002935',
@@ -16,7 +18,9 @@ const PRAGUE = {
 }
 const osakaAt = (activationTime: number, blobSchedule = BLOBS) => ({
   ...PRAGUE,
-  ...{ activationTime, blobSchedule, precompiles: { ...PRAGUE.precompiles, P256VERIFY: '0x0100' } },
+  activationTime,
+  blobSchedule,
+  precompiles: { ...PRAGUE.precompiles, P256VERIFY: '0x0100' },
 })
 
 function reported(current: object, ...later: readonly object[]) {

@@ -48,7 +48,10 @@ function read(json: JsonObject): ChainConfig {
     key.endsWith('Block') ? (activationOf(json, key) ?? []) : [],
   )
   return {
-    ...{ json, chainId, unknownForks: [], rulesAt },
+    json,
+    chainId,
+    unknownForks: [],
+    rulesAt,
     schedule: { blocks: [...new Set(blocks)].sort((a, b) => a - b), times: forks.map(({ at }) => ({ at })) },
     simulatedRules: ({ number, timestamp }) => rulesAt(number, timestamp),
   }

@@ -18,14 +18,14 @@ export function opConfig(
 ): Record<string, unknown> {
   const own = Object.fromEntries(OP_FORKS.slice(1).map((fork, i) => [`${fork}Time`, times[i]]))
   return {
-    ...{
-      chainId,
-      ...TO_LONDON,
-      ...atGenesis(['mergeNetsplit', 'bedrock']),
-      terminalTotalDifficulty: 0,
-      ...own,
-    },
-    ...{ shanghaiTime: own['canyonTime'], cancunTime: own['ecotoneTime'], pragueTime: own['isthmusTime'] },
+    chainId,
+    ...TO_LONDON,
+    ...atGenesis(['mergeNetsplit', 'bedrock']),
+    terminalTotalDifficulty: 0,
+    ...own,
+    shanghaiTime: own['canyonTime'],
+    cancunTime: own['ecotoneTime'],
+    pragueTime: own['isthmusTime'],
     optimism: { eip1559Elasticity: 6, eip1559Denominator: 50, eip1559DenominatorCanyon: 250 },
   }
 }

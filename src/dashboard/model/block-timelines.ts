@@ -89,8 +89,13 @@ export function createBlockTimelines(): BlockTimelines {
         return
       }
       const tracked: TrackedBlock = {
-        ...{ ...block, firstSeenAt: atMs, published: null, applied: {}, servedAt: null },
-        ...{ wasCanonical: false, replaced: false },
+        ...block,
+        firstSeenAt: atMs,
+        published: null,
+        applied: {},
+        servedAt: null,
+        wasCanonical: false,
+        replaced: false,
       }
       blocks.set(block.hash, tracked)
       for (const update of early.get(block.hash)?.values() ?? []) update(tracked)

@@ -12,7 +12,9 @@ export function independenceOf({ replicas }: Pick<GatewayReport, 'replicas'>): I
   if (attached.length === 0) return null
   const syncProgress = attached.flatMap(({ id, syncProgress: own = [] }) =>
     own.map(({ what, permille, secondsLeft }) => ({
-      ...{ id, what, share: permille / 1_000 },
+      id,
+      what,
+      share: permille / 1_000,
       leftMs: secondsLeft === 0 ? null : 1_000 * secondsLeft,
     })),
   )

@@ -167,8 +167,14 @@ function master(line: GatewayReport['masters'][number], facts: MemberInputs, dep
     return isFarBehind(behind, blockTimeMs) ? 'catching up' : reportedState
   })()
   return {
-    ...{ id: line.id, address: line.address, role: 'master', state, head, behind },
-    ...{ began: downSince(state, line, deps), knownSince: sinceOf(line.clientSeconds, facts) },
+    id: line.id,
+    address: line.address,
+    role: 'master',
+    state,
+    head,
+    behind,
+    began: downSince(state, line, deps),
+    knownSince: sinceOf(line.clientSeconds, facts),
     active: state !== 'down' && line.id === facts.leader,
     conditions,
     catchUpMs: own === undefined ? null : estimateCatchUpMs(behind, own.rate, blockTimeMs),
@@ -205,8 +211,14 @@ function replica(line: GatewayReport['replicas'][number], facts: MemberInputs, d
       ? unreachableState(facts, deps.statuses.lastMs(line.address))
       : replicaState(phase, behind, blockTimeMs)
   return {
-    ...{ id: line.id, address: line.address, role: 'replica', state, head, behind },
-    ...{ began: downSince(state, line, deps), knownSince: sinceOf(line.phaseSeconds, facts) },
+    id: line.id,
+    address: line.address,
+    role: 'replica',
+    state,
+    head,
+    behind,
+    began: downSince(state, line, deps),
+    knownSince: sinceOf(line.phaseSeconds, facts),
     // Measured from the gateway's last report, because an unresponsive gateway reports no routing.
     active:
       state !== 'down' && facts.gatewayAt - (facts.routableAt.get(line.address) ?? 0) < ROUTABLE_GRACE_MS,
@@ -220,7 +232,9 @@ function gateway(facts: MemberInputs): MemberRow {
   const shown = { id: 'gateway', role: 'gateway', head } as const
   if (facts.isGatewayUp && facts.report !== undefined)
     return {
-      ...{ ...shown, state: 'at head', conditions: facts.report.conditions },
+      ...shown,
+      state: 'at head',
+      conditions: facts.report.conditions,
       knownSince: sinceOf(facts.report.upSeconds, facts),
     }
   const state = facts.report === undefined ? unreachableState(facts, undefined) : 'down'

@@ -68,7 +68,9 @@ function methodsOfGateway(gateway: MetricsWindow): readonly MethodLoad[] {
   const untimed = { p50Ms: null, p99Ms: null }
   const seconds = Math.max(1, gateway.seconds())
   const own = [...gateway.increaseByLabels('drover_gateway_local_calls_total')].map(([labels, increase]) => ({
-    ...{ method: methodIn(labels), perSecond: increase / seconds, ...untimed },
+    method: methodIn(labels),
+    perSecond: increase / seconds,
+    ...untimed,
   }))
   const sent = (gateway.increase('drover_gateway_transactions_total') ?? 0) / seconds
   return [...own, { method: 'eth_sendRawTransaction', perSecond: sent, ...untimed }]

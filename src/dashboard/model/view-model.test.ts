@@ -12,7 +12,10 @@ const REPLICAS = ['r1', 'r2'] as const
 
 const refOf = (hash: string) => ({ number: Number(hash.slice(1)), hash: hash as BlockHash })
 const headOf = (hash: string) => ({
-  ...{ position: 1, head: refOf(hash), safe: refOf('a0'), finalized: refOf('a0') },
+  position: 1,
+  head: refOf(hash),
+  safe: refOf('a0'),
+  finalized: refOf('a0'),
 })
 
 /** A fake cluster of one master and two replicas that reports its events to a view model. */
@@ -28,8 +31,15 @@ class Cluster {
     this.model.setClientConnected(true)
     this.model.onClientBlocks([{ ...refOf(hash), parent, transactions: 3, timestampMs: null }], this.at)
     this.feed('m1', {
-      ...{ kind: 'framePart', block: refOf(hash), parent: parent as BlockHash, level: 'receipts' },
-      ...{ frameDigest: hash as Hex, deltaHash: '0x' as Hex, index: 0, count: 1, bytes: new Uint8Array(900) },
+      kind: 'framePart',
+      block: refOf(hash),
+      parent: parent as BlockHash,
+      level: 'receipts',
+      frameDigest: hash as Hex,
+      deltaHash: '0x' as Hex,
+      index: 0,
+      count: 1,
+      bytes: new Uint8Array(900),
     })
     this.serve(hash, replicas)
   }
@@ -45,22 +55,28 @@ class Cluster {
   }
   master(client: ClientStatus): void {
     const status: MasterStatus = {
-      ...{
-        kind: 'masterStatus',
-        phase: 'ready',
-        applied: 1,
-        head: undefined,
-        passed: [],
-        inFlight: 0,
-        client,
-      },
+      kind: 'masterStatus',
+      phase: 'ready',
+      applied: 1,
+      head: undefined,
+      passed: [],
+      inFlight: 0,
+      client,
     }
     this.model.onMemberStatus('m1', status, this.at)
   }
   replica(hash: string): ReplicaStatus {
     return {
-      ...{ kind: 'status', phase: 'ready', applied: 1, head: headOf(hash), passed: [], inFlight: 0 },
-      ...{ announcedNumber: refOf(hash).number, verifiedNumber: undefined, historyFrom: 0, chainFrom: 0 },
+      kind: 'status',
+      phase: 'ready',
+      applied: 1,
+      head: headOf(hash),
+      passed: [],
+      inFlight: 0,
+      announcedNumber: refOf(hash).number,
+      verifiedNumber: undefined,
+      historyFrom: 0,
+      chainFrom: 0,
     }
   }
   gateway(replicas: readonly string[], client: 'connected' | 'unlinked' = 'connected'): void {
@@ -68,23 +84,26 @@ class Cluster {
     const heads = this.#served.map(({ hash, at }) => ({ ...refOf(hash), ageMs: now - at }))
     const page: GatewayReport = {
       upSeconds: 90,
-      ...{
-        chainId: 1,
-        head: heads[0] ?? null,
-        heads,
-        safe: null,
-        finalized: null,
-        failedInLastMinute: 0,
-        leader: null,
-        requestsPerSecond: 20,
-      },
+      chainId: 1,
+      head: heads[0] ?? null,
+      heads,
+      safe: null,
+      finalized: null,
+      failedInLastMinute: 0,
+      leader: null,
+      requestsPerSecond: 20,
       conditions: [],
       masters: [{ address: 'm1', id: 'm1', client, clientSeconds: 9, behind: 0 }],
       replicas: this.listed.map((id) => {
         const isUp = replicas.includes(id)
         return {
-          ...{ address: id, id, phase: isUp ? 'ready' : 'unreachable', phaseSeconds: 9, lag: 0 },
-          ...{ routable: isUp, conditions: [] },
+          address: id,
+          id,
+          phase: isUp ? 'ready' : 'unreachable',
+          phaseSeconds: 9,
+          lag: 0,
+          routable: isUp,
+          conditions: [],
         } as const
       }),
     }

@@ -146,20 +146,20 @@ export class ViewModel {
     const served = servedIn(this.#report, this.#measured)
     const traffic = this.#trafficAt(at)
     const chain = {
-      ...{ id: this.#report?.chainId ?? null, blockTimeMs: this.#blockTimeMs() },
+      id: this.#report?.chainId ?? null,
+      blockTimeMs: this.#blockTimeMs(),
       hasPartialState: this.#report !== undefined && hasPartialState(this.#report),
     }
     const input = { chain, members, served, traffic, dev: this.#dev() }
     const verdict = computeVerdict({ ...input, dispute: this.#report?.dispute })
     if (verdict.title !== this.#currentVerdict.title) this.#currentVerdict = { title: verdict.title, at }
     return {
-      ...{ at, ...input },
-      ...{
-        verdict: { ...verdict, since: verdict.since ?? this.#currentVerdict.at },
-        independence: this.#report === undefined ? null : independenceOf(this.#report),
-        blocks: this.#timelines.list(),
-        events: this.#eventLog.events(),
-      },
+      at,
+      ...input,
+      verdict: { ...verdict, since: verdict.since ?? this.#currentVerdict.at },
+      independence: this.#report === undefined ? null : independenceOf(this.#report),
+      blocks: this.#timelines.list(),
+      events: this.#eventLog.events(),
     }
   }
 
@@ -184,21 +184,17 @@ export class ViewModel {
 
   #memberInputsAt(at: number): MemberInputs {
     return {
-      ...{
-        at,
-        startedAt: this.#startedAt,
-        report: this.#report,
-        gatewayAt: this.#gatewayAt,
-        routableAt: this.#routableAt,
-        isClientConnected: this.#isClientConnected,
-        clientVersion: this.#clientVersion,
-        feedHead: this.#feedHead,
-      },
-      ...{
-        isGatewayUp: this.#isGatewayUp(at),
-        leader: this.#leader.name(),
-        blockTimeMs: this.#blockTimeMs(),
-      },
+      at,
+      startedAt: this.#startedAt,
+      report: this.#report,
+      gatewayAt: this.#gatewayAt,
+      routableAt: this.#routableAt,
+      isClientConnected: this.#isClientConnected,
+      clientVersion: this.#clientVersion,
+      feedHead: this.#feedHead,
+      isGatewayUp: this.#isGatewayUp(at),
+      leader: this.#leader.name(),
+      blockTimeMs: this.#blockTimeMs(),
     }
   }
 

@@ -22,15 +22,21 @@ function pageOf(dev?: DevControl, login?: Login) {
   const files = new Map([['/', { type: 'text/html', body: utf8('<html>') }]])
   const handle = createPageHandler({ files, document, stream, dev: () => dev, login })
   return {
-    ...{ clock, stream },
+    clock,
+    stream,
     change(): void {
       version++
       stream.changed()
     },
     ask: (request: Partial<HttpRequest>) =>
       handle({
-        ...{ method: 'GET', target: '/', headers: { host: HOST }, body: utf8(''), remote: '127.0.0.1' },
-        ...{ signal: new AbortController().signal, ...request },
+        method: 'GET',
+        target: '/',
+        headers: { host: HOST },
+        body: utf8(''),
+        remote: '127.0.0.1',
+        signal: new AbortController().signal,
+        ...request,
       }),
   }
 }
@@ -120,10 +126,7 @@ test('with a token, the handler accepts a bearer header or a login cookie and re
   const read = async (headers: HttpRequest['headers'], target = '/status.json'): Promise<number> =>
     (await page.ask({ target, headers: { host, ...headers } })).status
   const type = (token: string, body = utf8(`token=${encodeURIComponent(token)}`)) =>
-    page.ask({
-      ...{ method: 'POST', target: '/login', headers: { host } },
-      body,
-    })
+    page.ask({ method: 'POST', target: '/login', headers: { host }, body })
   assert.deepEqual([await read({}), await read({}, '/'), await read({}, '/stream')], [401, 401, 401])
   assert.equal(await read({ authorization: `Bearer ${TOKEN}` }), 200)
   assert.equal(await read({ authorization: 'Bearer wrong' }), 401)

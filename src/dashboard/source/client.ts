@@ -73,7 +73,10 @@ async function blockAt(
   if (!block || !Array.isArray(block.transactions)) return undefined
   const { hash, parentHash: parent, transactions, timestamp } = block
   return {
-    ...{ number: Number(block.number), hash, parent, transactions: transactions.length },
+    number: Number(block.number),
+    hash,
+    parent,
+    transactions: transactions.length,
     timestampMs: Number(timestamp) * 1_000,
   }
 }

@@ -91,7 +91,9 @@ async function listen(url: string, source: GatewaySource, signal: AbortSignal): 
  */
 export async function getText(url: string, http: HttpClient, signal: AbortSignal): Promise<string> {
   const { status, body } = await http.request(url, {
-    ...{ method: 'GET', signal, timeoutMs: SCRAPE_TIMEOUT_MS },
+    method: 'GET',
+    signal,
+    timeoutMs: SCRAPE_TIMEOUT_MS,
     responseBytesMax: SCRAPE_BYTES_MAX,
   })
   if (status !== 200)

@@ -67,8 +67,12 @@ async function listen(address: string, source: LinkSource, signal: AbortSignal):
       connection,
       { address, group: address, name: 'dashboard', role: 'operator', secret },
       {
-        ...{ clock, random, chunks: createBufferPool(CHUNK_BYTES, 0) },
-        ...{ onOpen() {}, onFeedEnd() {}, onStatus: (_, status) => source.onStatus(address, status) },
+        clock,
+        random,
+        chunks: createBufferPool(CHUNK_BYTES, 0),
+        onOpen() {},
+        onFeedEnd() {},
+        onStatus: (_, status) => source.onStatus(address, status),
       },
     )
     await link.ended

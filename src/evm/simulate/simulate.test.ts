@@ -34,7 +34,12 @@ function outcomeOn(
     { blocks: whole, validation, traceTransfers },
     {
       base: { header, view, trie },
-      ...{ config, blocksMax: 256, gasMax: 50_000_000n, bytesMax: 1_000_000, pace: unpaced, ...more },
+      config,
+      blocksMax: 256,
+      gasMax: 50_000_000n,
+      bytesMax: 1_000_000,
+      pace: unpaced,
+      ...more,
     },
   )
 }

@@ -37,7 +37,9 @@ function scene(cleared: readonly number[]) {
     for (const [key, value] of world.view[name])
       (old[name] as Map<string, unknown>).set(key, value instanceof Map ? new Map(value) : value)
   const calls = cleared.map((slot, i) => ({
-    ...{ from: address(1), nonce: i, to: address(2) },
+    from: address(1),
+    nonce: i,
+    to: address(2),
     data: Uint8Array.of(...bigintTo(BigInt(slot), 32), ...new Uint8Array(32)),
   }))
   const last = { from: address(1), nonce: cleared.length, to: address(3) }

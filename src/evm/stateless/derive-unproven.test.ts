@@ -51,7 +51,9 @@ test('deriveUnproven executes a block on reported values, requesting more until 
     }
     const { blockHash } = outcome.missing
     reported = {
-      ...{ accounts, slots: new Map([...reported.slots, ...slots]), codes: [...before.codes.values()] },
+      accounts,
+      slots: new Map([...reported.slots, ...slots]),
+      codes: [...before.codes.values()],
       blockHashes: new Map(blockHash === undefined ? reported.blockHashes : [[blockHash, world.header.hash]]),
     }
   }

@@ -39,7 +39,9 @@ export class SpeculativeState implements StateView {
     if (this.#keys.size + this.#codes.size === 0 && this.#blockHash === undefined) return undefined
     const blockHash = this.#blockHash
     return {
-      ...{ keys: this.#keys, codes: [...this.#codes], removed: new KeySet() },
+      keys: this.#keys,
+      codes: [...this.#codes],
+      removed: new KeySet(),
       ...(blockHash !== undefined && { blockHash }),
     }
   }

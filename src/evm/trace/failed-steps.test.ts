@@ -32,7 +32,11 @@ function lastInnerStep(fork: Fork, inner: string, outer: string): string {
   const world = createWorld(accounts, fork)
   let text = ''
   const steps = {
-    ...{ hasStack: false, hasMemory: false, hasStorage: false, hasReturnData: false, textBytesMax: 0 },
+    hasStack: false,
+    hasMemory: false,
+    hasStorage: false,
+    hasReturnData: false,
+    textBytesMax: 0,
     text: (piece: Uint8Array) => void (text += fromUtf8(piece)),
   }
   const message = { type: 0, from: address(SENDER), to: address(OUTER), gas: 262_144n, gasPrice: 0n }

@@ -144,7 +144,11 @@ test('a moved precompile runs at its new address, and its old address runs ordin
 test('steps are reported as JSON, including the cost of the step that ran out of gas', () => {
   let text = ''
   const steps = {
-    ...{ hasStack: true, hasMemory: false, hasStorage: true, hasReturnData: false, textBytesMax: 0 },
+    hasStack: true,
+    hasMemory: false,
+    hasStorage: true,
+    hasReturnData: false,
+    textBytesMax: 0,
     text: (piece: Uint8Array) => void (text += fromUtf8(piece)),
   }
   evm.bind(world.view, environment)
@@ -154,7 +158,12 @@ test('steps are reported as JSON, including the cost of the step that ran out of
   assert.deepEqual(parsedSteps[0], { pc: 0, op: 'PUSH1', gas: 10_000, gasCost: 3, depth: 1, stack: [] })
   const { storage, ...last } = parsedSteps.at(-1) ?? {}
   assert.deepEqual(last, {
-    ...{ pc: 4, op: 'SSTORE', gas: 9_994, gasCost: 22_100, depth: 1, error: 'out of gas' },
+    pc: 4,
+    op: 'SSTORE',
+    gas: 9_994,
+    gasCost: 22_100,
+    depth: 1,
+    error: 'out of gas',
     stack: ['0x1', '0x3'],
   })
   assert.deepEqual(storage, { [toHex(bigintTo(3n, 32))]: toHex(bigintTo(1n, 32)) })
@@ -164,7 +173,11 @@ test('a step that cannot pay its constant gas reports only that cost, as in geth
   const priceWith = (gas: bigint): unknown => {
     let text = ''
     const steps = {
-      ...{ hasStack: false, hasMemory: false, hasStorage: false, hasReturnData: false, textBytesMax: 0 },
+      hasStack: false,
+      hasMemory: false,
+      hasStorage: false,
+      hasReturnData: false,
+      textBytesMax: 0,
       text: (piece: Uint8Array) => void (text += fromUtf8(piece)),
     }
     evm.bind(world.view, environment)

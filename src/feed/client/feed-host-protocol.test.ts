@@ -17,7 +17,9 @@ const toHost = fc.oneof(
   record({ kind: fc.constant('trim' as const), id, before: position }),
 )
 const segment = record({
-  ...{ first: position, next: position, bytes: position },
+  first: position,
+  next: position,
+  bytes: position,
   startedMs: fc.option(fc.integer({ min: 1 }), { nil: undefined }),
 })
 const fromHost = fc.oneof(

@@ -102,8 +102,11 @@ test('checkFrame rejects a frame whose feed records have another block, parent, 
   const bytes = encodeFrame(frame, zstd)
   const block = refOf(frame.block.header)
   const named = {
-    ...{ block, parent: frame.block.header.parentHash, level: frame.level },
-    ...{ frameDigest: frameDigestOf(bytes), deltaHash: toHex(frame.deltaHash) },
+    block,
+    parent: frame.block.header.parentHash,
+    level: frame.level,
+    frameDigest: frameDigestOf(bytes),
+    deltaHash: toHex(frame.deltaHash),
   }
   const other = toHex(word(1)) as BlockHash
   const verdict = (wrong: object) => checkFrame(bytes, { ...named, ...wrong }, 'digest', zstd).kind
@@ -255,7 +258,9 @@ const body = fc.oneof(
     checked: fc.array(fc.record({ block: ref, deltaHash: hash, level })),
   }),
   fc.record({
-    ...{ kind: fc.constant('headEvent' as const), head: ref, checked: fc.constant([]) },
+    kind: fc.constant('headEvent' as const),
+    head: ref,
+    checked: fc.constant([]),
     receivedAtMs: fc.integer({ min: 1 }),
   }),
   fc.record({

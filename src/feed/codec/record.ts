@@ -196,7 +196,8 @@ function decodeKnown(body: BodyMessage): RecordBody {
         phase: enumName(PHASES, value.phase, 'phase'),
         head: ref(value.head, 'head'),
         client: {
-          ...{ id: value.clientId, version: value.clientVersion },
+          id: value.clientId,
+          version: value.clientVersion,
           ...(value.clientEnode !== '' && { enode: value.clientEnode }),
         },
         ...(value.forks.length > 0 && { forks: value.forks.slice(-HEARTBEAT_FORKS_MAX).map(decodeFork) }),
@@ -210,7 +211,11 @@ function decodeKnown(body: BodyMessage): RecordBody {
       const { lease, clientId, reason, minOtherClients: others, alarmAfterMs, override } = body.value
       return {
         kind: 'maintenanceLease',
-        ...{ lease, client: clientId, reason, others, override },
+        lease,
+        client: clientId,
+        reason,
+        others,
+        override,
         alarmAfterMs: number(alarmAfterMs, 'alarm timeout'),
       }
     }
@@ -276,8 +281,11 @@ function encodeRebase({ after, base, baseHeader, startBlock, client = '' }: Reba
 function decodeRebase({ previousHead, base, baseHeader, startBlock, clientId }: RebaseMessage): Rebase {
   if (startBlock === undefined) throw malformed('rebase has no start block data')
   return {
-    ...{ kind: 'rebase', after: ref(previousHead, 'head before the gap'), base: ref(base, 'base') },
-    ...{ baseHeader, startBlock: decodeStartBlock(startBlock) },
+    kind: 'rebase',
+    after: ref(previousHead, 'head before the gap'),
+    base: ref(base, 'base'),
+    baseHeader,
+    startBlock: decodeStartBlock(startBlock),
     ...(clientId !== '' && { client: clientId }),
   }
 }
@@ -347,7 +355,10 @@ function encodeHeartbeat(body: Heartbeat): object {
     ...(body.startBlockNumber !== undefined && { startBlockNumber: BigInt(body.startBlockNumber) }),
     ...(body.readTo !== undefined && { readPosition: BigInt(body.readTo) }),
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRefused = false }) => ({
-      ...{ key, activation: BigInt(at), value, unsupported: isRefused },
+      key,
+      activation: BigInt(at),
+      value,
+      unsupported: isRefused,
       ...(blob && {
         blobTarget: blob.target,
         blobMax: blob.max,

@@ -31,8 +31,13 @@ function feed() {
     ask: (master: string, lease: bigint, more: Partial<MaintenanceLease> = {}) =>
       append(master, {
         kind: 'maintenanceLease',
-        ...{ lease, client: `c${master.slice(1)}`, reason: 'compaction', others: 1 },
-        ...{ alarmAfterMs: 60_000, override: false, ...more },
+        lease,
+        client: `c${master.slice(1)}`,
+        reason: 'compaction',
+        others: 1,
+        alarmAfterMs: 60_000,
+        override: false,
+        ...more,
       }),
     release: (master: string, lease: bigint) => append(master, { kind: 'maintenanceRelease', lease }),
   }

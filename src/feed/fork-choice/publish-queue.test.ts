@@ -26,7 +26,11 @@ test('PublishQueue catches up with the feed again after a suspension, at any ran
   for (const rank of [0, 1]) {
     const publishing = new PublishQueue()
     const contextAt = (nowMs: number): PublishContext => ({
-      ...{ nowMs, rank, graceMs: 50, openSinceMs: 0, needs: () => true },
+      nowMs,
+      rank,
+      graceMs: 50,
+      openSinceMs: 0,
+      needs: () => true,
     })
     const kindAt = (nowMs: number): string => publishing.next(contextAt(nowMs)).kind
     publishing.addFrame(

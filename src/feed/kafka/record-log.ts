@@ -53,8 +53,11 @@ export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<Trim
   try {
     const where = options.brokers.join(',')
     const topic = await openTopic(client, {
-      ...{ topic: options.topic, where, brokersInAddress: options.brokers.length },
-      ...{ mayCreate: options.mayCreate, allowRetention: options.allowRetention ?? false },
+      topic: options.topic,
+      where,
+      brokersInAddress: options.brokers.length,
+      mayCreate: options.mayCreate,
+      allowRetention: options.allowRetention ?? false,
       warn: options.warn,
     })
     return new KafkaLog(options.topic, topic, client)

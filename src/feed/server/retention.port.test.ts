@@ -71,10 +71,7 @@ async function withLog(
   // From its second reading on, the clock is a year ahead.
   let reads = 0
   const jumping = { ...clock, wallMs: () => clock.wallMs() + (reads++ < WALL_CLOCK_READS ? 0 : YEAR_MS) }
-  const deps = {
-    ...{ disk: createDisk(dir), random: createRandom(), checksum },
-    ...{ clock: jumping, log: silent },
-  }
+  const deps = { disk: createDisk(dir), random: createRandom(), checksum, clock: jumping, log: silent }
   const log = await openSegmentedLog({ segmentBytesMax: SEGMENT_BYTES }, deps)
   const stop = new AbortController()
   const meter = createMeterRegistry()

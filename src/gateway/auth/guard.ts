@@ -49,7 +49,8 @@ const UNMETERED_BODY_BYTES_MAX = 4_096
 /** Health checks are never delayed, because a load balancer may share its address with a flooding caller. */
 const HEALTH_PATHS: readonly string[] = ['/', '/live', '/ready']
 const NOT_FOUND = {
-  ...{ status: 404, headers: { 'content-type': 'text/plain' } },
+  status: 404,
+  headers: { 'content-type': 'text/plain' },
   body: 'not found: operator endpoints are served on --admin-port',
 }
 /** RFC 6455 §7.4.1. */

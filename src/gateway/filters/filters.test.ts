@@ -96,11 +96,19 @@ async function rig() {
     const scope = openScope('gateway')
     const gateway = startGateway(
       {
-        ...{ id: 'test', secret: SECRET, bodyBytesMax: 10_000, requestTimeMaxMs: 5_000 },
-        ...{ callerRequestsMax: 512, requestsInFlightMax: 100, requestsQueuedMax: 100 },
+        id: 'test',
+        secret: SECRET,
+        bodyBytesMax: 10_000,
+        requestTimeMaxMs: 5_000,
+        callerRequestsMax: 512,
+        requestsInFlightMax: 100,
+        requestsQueuedMax: 100,
       },
       {
-        ...{ transport, clock, log: silent, meter: createMeterRegistry() },
+        transport,
+        clock,
+        log: silent,
+        meter: createMeterRegistry(),
         directory: createDirectory({ replica: addresses, master: ['master:1'] }),
         random: { bytes: (n) => crypto.getRandomValues(new Uint8Array(n)), unit: () => 0.5 },
       },
@@ -128,7 +136,10 @@ class User {
   async post<R>(body: object, isSent = true): Promise<R> {
     const answer = Promise.resolve(
       this.#gateway.handle({
-        ...{ method: 'POST', target: '/', headers: { 'content-type': 'application/json' }, remote: '' },
+        method: 'POST',
+        target: '/',
+        headers: { 'content-type': 'application/json' },
+        remote: '',
         body: utf8(JSON.stringify(body)),
         signal: new AbortController().signal,
       }),

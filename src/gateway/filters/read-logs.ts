@@ -30,7 +30,9 @@ export async function readLogs(
 ): Promise<readonly string[] | undefined> {
   const { address, topics } = rawFilter(criteria)
   const calls = blocks.map(({ block }) => ({
-    ...{ jsonrpc: '2.0', id: 1, method: 'eth_getLogs' },
+    jsonrpc: '2.0',
+    id: 1,
+    method: 'eth_getLogs',
     params: [{ blockHash: block.hash, address, topics }],
   }))
   const body = utf8(JSON.stringify(calls))

@@ -50,12 +50,10 @@ test('a filter record is stored in each of two generations', async () => {
   const items = [{ kind: 'responded', json: JSON.stringify({ result: record }) }]
   const asked: number[] = []
   const replicas = [1, 1, 1, 2, 2].map((generation, i) => ({
-    ...{
-      address: `r${i}`,
-      group: `r${i}`,
-      member: { cluster: 'c', generation },
-      lastStatus: () => undefined,
-    },
+    address: `r${i}`,
+    group: `r${i}`,
+    member: { cluster: 'c', generation },
+    lastStatus: () => undefined,
     request: async () => (asked.push(generation), { kind: 'response', response: { items } }),
   }))
   const links = { all: () => replicas as never, members: () => [] }

@@ -16,7 +16,9 @@ function responseTo(body: string) {
     { kind: 'relay', index: 0 },
     {
       http: { request: async () => ({ status: 200, headers: {}, body: utf8(body) }) },
-      ...{ clock: createVirtualClock(), log: silent, metrics: createGatewayMetrics(createMeterRegistry()) },
+      clock: createVirtualClock(),
+      log: silent,
+      metrics: createGatewayMetrics(createMeterRegistry()),
     },
   )
   return endpoint.request('eth_chainId', [], { untilMs: 1_000, caller: new AbortController() })
@@ -24,7 +26,8 @@ function responseTo(body: string) {
 
 test('Endpoint redacts the key of its URL from values and property names of an error, and keeps the JSON valid', async () => {
   const errorWith = (key: string) => ({
-    ...{ code: 1, message: `no "${key}"` },
+    code: 1,
+    message: `no "${key}"`,
     data: { [key]: `\n${KEY.slice(1)}` }, // as JSON, the escape and the rest spell the key
   })
   const response = await responseTo(JSON.stringify({ error: errorWith(KEY) }))

@@ -76,12 +76,12 @@ export class Endpoint {
     metrics.externalCalls.add(1, { target: this.#kind })
     try {
       const response = await http.request(this.#url, {
-        ...{
-          method: 'POST',
-          headers: { 'content-type': 'application/json' },
-          body: encodeCall(method, params),
-        },
-        ...{ timeoutMs, signal, responseBytesMax: routingLimits.upstreamResponseBytesMax.value },
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: encodeCall(method, params),
+        timeoutMs,
+        signal,
+        responseBytesMax: routingLimits.upstreamResponseBytesMax.value,
       })
       const forwarded = reencode(parseResponse(response))
       this.#problem.resolved()

@@ -110,7 +110,8 @@ export function toForwardResponse(response: ClientResponse): ForwardResponse {
   return response.error === undefined
     ? { kind: 'result', json: JSON.stringify(response.result ?? null) }
     : {
-        ...{ kind: 'error', json: JSON.stringify(response.error) },
+        kind: 'error',
+        json: JSON.stringify(response.error),
         ...(MISSING_DATA.test(response.error.message ?? '') && { isDataMissing: true }),
         ...(response.error.code === CODE.methodNotFound && { isUnsupported: true }),
       }

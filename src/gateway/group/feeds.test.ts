@@ -15,7 +15,10 @@ test('Feeds raises the head-held condition only for a dispute in the served feed
   const conditions = createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: { set() {} } })
   const feeds = new Feeds(
     {
-      ...{ clock, log: silent, metrics: createGatewayMetrics(createMeterRegistry()), random: createPrng(1) },
+      clock,
+      log: silent,
+      metrics: createGatewayMetrics(createMeterRegistry()),
+      random: createPrng(1),
       conditions,
       requestFeedEnd: (_, nonce) => nonces.push(nonce),
       giveUp() {},

@@ -14,7 +14,9 @@ function rig(clock: Clock, log: Logger = silent) {
   const meter = createMeterRegistry()
   const metrics = createGatewayMetrics(meter)
   const head: Head = createHead(1, {
-    ...{ clock, log, metrics },
+    clock,
+    log,
+    metrics,
     conditions: createConditions(GATEWAY_CONDITIONS, { log, gauge: metrics.condition }),
     requestFeedEnd: () => {},
     giveUp: (address) => givenUp.push(address),
@@ -23,7 +25,12 @@ function rig(clock: Clock, log: Logger = silent) {
   /** Reports this replica at a feed position, optionally on a branch of its own. */
   const report = (id: string, position: number, branch = 0, group = id): void =>
     head.take({
-      ...{ kind: 'status', id, group, role: 'replica', applied: position + 1, routable: true },
+      kind: 'status',
+      id,
+      group,
+      role: 'replica',
+      applied: position + 1,
+      routable: true,
       head: headAt(position, block(100 + position, branch)),
     })
   return { head, report, givenUp, meter }

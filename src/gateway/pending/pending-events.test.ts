@@ -29,7 +29,8 @@ async function rig() {
       await clock.sleep(1)
       return some.map(({ hash }) => (hash === '0x9' ? undefined : `{"hash":"${hash}"}`))
     },
-    ...{ clock, metrics: createGatewayMetrics(meter) },
+    clock,
+    metrics: createGatewayMetrics(meter),
   })
   const open = (form: 'hash' | 'full', owner = {}) => {
     const received: string[] = []

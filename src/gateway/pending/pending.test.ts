@@ -48,8 +48,15 @@ async function rig() {
     )
     const identity = { cluster: 'test', chainId: 1337n, genesisHash: block(0).hash, generation: 1, feed: '' }
     const facts = {
-      ...{ isDraining: false, applied: 0, decided: [], isMaintained: false, isDevNode: false },
-      ...{ clientNumber: 100, behind: 0, leader: undefined, conditions: [] },
+      isDraining: false,
+      applied: 0,
+      decided: [],
+      isMaintained: false,
+      isDevNode: false,
+      clientNumber: 100,
+      behind: 0,
+      leader: undefined,
+      conditions: [],
     }
     startMasterLink(
       { id: address, link: address, secret: SECRET },
@@ -62,7 +69,12 @@ async function rig() {
           run: async () => {},
           isSilent: () => false,
         },
-        ...{ transport, clock, random: createPrng(address), log: silent, metrics, pending },
+        transport,
+        clock,
+        random: createPrng(address),
+        log: silent,
+        metrics,
+        pending,
       },
       scope,
     )
@@ -81,7 +93,11 @@ async function rig() {
     new Links(
       { gateway: 'g1', secret: SECRET },
       {
-        ...{ transport, clock, random: createPrng('g1'), log: silent, chunks: createBufferPool(1_024, 1) },
+        transport,
+        clock,
+        random: createPrng('g1'),
+        log: silent,
+        chunks: createBufferPool(1_024, 1),
         directory: createDirectory({ replica: [], master: masters.map(({ address }) => address) }),
         onStatus: pending.linked,
         onPending: pending.receive,

@@ -11,9 +11,18 @@ const DEFAULTS: ReadonlyMap<string, number> = new Map([
       [name, where === 'master' ? FORWARDED_COST : BY_LANE[costClass]] as const,
   ),
   ...Object.entries({
-    ...{ eth_getLogs: 20, drover_getLogs: 20, eth_getFilterLogs: 20, eth_getFilterChanges: 5 },
-    ...{ eth_getBlockReceipts: 10, txpool_content: 500, txpool_inspect: 500, debug_intermediateRoots: 500 },
-    ...{ eth_subscribe: 10, eth_unsubscribe: 1, debug_subscribe: 10, debug_unsubscribe: 1 },
+    eth_getLogs: 20,
+    drover_getLogs: 20,
+    eth_getFilterLogs: 20,
+    eth_getFilterChanges: 5,
+    eth_getBlockReceipts: 10,
+    txpool_content: 500,
+    txpool_inspect: 500,
+    debug_intermediateRoots: 500,
+    eth_subscribe: 10,
+    eth_unsubscribe: 1,
+    debug_subscribe: 10,
+    debug_unsubscribe: 1,
   }),
 ])
 

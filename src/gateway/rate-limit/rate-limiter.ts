@@ -28,14 +28,17 @@ export interface RequestCost {
 }
 
 export const NO_KEY: Rejection = {
-  ...{ reason: 'key', status: 401 },
+  reason: 'key',
+  status: 401,
   error: {
     code: CODE.invalidRequest,
     message: 'missing or invalid API key: send it as the path, in X-Api-Key, or as a bearer token',
   },
 }
 export const NO_SOCKET: Rejection = {
-  ...{ reason: 'sockets', status: 429, waitMs: 1_000 },
+  reason: 'sockets',
+  status: 429,
+  waitMs: 1_000,
   error: { code: CODE.limit, message: 'too many WebSocket connections for this API key' },
 }
 

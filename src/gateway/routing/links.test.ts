@@ -23,10 +23,15 @@ function rig(replica: readonly string[], secret = SECRET) {
     new Links(
       { gateway: 'test', secret },
       {
-        ...{ transport, clock, log: silent, directory: createDirectory({ replica, master: [] }) },
+        transport,
+        clock,
+        log: silent,
+        directory: createDirectory({ replica, master: [] }),
         random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
         chunks: createBufferPool(CHUNK_BYTES, 1),
-        ...{ onStatus() {}, onFeedEnd() {}, onLost() {} },
+        onStatus() {},
+        onFeedEnd() {},
+        onLost() {},
         ...deps,
       },
       scope,
@@ -38,7 +43,12 @@ test('Links closes a link that connects during shutdown', async () => {
   const { clock, transport, scope, open } = rig(['r:1'])
   let closed = false
   const connection: Connection = {
-    ...{ peer: 'r:1', send() {}, queuedBytes: () => 0, drained: async () => {}, onMessage() {}, onLost() {} },
+    peer: 'r:1',
+    send() {},
+    queuedBytes: () => 0,
+    drained: async () => {},
+    onMessage() {},
+    onLost() {},
     close: () => (closed = true),
   }
   open({ transport: { ...transport, connect: () => clock.sleep(100).then(() => connection) } })

@@ -6,12 +6,10 @@ import { createStatusPush, READERS_MAX, type StatusPush } from './status-push.ts
 function readerOf(push: StatusPush, unreadBytes = 0) {
   const reader = { messages: 0, closeCode: 0, leave() {} }
   push.add({
-    ...{
-      send: () => void reader.messages++,
-      unreadBytes: () => unreadBytes,
-      onMessage() {},
-      onDraining() {},
-    },
+    send: () => void reader.messages++,
+    unreadBytes: () => unreadBytes,
+    onMessage() {},
+    onDraining() {},
     onLost: (handler) => void (reader.leave = handler),
     close: (code) => void (reader.closeCode = code),
   })

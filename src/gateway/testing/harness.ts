@@ -32,8 +32,11 @@ interface HarnessOptions {
 
 export const PROVIDER_KEY = 'the-key-of-the-provider'
 const LIMITS = {
-  ...{ bodyBytesMax: 100_000, requestTimeMaxMs: 5_000 },
-  ...{ callerRequestsMax: 512, requestsInFlightMax: 512, requestsQueuedMax: 0 },
+  bodyBytesMax: 100_000,
+  requestTimeMaxMs: 5_000,
+  callerRequestsMax: 512,
+  requestsInFlightMax: 512,
+  requestsQueuedMax: 0,
 }
 
 export function rpc(method: string, params: readonly unknown[] = [], id: unknown = 1) {
@@ -42,8 +45,12 @@ export function rpc(method: string, params: readonly unknown[] = [], id: unknown
 
 export function requestOf(body: unknown, more: Partial<HttpRequest> = {}): HttpRequest {
   return {
-    ...{ method: 'POST', target: '/', remote: '192.0.2.1', signal: new AbortController().signal },
-    ...{ body: utf8(typeof body === 'string' ? body : JSON.stringify(body)), ...more },
+    method: 'POST',
+    target: '/',
+    remote: '192.0.2.1',
+    signal: new AbortController().signal,
+    body: utf8(typeof body === 'string' ? body : JSON.stringify(body)),
+    ...more,
     headers: { 'content-type': 'application/json', ...more.headers },
   }
 }

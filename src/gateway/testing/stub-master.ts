@@ -60,8 +60,14 @@ export async function startStubMaster(
       address,
       secret: SECRET,
       member: {
-        ...{ role: 'master', name: `master at ${address}`, streams: 1, headOptions: deps.headOptions ?? {} },
-        ...{ cluster: 'test', chainId: 1337, genesisHash: block(0).hash, generation: 1 },
+        role: 'master',
+        name: `master at ${address}`,
+        streams: 1,
+        headOptions: deps.headOptions ?? {},
+        cluster: 'test',
+        chainId: 1337,
+        genesisHash: block(0).hash,
+        generation: 1,
       },
     },
     {

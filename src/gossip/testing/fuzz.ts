@@ -26,8 +26,12 @@ import { createTestCluster } from './test-cluster.ts'
 
 const FRAMES_PER_TICK = 20_000
 const CAPS = {
-  ...{ active: PEER_OPTIONS.activeMax, passive: PEER_OPTIONS.passiveMax, trees: TREE_OPTIONS.treesMax },
-  ...{ ids: TREE_OPTIONS.idsMax, payloads: TREE_OPTIONS.payloadsMax, missing: TREE_OPTIONS.missingMax },
+  active: PEER_OPTIONS.activeMax,
+  passive: PEER_OPTIONS.passiveMax,
+  trees: TREE_OPTIONS.treesMax,
+  ids: TREE_OPTIONS.idsMax,
+  payloads: TREE_OPTIONS.payloadsMax,
+  missing: TREE_OPTIONS.missingMax,
   members: gossipLimits.membersMax.value,
   // The member's own facts are exempt from the limit.
   factBytes: FACTS_BYTES_MAX + 8_192,
@@ -92,8 +96,12 @@ function tryDecode(bytes: Uint8Array): Frame | undefined {
 function sizesOf({ taskDeps, membership: { table }, links }: Member): Record<keyof typeof CAPS, number> {
   const { peers, trees } = taskDeps.gossip.node
   return {
-    ...{ active: peers.active.length, passive: peers.passive.length, ...trees.sizes() },
-    ...{ members: table.rows.size, factBytes: table.bytes, connections: links.count },
+    active: peers.active.length,
+    passive: peers.passive.length,
+    ...trees.sizes(),
+    members: table.rows.size,
+    factBytes: table.bytes,
+    connections: links.count,
   }
 }
 
@@ -107,7 +115,9 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
   const fact = <T>(value: T) => ({ version: number(), value })
   const ranking = () => ({ top: some(() => [id(), number()] as const), rest: number() })
   const entry = (): Entry => ({
-    ...{ owner: peer(), incarnation: number(), upMs: number() },
+    owner: peer(),
+    incarnation: number(),
+    upMs: number(),
     facts: {
       record: fact({
         name: id(),

@@ -78,13 +78,21 @@ export function createTestCluster(seed: number | string = 1) {
       scope,
     )
     return {
-      ...{ member, address, errors, warnings, signal: scope.signal, stop: () => scope.close() },
+      member,
+      address,
+      errors,
+      warnings,
+      signal: scope.signal,
+      stop: () => scope.close(),
       count: (metric) => Number(new RegExp(`^drover_gossip_${metric} (.*)`, 'm').exec(meter.render())?.[1]),
       jump: (ms) => void (aheadMs += ms),
     }
   }
   return {
-    ...{ clock, network, random, start },
+    clock,
+    network,
+    random,
+    start,
     /** Starts members 0 to `count` − 1 together, and runs the clock for two seconds. */
     async startMany(count: number): Promise<[TestMember, TestMember, TestMember, ...TestMember[]]> {
       const all = await Promise.all(Array.from({ length: count }, (_, n) => start(n)))

@@ -182,7 +182,9 @@ class Log implements SegmentedLog {
 
   segments(): readonly LogSegment[] {
     return this.#segments.map(({ first, startedMs, next: after, end }) => ({
-      ...{ first, next: after, bytes: end },
+      first,
+      next: after,
+      bytes: end,
       startedMs,
     }))
   }

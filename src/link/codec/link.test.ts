@@ -98,7 +98,11 @@ const toServer: fc.Arbitrary<ToServer> = fc.oneof(
     body: bytes,
   }),
   record({
-    ...{ kind: fc.constant('request'), id: u32, head: fc.constant(undefined), deadlineMs: u32, body: bytes },
+    kind: fc.constant('request'),
+    id: u32,
+    head: fc.constant(undefined),
+    deadlineMs: u32,
+    body: bytes,
     client: u32,
     traceparent: fc.string({ minLength: 1 }),
   }),

@@ -32,15 +32,14 @@ async function rig(response: () => ResponseItem) {
   const port = await startLinkServer(
     { address: 'r:1', secret: 'sesame', member: { ...member, role: 'replica', name: 'r', headOptions: {} } },
     {
-      ...{
-        transport,
-        clock,
-        random: createPrng(1),
-        log: silent,
-        status: () => undefined,
-        feedEnd: async () => 0,
-      },
-      ...{ onChange: () => () => {}, handle: () => ({ batch: false, items: [response()], block }) },
+      transport,
+      clock,
+      random: createPrng(1),
+      log: silent,
+      status: () => undefined,
+      feedEnd: async () => 0,
+      onChange: () => () => {},
+      handle: () => ({ batch: false, items: [response()], block }),
       forward: () => ({ batch: false, items: [response()] }),
     },
   )
@@ -49,8 +48,12 @@ async function rig(response: () => ResponseItem) {
     connection,
     { address: 'r:1', group: 'r:1', name: 'g', secret: 'sesame' },
     {
-      ...{ clock, random: createPrng(2), chunks: createBufferPool(CHUNK_BYTES, 100) },
-      ...{ onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} },
+      clock,
+      random: createPrng(2),
+      chunks: createBufferPool(CHUNK_BYTES, 100),
+      onOpen: () => {},
+      onStatus: () => {},
+      onFeedEnd: () => {},
     },
   )
   await clock.advance(10)

@@ -105,7 +105,9 @@ async function catchUpOnce(
   if (sent.blocks === 0) return false
   metrics.engineBlocks.add(sent.blocks)
   log.info('sent blocks from the feed to execution client', {
-    ...{ from: describeBlock(start), to: describeBlock(sent.to), blocks: sent.blocks },
+    from: describeBlock(start),
+    to: describeBlock(sent.to),
+    blocks: sent.blocks,
     ms: Math.round(clock.nowMs() - startedMs),
   })
   return true

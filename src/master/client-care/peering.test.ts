@@ -42,7 +42,8 @@ async function peered(scope: Scope) {
   const session = {
     options: { clientId: 'own', peering: options },
     deps: { clock, log: silent, client: { request: ask } },
-    ...{ clientCare: { report() {} }, heartbeatNow() {} },
+    clientCare: { report() {} },
+    heartbeatNow() {},
   } as unknown as Session
   const clients = () => new Map([['other', { id: 'other', enode: other.enode } as Heartbeat['client']]])
   scope.spawn('peer the clients', (signal) => peerClients(session, clients, signal))

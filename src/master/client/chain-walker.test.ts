@@ -50,7 +50,10 @@ test('ChainWalker logs a missing parent block once', async () => {
     clock: createVirtualClock(),
     client: { call: async () => null } as unknown as ExecutionClient,
     executor: { request: nothing, close: nothing },
-    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing },
+    fetch: nothing,
+    execute: nothing,
+    onFrame: nothing,
+    onHead: nothing,
     log: { ...silent, warn: (_, facts) => void missing.push(facts?.['missing']) },
     metrics: createMasterMetrics(createMeterRegistry()),
   })
@@ -72,7 +75,11 @@ test('ChainWalker reports a foreign chain when a branch from below the retained 
       request: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
     } as unknown as ExecutionClient,
     executor: { request: hashAt } as unknown as ExecutorClient,
-    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    fetch: nothing,
+    execute: nothing,
+    onFrame: nothing,
+    onHead: nothing,
+    log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
   })
   await assert.rejects(walk.advance(refAt(2_000), new AbortController().signal), {
@@ -91,7 +98,11 @@ test('ChainWalker rejects a nearby head whose branch forks below the retained ch
     clock: createVirtualClock(),
     client: { call } as unknown as ExecutionClient,
     executor: { request: hashAt } as unknown as ExecutorClient,
-    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    fetch: nothing,
+    execute: nothing,
+    onFrame: nothing,
+    onHead: nothing,
+    log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
   })
   assert.equal(
@@ -109,7 +120,11 @@ test('ChainWalker does not mistake temporary errors of a client that is far ahea
       request: async () => ({ error: { code: -32005, message: 'rate limit' } }),
     } as unknown as ExecutionClient,
     executor: { request: hashAt } as unknown as ExecutorClient,
-    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    fetch: nothing,
+    execute: nothing,
+    onFrame: nothing,
+    onHead: nothing,
+    log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
   })
   assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'left')
@@ -138,7 +153,9 @@ test('ChainWalker publishes announced heads on the way, but none below the old h
       if (role === 'head') named.push(block.number)
     },
     onHead: () => assert.fail('every head has a new frame'),
-    ...{ announced, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+    announced,
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
   })
   assert.equal(
     await walk.advance(refOf(headers[5] ?? assert.fail()), new AbortController().signal),
@@ -168,7 +185,9 @@ test('ChainWalker retries a rejected block after a delay, not for each new head'
       (outcomes[executions++] ?? { frame: { block: refOf(block.header) } }) as ExecutionResult,
     onFrame: async ({ block }) => void own.set(block.number, block.hash),
     onHead: () => assert.fail('every head has a new frame'),
-    ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+    clock,
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
   })
   const { signal } = new AbortController()
   assert.equal(await walk.advance(second, signal), 'rejected')
@@ -214,7 +233,9 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
       },
       onFrame: async ({ block }) => void own.set(block.number, block.hash),
       onHead: () => assert.fail('every head has a new frame'),
-      ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+      clock,
+      log: silent,
+      metrics: createMasterMetrics(createMeterRegistry()),
     })
     const advance = () => walk.advance(fourth, new AbortController().signal).catch(faultCode)
     if (failingMs !== undefined) await advance().then(() => clock.advance(failingMs))

@@ -199,7 +199,10 @@ test('ExecutionClient keeps passwords and API keys in its URL out of logs and er
     const client = createExecutionClient(
       { url: `${scheme}://me:SECRET@127.0.0.1:1/SECRET`, timeoutMs: 1_000 },
       {
-        ...{ clock: createClock(), random: createRandom(), http, webSocket: createWebSocketClient() },
+        clock: createClock(),
+        random: createRandom(),
+        http,
+        webSocket: createWebSocketClient(),
         log: { ...silent, debug: record, info: record, warn: record, error: record },
       },
     )

@@ -110,7 +110,9 @@ export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
     },
     payload: (named) =>
       buildPayload(named, {
-        ...{ config: genesis.config, compress: deps.compress, unknown: NEEDS_PARENT },
+        config: genesis.config,
+        compress: deps.compress,
+        unknown: NEEDS_PARENT,
         execute: (block) => reexecute(block, deps),
       }),
     compare: (frames) => compareFrames(frames, deps.compress),

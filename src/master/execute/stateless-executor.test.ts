@@ -27,7 +27,9 @@ import { createStatelessExecutor } from './stateless-executor.ts'
 
 const FORKS = ['shanghaiTime', 'cancunTime', 'pragueTime', 'osakaTime'].map((key) => [key, 0])
 const chainConfig = JSON.stringify({
-  ...{ chainId: 1, londonBlock: 0, terminalTotalDifficulty: 0 },
+  chainId: 1,
+  londonBlock: 0,
+  terminalTotalDifficulty: 0,
   ...Object.fromEntries(FORKS),
 })
 

@@ -31,8 +31,14 @@ class Feed {
     const { header, config } = this.chain.genesis
     const stateRoot = toHex(header.stateRoot)
     await this.append('m1', {
-      ...{ kind: 'generation', chainId: config.chainId, genesisHash: header.hash, generation: 1 },
-      ...{ base: this.base, baseHeader: header.rlp, baseStateRoot: stateRoot, settings: { agree: 1 } },
+      kind: 'generation',
+      chainId: config.chainId,
+      genesisHash: header.hash,
+      generation: 1,
+      base: this.base,
+      baseHeader: header.rlp,
+      baseStateRoot: stateRoot,
+      settings: { agree: 1 },
     })
   }
   async append(producer: string, body: RecordBody): Promise<void> {
@@ -141,8 +147,14 @@ test('FeedIndex handles 200,000 blocks that are finalized in one step, as in an 
   const ref = (number: number) => ({ number, hash: hash(number) })
   const base = ref(0)
   const generation: Generation = {
-    ...{ kind: 'generation', chainId: 1n, genesisHash: base.hash, generation: 1, base },
-    ...{ baseHeader: new Uint8Array(), baseStateRoot: base.hash, settings: { agree: 1 } },
+    kind: 'generation',
+    chainId: 1n,
+    genesisHash: base.hash,
+    generation: 1,
+    base,
+    baseHeader: new Uint8Array(),
+    baseStateRoot: base.hash,
+    settings: { agree: 1 },
   }
   const by = { schema: 1, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
   const here = { head: base, safe: base, finalized: base }

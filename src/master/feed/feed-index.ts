@@ -63,7 +63,8 @@ export class FeedIndex {
     return {
       begins: [...this.#frameStarts],
       near: [...this.#recent.values()],
-      ...{ base: this.#base, head: this.#head },
+      base: this.#base,
+      head: this.#head,
       settled: this.#settled.slice(-settledMax),
       settledTo: this.#settledTo,
       disputed: this.#disputed,

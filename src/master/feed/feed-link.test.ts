@@ -20,7 +20,9 @@ function link(log: ReturnType<typeof createMemoryRecordLog>, taken: number[] = [
     ({ position }) => void taken.push(position),
     {
       openLog: async () => log,
-      ...{ clock: createVirtualClock(), random: createPrng(1), log: silent },
+      clock: createVirtualClock(),
+      random: createPrng(1),
+      log: silent,
       metrics,
       conditions,
     },
@@ -63,7 +65,9 @@ test('FeedLink rejects appends while reconnecting, until it has read the newer r
           bounds: () => (isFirst ? feed.bounds() : reading.promise.then(() => feed.bounds())),
         }
       },
-      ...{ clock, random: createPrng(1), log: silent },
+      clock,
+      random: createPrng(1),
+      log: silent,
       metrics,
       conditions,
     },
@@ -91,7 +95,11 @@ test('FeedLink does not append to a truncated feed, and fails if other records r
     ({ position }) => void taken.push(position),
     {
       openLog: async () => logs.pop() ?? restored,
-      ...{ clock, random: createPrng(1), log: silent, metrics, conditions },
+      clock,
+      random: createPrng(1),
+      log: silent,
+      metrics,
+      conditions,
     },
     signal,
   )

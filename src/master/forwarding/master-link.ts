@@ -69,7 +69,9 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
         head: now.decided.at(-1),
         passed: now.decided.slice(0, -1),
         client: { state: clientState(), number: now.clientNumber, behind: now.behind },
-        ...{ leader: now.leader, conditions: now.conditions, dispute: now.dispute },
+        leader: now.leader,
+        conditions: now.conditions,
+        dispute: now.dispute,
       }
     )
   }
@@ -82,9 +84,14 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
         address: options.link,
         secret: options.secret,
         member: {
-          ...{ role: 'master', name: options.id, streams: 1 },
+          role: 'master',
+          name: options.id,
+          streams: 1,
           headOptions: statusSource.now()?.isDevNode ? DEV_NODE_OPTIONS : {},
-          ...{ cluster, chainId: Number(chainId), genesisHash, generation },
+          cluster,
+          chainId: Number(chainId),
+          genesisHash,
+          generation,
         },
       },
       {

@@ -13,7 +13,9 @@ test('watchClient reports a client as silent after a second without any response
       waiting.push(call)
       return call.promise
     },
-    ...{ call: async () => 1, connected: () => true, run: async () => {} },
+    call: async () => 1,
+    connected: () => true,
+    run: async () => {},
   }
   const client = watchClient(execution, clock)
   const first = client.request('eth_call', [])

@@ -18,13 +18,11 @@ function master() {
     options: { id: 'm1', clientId: 'c1' },
     deps: { ...deps, clock: createVirtualClock(), random: createPrng(1) },
     conditions: createMasterConditions(deps),
-    ...{
-      phase: 'syncing',
-      maintaining: false,
-      heartbeatNow() {},
-      statusChanged() {},
-      headChanged: { notify() {} },
-    },
+    phase: 'syncing',
+    maintaining: false,
+    heartbeatNow() {},
+    statusChanged() {},
+    headChanged: { notify() {} },
   } as unknown as Session
   const open: OpenLease[] = []
   const lines: MaintenanceFeed = {

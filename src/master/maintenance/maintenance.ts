@@ -158,7 +158,10 @@ export class Maintenance {
       ready: feed !== undefined,
       source: this.#session.source ?? null,
       open: (feed?.leases.open() ?? []).map(({ id, holder, client, reason }) => ({
-        ...{ lease: formatLeaseId(id), holder, client, reason },
+        lease: formatLeaseId(id),
+        holder,
+        client,
+        reason,
         tooFewClients: this.#alarms.hasTooFewClients(id),
       })),
       masters: (feed?.leases.statuses() ?? []).map(({ master, client, why }) => ({

@@ -184,7 +184,10 @@ function memoryFolder(): { folder: Disk; files: Map<string, Uint8Array>; refuse(
   let rejected = false
   const never = (): never => assert.fail('only whole files are read and replaced')
   const folder: Disk = {
-    ...{ list: never, open: never, remove: never, syncDirectory: never },
+    list: never,
+    open: never,
+    remove: never,
+    syncDirectory: never,
     readAll: async (name) => files.get(name),
     async replace(name, bytes) {
       if (rejected) throw new Error('the disk is full')
@@ -215,7 +218,12 @@ async function keptFeed() {
   const keeping = saveCheckpoints(await feed.identity(), deps, stop.signal).catch(() => {})
   await clock.advance(0)
   return {
-    ...{ feed, folder, files, refuse, first, clock },
+    feed,
+    folder,
+    files,
+    refuse,
+    first,
+    clock,
     async end() {
       stop.abort()
       await keeping

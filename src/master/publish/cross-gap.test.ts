@@ -54,7 +54,8 @@ function masterAfter(...commands: readonly string[]) {
       ...silent,
       warn: (line: string, facts: object) => void lines.push(`${line} ${JSON.stringify(facts)}`),
     },
-    ...{ readBack, clock },
+    readBack,
+    clock,
   } as unknown as CrossGapDeps)
   const once = () => advance(refNamed('420'), signal)
   /**

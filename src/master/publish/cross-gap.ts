@@ -61,7 +61,8 @@ export function crossGaps(
     assert(startBlock !== undefined, 'only an attached feed has gaps')
     if (base.number <= after.number || base.hash === readBack.proposedBase()) return
     log.warn('no master has the state to execute the next blocks; skipping the feed ahead to a newer block', {
-      ...{ feedEnd: describeBlock(after), resumesAt: describeBlock(base) },
+      feedEnd: describeBlock(after),
+      resumesAt: describeBlock(base),
       skippedBlocks: base.number - after.number - 1,
     })
     await orAborted(publisher.append({ kind: 'rebase', after, base, baseHeader, startBlock }), signal)

@@ -202,11 +202,9 @@ export class Publisher {
     metrics.rank.set(rank ?? -1)
     return {
       nowMs: clock.nowMs(),
-      ...{
-        rank,
-        graceMs: this.#readBacks.graceMs(this.#deps.blockTimeMs?.()),
-        openSinceMs: link.openSinceMs(),
-      },
+      rank,
+      graceMs: this.#readBacks.graceMs(this.#deps.blockTimeMs?.()),
+      openSinceMs: link.openSinceMs(),
       needs: (block, deltaHash) => readBack.needs(block, deltaHash),
     }
   }

@@ -32,7 +32,9 @@ export function executeSource(genesis: Genesis, deps: Omit<RoundDeps, 'executor'
       const rules = trackRules(client, { config: genesis.config, base: baseHeader, takes }, deps.log)
       await rules.refresh()
       return {
-        ...{ chainId: genesis.config.chainId, version, source: 'execute' },
+        chainId: genesis.config.chainId,
+        version,
+        source: 'execute',
         newFeed: async () => withNetworkId(await newFeed(), client),
         accept,
         rules: () => rules,

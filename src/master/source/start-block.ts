@@ -52,7 +52,8 @@ export async function newAttachedFeed(
   const { number, why } = isDev
     ? { number: await devStartBlock(client, head.number), why: 'the client is a dev node' }
     : chooseStartBlock({
-        ...{ head: head.number, finalized: finalized?.number },
+        head: head.number,
+        finalized: finalized?.number,
         oldest: (await oldestStates(client, head.number)).provable,
         proposed: await numbersOf(client, proposed),
       })
@@ -65,9 +66,14 @@ export async function newAttachedFeed(
     reason: why,
   })
   return {
-    ...{ kind: 'generation', chainId, genesisHash, generation: 1 },
+    kind: 'generation',
+    chainId,
+    genesisHash,
+    generation: 1,
     settings: { agree: 1, ...(isDev && { allowRewind: true }) },
-    ...{ base: refOf(base), baseHeader: base.rlp, baseStateRoot: toHex(base.stateRoot) },
+    base: refOf(base),
+    baseHeader: base.rlp,
+    baseStateRoot: toHex(base.stateRoot),
     startBlock: { chainConfig, hashesBelow, ...(safe && { safe }), ...(finalized && { finalized }) },
   }
 }

@@ -58,7 +58,9 @@ export function statelessSource(
       }
       const rules = async (): Promise<string> => (await follow().refresh()).text
       return {
-        ...{ chainId, version, source: strategy.source },
+        chainId,
+        version,
+        source: strategy.source,
         newFeed: async (proposed) =>
           withNetworkId(
             await newAttachedFeed(

@@ -341,7 +341,10 @@ class Replica {
     const { signal } = (this.#running = new AbortController())
     const { store, copy } = this
     const deps = {
-      ...{ store, clock: this.#world.clock, meter: createMeterRegistry(), sources: [this.#source(server)] },
+      store,
+      clock: this.#world.clock,
+      meter: createMeterRegistry(),
+      sources: [this.#source(server)],
       // A kill can come between any two transactions, so reads must be correct there too.
       copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
       log: { ...silent, warn: (message: string) => void this.warnings.push(message) },

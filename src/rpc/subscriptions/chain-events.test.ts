@@ -38,7 +38,9 @@ function rig(...heads: readonly string[]) {
   const cluster = { isUnreachable: false }
   const events = createChainEvents(
     {
-      ...{ clock, log: silent, metrics: createEventMetrics(createMeterRegistry()) },
+      clock,
+      log: silent,
+      metrics: createEventMetrics(createMeterRegistry()),
       async request(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
         if (cluster.isUnreachable) return undefined
@@ -57,7 +59,10 @@ function rig(...heads: readonly string[]) {
   const close = events.close
   return {
     close,
-    ...{ clock, scope, cluster, asked },
+    clock,
+    scope,
+    cluster,
+    asked,
     received: (id: string) => received.get(id),
     open(id: string, then = (_event: string): void => {}) {
       const mine: string[] = []

@@ -93,7 +93,9 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
   const feed = new SimProcess('feed', world, feedHostProgram({ disk: feedDisk, network, monitor }))
   const clients = times(options.masters, (i) => {
     const client = new SimClient(i, {
-      ...{ consensus, network, retainedStates },
+      consensus,
+      network,
+      retainedStates,
       random: world.random.child(`client ${i}`),
     })
     return { client, process: new SimProcess(`client-${i}`, world, client.program) }

@@ -68,12 +68,10 @@ export function masterProgram(deps: MasterDeps): Program {
     const client = watchClient(connect(), clock)
     let started: Follower | undefined
     const operators = createAdminHandler(SECRET, {
-      ...{
-        random,
-        renderMetrics: () => '',
-        maintenance: () => started?.maintenance,
-        fencing: () => started?.fencing(),
-      },
+      random,
+      renderMetrics: () => '',
+      maintenance: () => started?.maintenance,
+      fencing: () => started?.fencing(),
     })
     const listener = await createHttpServer(incarnation, network).listen(
       { host: id, port: OPERATOR_PORT, bodyBytesMax: ADMIN_BODY_BYTES_MAX },
@@ -82,16 +80,22 @@ export function masterProgram(deps: MasterDeps): Program {
     scope.defer(() => listener.close({ graceMs: 0 }))
     const openFeed = createFeedConnector(FEED, 'master', { incarnation, network })
     const options = {
-      ...{ id, cluster: undefined, heartbeatMs: deps.heartbeatMs, peerFillWaitMs: 2 * deps.heartbeatMs },
-      ...{
-        clientId: deps.clientId,
-        agree: deps.agree,
-        forgeFrom: deps.forgeFrom,
-        partBytesMax: deps.partBytesMax,
-      },
+      id,
+      cluster: undefined,
+      heartbeatMs: deps.heartbeatMs,
+      peerFillWaitMs: 2 * deps.heartbeatMs,
+      clientId: deps.clientId,
+      agree: deps.agree,
+      forgeFrom: deps.forgeFrom,
+      partBytesMax: deps.partBytesMax,
     }
     const collaborators = {
-      ...{ client, clock, random, log, metrics, compress: noCompression },
+      client,
+      clock,
+      random,
+      log,
+      metrics,
+      compress: noCompression,
       folder: deps.datadir.open(incarnation),
       openLog: async () => deps.wrapLog(await openFeed(), incarnation),
     }

@@ -63,7 +63,10 @@ export function startStateFetch(incarnation: Incarnation, deps: StateFetchDeps):
   const ask = createMasterClient(
     { name, masters: deps.masters.map(masterLinkAddress), secret: SECRET },
     {
-      ...{ clock, log, signal, random: incarnation.random },
+      clock,
+      log,
+      signal,
+      random: incarnation.random,
       transport: createTransport(incarnation, network),
       chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
     },

@@ -17,7 +17,9 @@ test('checkHistory agrees with a brute-force search over all orders', () => {
   const value = fc.constantFrom(undefined, undefined, '', 'a', 'b')
   const operation = fc.tuple(fc.nat(12), fc.option(fc.nat(5)), value, value).map(
     ([calledAt, takes, needed, made]): Operation => ({
-      ...{ key: 'k', calledAt, returnedAt: takes === null ? undefined : calledAt + takes },
+      key: 'k',
+      calledAt,
+      returnedAt: takes === null ? undefined : calledAt + takes,
       ...(needed !== undefined && { needs: (found) => found === needed }),
       ...(made !== undefined && { makes: () => made }),
     }),

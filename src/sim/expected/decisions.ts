@@ -150,8 +150,13 @@ class ReferenceForkChoice {
     if (known !== undefined && epoch < known.epoch) return undefined
     if (known !== undefined) return Object.assign(known, { epoch, incarnation, parts: undefined })
     const fresh = {
-      ...{ epoch, incarnation, event: undefined, serving: false },
-      ...{ heartbeats: [], lastPosition: 0, parts: undefined },
+      epoch,
+      incarnation,
+      event: undefined,
+      serving: false,
+      heartbeats: [],
+      lastPosition: 0,
+      parts: undefined,
     }
     this.#producers.set(id, fresh)
     return fresh

@@ -117,22 +117,25 @@ class Playback {
     const { nodes, dead, counts, nowMs } = this.world
     const sent = this.#sent.splice(0)
     return {
-      ...{ action, sent },
+      action,
+      sent,
       log: [
         ...lines,
         ...sent.map(({ from, to, kind }) => `${nowMs} ms ${nameOf(from)}→${nameOf(to)} ${kind}`),
       ],
       nodes: nodes.map(({ peers, trees }, node) => ({
-        ...{
-          active: [...peers.active],
-          passive: [...peers.passive],
-          lazy: trees.lazyIn(String(this.#origin)),
-        },
+        active: [...peers.active],
+        passive: [...peers.passive],
+        lazy: trees.lazyIn(String(this.#origin)),
         state: dead.has(node) ? 'dead' : this.#slow.has(node) ? 'slow' : 'well',
         isReached: counts.reached.has(node),
       })),
       broadcasts: this.#counts.map(({ sent: { gossip = 0, ihave = 0, prune = 0, graft = 0 }, reached }) => ({
-        ...{ payloads: 1 + gossip, ihave, prune, graft, reached: reached.size },
+        payloads: 1 + gossip,
+        ihave,
+        prune,
+        graft,
+        reached: reached.size,
       })),
     }
   }

@@ -71,13 +71,17 @@ const WEIGHTS: Readonly<Record<string, number>> = {
 export function walk(world: World): { readonly steps: number; readonly terms: number } {
   const { random } = world
   const bounds: Bounds = {
-    ...{
-      gateways: random.pick([2, 3, 3, 4]),
-      leased: random.pick([0, 2]),
-      zeroLease: random.pick([[], [], [1]]),
-    },
-    ...{ terms: random.pick([1, 8, 8]), leaseTicks: random.between(1, 2), inFlight: 10, isCoarse: false },
-    ...{ heads: WALK_STEPS, ticks: WALK_STEPS, requests: WALK_STEPS, reopenings: WALK_STEPS },
+    gateways: random.pick([2, 3, 3, 4]),
+    leased: random.pick([0, 2]),
+    zeroLease: random.pick([[], [], [1]]),
+    terms: random.pick([1, 8, 8]),
+    leaseTicks: random.between(1, 2),
+    inFlight: 10,
+    isCoarse: false,
+    heads: WALK_STEPS,
+    ticks: WALK_STEPS,
+    requests: WALK_STEPS,
+    reopenings: WALK_STEPS,
   }
   const model = createModel(bounds)
   const speeds = new Map<string, number>()

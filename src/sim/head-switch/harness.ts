@@ -144,7 +144,10 @@ export class GroupHarness {
         ...gateway.settings,
       },
       {
-        ...{ clock: incarnation.clock, random: incarnation.random, log: incarnation.log, metrics },
+        clock: incarnation.clock,
+        random: incarnation.random,
+        log: incarnation.log,
+        metrics,
         conditions: createConditions(GATEWAY_CONDITIONS, { log: incarnation.log, gauge: metrics.condition }),
         transport: createTransport(incarnation, this.network),
         control: this.store.client(incarnation),

@@ -74,8 +74,12 @@ test('a closed, reset or killed connection fires onLost once at each surviving e
 
 test('onLost fires asynchronously if the connection is already closed', async () => {
   const lost: ConnectionEnd<unknown> = {
-    ...{ peer: 'a', send: () => {}, queuedBytes: () => 0, drained: async () => {} },
-    ...{ onMessage: () => {}, close: () => {} },
+    peer: 'a',
+    send: () => {},
+    queuedBytes: () => 0,
+    drained: async () => {},
+    onMessage: () => {},
+    close: () => {},
     onLost: (handler) => handler('closed'),
   }
   const network = {

@@ -221,7 +221,10 @@ function createOperators(options: ScenarioOptions, { world, network, cluster }: 
   const processes = (options.scenario === 'maintenance' ? cluster.masters : []).map((master, i) => {
     const client = (cluster.clients[i] as (typeof cluster.clients)[number]).process
     const program = operatorProgram({
-      ...{ network, master: master.process.name, monitor: maintenance, isOver: () => isOver },
+      network,
+      master: master.process.name,
+      monitor: maintenance,
+      isOver: () => isOver,
       stall: () => client.pause(),
       resume: () => client.resume(),
     })

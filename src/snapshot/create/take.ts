@@ -110,8 +110,14 @@ async function publish(
   if (last === undefined && storageFault !== undefined && !dropsBlocks) throw storageFault
   const checkpoint = await deps.checkpointAt?.(pinned.point)
   const fields = {
-    ...{ cluster, chainId: String(chainId), generation, feed, position: joined.position },
-    ...{ block: refOf(header), stateRoot: toHex(header.stateRoot), takenAtMs },
+    cluster,
+    chainId: String(chainId),
+    generation,
+    feed,
+    position: joined.position,
+    block: refOf(header),
+    stateRoot: toHex(header.stateRoot),
+    takenAtMs,
     hasPlainKeys: pinned.read(({ hasPartialState }) => !hasPartialState),
     joinPoint: await repository.put(encodeJoinPoint(pinned.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),

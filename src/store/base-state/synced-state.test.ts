@@ -30,7 +30,9 @@ function randomEntries(accounts: number): Entry[] {
   return Array.from({ length: accounts }, () => prng.bytes(32))
     .flatMap((account) =>
       [NO_SLOT, ...SLOTS.slice(0, prng.pick([0, 0, 1, 5, 200]))].map((slot) => ({
-        ...{ account, slot, value: prng.bytes(prng.between(1, slot === NO_SLOT ? 73 : 32)) },
+        account,
+        slot,
+        value: prng.bytes(prng.between(1, slot === NO_SLOT ? 73 : 32)),
       })),
     )
     .sort(compareEntries)

@@ -208,7 +208,8 @@ class Pair {
       prng.chance(i % 2 ? 0.7 : 0.15) ? prng.pick([0n, 0n, 1n, 300n, 2n ** 255n]) : value,
     )
     const frame = this.#builder.next({
-      ...{ parent: this.#frames.at(-1) ?? this.#builder.genesis, cleared },
+      parent: this.#frames.at(-1) ?? this.#builder.genesis,
+      cleared,
       ...changesOf(after, (i) => after[i] !== start[i]),
       ...(this.#kind === 'a trie' && { stateRoot: rootOf(after) }),
     })

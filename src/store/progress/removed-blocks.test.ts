@@ -21,7 +21,8 @@ function rig() {
     removeSide: (key: Uint8Array) => void rows.delete(toHex(key)),
   }
   return {
-    ...{ rows, table },
+    rows,
+    table,
     keep: (n: number) => retainRemoved(table, { hash: hashOf(n), timestamp: n, number: n }, Uint8Array.of(1)),
     has: (n: number) => removedFrame(table, hashOf(n)) !== undefined,
   }

@@ -32,8 +32,11 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
   }
   try {
     cluster = await startCluster({
-      ...{ client: node.webSocket, genesisFile: join(suite, 'genesis.json') },
-      ...{ replicas: 1, replicaOptions: ['--trie'], horizon: HORIZON_BLOCKS },
+      client: node.webSocket,
+      genesisFile: join(suite, 'genesis.json'),
+      replicas: 1,
+      replicaOptions: ['--trie'],
+      horizon: HORIZON_BLOCKS,
       masterOptions: () => ['--trie'], // receipts before Byzantium have state roots
     })
     const { url } = cluster.gateway

@@ -85,8 +85,12 @@ export function readCases(dir: string, file: string): Case[] {
     assert.fail(`${file} belongs to an unknown precompile`)
   const world = createWorld({}, fork)
   return (JSON.parse(readFileSync(join(dir, file), 'utf8')) as Vector[]).map((vector) => ({
-    ...{ name: `${file} ${vector.Name}`, address, world, vector },
-    ...{ input: fromHex(`0x${vector.Input}`), gas: ENOUGH_GAS },
+    name: `${file} ${vector.Name}`,
+    address,
+    world,
+    vector,
+    input: fromHex(`0x${vector.Input}`),
+    gas: ENOUGH_GAS,
   }))
 }
 

@@ -95,7 +95,9 @@ function traceOf(vector: Vector, tracer: string): unknown {
       { block, rules, view: MapState.fromGenesis(state) },
       {
         tracer: (deps) => createTracer({ tracer, tracerConfig }, deps),
-        ...{ first: 0, last: 0, around: (_, trace) => trace() },
+        first: 0,
+        last: 0,
+        around: (_, trace) => trace(),
       },
       { out, budget: createTraceBudget() },
     ),
@@ -124,8 +126,10 @@ function headerOf({ context }: Vector, base: Header, { blob }: Rules): Header {
     beneficiary: fromHex(miner),
     ...(baseFeePerGas !== undefined && { baseFeePerGas: BigInt(baseFeePerGas) }),
     ...(blob !== undefined && {
-      ...{ withdrawalsRoot: EMPTY_ROOT, parentBeaconBlockRoot: EMPTY_ROOT },
-      ...{ excessBlobGas: 0n, blobGasUsed: 0n },
+      withdrawalsRoot: EMPTY_ROOT,
+      parentBeaconBlockRoot: EMPTY_ROOT,
+      excessBlobGas: 0n,
+      blobGasUsed: 0n,
     }),
   })
 }
@@ -142,7 +146,11 @@ function withoutPosition(traces: unknown): unknown {
       Object.entries((value ?? {}) as Flat).filter(([, one]) => !/^(0x0*|)$/.test(String(one ?? ''))),
     )
   return (traces as readonly Flat[]).map(({ action, error, result, subtraces, traceAddress, type }) => ({
-    ...{ action: solid(action), result: solid(result), subtraces, traceAddress, type },
+    action: solid(action),
+    result: solid(result),
+    subtraces,
+    traceAddress,
+    type,
     ...(error !== undefined && { error }),
   }))
 }

@@ -115,7 +115,10 @@ export function createCorpus(options: {
       const storageContract = world.storageContract(prng.between(0, world.storageContracts - 1))
       const reads = BigInt(prng.between(1, 40))
       return {
-        ...{ blocks: [...read.keys()], sides: [], transactions, topics: hot.topics },
+        blocks: [...read.keys()],
+        sides: [],
+        transactions,
+        topics: hot.topics,
         addresses: [...addresses, storageContract, world.token],
         contracts: [storageContract, world.token, world.token, recent(prng, hot.contracts, storageContract)],
         callData: [

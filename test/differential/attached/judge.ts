@@ -51,7 +51,8 @@ export async function judge(query: Query, sides: JudgeContext): Promise<Judged> 
     const { head } = own
     const request = asSent(query)
     const wrong = (what: string): Judged => ({
-      ...{ own, pinned: request },
+      own,
+      pinned: request,
       verdict: { kind: 'different', what, ours: shown(own.answer), twins: 'not asked' },
     })
     if (head === undefined) return wrong('the response does not report its head')

@@ -45,7 +45,9 @@ export async function queryCluster(url: string, query: Query): Promise<ClusterRe
       continue
     }
     return {
-      ...{ waits, head: headOf(response), finality: namedBy(tags, responses) },
+      waits,
+      head: headOf(response),
+      finality: namedBy(tags, responses),
       answer: responses.at(-1) as RpcReply,
       isForwarded: response.headers.has('x-drover-forwarded'),
     }

@@ -53,7 +53,7 @@ export async function createAttachedRunner(
   const { head: first } = await queryCluster(url, FIRST)
   if (first === undefined) throw new Error('the cluster does not report its head')
   const { twin, world } = rig
-  const known = createCorpus({ ...{ world, twin, first, older }, branches: rig })
+  const known = createCorpus({ world, twin, first, older, branches: rig })
   await known.learn(first)
   const tip = () => rig.network.chain.at(-1) ?? assert.fail('the chain has no blocks')
   const sides = { cluster: url, twin, ancestor: rig.ancestor, finalityAt: rig.finalityAt, tip }
@@ -84,8 +84,13 @@ async function learn(known: Corpus, { own: { head } }: Judged): Promise<void> {
 
 function createTally(log: (line: string) => void, urls: { readonly cluster: string; readonly twin: string }) {
   const report = {
-    ...{ equal: 0, different: 0, moved: 0, waits: 0, allowed: new Map<string, number>() },
-    ...{ forwarded: new Map<string, number>(), asked: new Map<string, number>() },
+    equal: 0,
+    different: 0,
+    moved: 0,
+    waits: 0,
+    allowed: new Map<string, number>(),
+    forwarded: new Map<string, number>(),
+    asked: new Map<string, number>(),
   }
   const shown = new Map<string, number>()
   return {

@@ -81,7 +81,9 @@ export function compareStorage(pair: Pair, number: number, hash: string): Promis
           'drover_getStorageRange',
           [address, i === 0 ? null : slots[i]?.[0], `0x${PAGE_SLOTS}`, at],
           () => ({
-            ...{ number: at, hash, storage: Object.fromEntries(slots.slice(i, i + PAGE_SLOTS)) },
+            number: at,
+            hash,
+            storage: Object.fromEntries(slots.slice(i, i + PAGE_SLOTS)),
             next: slots[i + PAGE_SLOTS]?.[0] ?? null,
           }),
         )

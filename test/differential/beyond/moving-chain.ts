@@ -54,7 +54,9 @@ export async function startMovingChain(
   }
   await served()
   return {
-    ...{ geth, gateway, blocks },
+    geth,
+    gateway,
+    blocks,
     async move(prng) {
       if (prng.chance(0.35)) {
         const depth = prng.between(1, DEPTH_MAX)

@@ -29,8 +29,15 @@ const ENDS = /^(STOP|RETURN|REVERT|SELFDESTRUCT)$/
 const PUSHES_NOTHING = /^(POP|[MST]STORE8?|JUMP(I|DEST)?|LOG\d|\w+COPY)$/
 /** Which operands are the offset and the length of the memory that an instruction writes. */
 const WRITES: Readonly<Record<string, readonly [offset: number, length: number]>> = {
-  ...{ CALLDATACOPY: [0, 2], CODECOPY: [0, 2], RETURNDATACOPY: [0, 2], MCOPY: [0, 2], EXTCODECOPY: [1, 3] },
-  ...{ CALL: [5, 6], CALLCODE: [5, 6], DELEGATECALL: [4, 5], STATICCALL: [4, 5] },
+  CALLDATACOPY: [0, 2],
+  CODECOPY: [0, 2],
+  RETURNDATACOPY: [0, 2],
+  MCOPY: [0, 2],
+  EXTCODECOPY: [1, 3],
+  CALL: [5, 6],
+  CALLCODE: [5, 6],
+  DELEGATECALL: [4, 5],
+  STATICCALL: [4, 5],
 }
 const WORD_BYTES: Readonly<Record<string, number>> = { MLOAD: 32, MSTORE: 32, MSTORE8: 1 }
 

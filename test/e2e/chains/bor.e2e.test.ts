@@ -20,7 +20,8 @@ const GENESIS = JSON.stringify({
     lisovoBlock: 3,
     burntContract: { 0: pad('0xdead', { size: 20 }) },
   }),
-  ...{ difficulty: 1, gasLimit: 45_000_000 },
+  difficulty: 1,
+  gasLimit: 45_000_000,
   // The receiver counts its calls, and logs CALLER and ORIGIN.
   alloc: { ...fund(user), [RECEIVER]: { code: '0x5f546001015f5532335f5fa2' } },
 })
@@ -80,13 +81,11 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
   })
   const topics = [pad('0xfffffffffffffffffffffffffffffffffffffffe'), pad('0x')]
   assert.partialDeepStrictEqual(await ask('eth_getTransactionReceipt', hash), {
-    ...{
-      status: '0x1',
-      gasUsed: '0x0',
-      cumulativeGasUsed: '0x5208',
-      effectiveGasPrice: '0x0',
-      contractAddress: null,
-    },
+    status: '0x1',
+    gasUsed: '0x0',
+    cumulativeGasUsed: '0x5208',
+    effectiveGasPrice: '0x0',
+    contractAddress: null,
     logs: [
       { logIndex: '0x2', topics },
       { logIndex: '0x3', topics },

@@ -34,7 +34,10 @@ test(
       net.produce({ txs: [await user.sign({ to: user.address })], ...(timestamp && { timestamp }) })
     await produce()
     const cluster = await startCluster({
-      ...{ client: node.http, genesisFile: net.genesisFile, isAttached: true, replicas: 1 },
+      client: node.http,
+      genesisFile: net.genesisFile,
+      isAttached: true,
+      replicas: 1,
       release: await releaseBeforeAmsterdam(join(net.dir, 'release')),
     })
     await using _ = { [Symbol.asyncDispose]: cluster.stop }

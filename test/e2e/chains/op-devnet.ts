@@ -123,13 +123,12 @@ export class OpDevnet implements BlockProducer {
     const signed =
       number === LAST_FORK_BLOCK || txs === 'pool' ? [] : [...txs, ...(await userTransactions(prng))]
     return {
-      ...{
-        timestamp: toHex(timeOf(number)),
-        prevRandao: parent,
-        suggestedFeeRecipient: feeRecipient ?? SEQUENCER_VAULT,
-      },
+      timestamp: toHex(timeOf(number)),
+      prevRandao: parent,
+      suggestedFeeRecipient: feeRecipient ?? SEQUENCER_VAULT,
       transactions: [...deposits({ fork, parentFork: forkAt(number - 1) }, prng), ...signed],
-      ...{ noTxPool: true, gasLimit: toHex(GAS_LIMIT + prng.between(0, 9) * 1_000_000) },
+      noTxPool: true,
+      gasLimit: toHex(GAS_LIMIT + prng.between(0, 9) * 1_000_000),
       ...(isAtLeast(fork, 'canyon') && { withdrawals: [] }),
       ...(isAtLeast(fork, 'ecotone') && { parentBeaconBlockRoot: parent }),
       ...(isAtLeast(fork, 'holocene') && {

@@ -30,7 +30,9 @@ async function rig(t: TestContext, options?: ConnectionOptions) {
     const { id, method, params } = JSON.parse(data.toString())
     const send = (message: object): void => socket.send(JSON.stringify(message))
     return {
-      ...{ socket, method, params },
+      socket,
+      method,
+      params,
       respond: () => send({ id, result: '0xa' }),
       reject: (code: number) => send({ id, error: { code, message: 'no' } }),
       notify: (result: string) =>

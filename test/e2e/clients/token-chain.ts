@@ -70,7 +70,11 @@ export async function startTokenChain(options: {
   await served()
   const running = started.move()
   return {
-    ...{ geth, cluster, blocks, served, genesisFile: net.genesisFile },
+    geth,
+    cluster,
+    blocks,
+    served,
+    genesisFile: net.genesisFile,
     grow: (more) => extend(1, more),
     reorg: (depth) => extend(blocks.splice(-depth).length + 1),
     [Symbol.asyncDispose]: () => running.disposeAsync(),

@@ -135,7 +135,10 @@ async function useViem(url: string, transport: Transport): Promise<void> {
 
   const received: unknown[] = []
   const stop = reader.watchContractEvent({
-    ...{ address, abi, eventName: 'Transfer', pollingInterval: 50 },
+    address,
+    abi,
+    eventName: 'Transfer',
+    pollingInterval: 50,
     // One poll may return the logs of several blocks.
     onLogs: (logs) => received.push(...logs.map((log) => (log as unknown as Transfer).args.value)),
     onError: (error) => received.push(error),

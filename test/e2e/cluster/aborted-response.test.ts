@@ -76,11 +76,20 @@ test('a gateway closes the connection and counts it when a replica aborts a stre
   const meter = createMeterRegistry()
   const gateway = startGateway(
     {
-      ...{ id: 'test', secret: SECRET, bodyBytesMax: BODY_BYTES_MAX, requestTimeMaxMs: 5_000 },
-      ...{ callerRequestsMax: 10, requestsInFlightMax: 10, requestsQueuedMax: 10 },
+      id: 'test',
+      secret: SECRET,
+      bodyBytesMax: BODY_BYTES_MAX,
+      requestTimeMaxMs: 5_000,
+      callerRequestsMax: 10,
+      requestsInFlightMax: 10,
+      requestsQueuedMax: 10,
     },
     {
-      ...{ transport, clock, meter, random: createPrng(1), log: silent },
+      transport,
+      clock,
+      meter,
+      random: createPrng(1),
+      log: silent,
       directory: createDirectory({ replica: ['r:1'], master: [] }),
     },
     scope,
@@ -103,12 +112,24 @@ test('a replica closes the connection and counts it when the next page of a resp
   let looks = 0
   const serving = await startRpcService(
     {
-      ...{ id: 'r', link: 'r:1', secret: SECRET, clientVersion: 'test', serve: 'eager', prove: 'receipts' },
-      ...{ callGasMax: 1_000_000, callTimeMaxMs: 5_000, cacheBytes: 0 },
-      ...{ bodyBytesMax: BODY_BYTES_MAX, callerRequestsMax: 10 },
+      id: 'r',
+      link: 'r:1',
+      secret: SECRET,
+      clientVersion: 'test',
+      serve: 'eager',
+      prove: 'receipts',
+      callGasMax: 1_000_000,
+      callTimeMaxMs: 5_000,
+      cacheBytes: 0,
+      bodyBytesMax: BODY_BYTES_MAX,
+      callerRequestsMax: 10,
     },
     {
-      ...{ sharedStatus, meter, config: chain.genesis.config, random: createPrng(1), log: silent },
+      sharedStatus,
+      meter,
+      config: chain.genesis.config,
+      random: createPrng(1),
+      log: silent,
       openStore: () => store,
       applier: { post: () => {}, onMessage: (take) => take({ kind: 'opened' }) },
       transport: createMemoryTransport(clock),

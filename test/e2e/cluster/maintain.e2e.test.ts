@@ -21,7 +21,9 @@ interface Status {
 
 test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
   const rig = await openRig({
-    ...{ blockTimeMs: 300, masters: 2, replicas: 1 },
+    blockTimeMs: 300,
+    masters: 2,
+    replicas: 1,
     masterOptions: (id) => ['--client-id', `client of ${id}`],
   })
   try {

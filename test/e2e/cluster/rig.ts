@@ -107,7 +107,11 @@ async function openEmbeddedRig(options: RigOptions): Promise<Rig> {
     const cluster = await startCluster({ ...options, client: anvil.webSocket, genesisFile })
     ends.push(() => cluster.stop())
     return {
-      ...{ dir, genesisFile, cluster, reference: anvil, accounts: DEV_ACCOUNTS },
+      dir,
+      genesisFile,
+      cluster,
+      reference: anvil,
+      accounts: DEV_ACCOUNTS,
       feedServer: { kill: () => cluster.feed.kill('SIGKILL'), start: () => cluster.feed.start() },
       async quiet() {
         clearInterval(traffic)
@@ -142,21 +146,21 @@ export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> 
     const { genesisFile } = network.net
     const cluster = await startCluster({
       ...options,
-      ...{ genesisFile, masters, replicas },
+      genesisFile,
+      masters,
+      replicas,
       client: network.clients.map(({ node }) => node.webSocket),
       feed: `kafka://${brokers.map(({ address }) => address).join(',')}/herd`,
     })
     ends.push(() => cluster.stop())
     return {
-      ...{
-        dir,
-        genesisFile,
-        cluster,
-        network,
-        brokers,
-        reference: network.builder,
-        accounts: network.accounts,
-      },
+      dir,
+      genesisFile,
+      cluster,
+      network,
+      brokers,
+      reference: network.builder,
+      accounts: network.accounts,
       feedServer: { kill: () => brokers[0].stop('SIGKILL'), start: () => brokers[0].start() },
       quiet: () => network.quiet(),
       close: () => closeAll(ends),

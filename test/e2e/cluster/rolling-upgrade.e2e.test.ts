@@ -72,7 +72,9 @@ test('a cluster keeps serving through rolling upgrades', {
   timeout: scaled(400_000), // a busy machine takes minutes for all the starts
 }, async (t) => {
   const rig = await openRig({
-    ...{ blockTimeMs: 500, masters: 2, replicas: 2 },
+    blockTimeMs: 500,
+    masters: 2,
+    replicas: 2,
     replicaOptions: ['--compute-threads', '0'],
   })
   const { cluster } = rig

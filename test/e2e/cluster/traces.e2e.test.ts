@@ -63,7 +63,10 @@ test('a request has one span at the gateway and one at the replica, in the trace
   const collector = await openCollector()
   const traces = ['--otlp-endpoint', collector.url]
   const rig = await openRig({
-    ...{ blockTimeMs: 500, replicas: 1, replicaOptions: traces, gatewayOptions: [...traces, '--id', 'g1'] },
+    blockTimeMs: 500,
+    replicas: 1,
+    replicaOptions: traces,
+    gatewayOptions: [...traces, '--id', 'g1'],
   })
   try {
     const headers = { 'content-type': 'application/json', traceparent: `00-${TRACE}-${CALLER}-01` }

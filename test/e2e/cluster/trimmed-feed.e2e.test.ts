@@ -51,7 +51,11 @@ test('a cluster survives feed retention and killed masters', {
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
   const anvil = await Anvil.start(genesisFile)
   const cluster = await startCluster({
-    ...{ client: anvil.webSocket, genesisFile, dir, masters: 2, replicas: 1 },
+    client: anvil.webSocket,
+    genesisFile,
+    dir,
+    masters: 2,
+    replicas: 1,
     hostOptions: [
       ...['--segment-size', '64KiB', '--retention-size', `${RETAIN_BYTES}`, '--accept-history-loss'],
       ...['--trim-secret', TRIM_SECRET],

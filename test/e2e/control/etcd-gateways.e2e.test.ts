@@ -42,8 +42,11 @@ test('a gateway group on a real etcd', {
   )
   const [open, keyed] = group.urls as [string, string]
   const clients = new Clients({
-    ...{ urls: group.urls, reference: reference.http, account: CHANGING_ACCOUNT },
-    ...{ clients: 2, pauseMs: 20 },
+    urls: group.urls,
+    reference: reference.http,
+    account: CHANGING_ACCOUNT,
+    clients: 2,
+    pauseMs: 20,
   })
   ends.defer(async () => void (await clients.stop()))
 
@@ -74,10 +77,16 @@ async function startSecuredEtcd(dir: string, ends: AsyncDisposableStack) {
   const [port, peer] = [await freePort(), `http://127.0.0.1:${await freePort()}`]
   const client = `https://127.0.0.1:${port}`
   const flags = {
-    ...{ 'data-dir': join(dir, 'etcd'), 'initial-cluster': `default=${peer}` },
-    ...{ 'listen-peer-urls': peer, 'initial-advertise-peer-urls': peer },
-    ...{ 'listen-client-urls': client, 'advertise-client-urls': client },
-    ...{ 'cert-file': host.cert, 'key-file': host.key, 'trusted-ca-file': host.ca, 'client-cert-auth': true },
+    'data-dir': join(dir, 'etcd'),
+    'initial-cluster': `default=${peer}`,
+    'listen-peer-urls': peer,
+    'initial-advertise-peer-urls': peer,
+    'listen-client-urls': client,
+    'advertise-client-urls': client,
+    'cert-file': host.cert,
+    'key-file': host.key,
+    'trusted-ca-file': host.ca,
+    'client-cert-auth': true,
   }
   const etcd = new EtcdProcess(Object.entries(flags).map(([flag, value]) => `--${flag}=${value}`))
   ends.defer(() => etcd.kill('SIGKILL'))

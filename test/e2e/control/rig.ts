@@ -58,7 +58,9 @@ export async function startControlRig(
       ? `etcd://${members.map(({ port }) => `127.0.0.1:${port}`).join()}`
       : members.map(({ address }) => address).join()
   const rig = {
-    ...{ engine, dir, members },
+    engine,
+    dir,
+    members,
     /** Flags that point a command at this store. */
     flags: ['--control', control, '--control-cache-dir', dir],
     client: (controlTimeoutMs = scaled(TIMEOUT_MS)) =>
@@ -119,10 +121,16 @@ function argsOf(engine: Engine, endpoints: readonly Omit<RigMember, 'process'>[]
       'control-port': port,
     },
     etcd: {
-      ...{ name: i + 1, 'data-dir': dir, 'initial-cluster': all('http://'), 'log-level': 'error' },
-      ...{ 'listen-peer-urls': peer, 'initial-advertise-peer-urls': peer },
-      ...{ 'listen-client-urls': client, 'advertise-client-urls': client },
-      ...{ 'election-timeout': 150, 'heartbeat-interval': 15 },
+      name: i + 1,
+      'data-dir': dir,
+      'initial-cluster': all('http://'),
+      'log-level': 'error',
+      'listen-peer-urls': peer,
+      'initial-advertise-peer-urls': peer,
+      'listen-client-urls': client,
+      'advertise-client-urls': client,
+      'election-timeout': 150,
+      'heartbeat-interval': 15,
     },
   }
   return Object.entries(flags[engine]).map(([flag, value]) => `--${flag}=${value}`)

@@ -228,25 +228,22 @@ async function callsOf({ geth }: TokenChain): Promise<unknown[]> {
   }
   const call = { to: TOKEN, data: callData('Token', 'balanceOf', [HOLDERS[0]]) }
   const values: Record<string, unknown> = {
-    ...{
-      call,
-      address: TOKEN,
-      slot: '0x0',
-      slots: [],
-      data: '0x01',
-      full: true,
-      index: '0x0',
-      types: ['trace'],
-    },
-    ...{
-      block: 'latest',
-      number: 'latest',
-      newest: 'latest',
-      blocks: '0x2',
-      percentiles: [50],
-      filter: { fromBlock: '0x0' },
-    },
-    ...{ simulation: { blockStateCalls: [{ calls: [call] }] }, calls: [[call, ['trace']]] },
+    call,
+    address: TOKEN,
+    slot: '0x0',
+    slots: [],
+    data: '0x01',
+    full: true,
+    index: '0x0',
+    types: ['trace'],
+    block: 'latest',
+    number: 'latest',
+    newest: 'latest',
+    blocks: '0x2',
+    percentiles: [50],
+    filter: { fromBlock: '0x0' },
+    simulation: { blockStateCalls: [{ calls: [call] }] },
+    calls: [[call, ['trace']]],
   }
   return Object.entries(METHODS)
     .filter(([name]) => partReadBy(name) !== 'all' && name !== 'eth_capabilities')

@@ -96,13 +96,12 @@ export class DrivenClient {
   /** Describes its state for a timeout message. */
   describe(): string {
     const state = {
-      ...{
-        isRunning: this.node.isRunning,
-        delivered: this.#deliveredIndex,
-        due: this.#due?.index,
-        known: this.#known.size,
-      },
-      ...{ wipes: this.wipes, rejected: this.rejected },
+      isRunning: this.node.isRunning,
+      delivered: this.#deliveredIndex,
+      due: this.#due?.index,
+      known: this.#known.size,
+      wipes: this.wipes,
+      rejected: this.rejected,
     }
     return `${JSON.stringify(state)}\n${this.node.logTail()}`
   }

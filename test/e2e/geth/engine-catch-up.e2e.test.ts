@@ -54,7 +54,10 @@ for (const { fork, gasScale } of [
       const start = (id: string, node: GethNode): RunningMaster => {
         const secret = fromHex(`0x${node.settings.jwtSecret}`)
         const master = startMaster({
-          ...{ url: node.webSocket, genesisText, kv: memoryKeyValue(), id },
+          url: node.webSocket,
+          genesisText,
+          kv: memoryKeyValue(),
+          id,
           openLog: async () => ({ ...log, close: async () => {} }),
           engine: { url: `http://127.0.0.1:${node.ports.auth}`, secret },
         })

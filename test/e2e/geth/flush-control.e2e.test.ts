@@ -128,7 +128,10 @@ test('flush control reports an execution client without the method only once', n
   const logged: string[] = []
   const noted = (message: string): unknown => logged.push(message)
   const master = startMaster({
-    ...{ url: anvil.webSocket, genesisText, kv: memoryKeyValue(), openLog: async () => log },
+    url: anvil.webSocket,
+    genesisText,
+    kv: memoryKeyValue(),
+    openLog: async () => log,
     log: { error: noted, warn: noted, info: noted, debug() {}, with: (): never => assert.fail('not used') },
     more: { flushEveryMs: EVERY_MS },
   })

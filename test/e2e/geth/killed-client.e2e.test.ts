@@ -60,7 +60,10 @@ test('engine catch-up brings a killed geth to the head, although it treats block
     ] as const) {
       const secret = fromHex(`0x${node.settings.jwtSecret}`)
       const master = startMaster({
-        ...{ url: node.webSocket, genesisText, kv: memoryKeyValue(), id },
+        url: node.webSocket,
+        genesisText,
+        kv: memoryKeyValue(),
+        id,
         openLog: async () => ({ ...log, close: async () => {} }),
         engine: { url: `http://127.0.0.1:${node.ports.auth}`, secret },
       })

@@ -36,7 +36,10 @@ test('two masters connect their execution clients as peers', {
     const log = createMemoryRecordLog()
     const [m1, m2, m3] = [first, second, third].map((node, i) => {
       const master = startMaster({
-        ...{ url: node.webSocket, genesisText, kv: memoryKeyValue(), id: `m${i + 1}` },
+        url: node.webSocket,
+        genesisText,
+        kv: memoryKeyValue(),
+        id: `m${i + 1}`,
         openLog: async () => ({ ...log, close: async () => {} }),
         more: { peering: { host: undefined, clientHost: '127.0.0.1' } },
       })

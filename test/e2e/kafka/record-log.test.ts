@@ -107,7 +107,10 @@ suite('a feed on Kafka', needs('kafka'), () => {
     })
     const log = await openKafkaRecordLog({
       ...OPEN,
-      ...{ brokers: [broker.address], topic, mayCreate: false, allowRetention: true },
+      brokers: [broker.address],
+      topic,
+      mayCreate: false,
+      allowRetention: true,
     })
     assert.deepEqual(await log.append([utf8('a')]), [0])
     await log.close()

@@ -72,8 +72,13 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
       `kafka://127.0.0.1:${port}/${cluster}`,
       {
         ...NO_SECURITY,
-        ...{ kafkaTls: true, kafkaAuthoritiesPath: authority.file, kafkaSasl: 'plain' },
-        ...{ kafkaUser: 'drover', kafkaPassword: PASSWORD, kafkaAllowRetention: false, ...given },
+        kafkaTls: true,
+        kafkaAuthoritiesPath: authority.file,
+        kafkaSasl: 'plain',
+        kafkaUser: 'drover',
+        kafkaPassword: PASSWORD,
+        kafkaAllowRetention: false,
+        ...given,
       },
       { chainId: CHAIN, mayCreate: true },
     )()

@@ -45,7 +45,10 @@ class World implements AsyncDisposable {
   startMaster(over: Partial<Parameters<typeof startMaster>[0]> = {}): RunningMaster {
     const log = keptOpen(this.log)
     const master = startMaster({
-      ...{ url: this.anvil.webSocket, genesisText, openLog: async () => log, kv: this.kv },
+      url: this.anvil.webSocket,
+      genesisText,
+      openLog: async () => log,
+      kv: this.kv,
       ...over,
     })
     this.#masters.push(master)

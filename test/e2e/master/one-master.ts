@@ -66,7 +66,14 @@ export function startMaster(options: {
   const follower = createMaster(
     { id: options.id ?? 'm1', cluster: undefined, heartbeatMs: 50, clientId: options.url, ...options.more },
     {
-      ...{ client, genesis, store, clock, random, log, openLog: options.openLog, compress: stored },
+      client,
+      genesis,
+      store,
+      clock,
+      random,
+      log,
+      openLog: options.openLog,
+      compress: stored,
       ...(engine && {
         engine: createEngineClient(
           { url: engine.url, token: (at) => jsonWebToken(engine.secret, at), timeoutMs: 10_000 },

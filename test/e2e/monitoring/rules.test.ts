@@ -111,19 +111,17 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
 
 /** `drover_gateway_…` is at block 1000. */
 const CHAIN_STALLED = PROBLEMS.chainStalled({
-  ...{
-    who: '',
-    isOne: true,
-    head: 'block 1000',
-    ahead: '',
-    left: null,
-    failures: '',
-    rejected: '',
-    missingState: '',
-    condition: { message: '', detail: '', remedy: '' },
-    serving: '',
-    isDev: false,
-  },
+  who: '',
+  isOne: true,
+  head: 'block 1000',
+  ahead: '',
+  left: null,
+  failures: '',
+  rejected: '',
+  missingState: '',
+  condition: { message: '', detail: '', remedy: '' },
+  serving: '',
+  isDev: false,
 })
 
 function promtool(files: Readonly<Record<string, unknown>>, ...args: readonly string[]): string {
@@ -149,7 +147,8 @@ test(
       readonly panels: readonly Panel[]
     }
     const rules = expressionsOf(panels).map((expr, i) => ({
-      ...{ record: `panel:${i}`, expr: expr.replaceAll('$__rate_interval', '1m') },
+      record: `panel:${i}`,
+      expr: expr.replaceAll('$__rate_interval', '1m'),
     }))
     assert.ok(rules.length > 90)
     promtool({ 'panels.yml': { groups: [{ name: 'panels', rules }] } }, 'check', 'rules', 'panels.yml')
@@ -158,7 +157,8 @@ test(
 
 const changed = (changes: readonly Change[]): readonly object[] =>
   Object.entries(changes.reduce((all, change) => change(all), { ...HEALTHY })).map(([series, values]) => ({
-    ...{ series, values },
+    series,
+    values,
   }))
 
 /** Evaluates the rules over ten minutes of a cluster's series. */

@@ -65,11 +65,13 @@ async function replica(t: TestContext) {
       { ...options, rebaseIntervalMs: 1_000 },
       {
         store: { snapshot: () => ({ ...store.snapshot(), stateSyncMarker: copied }) },
-        ...{ repository: location.repository, base: own.repository, wanted: new Set(), clock, log: silent },
-        ...{
-          sharedStatus: { setBaseProgress() {} },
-          onStalled: (reason) => reason && world.stalls.push(reason),
-        },
+        repository: location.repository,
+        base: own.repository,
+        wanted: new Set(),
+        clock,
+        log: silent,
+        sharedStatus: { setBaseProgress() {} },
+        onStalled: (reason) => reason && world.stalls.push(reason),
       },
       t.signal,
     ).catch((error: unknown) => assert.equal(error, t.signal.reason))

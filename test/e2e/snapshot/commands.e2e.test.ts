@@ -138,12 +138,15 @@ test('a replica that cannot reach the head serves finalized blocks, but is not r
   const { header, config } = made.chain.genesis
   const chainConfig = JSON.stringify({ chainId: Number(config.chainId), homesteadBlock: 0 })
   await made.publish('m1', {
-    ...{ kind: 'generation', chainId: config.chainId, generation: 1, settings: { agree: 1 } },
-    ...{ genesisHash: header.hash, base: refOf(header), baseHeader: header.rlp },
-    ...{
-      baseStateRoot: toHex(header.stateRoot),
-      startBlock: { chainConfig, hashesBelow: new Uint8Array(0) },
-    },
+    kind: 'generation',
+    chainId: config.chainId,
+    generation: 1,
+    settings: { agree: 1 },
+    genesisHash: header.hash,
+    base: refOf(header),
+    baseHeader: header.rlp,
+    baseStateRoot: toHex(header.stateRoot),
+    startBlock: { chainConfig, hashesBelow: new Uint8Array(0) },
   })
   const none = new Uint8Array(0)
   const before = { exists: none, nonces: none, balances: none, codeHashes: none, slotValues: none }

@@ -39,7 +39,9 @@ test('a replica skips a snapshot from before a feed gap, but a master does not',
   assert.deepEqual([await restored('state'), await restored('checkpoint')], [[], [old]])
   // This one lacks a chunk, so the old one is tried first.
   const young = await repository.publish('manifests', {
-    ...{ ...old, block: refOf(header), position: old.position + 1 },
+    ...old,
+    block: refOf(header),
+    position: old.position + 1,
     checkpoint: { hash: '0'.repeat(64), bytes: 1 },
   })
   assert.deepEqual(await restored('state'), [young])

@@ -20,7 +20,11 @@ async function follow(store: Store, { log }: Feed): Promise<void> {
   const applier = new Applier(
     { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', prove: 'receipts' },
     {
-      ...{ store, compress: stored, log: silent, clock: createVirtualClock(), moved: () => {} },
+      store,
+      compress: stored,
+      log: silent,
+      clock: createVirtualClock(),
+      moved: () => {},
       sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
       metrics: createApplierMetrics(createMeterRegistry()),
     },

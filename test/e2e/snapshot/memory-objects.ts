@@ -34,7 +34,10 @@ export function memoryRepository(chunkBytesMax = 1_500, nowMs = () => 0) {
   }
   const wanted = new Set<string>()
   return {
-    ...{ all, life, objects, wanted },
+    all,
+    life,
+    objects,
+    wanted,
     repository: new Repository([objects], {
       sha256: async (bytes) => hash('sha256', bytes),
       checksum,

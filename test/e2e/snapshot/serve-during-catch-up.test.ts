@@ -64,15 +64,15 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
   const rpcHandler = createRpcHandler(
     { clientVersion: '', serve: 'eager', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
     {
-      ...{
-        store,
-        sharedStatus,
-        config,
-        clock: createVirtualClock(),
-        log: silent,
-        meter: createMeterRegistry(),
-      },
-      ...{ onceChanged: () => () => {}, isOpen: () => true, ...more },
+      store,
+      sharedStatus,
+      config,
+      clock: createVirtualClock(),
+      log: silent,
+      meter: createMeterRegistry(),
+      onceChanged: () => () => {},
+      isOpen: () => true,
+      ...more,
     },
   )
   const grow = (): Frame => {

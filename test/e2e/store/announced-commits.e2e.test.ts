@@ -59,7 +59,12 @@ test('shared snapshots never show an older commit than another thread has alread
   const applier = new Applier(
     { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', prove: 'receipts' },
     {
-      ...{ store, sharedStatus, compress: stored, clock: createVirtualClock(), log: silent, moved: () => {} },
+      store,
+      sharedStatus,
+      compress: stored,
+      clock: createVirtualClock(),
+      log: silent,
+      moved: () => {},
       metrics: createApplierMetrics(createMeterRegistry()),
     },
     startingPoint,

@@ -53,7 +53,11 @@ export async function syncToEnd(
   } as const
   const store = openStore(kv, { compress })
   const deps = {
-    ...{ store, compress, clock: createVirtualClock(), log, moved: () => {} },
+    store,
+    compress,
+    clock: createVirtualClock(),
+    log,
+    moved: () => {},
     sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
   }

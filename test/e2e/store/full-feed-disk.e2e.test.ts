@@ -19,8 +19,11 @@ test('a segmented log on a full disk can be trimmed, and then accepts appends ag
   const disk = mountSmallDisk(dir, 1)
   try {
     const deps = {
-      ...{ disk: createDisk(dir), random: createRandom(), checksum },
-      ...{ clock: createVirtualClock(), log: silent },
+      disk: createDisk(dir),
+      random: createRandom(),
+      checksum,
+      clock: createVirtualClock(),
+      log: silent,
     }
     const log = await openSegmentedLog({ segmentBytesMax: 100_000 }, deps)
     let written = 0

@@ -64,7 +64,11 @@ function branch(feed: Feed, parent: Frame | undefined, extra: string, length: nu
 async function applierOver(feed: Feed, kv: KeyValue, commitRowsMax?: number): Promise<Applier> {
   const store = openStore(kv, { compress: stored })
   const deps = {
-    ...{ store, compress: stored, clock: createVirtualClock(), log: silent, moved: () => {} },
+    store,
+    compress: stored,
+    clock: createVirtualClock(),
+    log: silent,
+    moved: () => {},
     sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
   }

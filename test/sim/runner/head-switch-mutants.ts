@@ -5,8 +5,13 @@ type Row = readonly [name: string, find: string, replace: string]
 
 function mutantsOf(scenario: string, file: string, rows: readonly Row[]): Mutant[] {
   return rows.map(([name, find, replace]) => ({
-    ...{ name: `head-switch: ${name}`, file: `src/${file}.ts`, find, replace },
-    ...{ caughtBy: ['P3'], scenario, seedsMin: scenario === 'head-switch-machines' ? 5_000 : 600 },
+    name: `head-switch: ${name}`,
+    file: `src/${file}.ts`,
+    find,
+    replace,
+    caughtBy: ['P3'],
+    scenario,
+    seedsMin: scenario === 'head-switch-machines' ? 5_000 : 600,
   }))
 }
 

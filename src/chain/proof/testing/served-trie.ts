@@ -22,7 +22,9 @@ export function serveTrie(entries: readonly TrieEntry[]): ServedTrie {
       .filter(({ path }) => keys.some((key) => path.every((nibble, i) => nibbleAt(key, i) === nibble)))
       .map(({ rlp }) => rlp)
   return {
-    ...{ proof, leaves: all, root: trieRoot(all) },
+    proof,
+    leaves: all,
+    root: trieRoot(all),
     range(origin, count) {
       const leaves = all.filter(({ key }) => compareBytes(key, origin) >= 0).slice(0, count)
       return { origin, leaves, proof: proof(origin, leaves.at(-1)?.key ?? origin) }

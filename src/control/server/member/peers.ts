@@ -43,7 +43,9 @@ export class Peers {
     this.pool = new ConnectionPool(
       () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
       {
-        ...{ transport, clock, random },
+        transport,
+        clock,
+        random,
         onHandshake: (address, host) => {
           this.#hosts.set(address, host)
           this.#recordJournal(Number(/^control (\d+)$/.exec(host.name)?.[1]))

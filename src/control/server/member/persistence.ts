@@ -26,8 +26,15 @@ const CHUNK_ELECTIONS_MAX = 10
 const QUIET_ELECTIONS = 0.5
 
 const HARD_STATE_ONLY: Effects = {
-  ...{ send: [], entries: [], afterSync: [], apply: [], reads: [] },
-  ...{ install: undefined, hardState: undefined, receipt: undefined, mustSync: true },
+  send: [],
+  entries: [],
+  afterSync: [],
+  apply: [],
+  reads: [],
+  install: undefined,
+  hardState: undefined,
+  receipt: undefined,
+  mustSync: true,
 }
 
 export class Persistence {

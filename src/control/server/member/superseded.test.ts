@@ -5,7 +5,9 @@ import { withoutSuperseded } from './superseded.ts'
 
 const message = (to: number, body: Body, term = 1): Message => ({ from: 1, to, term, body })
 const append = (count: number): Body => ({
-  ...{ kind: 'append', previous: { index: 4, term: 1 }, commit: 4 },
+  kind: 'append',
+  previous: { index: 4, term: 1 },
+  commit: 4,
   entries: Array.from({ length: count }, (_, i) => ({ index: 5 + i, term: 1, data: '' })),
 })
 const appended = (index: number): Body => ({ kind: 'appended', index })

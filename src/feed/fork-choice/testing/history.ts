@@ -88,7 +88,10 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
   rebase(args) {
     const [after = '', base = ''] = ['after', 'base'].map((name) => option(args, name))
     return {
-      ...{ kind: 'rebase', after: refNamed(after), base: refNamed(base), baseHeader: new Uint8Array() },
+      kind: 'rebase',
+      after: refNamed(after),
+      base: refNamed(base),
+      baseHeader: new Uint8Array(),
       ...clientIn(args),
       startBlock: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...finalityIn(args) },
     }
@@ -111,8 +114,13 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
   heartbeat: heartbeatOf,
   fence: ([master = '', from]) => ({ kind: 'fence', master, from: Number(from) }),
   lease: ([id = '', ...args]) => ({
-    ...{ kind: 'maintenanceLease', lease: BigInt(id), client: option(args, 'client') ?? 'c' },
-    ...{ reason: 'compaction', others: 1, alarmAfterMs: 60_000, override: false },
+    kind: 'maintenanceLease',
+    lease: BigInt(id),
+    client: option(args, 'client') ?? 'c',
+    reason: 'compaction',
+    others: 1,
+    alarmAfterMs: 60_000,
+    override: false,
   }),
   release: ([id = '']) => ({ kind: 'maintenanceRelease', lease: BigInt(id) }),
 }

@@ -103,7 +103,9 @@ export class PublishingScenario {
     for (let steps = 0; !this.#isLost; steps++) {
       assert(steps < STEPS_MAX, 'the master must finish in a bounded number of steps')
       const context: PublishContext = {
-        ...{ nowMs: this.#nowMs, graceMs: this.#graceMs, openSinceMs: this.#openSinceMs },
+        nowMs: this.#nowMs,
+        graceMs: this.#graceMs,
+        openSinceMs: this.#openSinceMs,
         rank: this.#machine.rank(this.#self),
         needs: (block, delta) => this.#completeFrames.needs(block, delta),
       }

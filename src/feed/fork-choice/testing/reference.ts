@@ -47,7 +47,11 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
     leader: undefined,
     top: base.number,
     allowRewind: settings.allowRewind === true,
-    ...{ agree: settings.agree, chain: [base], kept: [], isVoid: false, dispute: undefined },
+    agree: settings.agree,
+    chain: [base],
+    kept: [],
+    isVoid: false,
+    dispute: undefined,
   }
   const proposed = new Map<string, Rebase>()
   const fences: Fence[] = []

@@ -56,7 +56,9 @@ test('a large response is compressed with an accepted coding and has a Content-L
   responses = {
     text: () => ({ status: 200, headers: JSON_TYPE, body: LONG }),
     parts: () => ({
-      ...{ status: 200, headers: JSON_TYPE, taken: () => taken++ },
+      status: 200,
+      headers: JSON_TYPE,
+      taken: () => taken++,
       body: [LONG.slice(0, 5), Buffer.from(LONG.slice(5))],
     }),
   }
@@ -107,7 +109,8 @@ test('short bodies, images, event streams and HEAD responses are not compressed'
     short: () => ({ status: 503, headers: JSON_TYPE, body: 'x'.repeat(BYTES_MIN - 1) }),
     image: () => ({ status: 200, headers: { 'content-type': 'image/png' }, body: 'x'.repeat(5_000) }),
     events: () => ({
-      ...{ status: 200, headers: { 'content-type': 'text/event-stream' } },
+      status: 200,
+      headers: { 'content-type': 'text/event-stream' },
       body: streamOf([['data: x\n\n']]),
     }),
     long: () => ({ status: 200, headers: JSON_TYPE, body: LONG }),
@@ -123,7 +126,8 @@ test('a compressed stream is flushed when its source pauses', async () => {
   let asked = 0
   responses = {
     stream: () => ({
-      ...{ status: 200, headers: JSON_TYPE },
+      status: 200,
+      headers: JSON_TYPE,
       body: streamOf([], {
         next: async () => [['first'], paused.promise, ['third'], undefined][asked++],
       }),
@@ -160,7 +164,8 @@ test('a compressed stream applies backpressure and is cancelled on disconnect', 
   const piece = new Uint8Array(256 * 1024)
   responses = {
     endless: () => ({
-      ...{ status: 200, headers: JSON_TYPE },
+      status: 200,
+      headers: JSON_TYPE,
       body: {
         next() {
           made++

@@ -91,7 +91,9 @@ export function lockFile(path: string): () => void {
   const socket = `${basename(own)}.socket`
   const closeSocket = ownPidNamespace === undefined ? undefined : openLivenessSocket(folder, socket)
   const holder: Holder = {
-    ...{ pid: process.pid, started: startTimeOf('self') ?? '', pids: ownPidNamespace },
+    pid: process.pid,
+    started: startTimeOf('self') ?? '',
+    pids: ownPidNamespace,
     socket: closeSocket && socket,
   }
   try {

@@ -336,7 +336,9 @@ test('the idle timeout does not apply to a slow stream or the owner of an upgrad
     target === '/stream'
       ? { status: 200, headers: {}, body: { next, cancel() {} } }
       : {
-          ...{ status: 101, headers: {}, protocol: 'late' },
+          status: 101,
+          headers: {},
+          protocol: 'late',
           upgrade(socket) {
             void sweep()
               .then(sweep)
@@ -361,7 +363,9 @@ test('an upgraded connection receives early bytes, counts for its client, and ha
   const gate: HttpGate = { enter: () => undefined, left: () => left.resolve() }
   const closed = Promise.withResolvers<void>()
   const handler: HttpHandler<HttpUpgrade> = () => ({
-    ...{ status: 101, headers: {}, protocol: 'echo' },
+    status: 101,
+    headers: {},
+    protocol: 'echo',
     upgrade: (socket) => ({
       onBytes(bytes) {
         received.push(fromUtf8(bytes))

@@ -63,7 +63,8 @@ test('the IPC client reassembles fragmented messages in order', async () => {
 test('the IPC client fails only the call whose response is oversized', async () => {
   const { texts } = await talk('large', 2)
   assert.deepEqual(JSON.parse(texts[1] ?? ''), {
-    ...{ jsonrpc: '2.0', id: 7 },
+    jsonrpc: '2.0',
+    id: 7,
     error: { code: -32003, message: 'response too large' },
   })
   assert.equal(texts[2], 'next')

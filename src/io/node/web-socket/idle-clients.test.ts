@@ -10,7 +10,9 @@ function eventsOf(unreadAt: (second: number) => number): string[] {
     ping: () => void events.push(`ping after ${second} s`),
     cut: () => void events.push(`cut after ${second} s`),
     unreadBytes: () => unreadAt(second),
-    ...{ lastActiveMs: 0, isPinged: false, unreadBefore: 0 },
+    lastActiveMs: 0,
+    isPinged: false,
+    unreadBefore: 0,
   }
   for (; second <= 100 && !events.at(-1)?.startsWith('cut'); second++) checkIdle(client, second * 1_000)
   return events

@@ -11,8 +11,10 @@ import { webSocketLimits } from './limits.ts'
 import { createWebSocketServer } from './server.ts'
 
 const UPGRADE = {
-  ...{ connection: 'upgrade', upgrade: 'websocket' },
-  ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
+  connection: 'upgrade',
+  upgrade: 'websocket',
+  'sec-websocket-version': '13',
+  'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==',
 }
 const limits = { timeoutMs: 60_000, messageBytesMax: 1_000_000 }
 const server = createWebSocketServer({ messageBytesMax: 200_000 })
@@ -127,8 +129,11 @@ test('pings between the fragments of a message do not reduce its charge', async 
 
 test('accept selects WebSocket among several offered protocols', async () => {
   const headers = {
-    ...{ connection: 'keep-alive, Upgrade', upgrade: 'h2c, WebSocket', 'sec-websocket-protocol': 'a, b' },
-    ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
+    connection: 'keep-alive, Upgrade',
+    upgrade: 'h2c, WebSocket',
+    'sec-websocket-protocol': 'a, b',
+    'sec-websocket-version': '13',
+    'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==',
   }
   const exchange = await openExchange(listener.port, { headers })
   assert.equal(exchange.headers['sec-websocket-accept'], 's3pPLMBiTxaQ9kYGzzhZRbK+xOo=') // RFC 6455 §1.3
@@ -200,7 +205,11 @@ test('clients that go idle together are pinged one at a time, and disconnected i
     return true
   }
   const socket: UpgradedSocket = {
-    ...{ remote: '192.0.2.1', unreadBytes: () => 0, pause() {}, resume() {}, end() {} },
+    remote: '192.0.2.1',
+    unreadBytes: () => 0,
+    pause() {},
+    resume() {},
+    end() {},
     write: ([head]) => see(head?.[0] === 0x89 ? 'ping' : 'another frame'),
     cut: () => see('cut'),
   }

@@ -141,7 +141,10 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
       ping: () => made.readyState === WebSocket.OPEN && made.ping(),
       cut: () => made.terminate(),
       unreadBytes: socket.unreadBytes,
-      ...{ lastActiveMs: performance.now(), isPinged: false, unreadBefore: 0, unfinishedBytes: 0 },
+      lastActiveMs: performance.now(),
+      isPinged: false,
+      unreadBefore: 0,
+      unfinishedBytes: 0,
     }
     watched = one
     open.add(one)

@@ -51,7 +51,9 @@ export function accessListCalls({ header, transactions, senders }: Block): (read
     const call = {
       from: toHex(senders[i] as Uint8Array),
       ...(to && { to: toHex(to) }),
-      ...{ data: toHex(data), value: `0x${value.toString(16)}`, gas: `0x${gasLimit.toString(16)}` },
+      data: toHex(data),
+      value: `0x${value.toString(16)}`,
+      gas: `0x${gasLimit.toString(16)}`,
     }
     return [[call, { blockHash: header.parentHash }]]
   })

@@ -30,8 +30,11 @@ function replica({ isFurther = false, first = FIRST } = {}) {
     accounts: [{ address: PAID, after: { nonce: 0n, balance: 5n, codeHash: fromHex(EMPTY_CODE_HASH) } }],
   })
   const before = {
-    ...{ exists: new Uint8Array(1), nonces: new Uint8Array(8), balances: bigintTo(0n, 32) },
-    ...{ codeHashes: new Uint8Array(32), slotValues: new Uint8Array(0) },
+    exists: new Uint8Array(1),
+    nonces: new Uint8Array(8),
+    balances: bigintTo(0n, 32),
+    codeHashes: new Uint8Array(32),
+    slotValues: new Uint8Array(0),
   }
   store.commit((writer) => writer.apply({ ...frame, before }))
   const further = chain.next({ parent: frame })
@@ -52,8 +55,13 @@ function replica({ isFurther = false, first = FIRST } = {}) {
       cacheBytes: 0,
     },
     {
-      ...{ store, sharedStatus, config: chain.genesis.config, clock: createVirtualClock() },
-      ...{ log: silent, meter: createMeterRegistry(), onceChanged: () => () => {} },
+      store,
+      sharedStatus,
+      config: chain.genesis.config,
+      clock: createVirtualClock(),
+      log: silent,
+      meter: createMeterRegistry(),
+      onceChanged: () => () => {},
       missed: (cold) => missed.push(cold),
     },
   )

@@ -685,7 +685,8 @@ test('drover_getBlockDelta serves blocks within the state history, including reo
   const [side, empty, first, none] = await items(calls)
   const zero = `0x${'00'.repeat(32)}`
   assert.deepEqual(result(side), {
-    ...{ number: `0x${number}`, hash },
+    number: `0x${number}`,
+    hash,
     accounts: { [alice]: { nonce: '0x0', balance: '0x2', codeHash: EMPTY_CODE_HASH } },
     storage: { [alice]: { [zero]: `0x${'07'.repeat(32)}` } },
   })

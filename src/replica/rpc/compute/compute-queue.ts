@@ -110,14 +110,12 @@ class Scheduler implements ComputeQueue {
       }
       this.#lastJob = (this.#lastJob + 1) % JOBS
       this.#enqueue({
-        ...{
-          number: this.#lastJob,
-          call: request.call,
-          head: request.head,
-          settle,
-          runs: 0,
-          timer: undefined,
-        },
+        number: this.#lastJob,
+        call: request.call,
+        head: request.head,
+        settle,
+        runs: 0,
+        timer: undefined,
         client: request.client,
         isOf: (thread, which = id) => thread === rpcThread && which === id,
       })

@@ -87,9 +87,18 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const view = openRenewingSnapshot(store, head.head, clock)
     try {
       const context: RpcContext = {
-        ...{ snapshot: view.snapshot, head, announcedNumber: sharedStatus.announcedNumber(), config },
-        ...{ cache: cacheAt(view.snapshot), gasMax, timeMaxMs, supplied, missed: deps.missed },
-        ...{ paging: call.notification ? undefined : call.paging, spools: deps.spools, client },
+        snapshot: view.snapshot,
+        head,
+        announcedNumber: sharedStatus.announcedNumber(),
+        config,
+        cache: cacheAt(view.snapshot),
+        gasMax,
+        timeMaxMs,
+        supplied,
+        missed: deps.missed,
+        paging: call.notification ? undefined : call.paging,
+        spools: deps.spools,
+        client,
         nowMs: clock.nowMs,
         pace() {
           const nowMs = clock.nowMs()

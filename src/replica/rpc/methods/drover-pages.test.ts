@@ -46,8 +46,15 @@ function replica(base?: Frame) {
     const snapshot = store.snapshot()
     try {
       return read({
-        ...{ snapshot, head: { ...snapshot.heads, position }, announcedNumber: 0, cache },
-        ...{ config: builder.genesis.config, gasMax: 0n, timeMaxMs: 0, nowMs: () => 0, pace: unpaced },
+        snapshot,
+        head: { ...snapshot.heads, position },
+        announcedNumber: 0,
+        cache,
+        config: builder.genesis.config,
+        gasMax: 0n,
+        timeMaxMs: 0,
+        nowMs: () => 0,
+        pace: unpaced,
       })
     } catch (error) {
       if (error instanceof NonCanonicalBlock) return read(error.context)
@@ -57,7 +64,9 @@ function replica(base?: Frame) {
     }
   }
   return {
-    ...{ chain, store, within },
+    chain,
+    store,
+    within,
     add(block: NextBlock) {
       const frame = builder.next({
         ...block,

@@ -22,9 +22,14 @@ export const droverMethods = {
     const forks = forksAfter(config.json, headerAt({ snapshot }, head.head.number))
     const verified = snapshot.heads.verified.number < head.head.number ? snapshot.heads.verified : head.head
     return {
-      ...{ cluster, generation, position: head.position },
-      ...{ head: refJson(head.head), safe: refJson(head.safe), finalized: refJson(head.finalized) },
-      ...{ verified: refJson(verified), stateFrom: quantityText(snapshot.historyFrom) },
+      cluster,
+      generation,
+      position: head.position,
+      head: refJson(head.head),
+      safe: refJson(head.safe),
+      finalized: refJson(head.finalized),
+      verified: refJson(verified),
+      stateFrom: quantityText(snapshot.historyFrom),
       ...(forks.length > 0 && { nextForks: forks.map(({ key, at }) => ({ key, at })) }),
     }
   },

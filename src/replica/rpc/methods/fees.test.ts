@@ -102,8 +102,14 @@ function feeHistory(params: readonly unknown[], context: RpcContext): History {
 function contextOf(snapshot: Snapshot, config: ChainConfig): RpcContext {
   const { head, safe, finalized } = snapshot.heads
   return {
-    ...{ snapshot, head: { position: 0, head, safe, finalized }, announcedNumber: head.number },
-    ...{ config, gasMax: 0n, timeMaxMs: 0, nowMs: () => 0, pace: unpaced },
+    snapshot,
+    head: { position: 0, head, safe, finalized },
+    announcedNumber: head.number,
+    config,
+    gasMax: 0n,
+    timeMaxMs: 0,
+    nowMs: () => 0,
+    pace: unpaced,
     cache: createResultCache(1e6, createMeterRegistry()),
   }
 }

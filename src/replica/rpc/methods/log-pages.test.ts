@@ -25,7 +25,8 @@ function chainOfLargeLogs() {
   let parent: Parameters<typeof chain.next>[0] = {}
   for (let i = 0; i < BLOCKS; i++) {
     const logs = Array.from({ length: LOGS_EACH }, (_, n) => ({
-      ...{ address: makeAddress(1 + (n % 2)), topics: [] },
+      address: makeAddress(1 + (n % 2)),
+      topics: [],
       data: new Uint8Array(DATA_BYTES).fill(16 * i + n),
     }))
     const frame = chain.next({ ...parent, logs: [logs] })
@@ -42,8 +43,15 @@ function createGetLogs(store: Store, chain: ChainBuilder) {
   const { head, safe, finalized } = snapshot.heads
   return (filter: object, paging?: Paging) =>
     logMethods.eth_getLogs([filter], {
-      ...{ snapshot, head: { position: 0, head, safe, finalized }, announcedNumber: head.number },
-      ...{ config: chain.genesis.config, gasMax: 0n, timeMaxMs: 0, nowMs: () => 0, pace: unpaced, paging },
+      snapshot,
+      head: { position: 0, head, safe, finalized },
+      announcedNumber: head.number,
+      config: chain.genesis.config,
+      gasMax: 0n,
+      timeMaxMs: 0,
+      nowMs: () => 0,
+      pace: unpaced,
+      paging,
       cache: createResultCache(0, createMeterRegistry()),
     })
 }

@@ -156,7 +156,12 @@ async function heldMsOf(
   const handler = createRpcHandler(
     { clientVersion: '', serve: 'eager', callGasMax: 50_000_000, callTimeMaxMs: 5_000, cacheBytes: 1e6 },
     {
-      ...{ store: from, sharedStatus, config, clock, log: silent, meter: createMeterRegistry() },
+      store: from,
+      sharedStatus,
+      config,
+      clock,
+      log: silent,
+      meter: createMeterRegistry(),
       onceChanged: () => () => {},
       offload: async () => {
         heldMs = clock.nowMs() - startMs

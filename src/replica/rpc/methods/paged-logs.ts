@@ -221,6 +221,8 @@ function cursorOfLog(
   return {
     from: { position, head: removal?.left ?? { number: number - 1, hash: header.parentHash } },
     to: { position, head: removal?.join ?? block },
-    ...{ block, isRemoved: removal !== undefined, logIndex },
+    block,
+    isRemoved: removal !== undefined,
+    logIndex,
   }
 }

@@ -194,8 +194,14 @@ function rewardTraces({ snapshot, config }: RpcContext, number: number): FlatTra
   if (isActive(rules, 'merge')) return []
   return rewardsOf(block, rules).map(({ address, wei }, i) => ({
     action: { author: toHex(address), rewardType: i === 0 ? 'block' : 'uncle', value: quantityText(wei) },
-    ...{ blockHash: header.hash, blockNumber: number, result: null, subtraces: 0, traceAddress: [] },
-    ...{ transactionHash: null, transactionPosition: null, type: 'reward' },
+    blockHash: header.hash,
+    blockNumber: number,
+    result: null,
+    subtraces: 0,
+    traceAddress: [],
+    transactionHash: null,
+    transactionPosition: null,
+    type: 'reward',
   }))
 }
 

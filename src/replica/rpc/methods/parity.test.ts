@@ -12,11 +12,18 @@ import { createReplayTracer } from './parity-tracer.ts'
 import { stateDiff } from './parity-tracer.ts'
 
 const values = (balance: bigint, nonce = 0n) => ({
-  ...{ balance, nonce, codeHash: fromHex(EMPTY_CODE_HASH), code: new Uint8Array(0) },
+  balance,
+  nonce,
+  codeHash: fromHex(EMPTY_CODE_HASH),
+  code: new Uint8Array(0),
 })
 const touched = (n: bigint, more: Pick<TouchedAccount, 'before' | 'after'>): TouchedAccount => ({
   address: bigintTo(n, 20),
-  ...{ isNamed: false, isReached: true, isCreated: false, isDestructed: false, slots: [] },
+  isNamed: false,
+  isReached: true,
+  isCreated: false,
+  isDestructed: false,
+  slots: [],
   ...more,
 })
 const nameOf = (n: number): string => `0x${String(n).padStart(40, '0')}`

@@ -59,7 +59,9 @@ export function storageRange(params: unknown, context: RpcContext): Json {
     key = at === LAST_KEY ? undefined : snapshot.nextSlot(account, bigintTo(at + 1n, 32), header.number)
   }
   return {
-    ...{ number: quantityText(header.number), hash: header.hash },
-    ...{ storage: Object.fromEntries(storage), next: key === undefined ? null : toHex(key) },
+    number: quantityText(header.number),
+    hash: header.hash,
+    storage: Object.fromEntries(storage),
+    next: key === undefined ? null : toHex(key),
   }
 }

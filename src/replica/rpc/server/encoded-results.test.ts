@@ -51,14 +51,12 @@ function replica(cacheBytes: number) {
   const handler = createRpcHandler(
     { clientVersion: '', serve: 'eager', callGasMax: 1, callTimeMaxMs: 5_000, cacheBytes },
     {
-      ...{
-        store,
-        sharedStatus,
-        meter,
-        config: chain.genesis.config,
-        clock: createVirtualClock(),
-        log: silent,
-      },
+      store,
+      sharedStatus,
+      meter,
+      config: chain.genesis.config,
+      clock: createVirtualClock(),
+      log: silent,
       onceChanged: () => () => {},
     },
   )
@@ -81,12 +79,10 @@ function replica(cacheBytes: number) {
   })
   const post = async (method: string, ...params: unknown[]): Promise<HttpResponse> =>
     handle({
-      ...{
-        method: 'POST',
-        target: '/',
-        headers: { 'content-type': 'application/json' },
-        remote: '192.0.2.1',
-      },
+      method: 'POST',
+      target: '/',
+      headers: { 'content-type': 'application/json' },
+      remote: '192.0.2.1',
       body: utf8(JSON.stringify({ jsonrpc: '2.0', id: 9_007_199_254_740_000, method, params })),
       signal: new AbortController().signal,
     })
@@ -116,7 +112,10 @@ for (const cacheBytes of [0, 10_000_000]) {
     assert.ok(block !== undefined && receipts !== undefined)
     const receiptJsons = transactions.map((transaction, index) =>
       receiptJson({
-        ...{ header, transaction, index, blobGasPrice: undefined },
+        header,
+        transaction,
+        index,
+        blobGasPrice: undefined,
         sender: senders[index] as Uint8Array,
         receipt: receipts[index] as NonNullable<(typeof receipts)[number]>,
       }),

@@ -229,9 +229,16 @@ async function openLink(
   if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
   const { cluster, chainId, genesisHash, generation } = identity
   const member: LinkServerOptions['member'] = {
-    ...{ cluster, chainId: Number(chainId), genesisHash, generation },
-    ...{ role: 'replica', name: options.id, streams: options.streams ?? 1 },
-    ...{ headOptions: headOptions(options), holds: identity.holds, keepsTrie: store.keepsTrie() },
+    cluster,
+    chainId: Number(chainId),
+    genesisHash,
+    generation,
+    role: 'replica',
+    name: options.id,
+    streams: options.streams ?? 1,
+    headOptions: headOptions(options),
+    holds: identity.holds,
+    keepsTrie: store.keepsTrie(),
   }
   const { served } = rpcHandler
   const isShort = (): boolean => memory?.isShort() === true

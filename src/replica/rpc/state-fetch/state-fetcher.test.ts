@@ -74,8 +74,12 @@ const busy = Array.from(
 test('StateFetcher stores missing keys with their code, and records absent accounts as absent', async () => {
   const keys: MissingKey[] = [ACCOUNT, CONTRACT_SLOT, { kind: 'account', address: toHex(NOBODY) }]
   assert.deepEqual(await kept(honest, keys), {
-    ...{ contract: Lookup.found, balance: 5, slot: Lookup.found, value: 9 },
-    ...{ nobody: Lookup.absent, code: CODE },
+    contract: Lookup.found,
+    balance: 5,
+    slot: Lookup.found,
+    value: 9,
+    nobody: Lookup.absent,
+    code: CODE,
   })
 })
 

@@ -43,20 +43,16 @@ function replica() {
     const snapshot = store.snapshot()
     try {
       run({
-        ...{
-          snapshot,
-          supplied,
-          head: { ...snapshot.heads, position: 0 },
-          announcedNumber: 0,
-          config: world.config,
-        },
-        ...{
-          cache: createResultCache(0, createMeterRegistry()),
-          gasMax: 0n,
-          timeMaxMs: 0,
-          nowMs: () => 0,
-          pace: unpaced,
-        },
+        snapshot,
+        supplied,
+        head: { ...snapshot.heads, position: 0 },
+        announcedNumber: 0,
+        config: world.config,
+        cache: createResultCache(0, createMeterRegistry()),
+        gasMax: 0n,
+        timeMaxMs: 0,
+        nowMs: () => 0,
+        pace: unpaced,
       })
       return undefined
     } catch (error) {

@@ -234,21 +234,21 @@ function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
   const { paging, spools, client, offloadNow } = context
   return {
-    ...{ snapshot, head: { ...context.head, head }, announcedNumber },
-    ...{
-      config,
-      cache,
-      gasMax,
-      timeMaxMs,
-      nowMs,
-      pace,
-      missed,
-      supplied,
-      paging,
-      spools,
-      client,
-      offloadNow,
-    },
+    snapshot,
+    head: { ...context.head, head },
+    announcedNumber,
+    config,
+    cache,
+    gasMax,
+    timeMaxMs,
+    nowMs,
+    pace,
+    missed,
+    supplied,
+    paging,
+    spools,
+    client,
+    offloadNow,
   }
 }
 

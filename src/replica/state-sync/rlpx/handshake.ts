@@ -75,7 +75,8 @@ export async function initiateHandshake(
   const aes = hash(agreed, hash(agreed, hash(remote.nonce, nonce)))
   const mac = hash(agreed, aes)
   return {
-    ...{ aes, mac },
+    aes,
+    mac,
     egress: keccak().update(xor(mac, remote.nonce)).update(auth),
     ingress: keccak().update(xor(mac, nonce)).update(size).update(ack),
   }

@@ -67,7 +67,9 @@ export function createChangingChain(prng: Prng) {
       const state = withTries(parent.accounts.map((account) => changed(account, 0.02)))
       const frame = builder.next({
         ...changesOf(parent.accounts, state.accounts),
-        ...{ parent, stateRoot: state.served.accounts.root, extra: toHex(prng.bytes(4)) },
+        parent,
+        stateRoot: state.served.accounts.root,
+        extra: toHex(prng.bytes(4)),
       })
       const before = valuesBefore(frame.delta, viewOf(parent))
       return { ...state, header: frame.block.header, frame: { ...frame, before } }

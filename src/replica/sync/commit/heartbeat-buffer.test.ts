@@ -58,7 +58,10 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
   await followFeed(
     { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', prove: 'receipts', staleAfterMs: 600_000 },
     {
-      ...{ sharedStatus, compress: stored, clock: createVirtualClock(), log: silent },
+      sharedStatus,
+      compress: stored,
+      clock: createVirtualClock(),
+      log: silent,
       store: { ...announcedStore(store, sharedStatus), commit: store.commit },
       genesis: { ...genesis, config: { ...config, chainId: genesis.config.chainId } },
       metrics: createApplierMetrics(createMeterRegistry()),

@@ -37,7 +37,10 @@ async function runReplica(feed: Feed, kv: KeyValue, limits = NEVER): Promise<rea
   const store = openStore(kv, { compress: stored })
   const moves: HeadMove[] = []
   const deps = {
-    ...{ compress: stored, log: silent, clock: createVirtualClock(), sharedStatus },
+    compress: stored,
+    log: silent,
+    clock: createVirtualClock(),
+    sharedStatus,
     store: announcedStore(store, sharedStatus),
     metrics: createApplierMetrics(createMeterRegistry()),
     moved: (_: unknown, made: readonly HeadMove[]) => void moves.push(...made),
@@ -118,7 +121,11 @@ test('catch-up can be retried after the disk fills up at a gap', async () => {
     }
     const store = openStore({ ...kv, write }, { compress: stored })
     const deps = {
-      ...{ compress: stored, log: silent, clock: createVirtualClock(), store, feed: feed.log },
+      compress: stored,
+      log: silent,
+      clock: createVirtualClock(),
+      store,
+      feed: feed.log,
       sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
       metrics: createApplierMetrics(createMeterRegistry()),
     }

@@ -45,7 +45,9 @@ export function resetStore(
 ): void {
   const { after, base, baseHeader, startBlock } = rebase
   log.warn('feed skips to a newer block after a gap: resetting the store to that block', {
-    ...{ feedEnd: describeBlock(after), resumesAt: describeBlock(base), position },
+    feedEnd: describeBlock(after),
+    resumesAt: describeBlock(base),
+    position,
   })
   const snapshot = store.snapshot()
   const { sequence } = snapshot

@@ -68,7 +68,14 @@ async function replica(feed: Feed, kv = memoryKeyValue(), more: Partial<ApplierO
   const metrics = createApplierMetrics(meter)
   const applier = new Applier({ ...options, ...more }, { ...collaborators, metrics }, startingPoint)
   return {
-    ...{ kv, store, applier, sharedStatus, clock, meter, notified, moves },
+    kv,
+    store,
+    applier,
+    sharedStatus,
+    clock,
+    meter,
+    notified,
+    moves,
     /** Applies up to `count` records as one batch. */
     async take(count = Number.POSITIVE_INFINITY): Promise<void> {
       const batch = await feed.log.read(applier.position(), { maxBytes: 1e9 })

@@ -61,8 +61,12 @@ async function runReplica(
 ): Promise<Applier> {
   const store = openStore(kv, { compress: stored, trie, holds })
   const deps = {
-    ...{ compress: stored, log: logger, clock: createVirtualClock(), moved: () => {} },
-    ...{ store: announcedStore(store, sharedStatus), sharedStatus },
+    compress: stored,
+    log: logger,
+    clock: createVirtualClock(),
+    moved: () => {},
+    store: announcedStore(store, sharedStatus),
+    sharedStatus,
     metrics: createApplierMetrics(createMeterRegistry()),
   }
   const next = until ?? (await feed.log.bounds()).next

@@ -36,7 +36,10 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
   const health = createFeedHealth(
     { staleAfterMs },
     {
-      ...{ sharedStatus, clock, metrics, conditions },
+      sharedStatus,
+      clock,
+      metrics,
+      conditions,
       head: () => head,
       headerBlockTimeMs: () => stampedBlockMs,
       position: () => feed.read,

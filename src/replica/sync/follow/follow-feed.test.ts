@@ -105,7 +105,15 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
   )
   running.catch(() => {}) // handled where it is awaited
   return {
-    ...{ line, store, sharedStatus, clock, notifications, statuses, running, look, lines },
+    line,
+    store,
+    sharedStatus,
+    clock,
+    notifications,
+    statuses,
+    running,
+    look,
+    lines,
     /** Reads a metric by its name without the role's prefix. */
     value: (metric: string): number =>
       Number(

@@ -144,7 +144,10 @@ function initialise(
   const { chainId, base, startBlock, networkId } = generation
   const header = headerFromRlp(generation.baseHeader)
   const identity = {
-    ...{ cluster, chainId, generation: generation.generation, feed },
+    cluster,
+    chainId,
+    generation: generation.generation,
+    feed,
     ...(networkId !== undefined && { networkId: String(networkId) }),
   }
   if (startBlock !== undefined) {

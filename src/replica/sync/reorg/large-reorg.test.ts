@@ -63,12 +63,10 @@ async function runReplica(feed: Feed, kv: KeyValue, runOptions: RunOptions = {})
   }
   const clock = createVirtualClock()
   const deps = {
-    ...{
-      store: openStore(watched, { compress: stored, trie: runOptions.trie === true }),
-      compress: stored,
-      log: silent,
-      moved: () => {},
-    },
+    store: openStore(watched, { compress: stored, trie: runOptions.trie === true }),
+    compress: stored,
+    log: silent,
+    moved: () => {},
     // Each clock read advances by two block times, so the reorg hold never delays a head.
     clock: { ...clock, nowMs: () => (nowMs += 100_000) },
     sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
@@ -224,7 +222,8 @@ test('with a trie, a reorg from two mainnet-sized blocks to three fits in one tr
   }
   const seen = new Set<number | string>()
   await runReplica(feed, memoryKeyValue(), {
-    ...{ trie: true, rowsMax: 6 * 50 },
+    trie: true,
+    rowsMax: 6 * 50,
     inspect: ({ catchingUpTo, heads }) => seen.add(catchingUpTo === undefined ? heads.head.number : 'a plan'),
   })
   assert.deepEqual([...seen], [FIRST, FIRST + 2, FIRST + 3])

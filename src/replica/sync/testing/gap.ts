@@ -15,8 +15,11 @@ function baseOf({ genesis: { header } }: ChainBuilder) {
 /** Builds blocks that each change one slot and carry its previous value. */
 function blocks(chain: ChainBuilder, count: number): Frame[] {
   const before: ValuesBefore = {
-    ...{ exists: new Uint8Array(), nonces: new Uint8Array(), balances: new Uint8Array() },
-    ...{ codeHashes: new Uint8Array(), slotValues: word(0) },
+    exists: new Uint8Array(),
+    nonces: new Uint8Array(),
+    balances: new Uint8Array(),
+    codeHashes: new Uint8Array(),
+    slotValues: word(0),
   }
   return Array.from({ length: count }, (_, i) => ({
     ...chain.next({ slots: [{ address: address(i), key: word(1), value: word(1) }] }),
@@ -35,8 +38,13 @@ export async function feedWithGap(
   const feed = new Feed(old)
   const { header, config } = old.genesis
   await feed.publish('m1', {
-    ...{ kind: 'generation', chainId: config.chainId, generation: 1, settings: { agree: 1 } },
-    ...{ genesisHash: header.hash, baseStateRoot: toHex(header.stateRoot), ...baseOf(old) },
+    kind: 'generation',
+    chainId: config.chainId,
+    generation: 1,
+    settings: { agree: 1 },
+    genesisHash: header.hash,
+    baseStateRoot: toHex(header.stateRoot),
+    ...baseOf(old),
   })
   const before = blocks(old, 6)
   for (const frame of before.slice(0, 4))

@@ -88,7 +88,8 @@ export function createLogMatcher(): Matcher<LogCriteria> {
         const ids = lists.get(key) ?? matching.flatMap((group) => [...group.ids].filter(isDue))
         lists.set(key, ids)
         deliveries.push({
-          ...{ ids, result: JSON.stringify({ ...log, removed: isRemoved }) },
+          ids,
+          result: JSON.stringify({ ...log, removed: isRemoved }),
           logIndex: Number(log.logIndex),
         })
       }

@@ -41,13 +41,11 @@ function moveOf(from: Chain, to: Chain): ServedMove {
 function partOf(part: BlockPart, name: string): string {
   if (part === 'header') return JSON.stringify(`header ${name}`)
   const log = (index: number) => ({
-    ...{
-      address: `0x0${index}`,
-      topics: [`0xa${index}`, '0xbb'],
-      blockHash: name,
-      logIndex: index,
-      removed: false,
-    },
+    address: `0x0${index}`,
+    topics: [`0xa${index}`, '0xbb'],
+    blockHash: name,
+    logIndex: index,
+    removed: false,
   })
   if (name.endsWith('-')) return '[]'
   return JSON.stringify([
@@ -115,26 +113,45 @@ const EVERY_KIND = {
 
 const changes = {
   'the next block': {
-    ...{ from: '0 1', to: '0 1 2', heads: ['header 2'], receipts: ['first of 2, second of 2'] },
+    from: '0 1',
+    to: '0 1 2',
+    heads: ['header 2'],
+    receipts: ['first of 2, second of 2'],
     logs: ['+2.0', '+2.1', '+2.2'],
   },
   'an empty block has only a head': {
-    ...{ from: '0 1', to: '0 1 2-', heads: ['header 2-'], logs: [], receipts: [] },
+    from: '0 1',
+    to: '0 1 2-',
+    heads: ['header 2-'],
+    logs: [],
+    receipts: [],
   },
   'a jump emits all logs, but only the last head and its receipts': {
-    ...{ from: '0', to: '0 1 2- 3', heads: ['header 3'], receipts: ['first of 3, second of 3'] },
+    from: '0',
+    to: '0 1 2- 3',
+    heads: ['header 3'],
+    receipts: ['first of 3, second of 3'],
     logs: ['+1.0', '+1.1', '+1.2', '+3.0', '+3.1', '+3.2'],
   },
   'a sibling': {
-    ...{ from: '0 1 2', to: '0 1 2b', heads: ['header 2b'], receipts: ['first of 2b, second of 2b'] },
+    from: '0 1 2',
+    to: '0 1 2b',
+    heads: ['header 2b'],
+    receipts: ['first of 2b, second of 2b'],
     logs: ['-2.0', '-2.1', '-2.2', '+2b.0', '+2b.1', '+2b.2'],
   },
   'a shorter branch; the removed logs come oldest first too': {
-    ...{ from: '0 1 2 3', to: '0 1b', heads: ['header 1b'], receipts: ['first of 1b, second of 1b'] },
+    from: '0 1 2 3',
+    to: '0 1b',
+    heads: ['header 1b'],
+    receipts: ['first of 1b, second of 1b'],
     logs: ['-1', '-2', '-3', '+1b'].flatMap((block) => [0, 1, 2].map((log) => `${block}.${log}`)),
   },
   'back to an ancestor, except that its logs do not come again': {
-    ...{ from: '0 1 2', to: '0 1', heads: ['header 1'], receipts: ['first of 1, second of 1'] },
+    from: '0 1 2',
+    to: '0 1',
+    heads: ['header 1'],
+    receipts: ['first of 1, second of 1'],
     logs: ['-2.0', '-2.1', '-2.2'],
   },
   'the same head again': { from: '0 1', to: '0 1', heads: [], logs: [], receipts: [] },

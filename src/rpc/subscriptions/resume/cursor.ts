@@ -46,7 +46,9 @@ export function parseCursor(text: string): Cursor | undefined {
   return {
     from: { position: Number(from), head: block(0) },
     to: { position: Number(to), head: block(1) },
-    ...{ block: block(2), isRemoved: added === '0', logIndex: Number(logIndex) },
+    block: block(2),
+    isRemoved: added === '0',
+    logIndex: Number(logIndex),
   }
 }
 

@@ -57,11 +57,9 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
   const replicas = { isUnreachable: false, reads: 0 }
   const events = createChainEvents(
     {
-      ...{
-        clock: { ...clock, sleep: async (ms, signal) => (ms > 0 ? clock.sleep(ms, signal) : undefined) },
-        log: silent,
-        metrics: createEventMetrics(createMeterRegistry()),
-      },
+      clock: { ...clock, sleep: async (ms, signal) => (ms > 0 ? clock.sleep(ms, signal) : undefined) },
+      log: silent,
+      metrics: createEventMetrics(createMeterRegistry()),
       async request(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
         if (replicas.isUnreachable) return undefined
@@ -88,7 +86,9 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
     scope,
   )
   return {
-    ...{ ...events, replicas, clock },
+    ...events,
+    replicas,
+    clock,
     serve(position: number) {
       const [from, to] = [chains[position - 1] ?? [], chains[position] as Chain]
       if (position > 0) events.addMove({ position, change: changeOf(from, to) })
@@ -202,8 +202,11 @@ test('resume returns later for a future cursor and unknown for one from another 
   const gateway = gatewayOf([chain.slice(0, 2), chain], scope)
   gateway.serve(0)
   const cursor = {
-    ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
-    ...{ block: block(2), isRemoved: false, logIndex: 0 },
+    from: { position: 0, head: block(1) },
+    to: { position: 1, head: block(2) },
+    block: block(2),
+    isRemoved: false,
+    logIndex: 0,
   }
   const consumer = { notify: assert.fail, onLost: assert.fail }
   assert.equal(await gateway.resume('a', LOGS, consumer, cursor), 'later')
@@ -224,8 +227,11 @@ test('resume limits the size of the missed events', async () => {
   const gateway = gatewayOf(chains, scope, '0'.repeat(subscriptionLimits.replayBytesMax.value / 2))
   for (const position of chains.keys()) gateway.serve(position)
   const cursor = {
-    ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
-    ...{ block: block(2), isRemoved: false, logIndex: 1 },
+    from: { position: 0, head: block(1) },
+    to: { position: 1, head: block(2) },
+    block: block(2),
+    isRemoved: false,
+    logIndex: 1,
   }
   assert.equal(await gateway.resume('a', LOGS, { notify() {}, onLost: assert.fail }, cursor), 'unknown')
   await scope.close()
@@ -241,8 +247,11 @@ test('resume limits the number of missed blocks', async () => {
   const chain = Array.from({ length: most + 2 }, (_, number) => block(number))
   const gateway = gatewayOf([chain.slice(0, 1), chain.slice(0, 2), chain.slice(0, -1), chain], scope)
   const cursor = {
-    ...{ from: { position: 0, head: block(0) }, to: { position: 1, head: block(1) } },
-    ...{ block: block(1), isRemoved: false, logIndex: 0 },
+    from: { position: 0, head: block(0) },
+    to: { position: 1, head: block(1) },
+    block: block(1),
+    isRemoved: false,
+    logIndex: 0,
   }
   const resume = (id: string) => gateway.resume(id, LOGS, { notify() {}, onLost: assert.fail }, cursor)
   for (const position of [0, 1, 2]) gateway.serve(position)
@@ -261,8 +270,11 @@ test('resume limits concurrent replays, and one caller cannot take the whole quo
   const gateway = gatewayOf([chain.slice(0, 2), chain.slice(0, 3), chain], scope)
   for (const position of [0, 1, 2]) gateway.serve(position)
   const cursor = {
-    ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
-    ...{ block: block(2), isRemoved: false, logIndex: 0 },
+    from: { position: 0, head: block(1) },
+    to: { position: 1, head: block(2) },
+    block: block(2),
+    isRemoved: false,
+    logIndex: 0,
   }
   const most = subscriptionLimits.resumingMax.value
   const resume = (_: unknown, i: number) =>
@@ -288,8 +300,11 @@ test('resume on a gateway that started later reports each new head after the cur
   const gateway = gatewayOf(chains, scope)
   gateway.serve(4) // no replica reports the earlier moves any more
   const cursor = {
-    ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
-    ...{ block: block(2), isRemoved: false, logIndex: 0 },
+    from: { position: 0, head: block(1) },
+    to: { position: 1, head: block(2) },
+    block: block(2),
+    isRemoved: false,
+    logIndex: 0,
   }
   const received: number[] = []
   const consumer = {

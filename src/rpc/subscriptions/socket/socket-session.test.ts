@@ -46,7 +46,9 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
   const header = utf8(resultText('1', JSON.stringify({ number: '0x1', size: '0x2', extraData })))
   const events = createChainEvents(
     {
-      ...{ clock, log: silent, metrics },
+      clock,
+      log: silent,
+      metrics,
       request: async () => ({ batch: false, items: [{ kind: 'encoded', parts: [header] }] }),
     },
     scope,

@@ -20,8 +20,11 @@ test('a replay that exceeds the shared buffer gets a retryable error, and its co
     finalized: () => block,
   }
   const subscriptions = new SocketSubscriptions({
-    ...{ events: events as ChainEvents, random: createPrng(1), traces: {} as never },
-    ...{ send: () => assert.fail('it is held'), onLost: assert.fail },
+    events: events as ChainEvents,
+    random: createPrng(1),
+    traces: {} as never,
+    send: () => assert.fail('it is held'),
+    onLost: assert.fail,
     gate: { client: 'a' as never, subscribe: () => undefined, ended() {} },
   })
   const params = ['logs', { cursor: cursorText(at) }]

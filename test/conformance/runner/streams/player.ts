@@ -124,13 +124,27 @@ function payloadOf(rlp: Hex): readonly unknown[] {
   const number = (hex: Hex | undefined): string => `0x${BigInt(hex === '0x' ? 0 : (hex ?? 0)).toString(16)}`
   const raw = transactions.map((one) => (Array.isArray(one) ? toRlp(one) : one))
   const payload = {
-    ...{ parentHash: field(0), feeRecipient: field(2), stateRoot: field(3), receiptsRoot: field(5) },
-    ...{ logsBloom: field(6), blockNumber: number(h[8]), gasLimit: number(h[9]), gasUsed: number(h[10]) },
-    ...{ timestamp: number(h[11]), extraData: field(12), prevRandao: field(13) },
-    ...{ baseFeePerGas: number(h[15]), blobGasUsed: number(h[17]), excessBlobGas: number(h[18]) },
-    ...{ blockHash: keccak256(toRlp([...h])), transactions: raw },
+    parentHash: field(0),
+    feeRecipient: field(2),
+    stateRoot: field(3),
+    receiptsRoot: field(5),
+    logsBloom: field(6),
+    blockNumber: number(h[8]),
+    gasLimit: number(h[9]),
+    gasUsed: number(h[10]),
+    timestamp: number(h[11]),
+    extraData: field(12),
+    prevRandao: field(13),
+    baseFeePerGas: number(h[15]),
+    blobGasUsed: number(h[17]),
+    excessBlobGas: number(h[18]),
+    blockHash: keccak256(toRlp([...h])),
+    transactions: raw,
     withdrawals: withdrawals.map(([index, validatorIndex, address, amount]) => ({
-      ...{ index: number(index), validatorIndex: number(validatorIndex), address, amount: number(amount) },
+      index: number(index),
+      validatorIndex: number(validatorIndex),
+      address,
+      amount: number(amount),
     })),
   }
   const blobs = raw.filter((one) => one.startsWith('0x03')).flatMap(blobHashes)

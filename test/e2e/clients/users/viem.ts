@@ -37,7 +37,9 @@ export const viem: LibraryWorkload = {
     const client = clientFor(task)
     const [received, ready] = [Promise.withResolvers<unknown>(), Promise.withResolvers<void>()]
     const stop = client.watchContractEvent({
-      ...{ abi, address, onError: received.reject },
+      abi,
+      address,
+      onError: received.reject,
       onLogs(logs) {
         ready.resolve()
         for (const { eventName, args } of logs) if (eventName === 'Approval') received.resolve(args.value)

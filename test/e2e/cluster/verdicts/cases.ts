@@ -100,12 +100,17 @@ function outages(fixture: VerdictFixture): VerdictCases {
     },
     'the feed host is killed': { ...kill(cluster.feed), title: /^Feed stalled$/, effect: OLD_BLOCK },
     'the execution client is paused': {
-      ...{ begin: signalClient('SIGSTOP'), end: signalClient('SIGCONT') },
-      ...{ title: /^Execution client is down$/, effect: OLD_BLOCK },
+      begin: signalClient('SIGSTOP'),
+      end: signalClient('SIGCONT'),
+      title: /^Execution client is down$/,
+      effect: OLD_BLOCK,
     },
     'the execution client has no new block': {
-      ...{ begin: () => miner.stop().then(() => anvil.mine()), end: () => miner.start() },
-      ...{ title: /^Chain stalled$/, effect: OLD_BLOCK, lastsMs: 5 * BLOCK_TIME_MS },
+      begin: () => miner.stop().then(() => anvil.mine()),
+      end: () => miner.start(),
+      title: /^Chain stalled$/,
+      effect: OLD_BLOCK,
+      lastsMs: 5 * BLOCK_TIME_MS,
     },
   }
 }
@@ -122,12 +127,14 @@ function shortages(fixture: VerdictFixture): VerdictCases {
           disk.fill()
           await waitForLog(r1, 'store/disk-low') // the store has spare capacity of its own for a while
         },
-        ...{ end: () => disk.empty(), title: /^r1: the disk is full$/ },
+        end: () => disk.empty(),
+        title: /^r1: the disk is full$/,
       },
     }),
     'a replica has too little memory': {
       ...restart(r2, [...r2.args, '--max-memory', '128MiB']),
-      ...{ title: /^r2: memory is low$/, effect: /^Rejecting new requests/ },
+      title: /^r2: memory is low$/,
+      effect: /^Rejecting new requests/,
     },
     'maintenance takes longer than announced': {
       async begin() {
@@ -143,7 +150,8 @@ function shortages(fixture: VerdictFixture): VerdictCases {
         rmSync(atWork)
         await maintenance
       },
-      ...{ title: /^m1 and m2: maintenance .* longer than announced$/, lastsMs: MAINTENANCE_MS },
+      title: /^m1 and m2: maintenance .* longer than announced$/,
+      lastsMs: MAINTENANCE_MS,
     },
   }
 }
@@ -171,7 +179,9 @@ function stalledHead(fixture: VerdictFixture): VerdictCases {
         two.end()
         await withoutMasters.end()
       },
-      ...{ title: /^gateway: the served head is stalled/, effect: OLD_BLOCK, isDashboardOnly: true },
+      title: /^gateway: the served head is stalled/,
+      effect: OLD_BLOCK,
+      isDashboardOnly: true,
     },
   }
 }
@@ -203,11 +213,9 @@ function backlogs(fixture: VerdictFixture): VerdictCases {
         masters.end()
       },
       end: published,
-      ...{
-        title: /^Masters are catching up/,
-        effect: /the execution client is [\d,]+ blocks? ahead/,
-        isDashboardOnly: true,
-      },
+      title: /^Masters are catching up/,
+      effect: /the execution client is [\d,]+ blocks? ahead/,
+      isDashboardOnly: true,
     },
     'a replica has missed many blocks': {
       async begin() {
@@ -221,7 +229,9 @@ function backlogs(fixture: VerdictFixture): VerdictCases {
         }
       },
       end: slowR2.end,
-      ...{ after: /^Replica r2 is down$/, title: /^Replica r2 is catching up/, isDashboardOnly: true },
+      after: /^Replica r2 is down$/,
+      title: /^Replica r2 is catching up/,
+      isDashboardOnly: true,
     },
   }
 }
@@ -246,11 +256,15 @@ function permanentFailures({ cluster, anvil }: VerdictFixture): VerdictCases {
         await anvil.rpc('eth_sendTransaction', { from: IDLE_ACCOUNT, data: DEPLOYS_28_KB, gas: '0x989680' })
         await anvil.mine()
       },
-      ...{ after: short, title: refused, effect: OLD_BLOCK },
+      after: short,
+      title: refused,
+      effect: OLD_BLOCK,
     },
     'the execution client is killed': {
-      ...{ after: refused, begin: () => anvil.stop() },
-      ...{ title: /^Execution client is down$/, effect: OLD_BLOCK },
+      after: refused,
+      begin: () => anvil.stop(),
+      title: /^Execution client is down$/,
+      effect: OLD_BLOCK,
     },
   }
 }

@@ -22,7 +22,9 @@ export interface VerdictFixture extends Rig {
 export async function openVerdictFixture(): Promise<VerdictFixture> {
   let disk: SmallDisk | undefined
   const rig = await openRig({
-    ...{ blockTimeMs: BLOCK_TIME_MS, masters: 2, replicas: 3 },
+    blockTimeMs: BLOCK_TIME_MS,
+    masters: 2,
+    replicas: 3,
     clientFlags: ['--disable-code-size-limit'],
     hostOptions: ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET],
     prepare(dir) {

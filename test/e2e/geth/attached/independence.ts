@@ -62,8 +62,14 @@ export async function runStateSyncSteps(
 ): Promise<void> {
   await using stack = new AsyncDisposableStack()
   const rig = await startAttachedRig({
-    ...{ accounts, slots: 3 * accounts, seed: 'whole', history: HISTORY, finalityLag: FINALITY_LAG },
-    ...{ blockTimeMs: 400, payments: 1, args: ['--maxpeers', '0'] },
+    accounts,
+    slots: 3 * accounts,
+    seed: 'whole',
+    history: HISTORY,
+    finalityLag: FINALITY_LAG,
+    blockTimeMs: 400,
+    payments: 1,
+    args: ['--maxpeers', '0'],
   })
   stack.defer(rig.stop)
   const fromFirst = (linkOf: Pool['linkOf']) =>

@@ -94,7 +94,10 @@ export async function startPool(
       '0',
     ]
     return {
-      ...{ feed, master, linkOf, stop },
+      feed,
+      master,
+      linkOf,
+      stop,
       replica: (id, ...options) => member('replica', id, [...common, ...options]),
       gateway: (replicas) =>
         member(

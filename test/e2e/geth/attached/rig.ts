@@ -59,11 +59,16 @@ export async function startAttachedRig(options: AttachedRigOptions): Promise<Att
   const { finalityLag = FINALITY_LAG, payments = 4, log = () => {} } = options
   const world = createWorld(options)
   const scenario = createAttachedScenario({
-    ...{ world, payments, seed: options.seed },
+    world,
+    payments,
+    seed: options.seed,
     finalityLag: finalityLag === 'none' ? undefined : finalityLag,
   })
   const network = await Network.start({
-    ...{ clients: 1, kind: 'ordinary', blockTimeMs: options.blockTimeMs ?? BLOCK_TIME_MS, scenario },
+    clients: 1,
+    kind: 'ordinary',
+    blockTimeMs: options.blockTimeMs ?? BLOCK_TIME_MS,
+    scenario,
     args: options.args ?? [],
   })
   const client = network.clients[0] as DrivenClient
@@ -87,7 +92,11 @@ export async function startAttachedRig(options: AttachedRigOptions): Promise<Att
   }
   const ancestor = (head: Hex, number: number): Hex | undefined => ancestorOf(network.blocks, head, number)
   return {
-    ...{ world, network, client, waitForSync, ancestor },
+    world,
+    network,
+    client,
+    waitForSync,
+    ancestor,
     socket: client.node.ipc,
     twin: network.builder.http,
     genesisFile: network.net.genesisFile,

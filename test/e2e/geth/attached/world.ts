@@ -36,7 +36,10 @@ export function createWorld(sizes: { readonly accounts: number; readonly slots: 
   const slotsEach = Math.max(1, Math.floor((sizes.slots - sizes.accounts) / STORAGE_CONTRACTS))
   const hash = (hex: string): Hex => toHex(keccak256(fromHex(`0x${hex}`)))
   const world = {
-    ...{ holders: sizes.accounts, storageContracts: STORAGE_CONTRACTS, slotsEach, token: TOKEN },
+    holders: sizes.accounts,
+    storageContracts: STORAGE_CONTRACTS,
+    slotsEach,
+    token: TOKEN,
     holder: (index: number): Hex => `0x${hash(word(index)).slice(26)}`,
     storageContract: (index: number): Hex => `0x${(0xeee000 + index).toString(16).padStart(40, '0')}`,
     balanceSlot: (holder: Hex): Hex => hash(word(BigInt(holder)) + word(0)),

@@ -20,7 +20,10 @@ test('a block falsified by one of two execution clients is never served', needs(
   const proxy = await startProxy(geth, LIES['changes a sender'])
   t.after(() => proxy.stop())
   const cluster = await startCluster({
-    ...{ client: [proxy.url, geth], genesisFile: net.genesisFile, masters: 2, replicas: 1 },
+    client: [proxy.url, geth],
+    genesisFile: net.genesisFile,
+    masters: 2,
+    replicas: 1,
     masterOptions: () => ['--master-quorum', '2', '--heartbeat-interval', '200ms'],
   })
   t.after(() => cluster.stop())

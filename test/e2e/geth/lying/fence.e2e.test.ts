@@ -31,8 +31,11 @@ test(
     const proxy = await startProxy(geth, LIES['changes a sender'])
     t.after(() => proxy.stop())
     const cluster = await startCluster({
-      ...{ client: [proxy.url, geth], genesisFile: net.genesisFile, masters: 2 },
-      ...{ replicaOptions: ['--rpc-threads', '1'], lastReplica: ['--trie'] },
+      client: [proxy.url, geth],
+      genesisFile: net.genesisFile,
+      masters: 2,
+      replicaOptions: ['--rpc-threads', '1'],
+      lastReplica: ['--trie'],
       masterOptions: () => ['--heartbeat-interval', '200ms'],
     })
     t.after(() => cluster.stop())

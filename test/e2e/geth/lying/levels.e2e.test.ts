@@ -169,7 +169,12 @@ async function runMaster(
   const master = createInlineFollower(
     { id: url, clientId: url, cluster: 'lied-to', heartbeatMs: 500, agree, forgeFrom: undefined },
     {
-      ...{ ...state, client, clock, random, log, compress: stored },
+      ...state,
+      client,
+      clock,
+      random,
+      log,
+      compress: stored,
       metrics: createMasterMetrics(createMeterRegistry()),
       openLog: async () => ({ ...feed, close: async () => {} }),
     },

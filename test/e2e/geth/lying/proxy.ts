@@ -39,8 +39,11 @@ export async function startProxy(
     const { id, method } = call
     if (method in fixed) return { jsonrpc: '2.0', id, ...fixed[method] }
     const { body } = await http.request(client, {
-      ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(call) },
-      ...{ timeoutMs: 60_000, responseBytesMax: 1e8 },
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify(call),
+      timeoutMs: 60_000,
+      responseBytesMax: 1e8,
     })
     const real = JSON.parse(fromUtf8(body)) as JsonRpcResponse
     if (real.error !== undefined) return real

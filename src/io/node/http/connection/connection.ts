@@ -246,8 +246,13 @@ export class HttpConnection implements BatchedConnection {
   /** Sends a streamed response. The request remains current until the stream ends. */
   #stream(response: HttpResponse<ByteStream>, head: RequestHead): void {
     sendStreamed(response, head, {
-      ...{ socket: this.#socket, host: this.#host, writer: this.#writer, outbox: this.#outbox },
-      ...{ stays: () => this.#keepsAlive(head), sent: () => this.#setWriteDeadline(), failed: this.#fail },
+      socket: this.#socket,
+      host: this.#host,
+      writer: this.#writer,
+      outbox: this.#outbox,
+      stays: () => this.#keepsAlive(head),
+      sent: () => this.#setWriteDeadline(),
+      failed: this.#fail,
       begun: (pump) => (this.#streamed = pump),
       ended: (keepAlive) => {
         this.#finish()

@@ -7,7 +7,9 @@ import { ResponseSender } from './response-sender.ts'
 test('ResponseSender coalesces thousands of small messages for a slow client into a few buffers', () => {
   const written: Buffer[] = []
   const socket = {
-    ...{ cork() {}, uncork() {}, writableLength: 1 },
+    cork() {},
+    uncork() {},
+    writableLength: 1,
     write: (bytes: Buffer) => void written.push(bytes), // a falsy result signals backpressure
   }
   const outbox = new ResponseSender(socket as unknown as Socket, () => {})

@@ -42,7 +42,10 @@ export function sendStreamed(
     return connection.ended(stays)
   }
   const pump = writer.stream(response.body, {
-    ...{ head: text, isChunked, sent: connection.sent, over: () => response.taken?.() },
+    head: text,
+    isChunked,
+    sent: connection.sent,
+    over: () => response.taken?.(),
     end: () => connection.ended(stays && connection.stays()),
     broke(cause, begun) {
       connection.host.onBroken(cause)
