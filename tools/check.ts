@@ -4,6 +4,7 @@ import { enableCompileCache } from 'node:module'
 import { constants, setPriority } from 'node:os'
 import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { checkCrateHashes } from './crate-hashes.ts'
+import { checkDocstrings } from './docstrings.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
 import { checkRuleSetBoundaries } from './rule-set-boundaries.ts'
@@ -64,6 +65,7 @@ const verdicts = await Promise.all([
   runInProcess('links', async () => brokenLinks()),
   runInProcess('folder cycles', async () => checkFolderCycles()),
   runInProcess('rule sets', async () => checkRuleSetBoundaries()),
+  runInProcess('docstrings', async () => checkDocstrings()),
 ])
 
 for (const { name, ok, output, seconds } of verdicts) {

@@ -1,4 +1,4 @@
-/** Gossip options, common to all roles. A process that sets neither does not take part in gossip. */
+/** Gossip options, common to all roles. Gossip is disabled unless `--join` or `--gossip-listen` is set. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const gossipOptions = {

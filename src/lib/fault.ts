@@ -3,6 +3,7 @@
  * peer, an option or a record. Bugs are assertions (`assert.ts`), and expected outcomes are returned as
  * unions.
  */
+/** An operational failure with a stable `code`, a message for the operator and structured `detail`. */
 export class Fault<Code extends string = string> extends Error {
   override name = 'Fault'
   readonly code: Code

@@ -1,5 +1,5 @@
 /**
- * A cooperative cancellation point. Every loop whose length depends on a request calls it in each iteration,
+ * A cooperative cancellation point. Every loop whose iteration count depends on a request calls it each time,
  * so that no request blocks its thread. It returns if the loop may continue, and throws if the work has timed
  * out, the caller has disconnected, or the work must move to another thread.
  */

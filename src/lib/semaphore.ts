@@ -1,4 +1,5 @@
 /** A semaphore that limits the concurrency of asynchronous work. */
+/** A counting semaphore: a fixed number of permits, and a queue of the tasks that wait for one. */
 export class Semaphore {
   readonly #waiting: (() => void)[] = []
   #free: number

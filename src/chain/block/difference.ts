@@ -1,4 +1,4 @@
-/** The result type of block and header validation: a header field that does not have the value it should. */
+/** The result type of block and header validation: a header field that differs from its expected value. */
 export interface Difference {
   /** The name of the header field. */
   readonly field: string

@@ -105,8 +105,8 @@ function read(config: JsonObject): ChainConfig {
 }
 
 /**
- * geth 1.17.11 can schedule the code size limit (EIP-170) separately. Drover's EVM activates it together with
- * EIP-158, so any other schedule is refused.
+ * Checks that the code size limit (EIP-170) activates together with EIP-158, as it does in Drover's EVM. geth
+ * 1.17.11 can schedule it separately.
  * @throws Fault chain/unsupported-rules, chain/malformed
  */
 export function checkEip170(config: JsonObject): void {

@@ -3,6 +3,7 @@
  * Paper appendix C).
  */
 
+/** Returns the nibble of `key` at `index`. The high nibble of each byte comes first. */
 export function nibbleAt(key: Uint8Array, index: number): number {
   const byte = key[index >> 1] as number
   return index & 1 ? byte & 15 : byte >> 4

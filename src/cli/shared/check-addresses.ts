@@ -1,8 +1,8 @@
 /**
  * Detects address options that point at the wrong kind of Drover port, before a command runs.
  *
- * Many addresses are dialed only on demand or retried quietly, so such a mistake would otherwise show much later. An
- * unreachable address passes, because the processes of a cluster start in any order.
+ * Many addresses are dialed only on demand or retried quietly, so such a mistake would otherwise surface much
+ * later. An unreachable address passes, because the processes of a cluster start in any order.
  */
 import type { NetConnectOpts } from 'node:net'
 import type { Logger } from '#io/logger.ts'

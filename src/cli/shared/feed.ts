@@ -66,7 +66,7 @@ export type FeedOpener = () => Promise<TrimmableLog>
 
 /**
  * Validates the feed options and returns a function that connects to the feed. An embedded feed requires
- * `loadWasm` in this thread.
+ * `installCommittedWasm` in this thread.
  *
  * @param mayCreate whether to create a missing Kafka topic, as masters do
  * @param role the role of this process, for the feed host's log

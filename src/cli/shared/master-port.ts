@@ -21,7 +21,8 @@ export function describeAuthFailure(secret: string | undefined): string {
 }
 
 /**
- * Sends a request to a master's HTTP port, and signs it if challenged. Requires `loadWasm` in this thread.
+ * Sends a request to a master's HTTP port, and signs it if challenged. Requires `installCommittedWasm` in
+ * this thread.
  *
  * @throws the faults of `httpRequest`
  */

@@ -15,6 +15,7 @@ import type { DescriptorTable } from '#io/node/process/descriptors.ts'
 
 const CRATES = '../../../crates'
 
+/** Installs the prebuilt WebAssembly module and the available native code in this thread. */
 export function installCommittedWasm(): void {
   installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATES}/evm/drover_evm.wasm`, import.meta.url))))
   installNativeCode(loadAddon() ?? loadSecp256k1())

@@ -8,7 +8,7 @@ import { malformed } from './convert.ts'
 import type { Section } from './gen/drover/feed/v1/feed_pb.js'
 
 /**
- * The subset of the `Compress` interface that the codec needs. The codec must not import that interface
+ * The subset of the `Compressor` in io/compress.ts that the codec needs. The codec must not import that file
  * itself.
  */
 export interface Compressor {

@@ -1,5 +1,5 @@
 /**
- * Feed switch and failover: the coordinator moves the group to another feed on an operator's order, or when
+ * Feed switch and failover: the coordinator moves the group to another feed at an operator's request, or when
  * the served feed has fallen behind. The served head is paused while a replica of the other feed is queried
  * to check that its chain contains the served blocks.
  */

@@ -1,7 +1,7 @@
 /**
  * The keys that a gateway group keeps in the control store (docs/gateways.md):
  *   groups/NAME/head     the head record
- *   groups/NAME/switch   an operator's order to serve another feed, while that command runs
+ *   groups/NAME/switch   an operator's request to serve another feed, while that command runs
  */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'

@@ -1,6 +1,7 @@
 /**
- * Schemas of the facts that members gossip about themselves, and of the cluster-wide settings. Every field is
- * bounded and unknown fields are dropped, so a parsed value has a bounded size and a newer release may add fields.
+ * Schemas of the facts (versioned values, such as a member record or a health report) that members gossip
+ * about themselves, and of the cluster-wide settings. Every field is bounded and unknown fields are dropped,
+ * so a parsed value has a bounded size and a newer release may add fields.
  */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'

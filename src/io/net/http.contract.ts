@@ -1,6 +1,6 @@
 /**
  * Contract tests for every HttpServer: requests and responses. They run against Drover's own server and
- * node:http. The additional input that Drover's server rejects is covered in `attack.test.ts`.
+ * node:http. The additional input that Drover's server rejects is covered in `attack.e2e.test.ts`.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -4,8 +4,8 @@
  * after the sync. Retention drops whole segments.
  *
  * Opening reads the last segment. A torn tail is truncated and reported. Damage to synced data is an error
- * that names the place, and nothing is truncated. For other segments only the headers are read; each records
- * the end of the previous segment. Damage in them is found when they are read.
+ * that reports its location, and nothing is truncated. For other segments only the headers are read; each
+ * records the end of the previous segment. Damage in them is found when they are read.
  */
 import { toHex } from '#lib/bytes.ts'
 import { assert } from '#lib/assert.ts'

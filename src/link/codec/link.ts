@@ -263,6 +263,7 @@ function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer 
   }
 }
 
+/** Encodes a message from a server to its caller. Response pieces have their own encoder, `encodePiece`. */
 export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): Uint8Array {
   const out = new LinkWriter(ENVELOPE_BYTES).u8(TO_CALLER.indexOf(message.kind))
   switch (message.kind) {

@@ -1,8 +1,8 @@
 /**
  * The publisher appends frames, head events and heartbeats to the feed, following the rules in
- * `feed/fork-choice/publish-queue.ts`. Frames and the head that they lead to go into one append. Only the newest
- * heartbeat is queued, replacing any that could not be appended, and it never waits for a frame's grace
- * period.
+ * `feed/fork-choice/publish-queue.ts`. Frames are appended together with the head event that follows them.
+ * Only the newest heartbeat is queued, replacing any that could not be appended, and it never waits for a
+ * frame's grace period.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { messageOf } from '#lib/fault.ts'

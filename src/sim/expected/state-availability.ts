@@ -1,6 +1,6 @@
 /**
- * Tells the checkers which state of an attached cluster only the execution clients can serve, and which state
- * even they have pruned.
+ * Determines for the checkers which state of an attached cluster only the execution clients can serve, and
+ * which state even they have pruned.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { RETAINED_STATES } from '#sim/client/state-rpc.ts'

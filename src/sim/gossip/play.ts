@@ -1,7 +1,7 @@
 /**
  * Simulation behind the gossip playground, without its UI. A seed and a script of actions produce a list of
- * moments that is identical in every JavaScript engine, so the UI steps back simply by rendering an earlier
- * moment.
+ * states ("moments") that is identical in every JavaScript engine, so the UI steps back simply by rendering
+ * an earlier moment.
  */
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'

@@ -104,8 +104,8 @@ export function faultsMsOf({ scenario, faultsMs }: ScenarioOptions): number {
 const MAINTENANCE_BLOCK_MS = [250, 2_000, 12_000]
 
 /**
- * Minimum number of masters, by scenario. In `liars`, two must remain to form a quorum after a third is
- * fenced.
+ * Minimum number of masters, by scenario. In `dishonest-master`, two must remain to form a quorum after a
+ * third is fenced.
  */
 const MASTERS_MIN: Partial<Record<ScenarioName, number>> = {
   maintenance: 2,

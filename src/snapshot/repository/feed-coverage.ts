@@ -1,5 +1,5 @@
 /**
- * Relates snapshots to the feed: checks whether a process can join the feed at a snapshot, and converts
+ * Checks whether a process can join the feed at a snapshot, and converts
  * between feed positions and time.
  */
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'

@@ -1,6 +1,6 @@
 /**
  * The status that a replica's applier shares with its RPC threads, and the messages between them. The status
- * lives in a SharedArrayBuffer that the composition root creates, and any thread may read it at any time.
+ * lives in a SharedArrayBuffer that the main thread creates, and any thread may read it at any time.
  *
  * Correctness depends on the commit sequence, which the applier increments *before* it commits. A reader
  * whose snapshot has an older sequence can therefore detect that a newer commit may exist.

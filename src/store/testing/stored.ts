@@ -1,4 +1,4 @@
-/** A no-op `Compress` implementation for tests and the simulation. */
+/** A no-op `Compressor` implementation for tests and the simulation. */
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 

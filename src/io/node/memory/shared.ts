@@ -1,6 +1,6 @@
 /**
- * Shares the process's memory use between threads: one thread reads the system's files, the others read its
- * numbers.
+ * Shares the process's memory use between threads: one thread reads the system's files, and the others read
+ * its results.
  */
 import { assert } from '#lib/assert.ts'
 import type { MemoryUse } from '#io/memory.ts'

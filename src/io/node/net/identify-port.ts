@@ -1,4 +1,4 @@
-/** Asks the server at an address which kind of Drover port it is (io/net/ports.ts). */
+/** Probes an address to determine which kind of Drover port listens there (io/net/ports.ts). */
 import net from 'node:net'
 import tls from 'node:tls'
 import { LINK_PORT_HEADER, parsePortKind, PORT_KIND_HEADER, type PortKind } from '#io/net/ports.ts'

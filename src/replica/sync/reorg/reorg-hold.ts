@@ -1,7 +1,8 @@
 /**
  * Delays a reorg to a shorter branch, to keep the head number from going backwards (P3 in docs/promises.md).
  * A decided head below the served one is held back until a decided head is at least as high, for at most two
- * block times. Most reorgs therefore keep or raise the head number, and the rare decrease happens only once.
+ * block times. Most reorgs therefore keep or raise the head number, and an unavoidable decrease happens in a
+ * single step.
  *
  * The block time comes from the stored headers, so neither a restart nor a burst of blocks affects it. If
  * their timestamps are unusable, it is measured from the arrival of applied heads.

@@ -1,3 +1,4 @@
+/** Event handlers of the Ponder test indexer. */
 import { ponder } from 'ponder:registry'
 import schema from 'ponder:schema'
 import { stringify } from 'viem'

@@ -1,3 +1,4 @@
+/** HTTP endpoints through which the test reads the Ponder indexer's tables. */
 import { db } from 'ponder:api'
 import { event, holder } from 'ponder:schema'
 import { Hono } from 'hono'
