@@ -167,14 +167,15 @@ export function renderMasters(masters: readonly MasterPosition[]): string {
 function retentionText({ feedFirst, feedCoverSeconds }: ReplicaSummary): string {
   if (feedFirst === 0) return 'complete'
   if (feedCoverSeconds === null) return '–'
-  const unit = UNITS.find(({ seconds }) => feedCoverSeconds >= seconds)
+  const unit = UNITS.find(({ seconds }) => feedCoverSeconds >= 2 * seconds)
   return unit === undefined
     ? `${feedCoverSeconds} s`
     : `${Math.floor(feedCoverSeconds / unit.seconds)} ${unit.name}`
 }
 
+/** A unit is used once the value reaches two of it, so that 36 hours are not rounded down to one day. */
 const UNITS = [
-  { name: 'd', seconds: 2 * 86_400 },
-  { name: 'h', seconds: 2 * 3_600 },
-  { name: 'min', seconds: 120 },
+  { name: 'd', seconds: 86_400 },
+  { name: 'h', seconds: 3_600 },
+  { name: 'min', seconds: 60 },
 ] as const

@@ -8,6 +8,7 @@ import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
 import { resolveSecret, secretOptions } from '#cli/shared/secret.ts'
 import { spawn } from 'node:child_process'
+import { constants } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
@@ -161,7 +162,7 @@ async function runCommand(
     process.stderr.write(`cannot start ${command}: ${error.message}\n`)
     resolve(SHELL_SIGNAL_CODE - 1)
   })
-  child.once('exit', (code, signal) => resolve(code ?? SHELL_SIGNAL_CODE + (signal === null ? 0 : 1)))
+  child.once('exit', (code, signal) => resolve(shellExitCode(code, signal)))
   // Ctrl-C on a terminal also reaches the command. This process must outlive it to release the lease.
   const ignore = (): void => {}
   process.on('SIGINT', ignore)
@@ -181,6 +182,11 @@ async function runCommand(
   await watch
   process.off('SIGINT', ignore)
   return code
+}
+
+/** Returns the exit code that a shell reports for a child process: its own, or 128 plus its signal number. */
+export function shellExitCode(code: number | null, signal: NodeJS.Signals | null): number {
+  return code ?? SHELL_SIGNAL_CODE + (signal === null ? 0 : constants.signals[signal])
 }
 
 /** Ends the maintenance, and waits until the client serves again and the lease is closed. */
