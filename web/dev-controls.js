@@ -30,7 +30,7 @@ export function renderDevControls(dev) {
 
 /** Sends a fault injection command, and shows the error if it fails. @param {object} command */
 async function injectFault(command) {
-  const response = await fetch('/orders', {
+  const response = await fetch('/commands', {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify(command),

@@ -232,7 +232,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the chain has scheduled a fork that this release does not know"
+          summary: "{{ $labels.instance }}: the chain has scheduled a fork that this release does not support"
           description: Upgrade drover before the fork, replicas first; drover status shows its name and date.
       - alert: DroverForkStopped
         expr: drover_replica_condition{code="fork/stopped"} == 1 or drover_master_condition{code="fork/stopped"} == 1
@@ -240,7 +240,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: a master has stopped before a fork that its release does not know: the last block before it is served"
+          summary: "{{ $labels.instance }}: a master has stopped before a fork that its release does not support: the head stays at the last pre-fork block"
           description: Upgrade drover, replicas first; stores and feed are kept.
       - alert: DroverForkPassed
         expr: drover_replica_condition{code="fork/passed"} == 1
@@ -248,7 +248,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the head is past a fork that this release does not know: execution clients serve calls, fees, transactions and receipts"
+          summary: "{{ $labels.instance }}: the head is past a fork that this release does not support: execution clients serve calls, fees, transactions and receipts"
           description: Upgrade this replica; its store is kept.
       - alert: DroverClientStateChanged
         expr: drover_gateway_condition{code="client/state-changed"} == 1

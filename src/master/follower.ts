@@ -61,7 +61,7 @@ export interface Follower {
    * Runs until the signal is aborted, then publishes the phase `draining` and returns.
    *
    * @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster,
-   *   master/duplicate-id, master/foreign-chain, master/fenced, master/agree-mismatch, store/foreign,
+   *   master/duplicate-id, master/foreign-chain, master/fenced, master/quorum-mismatch, store/foreign,
    *   feed/replaced
    */
   run(signal: AbortSignal): Promise<void>

@@ -43,7 +43,7 @@ test('the gate limits in-flight requests per caller without affecting other call
   assert.deepEqual(JSON.parse(String(response?.body)), {
     jsonrpc: '2.0',
     id: null,
-    error: { code: -32005, message: 'too many requests of one client (max 2), try again' },
+    error: { code: -32005, message: 'too many requests from this caller (max 2), try again' },
   })
   assert.equal(enter('192.0.2.2'), undefined)
   leave('192.0.2.1')
@@ -106,7 +106,7 @@ test('the gate limits large bodies in total and per caller, and always admits sm
     for (let i = 0; i < 4; i++) assert.equal(enter(client, 'POST', large), undefined)
     assert.equal(enter(client, 'POST', large)?.status, 503)
   }
-  assert.match(String(enter('e', 'POST', large)?.body), /-32005.*too many large bodies, try again/)
+  assert.match(String(enter('e', 'POST', large)?.body), /-32005.*too many large requests, try again/)
   assert.equal(enter('e', 'POST', 60_000), undefined)
   assert.equal(enter('a', 'POST', 60_000), undefined)
   leave('a')

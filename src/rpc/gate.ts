@@ -172,13 +172,13 @@ class RequestQuota {
   }
 
   enter(name: string, length: number): RpcError | undefined {
-    if (this.#isShort()) return this.#reject('memory', 'short of memory, try again')
+    if (this.#isShort()) return this.#reject('memory', 'server is low on memory, try again')
     const known = this.#callers.get(name)
     const usage = known ?? { requests: 0, bytes: 0 }
     if (usage.requests >= this.#callerRequestsMax)
       return this.#reject(
         'caller_limit',
-        `too many requests of one client (max ${this.#callerRequestsMax}), try again`,
+        `too many requests from this caller (max ${this.#callerRequestsMax}), try again`,
       )
     const rejection = this.reserveBytes(usage, length)
     if (rejection !== undefined) return rejection
@@ -196,9 +196,9 @@ class RequestQuota {
     const more = largeBytes(length) - before
     if (more <= 0) return undefined
     if (usage.bytes > before && usage.bytes + more > CLIENT_BODIES_BYTES_MAX)
-      return this.#reject('body_limit', 'too many large bodies of one client, try again')
+      return this.#reject('body_limit', 'too many large requests from this caller, try again')
     if (this.#bytes + more > LARGE_BODIES_BYTES_MAX)
-      return this.#reject('body_limit', 'too many large bodies, try again')
+      return this.#reject('body_limit', 'too many large requests, try again')
     usage.bytes += more
     this.#bytes += more
     return undefined
@@ -229,7 +229,10 @@ class SubscriptionQuota {
     const bytes = SUBSCRIPTION_BYTES + callBytes
     const own = (this.#bytesByCaller.get(name) ?? 0) + bytes
     if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
-      return this.#reject('caller_limit', 'too many subscriptions of one client, or too long criteria')
+      return this.#reject(
+        'caller_limit',
+        'too many subscriptions from this caller, or their filters are too large',
+      )
     if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX)
       return this.#reject('caller_limit', 'too many subscriptions, try again')
     this.#bytesByCaller.set(name, own)

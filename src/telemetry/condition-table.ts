@@ -84,7 +84,7 @@ export const CONDITIONS = {
   },
   'feed/disputed': {
     message: 'two masters disagree about a block: the head is stalled until one is fenced',
-    resolved: 'no block is disputed any more',
+    resolved: 'the block dispute is resolved',
     remedy:
       'drover status names both masters and a key: check that key on a node that you trust, then run drover fence',
     ready: 'ready',
@@ -115,7 +115,7 @@ export const CONDITIONS = {
   },
   'gateway/feed-missing': {
     message: 'the linked replicas do not have the head that the gateways serve',
-    resolved: 'the served head is no longer missing among the linked replicas',
+    resolved: 'the linked replicas are no longer missing the served head',
     remedy:
       'configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force',
     ready: 'unready',
@@ -131,14 +131,14 @@ export const CONDITIONS = {
   },
   'maintenance/overdue': {
     message: 'maintenance of an execution client is taking longer than announced',
-    resolved: 'no maintenance is overdue any more',
+    resolved: 'maintenance is no longer overdue',
     remedy: 'drover maintain --status shows which execution client is affected',
     ready: 'ready',
     level: 'warn',
   },
   'chain/stalled': {
     message: 'the chain is stalled: masters send heartbeats, but none has a new block',
-    resolved: 'the chain no longer counts as stalled',
+    resolved: 'the chain is no longer reported as stalled',
     remedy: 'check the execution clients and their consensus clients',
     ready: 'ready',
     level: 'warn',
@@ -152,7 +152,7 @@ export const CONDITIONS = {
   },
   'master/client-behind': {
     message: "the execution client is behind the cluster's head",
-    resolved: 'the execution client no longer counts as behind',
+    resolved: 'the execution client is no longer reported as behind',
     remedy: 'check its consensus client and its peers; --engine and --peer-clients help it catch up',
     ready: 'unready',
     level: 'warn',
@@ -166,31 +166,31 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'fork/ahead': {
-    message: 'the chain has scheduled a fork that this release does not know',
-    resolved: 'no unknown fork is ahead any more',
+    message: 'the chain has scheduled a fork that this release does not support',
+    resolved: 'no unsupported fork is scheduled',
     remedy: 'upgrade drover before the fork, replicas first; drover status shows its name and date',
     ready: 'ready',
     level: 'warn',
   },
   'fork/stopped': {
     message:
-      'a master has stopped before a fork that its release does not know: the last block before it is served',
-    resolved: 'blocks no longer wait at a fork',
+      'a master has stopped before a fork that its release does not support: the head stays at the last pre-fork block',
+    resolved: 'the head is no longer held at an unsupported fork',
     remedy: 'upgrade drover, replicas first; stores and feed are kept',
     ready: 'ready',
     level: 'error',
   },
   'fork/passed': {
     message:
-      'the head is past a fork that this release does not know: execution clients serve calls, fees, transactions and receipts',
-    resolved: 'the rules of the head are known again',
+      'the head is past a fork that this release does not support: execution clients serve calls, fees, transactions and receipts',
+    resolved: 'the fork at the head is supported again',
     remedy: 'upgrade this replica; its store is kept',
     ready: 'ready',
     level: 'error',
   },
   'client/state-changed': {
     message: 'a dev node has changed its state without a block: it serves the reads that differ',
-    resolved: "the dev node's state matches its blocks again, as far as it was read",
+    resolved: 'the state read from the dev node matches its blocks again',
     remedy: 'no action needed: replicas receive the new state with the next block that changes it',
     ready: 'ready',
     level: 'info',

@@ -11,7 +11,7 @@ import { renderMasters, renderStatus } from './status.ts'
 const masterAt = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPosition => ({
   ...{ kind: 'ok', url: `http://${id}:1`, id, needsFrom, conditions, seen: ['m1', 'm2', 'm3'] },
   source: 'witness',
-  states: { m1: 'serving', m2: 'is silent', m3: 'is 20 blocks behind' },
+  states: { m1: 'serving', m2: 'is unresponsive', m3: 'is 20 blocks behind' },
 })
 
 test('renderMasters prints one row per master with its state and restart position', () => {
@@ -22,7 +22,7 @@ test('renderMasters prints one row per master with its state and restart positio
   ]).split('\n')
   assert.match(rows[0] ?? '', /^master +state +source +restart position +address$/)
   assert.match(rows[1] ?? '', /^m1 +serving +witness +42 +http:\/\/m1:1$/)
-  assert.match(rows[2] ?? '', /^m2 +is silent +– +– +http:\/\/b:1 is unavailable: HTTP 401$/)
+  assert.match(rows[2] ?? '', /^m2 +is unresponsive +– +– +http:\/\/b:1 is unavailable: HTTP 401$/)
   assert.match(rows[3] ?? '', /^m3 +is 20 blocks behind +witness +8 +http:\/\/m3:1$/)
   assert.match(rows[4] ?? '', /^ {2}m3: the execution client is behind .*\(master\/client-behind\)/)
   assert.deepEqual(rows.slice(5), [''])
@@ -30,7 +30,7 @@ test('renderMasters prints one row per master with its state and restart positio
 
 test('renderMasters lists a master that is missing from --master as not queried', () => {
   const rows = renderMasters([masterAt('m1', 42), masterAt('m3', 8)]).split('\n')
-  assert.match(rows[3] ?? '', /^m2 +is silent +– +– +not queried: add it to --master$/)
+  assert.match(rows[3] ?? '', /^m2 +is unresponsive +– +– +not queried: add it to --master$/)
 })
 
 const replica = (more: Partial<ReplicaSummary>): ReplicaSummary => ({
@@ -125,4 +125,22 @@ test('renderStatus shows the sync progress of an attached cluster and what the e
   )
   assert.match(render(syncing('r1', 1_000, 0)), /served by the execution client: blocks and logs/)
   assert.doesNotMatch(render(replica({})), /served by the execution client/)
+})
+
+test('renderStatus shows the feed retention in the largest unit that it reaches twice', () => {
+  const cases = [
+    [119, '119 s'],
+    [120, '2 min'],
+    [7_199, '119 min'],
+    [7_200, '2 h'],
+    [36 * 3_600, '36 h'],
+    [7 * 86_400, '7 d'],
+  ] as const
+  for (const [feedCoverSeconds, expected] of cases) {
+    const text = renderStatus({
+      ...gatewayStatus({ replicas: [], masters: [] }),
+      replicas: [replica({ feedFirst: 5, feedCoverSeconds })],
+    })
+    assert.match(text, new RegExp(`^r1 .* ${expected} +127\\.0\\.0\\.1:24151$`, 'm'))
+  }
 })

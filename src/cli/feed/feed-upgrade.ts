@@ -51,7 +51,7 @@ export const feedUpgradeCommand = defineCommand({
       }
       const statuses = values.override ? [] : await Promise.all((values.gateways ?? []).map(fetchStatus))
       const blocker = values.override ? undefined : findUpgradeBlocker(schema, cluster, statuses)
-      if (blocker !== undefined) throw new Fault('feed/raise', blocker, { schema })
+      if (blocker !== undefined) throw new Fault('feed/upgrade', blocker, { schema })
       const origin = { producer: 'operator', epoch: 0, incarnation: 0n, sequence: 0 }
       const [position] = await log.append([
         encodeRecord({ schema, cluster, ...origin, body: { kind: 'schemaRaise' } }),
@@ -73,7 +73,10 @@ export const feedUpgradeCommand = defineCommand({
 async function readClusterAndSchema(log: RecordLog): Promise<Pick<FeedRecord, 'cluster' | 'schema'>> {
   const { first, next } = await log.bounds()
   if (first === next)
-    throw new Fault('feed/raise', 'cannot upgrade an empty feed: its first master will use the newest schema')
+    throw new Fault(
+      'feed/upgrade',
+      'cannot upgrade an empty feed: its first master will use the newest schema',
+    )
   const recordAt = async (position: number): Promise<FeedRecord> => {
     const [record] = await log.read(position, { maxBytes: 1 })
     assert(record !== undefined, 'the feed must contain every record within its bounds')

@@ -12,7 +12,7 @@ import { createDisk } from '#io/node/disk/disk.ts'
 import { addressSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
 import { boundedArray, integer } from '#lib/schema.ts'
 
-const FILE = 'overlay.json'
+const FILE = 'gossip.json'
 const addresses = boundedArray(addressSchema, MEMBERS_MAX)
 const shape = v.object({
   /** The cluster ID. Without it, a restarted process would join the first cluster that contacts it. */

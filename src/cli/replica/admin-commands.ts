@@ -106,7 +106,7 @@ function readCommand(file: string): string | undefined {
 }
 
 function commandFile(dataPath: string): string {
-  return join(dataPath, 'replica.order')
+  return join(dataPath, 'replica.command')
 }
 
 function lockPath(dataPath: string): string {

@@ -141,7 +141,7 @@ async function testRestore(
   task: SnapshotTask & { readonly connect: () => Promise<RecordLog> },
 ): Promise<number> {
   const { repository, scope, step, clock } = task
-  const dataPath = join(values.dataPath, 'trial-scratch')
+  const dataPath = join(values.dataPath, 'retain-scratch')
   const [kv, base, startedMs] = [
     openScratch(dataPath, scope),
     openLocalChunks({ dataPath }, FREE_BYTES_MIN),

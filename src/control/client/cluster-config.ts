@@ -74,7 +74,7 @@ export async function addGeneration(control: Control, plan: GenerationPlan): Pro
   const problem = findProblem(planShape, plan)
   if (problem !== undefined) throw invalid(`the generation${problem}`)
   if ([...plans.values()].some(({ feed }) => feed === plan.feed))
-    throw invalid(`${plan.feed} is the feed of a generation already`)
+    throw invalid(`${plan.feed} already belongs to a generation`)
   const number = Math.max(0, ...plans.keys()) + 1
   const puts = [{ key: GENERATIONS + number, value: JSON.stringify(plan) }]
   if (current === undefined) puts.push({ key: CURRENT, value: String(number) })

@@ -93,20 +93,20 @@ test('the handler rejects a foreign Host header, which prevents DNS rebinding', 
 const KILL = '{"kind":"kill","id":"r2"}'
 const OWN = { host: HOST, origin: `http://${HOST}`, 'content-type': 'application/json' }
 
-test('/orders is not available outside of a dev cluster', async () => {
-  const order = { method: 'POST', target: '/orders', headers: OWN, body: utf8(KILL) }
-  assert.equal((await pageOf().ask(order)).status, 405)
-  assert.equal((await pageOf().ask({ ...order, method: 'GET' })).status, 404)
+test('/commands is not available outside of a dev cluster', async () => {
+  const command = { method: 'POST', target: '/commands', headers: OWN, body: utf8(KILL) }
+  assert.equal((await pageOf().ask(command)).status, 405)
+  assert.equal((await pageOf().ask({ ...command, method: 'GET' })).status, 404)
 })
 
-test('/orders executes only the available commands, and only from the dashboard’s own origin', async () => {
+test('/commands executes only the available commands, and only from the dashboard’s own origin', async () => {
   const orders: DevCommand[] = []
   const page = pageOf({
     capabilities: { kill: ['r1', 'r2'], replaceBlocks: 0, request: 'curl' },
-    execute: async (order) => void orders.push(order),
+    execute: async (command) => void orders.push(command),
   })
   const send = async (headers: HttpRequest['headers'], body: string): Promise<number> =>
-    (await page.ask({ method: 'POST', target: '/orders', headers, body: utf8(body) })).status
+    (await page.ask({ method: 'POST', target: '/commands', headers, body: utf8(body) })).status
   assert.equal(await send({ ...OWN, origin: 'http://evil.example' }, KILL), 403)
   assert.equal(await send({ ...OWN, 'content-type': 'text/plain' }, KILL), 403)
   assert.equal(await send({ host: HOST, 'content-type': 'application/json' }, KILL), 403)

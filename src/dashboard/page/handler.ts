@@ -1,6 +1,6 @@
 /**
  * The dashboard's HTTP endpoints: its static files, the status document (`/status.json`), a stream of that
- * document (`/stream`), and commands for a dev cluster (`/orders`).
+ * document (`/stream`), and commands for a dev cluster (`/commands`).
  *
  * Without a login, requests must have a loopback `Host` header. This prevents DNS rebinding, in which another
  * site reads the dashboard through a name that it points at this machine.
@@ -36,7 +36,7 @@ export function createPageHandler(deps: PageDeps): HttpHandler {
     if (rejection !== undefined) return { ...rejection, headers: { ...HEADERS, ...rejection.headers } }
     const path = request.target.split('?')[0] ?? ''
     const dev = deps.dev()
-    if (path === '/orders' && dev !== undefined) return handleCommand(request, dev)
+    if (path === '/commands' && dev !== undefined) return handleCommand(request, dev)
     if (request.method !== 'GET' && request.method !== 'HEAD') return text(405, 'method not allowed')
     const file = deps.files.get(path)
     if (file !== undefined) return respond(200, file.type, file.body)

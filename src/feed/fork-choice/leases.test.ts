@@ -76,7 +76,7 @@ test('Leases rejects a request and names the clients that are behind, silent or 
   assert.equal(whyOf(ask('m1', 3n)), 'm2 is 14 blocks behind: try again later')
   heartbeat('m2', 'serving')
   for (let i = 0; i < 3; i++) heartbeat('m1', 'serving')
-  assert.equal(whyOf(ask('m1', 4n)), 'm2 is silent: try again later')
+  assert.equal(whyOf(ask('m1', 4n)), 'm2 is unresponsive: try again later')
 })
 
 test('Leases counts masters that share a client as one', () => {

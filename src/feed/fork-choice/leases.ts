@@ -128,7 +128,7 @@ export class Leases {
   rejectionReason(holder: string, client: string, others: number, highest: number): string | undefined {
     const [open] = this.open()
     if (open !== undefined)
-      return `${open.holder} is under maintenance since position ${open.position} (${open.reason}): try again when it serves`
+      return `${open.holder} is under maintenance since position ${open.position} (${open.reason}): try again when that maintenance has ended`
     if (this.#otherServingClients(client, highest).size >= others) return undefined
     const absent = this.clientStatuses(highest)
       .filter((one) => one.master !== holder && one.client !== client && one.why !== undefined)
@@ -182,7 +182,7 @@ export class Leases {
   }
 
   #whyNotServing(id: string, master: Master, highest: number): string | undefined {
-    if (this.#isSilent(id, master)) return 'is silent'
+    if (this.#isSilent(id, master)) return 'is unresponsive'
     if (master.phase !== 'serving')
       return master.phase === undefined ? 'has sent no heartbeat yet' : `is ${master.phase}`
     const behind = highest - master.head

@@ -190,7 +190,7 @@ function adopt(record: FeedRecord): { current: MachineState; effect: FeedEffect 
   if (body.kind !== 'generation') {
     throw new Fault(
       'feed/foreign',
-      `the first record of a feed must be a generation, but this one is a ${body.kind}: the log is not a feed, or its beginning is lost`,
+      `the first record of a feed must be a generation, but this one is a ${body.kind}: the log is not a feed, or its first records are missing`,
     )
   }
   return { current: initialState(record, body), effect: { kind: 'adopted', cluster, generation: body } }

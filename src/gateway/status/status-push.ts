@@ -43,7 +43,7 @@ export function createStatusPush(status: () => unknown, clock: Clock): StatusPus
   return {
     add(socket) {
       if (readers.size >= READERS_MAX)
-        return socket.close(TRY_AGAIN_LATER, 'too many readers: use GET /status')
+        return socket.close(TRY_AGAIN_LATER, 'too many status subscribers: use GET /status')
       readers.add(socket)
       socket.onMessage(() => socket.close(UNSUPPORTED_DATA, 'JSON-RPC is served at /'))
       socket.onLost(() => {

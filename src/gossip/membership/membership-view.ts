@@ -105,7 +105,7 @@ export class MembershipView {
     const changed = settings.filter(
       (setting) => setting.stamp < this.#clock.wallMs() + STAMP_AHEAD_MAX_MS && this.settings.merge(setting),
     )
-    for (const { name, value } of changed) this.#log.info('soft setting changed', { name, value })
+    for (const { name, value } of changed) this.#log.info('gossip setting changed', { name, value })
     const isUrgent = entries.filter((entry) => this.#mergeEntry(entry)).length + changed.length > 0
     if (isUrgent) this.#assessed = undefined
     return isUrgent

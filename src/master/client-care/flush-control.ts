@@ -15,7 +15,7 @@ import type { Maintenance } from '#master/maintenance/maintenance.ts'
 import { isTransientClientError, type Session } from '#master/session/session.ts'
 
 /** The reason recorded in the lease. After a restart it identifies a flush that this master started. */
-const REASON = 'a flush of the trie'
+const REASON = 'trie flush'
 /** The long interval, as a multiple of `--trie-flush-interval`. */
 const LONG_INTERVAL_FACTOR = 2
 /**

@@ -264,7 +264,7 @@ async function verifyLastRecord({ position, bytes }: LogRecord, log: RecordLog):
   if (found === undefined)
     throw new Fault(
       'feed/damaged',
-      `the feed ends before position ${position}, which this master has read. If its newest records are lost for good, restart the masters`,
+      `the feed ends before position ${position}, which this master has read. If its newest records are permanently lost, restart the masters`,
       { position },
     )
   if (!equalBytes(found.bytes, bytes))

@@ -422,7 +422,7 @@ function duplicateId({ producer: id, epoch, incarnation }: FeedRecord): Fault {
 function fenced(id: string): Fault {
   return new Fault(
     'master/fenced',
-    `an operator has fenced the master ${id}: repair its execution client, then start it with a new --id and an empty --datadir directory`,
+    `an operator has fenced the master ${id}: repair its execution client, then start it with a new --id and an empty --datadir`,
     { id },
   )
 }

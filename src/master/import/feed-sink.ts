@@ -60,7 +60,7 @@ const VERSION = 'file/1'
  * until the scope closes.
  *
  * @returns the sink and the block to continue from
- * @throws Fault import/needs-agreement, and the errors of joinFeed
+ * @throws Fault import/needs-quorum, and the errors of joinFeed
  */
 export async function openFeedSink(
   options: SinkOptions,
@@ -93,7 +93,7 @@ export async function openFeedSink(
   const agree = readBack.trust().agree()
   if (agree > 1)
     throw new Fault(
-      'import/needs-agreement',
+      'import/needs-quorum',
       `the feed was created with --master-quorum ${agree}, so blocks from a file alone can never become its head: import into a new feed`,
       { agree },
     )

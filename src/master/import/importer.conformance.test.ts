@@ -238,6 +238,6 @@ test(
     await agreeing.append([
       encodeRecord({ ...envelope, body: { ...body, settings: { ...body.settings, agree: 2 } } }),
     ])
-    await assert.rejects(open(agreeing), { code: 'import/needs-agreement' })
+    await assert.rejects(open(agreeing), { code: 'import/needs-quorum' })
   },
 )

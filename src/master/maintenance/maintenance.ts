@@ -66,7 +66,7 @@ export interface MaintenanceFeed {
 
 const NOT_READY: MaintenanceDecision = {
   kind: 'rejected',
-  why: 'this master has not read the feed to its end yet: try again',
+  why: 'this master is still catching up with the feed: try again',
 }
 const QUEUE_FULL: MaintenanceDecision = {
   kind: 'rejected',
@@ -105,7 +105,7 @@ export class Maintenance {
     const feed = this.#getFeed()
     if (feed === undefined) return NOT_READY
     if (this.#session.maintaining)
-      return { kind: 'rejected', why: 'this master is under maintenance already' }
+      return { kind: 'rejected', why: 'this master is already under maintenance' }
     // A leader loses its rank by requesting a lease, so do not request one that would be denied.
     const others = request.others ?? feed.leases.requiredClients()
     const why = request.override ? undefined : feed.leases.whyNot(this.#session.options.clientId, others)
@@ -122,7 +122,7 @@ export class Maintenance {
     void requesting.then(({ kind }) => {
       if (kind === 'granted') this.#serveAgain()
     })
-    return { kind: 'rejected', why: 'the caller stopped waiting' }
+    return { kind: 'rejected', why: 'the request was cancelled' }
   }
 
   /**

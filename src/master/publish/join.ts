@@ -19,7 +19,7 @@ const CLUSTER_ID_BYTES = 8
 /**
  * Adopts or creates the feed's generation, checks it against the options, and returns the store identity.
  *
- * @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/agree-mismatch,
+ * @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/quorum-mismatch,
  *   and the errors of `chain` and the record log
  */
 export async function joinFeed(
@@ -85,7 +85,7 @@ function checkSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
 function checkAgreement(feed: number, wanted = feed): void {
   if (wanted === feed) return
   throw new Fault(
-    'master/agree-mismatch',
+    'master/quorum-mismatch',
     `the feed was created with --master-quorum ${feed}, but this master has --master-quorum ${wanted}: omit the option, or start a new feed`,
     { feed, wanted },
   )

@@ -85,6 +85,6 @@ async function fillOverlay(
 function nextRow(tx: ReadTx, since: BlockRef): Uint8Array {
   const row = tx.get('meta', OVERLAY_KEY)?.slice()
   if (row === undefined) return FIRST_ROW
-  const [madeFor, next] = rlpList(decodeRlp(row), 'the overlay')
+  const [madeFor, next] = rlpList(decodeRlp(row), 'the local layer cursor')
   return rlpNumber(madeFor, 'its block') <= since.number ? rlpBytes(next, 'its next key') : FIRST_ROW
 }

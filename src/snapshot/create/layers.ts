@@ -28,10 +28,10 @@ export async function writeLayers(
 ): Promise<readonly Run[]> {
   const [bottom, ...layers] = before
   if (bottom === undefined)
-    return [await repository.writeRun(withProgress('writing a base', state, step), 'none')]
+    return [await repository.writeRun(withProgress('writing the base layer', state, step), 'none')]
   const localFirst = base.withFallback(repository)
   const added = await repository.writeRun(
-    difference(localFirst.state(before), withProgress('writing a layer', state, step)),
+    difference(localFirst.state(before), withProgress('writing an incremental layer', state, step)),
     'filters',
   )
   if (added.length > 0) layers.push(added)

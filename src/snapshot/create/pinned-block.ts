@@ -17,7 +17,7 @@ export interface PinnedBlock {
   readonly point: JoinPoint
   /**
    * Runs `read` in a short transaction.
-   * @throws Fault snapshot/moved if the pinned block is no longer valid
+   * @throws Fault snapshot/aborted if the pinned block is no longer valid
    */
   read<T>(read: (view: Snapshot) => T): T
 }
@@ -82,7 +82,7 @@ export function notReady(why: string): Fault {
   return new Fault('snapshot/not-ready', `cannot take a snapshot now: ${why}`)
 }
 
-/** Creates the Fault snapshot/moved, which reports that the store changed under a snapshot in progress. */
+/** Creates the Fault snapshot/aborted, which reports that the store changed under a snapshot in progress. */
 export function storeMoved(why: string): Fault {
-  return new Fault('snapshot/moved', `snapshot aborted: ${why}`)
+  return new Fault('snapshot/aborted', `snapshot aborted: ${why}`)
 }

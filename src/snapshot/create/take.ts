@@ -62,7 +62,7 @@ export async function takeSnapshot(
       await untilFinalized(pinned, waitMs, deps)
       return await publish({ pinned, state, takenAtMs, dropsBlocks }, deps)
     } catch (error) {
-      if (faultCode(error) !== 'snapshot/moved' || attempt === ATTEMPTS_MAX) throw error
+      if (faultCode(error) !== 'snapshot/aborted' || attempt === ATTEMPTS_MAX) throw error
       deps.log.warn('restarting snapshot', { reason: messageOf(error) })
     }
   }

@@ -76,7 +76,7 @@ export async function runChunkFetcher(
       if (faults.length === 0) nextCheckMs = clock.nowMs() + rebaseIntervalMs
     }
     signal.throwIfAborted()
-    deps.onStalled(faults.find(({ code }) => code !== 'snapshot/moved')?.message)
+    deps.onStalled(faults.find(({ code }) => code !== 'snapshot/aborted')?.message)
     await clock.sleep(faults.length === 0 ? POLL_INTERVAL_MS : RETRY_MS, signal)
   }
 }
@@ -91,7 +91,7 @@ async function complete(id: string, deps: ChunkFetcherDeps, signal: AbortSignal)
   const step = async (_: string, share: number): Promise<void> => {
     signal.throwIfAborted()
     if (inSnapshot(deps.store, (view) => view.baseMarker()?.id) !== id)
-      throw new Fault('snapshot/moved', 'store is no longer based on this snapshot')
+      throw new Fault('snapshot/aborted', 'store is no longer based on this snapshot')
     start ??= { share, atMs: clock.nowMs() }
     const leftMs =
       share > start.share ? ((clock.nowMs() - start.atMs) * (1 - share)) / (share - start.share) : 0

@@ -157,7 +157,7 @@ class Walk {
         ? `${toHex(leafKeyOf(stored))} in ${trie.of}`
         : `a branch of ${trie.of} at depth ${depth}`,
       expected: toHex(stored),
-      computed: computed === undefined ? 'nothing there' : toHex(computed),
+      computed: computed === undefined ? 'no value' : toHex(computed),
     }
     return undefined
   }

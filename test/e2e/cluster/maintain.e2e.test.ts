@@ -120,7 +120,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         await bothServe()
         await during(4, async () => {
           await masters[0]?.kill('SIGKILL')
-          await waitForMasterState(second, 'm1', 'is silent')
+          await waitForMasterState(second, 'm1', 'is unresponsive')
           await masters[0]?.start()
           await waitForMasterState(second, 'm1', 'is maintaining')
           await waitForNewBlocks(gateway.url, 2)
@@ -141,10 +141,10 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       async () => {
         await bothServe()
         await masters[1]?.kill('SIGKILL')
-        await waitForMasterState(first, 'm2', 'is silent')
+        await waitForMasterState(first, 'm2', 'is unresponsive')
         const refused = await maintain(first, '--', 'true')
         assert.equal(refused.code, 75, refused.output)
-        assert.match(refused.output, /m2 is silent.*maintain\/rejected/)
+        assert.match(refused.output, /m2 is unresponsive.*maintain\/rejected/)
         const overridden = await maintain(first, '--force', '--', 'true')
         assert.equal(overridden.code, 0, overridden.output)
         await masters[1]?.start()

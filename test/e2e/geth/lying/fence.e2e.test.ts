@@ -81,6 +81,6 @@ test(
       await reaches(at, 3)
       assert.deepEqual(await resultsOf(at, REQUESTS), await resultsOf(geth, REQUESTS))
     }
-    await logs(plain.process, 'no block is disputed any more')
+    await logs(plain.process, 'the block dispute is resolved')
   },
 )
