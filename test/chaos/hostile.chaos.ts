@@ -228,7 +228,8 @@ function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
 
 function failuresOf({ args: [name], isRunning, log }: DroverProcess): readonly string[] {
   if (!isRunning) return [`the ${name} exited:\n${log.slice(-1_000)}`]
-  const lines = log.match(/(?:a request|a call|thread).{0,20} (?:failed|ended).*/g) ?? []
+  const lines =
+    log.match(/(?:(?:a request|a call|thread).{0,20} (?:failed|exited)|terminating compute worker).*/g) ?? []
   return [...new Set(lines)].map((line) => `the ${name} logged: ${line.slice(0, 400)}`)
 }
 

@@ -10,6 +10,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { formatLeaseId } from '#feed/records/records.ts'
 import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
+import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
@@ -52,10 +53,10 @@ export async function waitUntilAllServe({ cluster }: KafkaRig, withinMs: number)
   const url = `${cluster.operators[0]}/maintenance`
   let lastStatus = 'nothing'
   await waitFor('all masters to serve', withinMs, async () => {
-    const { masters } = (await (await fetch(url)).json()) as { masters: readonly { why: string | null }[] }
+    const { masters } = (await (await fetch(url)).json()) as MaintenanceStatus
     lastStatus = JSON.stringify(masters)
     const all = masters.length === cluster.masters.length
-    return all && masters.every(({ why }) => why === null) ? true : undefined
+    return all && masters.every(({ reason }) => reason === null) ? true : undefined
   }).catch((cause: unknown) => {
     throw new Error(`${messageOf(cause)}; the first master reported ${lastStatus}`, { cause })
   })
