@@ -215,7 +215,7 @@ test('a member of another cluster is rejected, also by a member that learned its
   assert.equal(verdicts([host], [foreign]), 'unknown')
 })
 
-test('a soft setting reaches all members, including later ones, and an invalid value is rejected', async () => {
+test('a gossip setting reaches all members, including later ones, and an invalid value is rejected', async () => {
   const { clock, startMany, start, network: transport, random } = createTestCluster()
   await startMany(3)
   const set = async (name: string, value: string) => {

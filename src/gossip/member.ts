@@ -201,7 +201,7 @@ export class Member {
     this.announce({ genesis: genesisHashOf(text) })
   }
 
-  /** Changes a soft setting on all members. @throws Fault member/setting */
+  /** Changes a gossip setting on all members. @throws Fault member/setting */
   set(name: string, value: string): void {
     const setting = this.membership.settings.draft(name, value, this.taskDeps.clock.wallMs())
     this.taskDeps.gossip.broadcast({ kind: 'setting', setting })

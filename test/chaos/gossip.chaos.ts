@@ -81,7 +81,7 @@ async function trends({ alive, record }: Context): Promise<void> {
 }
 
 /**
- * Measures broadcast latency. Members take turns publishing a soft setting; its latency is the time until the
+ * Measures broadcast latency. Members take turns publishing a gossip setting; its latency is the time until the
  * last member has it.
  */
 async function facts({ alive, facts, record }: Context): Promise<void> {

@@ -1,5 +1,5 @@
 /**
- * One member's view of the cluster: the membership table including its own row, the soft settings, and the
+ * One member's view of the cluster: the membership table including its own row, the gossip settings, and the
  * cluster name.
  */
 import type { Clock } from '#io/clock.ts'

@@ -1,5 +1,5 @@
 /**
- * Soft settings: cluster-wide values in last-writer-wins registers. Any member may change one. They are not
+ * Gossip settings: cluster-wide values in last-writer-wins registers. Any member may change one. They are not
  * persisted, and last as long as any member is running.
  */
 import { Fault } from '#lib/fault.ts'
