@@ -88,7 +88,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
   ...mutantsOf('head-switch-gateways', 'gateway/group/leader-election', [
     [
       'a doubted coordinator is replaced immediately',
-      'withClockDrift(timesOf(old.leaseMsMax).authorityMs)',
+      'withClockDrift(leaseTimings(old.leaseMsMax).authorityMs)',
       '0',
     ],
     [
