@@ -91,9 +91,9 @@ const CASES: Record<string, (one: Control, other: Control) => Promise<void>> = {
   },
   async 'a lease expires unless renewed, and watch reports the deletion of its key'(one, other) {
     // On a slow machine a short lease may end before the write.
-    for (let askedMs = 200; ; askedMs *= 2) {
-      const { id: lease, ttlMs } = await one.grant(askedMs)
-      assert.ok(ttlMs >= askedMs)
+    for (let requestedMs = 200; ; requestedMs *= 2) {
+      const { id: lease, ttlMs } = await one.grant(requestedMs)
+      assert.ok(ttlMs >= requestedMs)
       const written = await one.write([{ key: 'brief', value: 'x', lease }])
       if (written.kind === 'done')
         return assert.equal((await watched(other, 'brief', [written.revision, 1]))[0]?.value, null)

@@ -50,9 +50,9 @@ test('statusFromGateway computes a verdict from the gateway report alone', () =>
     title(report({ masters: [master('m1', { client: 'unreachable' })] })),
     'Execution client is down',
   )
-  const refusing = master('m1', { conditions: ['master/block-rejected'] })
-  assert.equal(title(report({ masters: [refusing] })), 'Master stalled')
-  assert.match(title(report({ masters: [refusing, master('m2')] })), /^m1: a block .* was rejected$/)
+  const rejecting = master('m1', { conditions: ['master/block-rejected'] })
+  assert.equal(title(report({ masters: [rejecting] })), 'Master stalled')
+  assert.match(title(report({ masters: [rejecting, master('m2')] })), /^m1: a block .* was rejected$/)
   const stalled = replica('r1', { conditions: ['chain/stalled'] })
   assert.equal(title(report({ replicas: [stalled] })), 'Chain stalled')
 })

@@ -52,10 +52,10 @@ for (const fork of FORKS)
     let returned = 0
     for (let i = 0; i < PROGRAMS; i++) {
       const program = randomCode(prng)
-      const outcome = runBothWays(world, program, 40_000n)
+      const outcome = runBothPaths(world, program, 40_000n)
       if (outcome.kind !== 'success') continue
       returned++
-      runBothWays(world, program, outcome.gasUsed - BigInt(prng.between(0, 399)))
+      runBothPaths(world, program, outcome.gasUsed - BigInt(prng.between(0, 399)))
     }
     assert.ok(returned > PROGRAMS / 4, `${returned} programs returned`)
   })
@@ -71,10 +71,10 @@ test('the fast loop stops at stack limits, at the end of the code and before an 
     ),
   ]
   const world = createWorld({})
-  for (const text of programs) runBothWays(world, code(text), 40_000n)
+  for (const text of programs) runBothPaths(world, code(text), 40_000n)
 })
 
-function runBothWays({ header, rules, view }: World, program: Uint8Array, gas: bigint): EvmOutcome {
+function runBothPaths({ header, rules, view }: World, program: Uint8Array, gas: bigint): EvmOutcome {
   const codeHash = keccak256(program)
   view.accounts.set(toHex(address(1)), { nonce: 1n, balance: 0n, codeHash })
   view.codes.clear()

@@ -125,7 +125,7 @@ function feesOf(
 /**
  * Converts a message to an EVM transaction of a type that supports all of its fields.
  *
- * @param nonce see `creatorsNonce`
+ * @param nonce see `creatorNonce`
  */
 export function transactionFrom(
   message: Message,

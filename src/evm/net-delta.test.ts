@@ -189,26 +189,26 @@ test('a delegation is the authority’s code until another replaces it (EIP-7702
 
 test('executeBlock rejects an invalid block with the reason, without affecting the next block', () => {
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: STORE } })
-  const refusalOf = (transactions: readonly WorldTransaction[]): string => {
+  const rejectionOf = (transactions: readonly WorldTransaction[]): string => {
     const outcome = executeBlock(nextBlock(world, transactions), world.rules, world.view)
     return outcome.kind === 'rejected' ? outcome.reason : outcome.kind
   }
   const to = address(2)
-  assert.match(refusalOf([{ from: sender, nonce: 1, to }]), /^transaction 0 failed: nonce/)
+  assert.match(rejectionOf([{ from: sender, nonce: 1, to }]), /^transaction 0 failed: nonce/)
   assert.match(
-    refusalOf([{ from: sender, nonce: 0, to, value: 2n * ETHER }]),
+    rejectionOf([{ from: sender, nonce: 0, to, value: 2n * ETHER }]),
     /^transaction 0 failed: lack of funds/,
   )
   assert.equal(
-    refusalOf([
+    rejectionOf([
       { from: sender, nonce: 0, to, gas: 16_000_000n },
       ...[1, 2, 3].map((nonce) => ({ from: sender, nonce, to, gas: 16_777_216n })),
       { from: sender, nonce: 4, to, gas: 16_777_216n },
     ]),
     'executed',
   )
-  assert.match(refusalOf([{ from: sender, nonce: 0, to, gas: 60_000_001n }]), /gas limit reached/)
-  assert.match(refusalOf([{ from: sender, nonce: 0, to, gas: 16_777_217n }]), /^transaction 0 failed/)
+  assert.match(rejectionOf([{ from: sender, nonce: 0, to, gas: 60_000_001n }]), /gas limit reached/)
+  assert.match(rejectionOf([{ from: sender, nonce: 0, to, gas: 16_777_217n }]), /^transaction 0 failed/)
   const { delta } = execute(world, [{ from: sender, nonce: 0, to, data: word(9) }])
   assert.deepEqual(slotsOf(delta), [`${toHex(to)} 7 9`])
 })

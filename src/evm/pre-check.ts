@@ -126,9 +126,9 @@ function checkFunds(message: Message, view: Accounts): CallRejection | MissingOu
   if (feeCap === 0n && value === 0n && blobHashes.length === 0) return undefined
   const want = gas * feeCap + value + BigInt(blobHashes.length) * GAS_PER_BLOB * blobFeeCap
   if (want === 0n) return undefined
-  const short = (why: string): CallRejection =>
+  const short = (reason: string): CallRejection =>
     rejectCall(
-      `insufficient funds for gas * price + value: address ${checksumAddress(from)} ${why}`,
+      `insufficient funds for gas * price + value: address ${checksumAddress(from)} ${reason}`,
       'insufficientFunds',
     )
   if (want > WORD_MAX) return short('required balance exceeds 256 bits')
@@ -162,7 +162,7 @@ export function nonceOf(address: Uint8Array, view: Accounts): bigint | MissingOu
  * from the account's own nonce. From Amsterdam on, however, revm 43 uses the transaction's nonce to decide
  * whether that address is new and costs state gas (EIP-8037).
  */
-export function creatorsNonce(
+export function creatorNonce(
   { from, to }: Message,
   { spec }: EvmEnvironment,
   view: Accounts,
@@ -191,7 +191,8 @@ function checkGas(message: Message, { spec, executionGasMax }: EvmEnvironment): 
     return rejectCall(`intrinsic gas too low: have ${message.gas}, want ${least}`, 'intrinsicGas')
   if (spec < SPEC.prague) return undefined
   const floor = floorDataGas(message, spec)
-  const short = (why: string): CallRejection => rejectCall(`insufficient gas for floor data gas cost: ${why}`)
+  const short = (reason: string): CallRejection =>
+    rejectCall(`insufficient gas for floor data gas cost: ${reason}`)
   if (message.gas < floor) return short(`have ${message.gas}, want ${floor}`)
   if (executionGasMax !== undefined && (least > executionGasMax || floor > executionGasMax))
     return short(`intrinsic cost ${least}, floor: ${floor}`)

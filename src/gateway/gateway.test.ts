@@ -39,11 +39,11 @@ async function rig(
   const masters = options.masters ?? {}
   const asked: string[] = []
   const stubs: Record<string, StubMaster> = {}
-  for (const [address, answer] of Object.entries(masters)) {
+  for (const [address, response] of Object.entries(masters)) {
     const stub = await startStubMaster(address, { transport, clock })
     stub.respond = (method, params) => {
       asked.push(`${address} ${method}`)
-      return answer(method, params)
+      return response(method, params)
     }
     stubs[address] = stub
   }
@@ -192,9 +192,9 @@ test('a transaction goes to every master, tolerates one that is down or already 
   const takes: Master = () => ({ result: HASH })
   const send = async (masters: Record<string, Master>) => {
     const { call, asked, scope } = await rig({ masters })
-    const answer = await call('eth_sendRawTransaction', [RAW])
+    const response = await call('eth_sendRawTransaction', [RAW])
     await scope.close()
-    return { response: answer, asked: asked.length }
+    return { response, asked: asked.length }
   }
   assert.deepEqual(await send({ 'a:1': takes, 'b:1': () => undefined }), {
     response: { jsonrpc: '2.0', id: 1, result: HASH },
@@ -263,24 +263,24 @@ test('a lookup of a transaction in no block goes to a master, and never returns 
       },
     ],
   })
-  const ask = async (masters: Record<string, Master>) => {
+  const request = async (masters: Record<string, Master>) => {
     const { call, replicas, scope } = await rig({ masters })
     for (const replica of replicas) replica.respond = async (body) => forward(body)
-    const answer = await call('eth_getTransactionByHash', [HASH])
+    const response = await call('eth_getTransactionByHash', [HASH])
     await scope.close()
-    return answer
+    return response
   }
-  assert.equal((await ask({})).error.code, -32005)
-  assert.equal((await ask({ 'a:1': () => ({ result: null }) })).result, null)
+  assert.equal((await request({})).error.code, -32005)
+  assert.equal((await request({ 'a:1': () => ({ result: null }) })).result, null)
   const ahead = { hash: HASH, blockNumber: '0x70', blockHash: `0x${'1'.repeat(64)}`, transactionIndex: '0x0' }
   assert.equal(
-    (await ask({ 'a:1': () => ({ result: ahead }) })).result.blockNumber,
+    (await request({ 'a:1': () => ({ result: ahead }) })).result.blockNumber,
     null,
     'a block above the served head is not shown',
   )
   const elsewhere = { ...ahead, blockNumber: '0x1' }
   assert.equal(
-    (await ask({ 'a:1': () => ({ result: elsewhere }) })).result.blockHash,
+    (await request({ 'a:1': () => ({ result: elsewhere }) })).result.blockHash,
     null,
     'nor is one of a branch that is not served, which replicas would have found',
   )
@@ -493,13 +493,13 @@ test('a rejection by an execution client at the head outweighs an acceptance by 
 })
 
 test('a transaction is rebroadcast after a full pool, and no longer once its nonce is used', async () => {
-  const answers = [HASH, 'txpool is full', 'txpool is full', 'nonce too low']
+  const responses = [HASH, 'txpool is full', 'txpool is full', 'nonce too low']
   let sent = 0
   const { call, replicas, gateway, clock, scope } = await rig({
     masters: {
       'a:1'() {
-        const answer = answers[sent++] ?? 'asked too often'
-        return answer === HASH ? { result: HASH } : { error: { code: -32000, message: answer } }
+        const response = responses[sent++] ?? 'asked too often'
+        return response === HASH ? { result: HASH } : { error: { code: -32000, message: response } }
       },
     },
   })
@@ -528,7 +528,7 @@ test('a queued request reaches no replica if its caller disconnects or it times 
   for (const replica of replicas)
     replica.respond = (body, { head }) => clock.sleep(8_000).then(() => echoHead(body, head))
   const users = Array.from({ length: 20 }, () => new AbortController())
-  let answered = 0
+  let responded = 0
   for (const { signal } of users)
     void Promise.resolve(
       gateway.handle({
@@ -539,13 +539,13 @@ test('a queued request reaches no replica if its caller disconnects or it times 
         remote: '192.0.2.1',
         signal,
       }),
-    ).then(() => answered++)
+    ).then(() => responded++)
   await clock.advance(10)
   for (const user of users.slice(1, 11)) user.abort()
   await clock.advance(1)
-  assert.equal(answered, 10, 'those that left wait no more')
+  assert.equal(responded, 10, 'those that left wait no more')
   await clock.advance(6_000)
-  assert.equal(answered, 20)
+  assert.equal(responded, 20)
   assert.equal(
     replicas.reduce((sum, { received }) => sum + received.length, 0),
     1,
@@ -563,12 +563,12 @@ test('members can join and leave at runtime, and /status lists those in the dire
   await clock.advance(50)
   assert.equal((await call('txpool_status')).result, 'm')
   if (old) old.respond = (body, { head }) => clock.sleep(400).then(() => echoHead(body, head))
-  const underWay = Promise.all([call('eth_getBalance', [], 0), call('eth_getBalance', [], 0)])
+  const inFlight = Promise.all([call('eth_getBalance', [], 0), call('eth_getBalance', [], 0)])
   await clock.advance(10)
   directory.set({ replica: ['young:1'], master: [] })
   await clock.advance(500)
   assert.deepEqual(
-    (await underWay).map(({ result }) => result),
+    (await inFlight).map(({ result }) => result),
     [105, 105],
     'requests under way end first',
   )
@@ -648,9 +648,9 @@ test('a large response from a master is delivered, alone and in a batch', async 
   const pool = { pending: 'ab'.repeat(1_500_000) }
   const { post, scope } = await rig({ masters: { 'm1:1': () => ({ result: pool }) } })
   const call = '{"jsonrpc":"2.0","id":7,"method":"txpool_content","params":[]}'
-  const answer = JSON.stringify({ jsonrpc: '2.0', id: 7, result: pool })
-  assert.equal(textOf(await post(call, {}, 100)), answer)
-  assert.equal(textOf(await post(`[${call}]`, {}, 100)), `[${answer}]`)
+  const response = JSON.stringify({ jsonrpc: '2.0', id: 7, result: pool })
+  assert.equal(textOf(await post(call, {}, 100)), response)
+  assert.equal(textOf(await post(`[${call}]`, {}, 100)), `[${response}]`)
   await scope.close()
 })
 

@@ -188,7 +188,7 @@ function connectCluster(options: GatewaySettings, deps: ClusterDeps, scope: Scop
     log,
     metrics,
     conditions,
-    requestFeedEnd: (address, asked) => links.get(address)?.requestFeedEnd(asked),
+    requestFeedEnd: (address, requested) => links.get(address)?.requestFeedEnd(requested),
     giveUp: (address) => links.get(address)?.abortRequests(),
     learn: (move) => listeners().events.addMove(move),
     moved(decided) {

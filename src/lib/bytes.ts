@@ -215,15 +215,15 @@ export function fromUtf8(bytes: Uint8Array): string {
  * A sequence of strings and byte arrays to be sent in order without concatenating them. Strings are sent as
  * UTF-8.
  */
-export type ByteDeps = readonly (string | Uint8Array)[]
+export type ByteParts = readonly (string | Uint8Array)[]
 
 /** Returns the total length of the parts, counting characters for strings and bytes for arrays. */
-export function sizeOf(parts: ByteDeps): number {
+export function sizeOf(parts: ByteParts): number {
   return parts.reduce((sum, { length }) => sum + length, 0)
 }
 
 /** Concatenates the parts into one array, encoding strings as UTF-8. */
-export function joinParts(parts: ByteDeps): Uint8Array {
+export function joinParts(parts: ByteParts): Uint8Array {
   return concatBytes(...parts.map((part) => (typeof part === 'string' ? utf8(part) : part)))
 }
 

@@ -29,11 +29,11 @@ test('PendingRequests rejects a body that exceeds the message size and keeps the
   }
   const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 1) }
   const requests = new PendingRequests(connection, deps)
-  const ask = (bytes: number) =>
+  const request = (bytes: number) =>
     requests.send({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
-  assert.deepEqual(await ask(MESSAGE_BYTES_MAX), { kind: 'rejected', why: 'overloaded' })
+  assert.deepEqual(await request(MESSAGE_BYTES_MAX), { kind: 'rejected', why: 'overloaded' })
   assert.deepEqual([sentBytes, requests.count()], [[], 0])
-  void ask(MESSAGE_BYTES_MAX - 65_536)
+  void request(MESSAGE_BYTES_MAX - 65_536)
   assert.equal(sentBytes.length, 1, 'the largest body that is let through fits')
 })
 

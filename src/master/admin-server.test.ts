@@ -47,10 +47,10 @@ test('the admin server serves no JSON-RPC, and rejects maintenance requests duri
 })
 
 test("an operator's proof of the secret is valid once, and only for its own request", async () => {
-  const ask = port('sesame')
+  const request = port('sesame')
   const target = '/maintenance'
   const prove = async (secret: string, body = '{}'): Promise<Record<string, string>> => {
-    const { status, challenge } = await ask('POST', target)
+    const { status, challenge } = await request('POST', target)
     assert.equal(status, 401)
     const authorization = signRequest(challenge, secret, { method: 'POST', target, body: utf8(body) })
     assert(authorization !== undefined && !authorization.includes(secret))
@@ -58,34 +58,34 @@ test("an operator's proof of the secret is valid once, and only for its own requ
   }
   const proof = await prove('sesame')
   assert.equal(
-    (await ask('POST', target, proof)).status,
+    (await request('POST', target, proof)).status,
     503,
     'the secret is right, and the master is starting',
   )
-  assert.equal((await ask('POST', target, proof)).status, 401, 'a recorded request')
-  assert.equal((await ask('POST', target, await prove('sesam'))).status, 401, 'another secret')
+  assert.equal((await request('POST', target, proof)).status, 401, 'a recorded request')
+  assert.equal((await request('POST', target, await prove('sesam'))).status, 401, 'another secret')
   assert.equal(
-    (await ask('POST', target, await prove('sesame', '{"action":"end"}'))).status,
+    (await request('POST', target, await prove('sesame', '{"action":"end"}'))).status,
     401,
     'another body',
   )
   assert.equal(
-    (await ask('POST', '/maintenance?lease=1', await prove('sesame'))).status,
+    (await request('POST', '/maintenance?lease=1', await prove('sesame'))).status,
     401,
     'another target',
   )
-  assert.equal((await ask('GET', target, await prove('sesame'))).status, 401, 'another method')
-  assert.equal((await ask('POST', target, { authorization: 'Bearer sesame' })).status, 401)
+  assert.equal((await request('GET', target, await prove('sesame'))).status, 401, 'another method')
+  assert.equal((await request('POST', target, { authorization: 'Bearer sesame' })).status, 401)
 })
 
 test('the admin server evicts the oldest nonce when too many are outstanding', async () => {
-  const ask = port('sesame')
+  const send = port('sesame')
   const request = { method: 'POST', target: '/maintenance', body: utf8('{}') }
   const challenges: (string | undefined)[] = []
-  while (challenges.length <= NONCES_MAX) challenges.push((await ask('POST', request.target)).challenge)
+  while (challenges.length <= NONCES_MAX) challenges.push((await send('POST', request.target)).challenge)
   const statusWith = async (challenge: string | undefined): Promise<number> => {
     const authorization = signRequest(challenge, 'sesame', request) ?? assert.fail()
-    return (await ask('POST', request.target, { authorization })).status
+    return (await send('POST', request.target, { authorization })).status
   }
   assert.equal(await statusWith(challenges[1]), 503, 'the second oldest nonce still counts')
   assert.equal(await statusWith(challenges[0]), 401)

@@ -56,9 +56,9 @@ test('an exchange sends nothing after a timeout, so a late response is never mis
 
 test('a request ends with its signal, and a caller that pipelines is disconnected', async () => {
   const [first, second] = [await connected(never), await connected(never)]
-  const asked = first.ask(Uint8Array.of(1))
+  const pending = first.ask(Uint8Array.of(1))
   first.closing.abort()
-  await assert.rejects(asked, { code: 'net/lost' })
+  await assert.rejects(pending, { code: 'net/lost' })
   void second.ask(Uint8Array.of(1))
   await assert.rejects(second.ask(Uint8Array.of(2)), { code: 'net/lost' })
 })

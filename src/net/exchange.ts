@@ -38,8 +38,8 @@ export async function openExchange(
   const connection = await deps.transport.connect(address, { timeoutMs: REQUEST_TIMEOUT_MS })
   let pending: PromiseWithResolvers<Uint8Array> | undefined
   let ended: Fault | undefined
-  const end = (code: string, why: string): void => {
-    ended ??= new Fault(code, `${address} ${why}`, { address })
+  const end = (code: string, reason: string): void => {
+    ended ??= new Fault(code, `${address} ${reason}`, { address })
     pending?.reject(ended)
     connection.close()
   }

@@ -81,7 +81,7 @@ test('the handshake exchanges identities and negotiates the newest common versio
   assert.equal(runHandshake({ calling: { ...call, cluster: undefined } }).caller?.cluster, undefined)
 })
 
-for (const [why, ends, code, text] of [
+for (const [reason, ends, code, text] of [
   ['another secret', { calling: { ...call, secret: 'a guess' } }, 'handshake/secret', /^wrong secret/],
   [
     'no secret',
@@ -104,7 +104,7 @@ for (const [why, ends, code, text] of [
   ['another cluster', { calling: { ...call, cluster: 'flock' } }, 'handshake/cluster', /r1 belongs to flock/],
   ['an unknown service', { calling: { ...call, service: 'trim' } }, 'handshake/service', /--trim-secret/],
 ] as const)
-  test(`the server rejects a caller with ${why}, with an actionable message`, () => {
+  test(`the server rejects a caller with ${reason}, with an actionable message`, () => {
     assert.throws(() => runHandshake(ends), { code, message: text })
   })
 

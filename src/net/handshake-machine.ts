@@ -219,14 +219,14 @@ function newestCommon({ service, name, versions }: Hello, ours: Versions, ourNam
 function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: string | undefined): void {
   if (isSameProof(mac, proofOf('caller', secret, transcript))) return
   const hasNone = isSameProof(mac, proofOf('caller', undefined, transcript))
-  const why = hasNone
+  const reason = hasNone
     ? 'no secret: the server requires one. Set the same secret on the caller'
     : secret === undefined
       ? 'the caller has a secret, but the server has none. Set the same secret on both ends'
       : 'wrong secret: set the same secret on both ends'
   throw new Fault(
     'handshake/secret',
-    `${why} (--secret, DROVER_SECRET or --secret-file; --trim-secret for trimming)`,
+    `${reason} (--secret, DROVER_SECRET or --secret-file; --trim-secret for trimming)`,
   )
 }
 

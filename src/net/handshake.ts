@@ -119,7 +119,7 @@ function lostDuringHandshake(peer: string, cause: unknown, port: PortKind): Faul
       { peer },
       { cause },
     )
-  const why = cause === undefined ? 'it was closed' : messageOf(cause)
-  const message = `the connection to ${peer} was lost during the handshake: ${why}. If this persists, check the address and both releases`
+  const reason = cause === undefined ? 'it was closed' : messageOf(cause)
+  const message = `the connection to ${peer} was lost during the handshake: ${reason}. If this persists, check the address and both releases`
   return new Fault('net/lost', message, { peer }, { cause })
 }

@@ -199,11 +199,11 @@ test('readBody reads a mutated batch that is still JSON like its elements one by
   const list = fc.array(aCall, { minLength: 1, maxLength: 4 })
   const change = fc.record({ at: fc.nat(), cut: fc.nat(2), scrap })
   fc.assert(
-    fc.property(list, fc.array(change, { maxLength: 2 }), spaces, (asked, changes, around) => {
+    fc.property(list, fc.array(change, { maxLength: 2 }), spaces, (requested, changes, around) => {
       const text = changes.reduce((before, { at, cut, scrap }) => {
         const offset = 1 + (at % (before.length - 1))
         return before.slice(0, offset) + scrap + before.slice(offset + cut)
-      }, JSON.stringify(asked))
+      }, JSON.stringify(requested))
       const body = read(around + text + around)
       let values: unknown
       try {

@@ -5,7 +5,7 @@
  * messages. A caller may request a minimum block (X-Min-Block), but never a specific head.
  */
 import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import type { ResponseText } from './response.ts'
 import { CODE, errorText } from './errors.ts'
 import { conditionText } from '#telemetry/condition-table.ts'
@@ -241,7 +241,7 @@ function headersOf({
 function listOf(jsons: readonly ResponseText[]): ResponseText {
   if (jsons.every((one) => typeof one === 'string')) return `[${jsons.join(',')}]`
   const texts = jsons.flatMap((one, i) => [[i === 0 ? '[' : ','], typeof one === 'string' ? [one] : one])
-  const isBuffered = (text: ByteDeps | ByteStream): text is ByteDeps => !('next' in text)
+  const isBuffered = (text: ByteParts | ByteStream): text is ByteParts => !('next' in text)
   return texts.every(isBuffered) ? [...texts.flat(), ']'] : concatStreams([...texts, [']']])
 }
 

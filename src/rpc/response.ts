@@ -4,13 +4,13 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 
 /** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
 export type ResponseItem =
   | { readonly kind: 'responded'; readonly json: string }
   /** The response object in parts, because its result is already encoded as bytes. */
-  | { readonly kind: 'encoded'; readonly parts: ByteDeps }
+  | { readonly kind: 'encoded'; readonly parts: ByteParts }
   /**
    * A long response that is produced as it is read. It is always the only item, because batches are buffered.
    */
@@ -30,7 +30,7 @@ export type ResponseItem =
   | { readonly kind: 'retry'; readonly json: string }
 
 /** The JSON text of a response object: a string, a list of parts, or a stream. */
-export type ResponseText = string | ByteDeps | ByteStream
+export type ResponseText = string | ByteParts | ByteStream
 
 /** Wraps a method result that is already encoded as JSON bytes, so that it is not serialised again. */
 export class EncodedResult {

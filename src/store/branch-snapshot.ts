@@ -14,7 +14,7 @@ import { Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { compareBytes, concatBytes, equalBytes, fromHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import { leastKey } from './history/next-slot.ts'
+import { smallestKey } from './history/next-slot.ts'
 import { blockSize } from './rows/block-size.ts'
 import { groupOf } from './rows/body-rows.ts'
 import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
@@ -80,7 +80,7 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
       const own = changedSlots.filter(
         (slot) => equalBytes(slot.address, address) && compareBytes(slot.key, first) >= 0,
       )
-      return leastKey([
+      return smallestKey([
         snapshot.nextSlot(address, first, Math.min(number, from - 1)),
         ...own.map(({ key }) => key),
       ])

@@ -13,7 +13,7 @@ import '#test/support/wasm.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
-import { collectLessOften, createProcessMemory } from '#io/node/memory/memory.ts'
+import { reduceGcFrequency, createProcessMemory } from '#io/node/memory/memory.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
@@ -100,7 +100,7 @@ async function measure(
   const far = openLmdb({ path: farPath, mode: 'writer', durable: false })
   const alone = openLmdb({ path: alonePath, mode: 'writer', durable: false })
   const replica = await startReplica(far, options, log, startReader)
-  collectLessOften(createProcessMemory({ maxBytes: undefined })) // as a replica does
+  reduceGcFrequency(createProcessMemory({ maxBytes: undefined })) // as a replica does
   const many = await timed(() => replica.catchUp())
   const batchedBlocks = replica.head()
   if (batchedBlocks < HORIZON_BLOCKS)

@@ -31,14 +31,14 @@ export const scenario: ChaosScenario = {
       try {
         await injectFaults(rig, seconds, counts, violations)
         await Promise.all(probes.map((hammer) => hammer.stop()))
-        const answers = probes.reduce((sum, hammer) => sum + hammer.responses, 0)
-        counts[`answers_${clients}`] = answers
+        const responses = probes.reduce((sum, hammer) => sum + hammer.responses, 0)
+        counts[`answers_${clients}`] = responses
         violations.push(
           ...probes.flatMap(({ violations }) => violations.map((wrong) => `${clients} callers: ${wrong}`)),
         )
         if (probes.some((hammer) => hammer.responses === 0))
           violations.push(`${clients} callers: one of them received no response`)
-        log(`${clients} callers: ${answers} responses, ${violations.length} violations`)
+        log(`${clients} callers: ${responses} responses, ${violations.length} violations`)
       } finally {
         await Promise.all(probes.map((hammer) => hammer.stop()))
         await rig.close()

@@ -86,16 +86,18 @@ async function offer(
   const [idle, busy] = [new Set<Socket>(), new Set<Socket>()]
   const open = (): Socket => {
     const socket = connect({ host: '127.0.0.1', port, noDelay: true }).setEncoding('latin1')
-    let answer = ''
+    let response = ''
     socket.on('data', (text: string) => {
-      answer += text
-      if (!/[\]}]\n$/.test(answer)) return
-      counts[answer.startsWith('200', 9) ? 'served' : answer.startsWith('503', 9) ? 'refused' : 'broken']++
-      if (answer.includes('"full"')) counts.full++
+      response += text
+      if (!/[\]}]\n$/.test(response)) return
+      counts[
+        response.startsWith('200', 9) ? 'served' : response.startsWith('503', 9) ? 'refused' : 'broken'
+      ]++
+      if (response.includes('"full"')) counts.full++
       busy.delete(socket)
-      if (answer.includes('connection: close')) socket.destroy()
+      if (response.includes('connection: close')) socket.destroy()
       else idle.add(socket)
-      answer = ''
+      response = ''
     })
     return socket
       .on('error', () => {})

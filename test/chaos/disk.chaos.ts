@@ -152,12 +152,12 @@ const cases: Readonly<Record<string, (context: CaseContext) => Promise<void>>> =
     const at = Math.floor(whole.length / 2)
     corrupted[at] = (corrupted[at] as number) ^ 1
     writeFileSync(file, corrupted)
-    const refused = await feed.start().then(
+    const rejected = await feed.start().then(
       () => 'it started',
       (error: unknown) => messageOf(error),
     )
-    if (!/damaged at byte \d+.*feed\/damaged/s.test(refused))
-      throw new Error(`no clear error: ${refused.slice(-300)}`)
+    if (!/damaged at byte \d+.*feed\/damaged/s.test(rejected))
+      throw new Error(`no clear error: ${rejected.slice(-300)}`)
     if (!readFileSync(file).equals(corrupted)) throw new Error('the feed host modified a corrupt segment')
     writeFileSync(file, whole)
     await feed.start()

@@ -123,17 +123,17 @@ async function runPayingCaller(port: number, seconds: number, violations: string
   for (const endMs = performance.now() + seconds * 1_000; performance.now() < endMs; ) {
     const socket = connect({ host: '127.0.0.1', port, noDelay: true }).setEncoding('latin1')
     const sentMs: number[] = []
-    let [answered, rest] = [0, '']
+    let [responded, rest] = [0, '']
     socket.setTimeout(RESPONSE_TIMEOUT_MS, () => socket.destroy())
     socket.on('data', (text: string) => {
-      const answers = (rest + text).split('"result"')
-      rest = answers.pop() as string
-      for (const _ of answers) latenciesMs.push(performance.now() - (sentMs[answered++] as number))
-      if (answered === REQUESTS_PER_CONNECTION) socket.destroy()
+      const responses = (rest + text).split('"result"')
+      rest = responses.pop() as string
+      for (const _ of responses) latenciesMs.push(performance.now() - (sentMs[responded++] as number))
+      if (responded === REQUESTS_PER_CONNECTION) socket.destroy()
     })
     const judge = (): void => {
-      if (answered < REQUESTS_PER_CONNECTION)
-        violations.push(`${REQUESTS_PER_CONNECTION - answered} paid requests failed: ${rest.slice(-200)}`)
+      if (responded < REQUESTS_PER_CONNECTION)
+        violations.push(`${REQUESTS_PER_CONNECTION - responded} paid requests failed: ${rest.slice(-200)}`)
     }
     conversations.push(once(socket, 'close').then(judge, judge))
     for (; sentMs.length < REQUESTS_PER_CONNECTION; await sleep(1)) {

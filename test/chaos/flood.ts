@@ -64,10 +64,10 @@ async function requestLoop(
     const ended = Promise.withResolvers<void>()
     socket.on('error', () => {})
     socket.on('close', () => ended.resolve())
-    socket.on('connect', () => ask())
+    socket.on('connect', () => request())
     let head = ''
     let bodyLeft = -1
-    const ask = (): void => {
+    const request = (): void => {
       head = ''
       bodyLeft = -1
       counts.offered++
@@ -79,7 +79,7 @@ async function requestLoop(
       else if (status === '503' && head.includes('"code":-32005')) counts.refused++
       else counts.wrong.push(head.slice(0, REJECTION_LENGTH_MAX))
       if (!state.running) socket.destroy()
-      else setTimeout(() => (state.running ? ask() : socket.destroy()), status === '200' ? 0 : RETRY_MS)
+      else setTimeout(() => (state.running ? request() : socket.destroy()), status === '200' ? 0 : RETRY_MS)
     }
     socket.on('data', (part: Buffer) => {
       if (bodyLeft < 0) {

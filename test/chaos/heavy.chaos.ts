@@ -123,7 +123,7 @@ async function fetchExpected(
   { replicas }: Cluster,
   kinds: readonly HeavyRequest[],
 ): Promise<readonly string[]> {
-  const answers: string[] = []
+  const responses: string[] = []
   for (const { method, params } of kinds) {
     const texts = new Set<string>()
     for (const { url } of replicas) texts.add(await textOf(url, { method, params }))
@@ -132,9 +132,9 @@ async function fetchExpected(
       throw new Error(
         `${method}: replicas returned ${[...texts].map((one) => one.slice(0, 300)).join(' or ')}`,
       )
-    answers.push(text)
+    responses.push(text)
   }
-  return answers
+  return responses
 }
 
 async function textOf(url: string, { method, params }: HeavyRequest): Promise<string> {
@@ -143,7 +143,7 @@ async function textOf(url: string, { method, params }: HeavyRequest): Promise<st
 
 async function requestLoop(
   url: string,
-  asks: {
+  requests: {
     readonly kinds: readonly HeavyRequest[]
     readonly expected: readonly string[]
     readonly first: number
@@ -151,7 +151,7 @@ async function requestLoop(
   },
   counts: Counts,
 ): Promise<void> {
-  const { kinds, expected, first, endMs } = asks
+  const { kinds, expected, first, endMs } = requests
   for (let turn = first; performance.now() < endMs; turn++) {
     const which = turn % kinds.length
     const kind = kinds[which] as HeavyRequest

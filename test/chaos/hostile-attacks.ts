@@ -42,7 +42,7 @@ export async function overHttp(
   let left = requests
   await inParallel(CONNECTIONS, async () => {
     let connection = openRaw(port)
-    const ask = async (request: HostileRequest, attempt = 1): Promise<void> => {
+    const send = async (request: HostileRequest, attempt = 1): Promise<void> => {
       const current = connection
       try {
         const { status, contentType, body } = await (await current).post(request.body, request.contentType)
@@ -52,12 +52,12 @@ export async function overHttp(
         count(outcomeOf(body))
       } catch (error) {
         if (connection === current) connection = openRaw(port)
-        if (error instanceof ClosedByServerError && attempt < ATTEMPTS_MAX) await ask(request, attempt + 1)
+        if (error instanceof ClosedByServerError && attempt < ATTEMPTS_MAX) await send(request, attempt + 1)
         else violations.push(`no response (${messageOf(error)}): ${startOf(request.body)}`)
       }
     }
     await inParallel(PIPELINE, async () => {
-      for (; left-- > 0; count('http')) await ask(next())
+      for (; left-- > 0; count('http')) await send(next())
     })
     ;(await connection).close()
   })
@@ -84,10 +84,10 @@ export async function overSockets(
         telling.send(request.body)
         continue
       }
-      const answer = await asking.request(request.body)
-      if (typeof answer === 'string') count(outcomeOf(answer))
-      else violations.push(`no response (closed with ${answer}): ${startOf(request.body)}`)
-      if (typeof answer === 'string' && !answer.includes('"code":-32700')) continue
+      const response = await asking.request(request.body)
+      if (typeof response === 'string') count(outcomeOf(response))
+      else violations.push(`no response (closed with ${response}): ${startOf(request.body)}`)
+      if (typeof response === 'string' && !response.includes('"code":-32700')) continue
       asking.close()
       asking = await open()
     }
@@ -106,10 +106,10 @@ export async function subscriptions(
     await inParallel(SUBSCRIBING_AT_ONCE, async () => {
       for (; left > until && socket.isOpen(); count('subscriptions')) {
         left--
-        const answer = await socket.request(textOf(calls.subscription()))
-        if (typeof answer === 'string') count(`subscription_${outcomeOf(answer)}`)
-        else if (answer !== TRY_AGAIN_LATER)
-          violations.push(`a subscription flood was closed with code ${answer}`)
+        const response = await socket.request(textOf(calls.subscription()))
+        if (typeof response === 'string') count(`subscription_${outcomeOf(response)}`)
+        else if (response !== TRY_AGAIN_LATER)
+          violations.push(`a subscription flood was closed with code ${response}`)
       }
     })
     socket.close()
@@ -132,17 +132,17 @@ export async function bombs(
   }
   const bySocket = async (text: string): Promise<string> => {
     const socket = await openHostileSocket(url, violations)
-    const answer = await socket.request(text)
+    const response = await socket.request(text)
     socket.close()
-    if (typeof answer === 'number') throw new Error(`closed with ${answer}`)
-    return answer
+    if (typeof response === 'number') throw new Error(`closed with ${response}`)
+    return response
   }
   let left = requests
   await inParallel(BOMBS_AT_ONCE, async () => {
     for (; left-- > 0; count('bombs')) {
       const text = textOf(calls.bomb())
       await (left % 2 === 0 ? byHttp : bySocket)(text).then(
-        (answer) => count(`bomb_${outcomeOf(answer)}`),
+        (response) => count(`bomb_${outcomeOf(response)}`),
         (error) => violations.push(`no valid response (${messageOf(error)}): ${text}`),
       )
     }
@@ -164,8 +164,8 @@ export async function mutatedHeads(
 }
 
 /** Classifies a response for the counts, which show that not all requests are rejected up front. */
-function outcomeOf(answer: string): string {
-  const [found, code] = /"result"|"error":\{"code":(-?\d+)/.exec(answer) ?? []
+function outcomeOf(response: string): string {
+  const [found, code] = /"result"|"error":\{"code":(-?\d+)/.exec(response) ?? []
   if (found === undefined) return 'other'
   return code === undefined ? 'result' : `error_${code}`
 }

@@ -24,7 +24,7 @@ const NOTIFICATION = /^\{"jsonrpc":"2\.0","method":"\w+","params":\{"subscriptio
 
 export async function openHostileSocket(url: string, violations: string[]): Promise<HostileSocket> {
   const socket = await connect(url)
-  const waiting: ((answer: string | number) => void)[] = []
+  const waiting: ((response: string | number) => void)[] = []
   const timer = setTimeout(() => socket.terminate(), RESPONSE_TIMEOUT_MS)
   let endCode: number | undefined
   socket.on('message', (data: Buffer) => {

@@ -195,11 +195,12 @@ async function runBackgroundLoad(
   let isOver = false
   const read = async (): Promise<void> => {
     for (let failures = 0; !isOver; await sleep(READ_EVERY_MS)) {
-      const asked = post(url, body, { 'x-forwarded-for': '192.0.2.1' })
-      const answer = await asked.then((response) => response.text()).catch(messageOf)
-      failures = answer.includes('"result":"0x') ? 0 : failures + 1
+      const pending = post(url, body, { 'x-forwarded-for': '192.0.2.1' })
+      const response = await pending.then((response) => response.text()).catch(messageOf)
+      failures = response.includes('"result":"0x') ? 0 : failures + 1
       count(failures === 0 ? 'light_reads' : 'light_reads_repeated')
-      if (failures === READ_ATTEMPTS_MAX) violations.push(`a light read failed ${failures} times: ${answer}`)
+      if (failures === READ_ATTEMPTS_MAX)
+        violations.push(`a light read failed ${failures} times: ${response}`)
     }
   }
   const grow = async (): Promise<void> => {

@@ -81,9 +81,9 @@ export const scenario: ChaosScenario = {
             violations.push(
               `a window of c${index + 1} ended with ${code}${code === REJECTED_EXIT_CODE ? ' (rejected)' : ''}: ${output}`,
             )
-          for (const [, why = ''] of output.matchAll(WAITING)) {
-            if (why.trim() === '') violations.push('a rejection has no reason')
-            const kind = why.replaceAll(/\d+/g, 'N')
+          for (const [, reason = ''] of output.matchAll(WAITING)) {
+            if (reason.trim() === '') violations.push('a rejection has no reason')
+            const kind = reason.replaceAll(/\d+/g, 'N')
             reasons.set(kind, (reasons.get(kind) ?? 0) + 1)
           }
           log(
@@ -201,7 +201,8 @@ async function verify(
     violations.push(`${openNow} leases are open, ${ended} of ${granted} ended`)
   if (granted < windows) violations.push(`${granted} of ${windows} windows were granted`)
   if (violations.length > 0) for (const line of history.timeline) log(line)
-  if (rejections.some((why) => why.trim() === '')) violations.push('a record was rejected without a reason')
+  if (rejections.some((reason) => reason.trim() === ''))
+    violations.push('a record was rejected without a reason')
   return {
     verdict: `${granted} windows of two execution clients, ${kills} concurrent kills; no overlap, ${rejections.length} rejected on the feed, each with a reason, all ended`,
     violations,
@@ -210,7 +211,7 @@ async function verify(
       windows: granted,
       kills,
       refused_on_the_feed: rejections.length,
-      waited: [...reasons].map(([why, times]) => `${times} × ${why}`).join('; '),
+      waited: [...reasons].map(([reason, times]) => `${times} × ${reason}`).join('; '),
       blocks: rig.network.chain.length,
     },
   }

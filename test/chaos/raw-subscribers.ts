@@ -35,14 +35,14 @@ export class RawSubscribers {
   async join(url: string, subscriptions: readonly unknown[]): Promise<Client> {
     const calls = subscriptions.map((params, id) => ({ jsonrpc: '2.0', id, method: 'eth_subscribe', params }))
     const inbox: Client['inbox'] = []
-    const answered = Promise.withResolvers<void>()
+    const responded = Promise.withResolvers<void>()
     let message = { text: '', atMs: 0 }
     const frames = frameReader({
       piece: (bytes) => (message.text += bytes.toString('latin1')) !== '',
       end() {
         inbox.push(message)
         message = { ...message, text: '' }
-        answered.resolve()
+        responded.resolve()
       },
       control: (opcode, payload) => opcode === OPCODE.ping && socket.write(clientFrame(OPCODE.pong, payload)),
       malformed: (what) => socket.destroy(new Error(what)),
@@ -56,15 +56,15 @@ export class RawSubscribers {
     const onread = { buffer: this.#buffer, callback: (length: number) => this.#keep(reader, length) }
     const socket = connect({ host: '127.0.0.1', port: Number(new URL(url).port), onread })
     socket
-      .on('error', answered.reject)
-      .on('end', () => answered.reject(new Error(`${url} closed a WebSocket`)))
+      .on('error', responded.reject)
+      .on('end', () => responded.reject(new Error(`${url} closed a WebSocket`)))
     socket.write(UPGRADE)
-    await answered.promise
-    const answer = inbox.shift()?.text ?? ''
-    if (!answer.includes('"error"'))
-      return { socket, inbox, ids: JSON.parse(answer).map(({ result }: { result: string }) => result) }
+    await responded.promise
+    const response = inbox.shift()?.text ?? ''
+    if (!response.includes('"error"'))
+      return { socket, inbox, ids: JSON.parse(response).map(({ result }: { result: string }) => result) }
     socket.destroy()
-    throw new Error(`a subscription was rejected: ${answer}`)
+    throw new Error(`a subscription was rejected: ${response}`)
   }
 
   /**

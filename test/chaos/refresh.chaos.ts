@@ -171,14 +171,14 @@ function startCallers(urls: readonly string[], { world }: AttachedRig) {
   const [violations, counts] = [[] as string[], { answers: 0, head: 0, headsBack: 0, failed: 0 }]
   let isOn = true
   const round = async (turn: number): Promise<void> => {
-    const ask = (method: string, ...params: unknown[]) =>
+    const request = (method: string, ...params: unknown[]) =>
       result(urls[turn++ % urls.length] as string, method, params)
-    const [seen, head] = [counts.head, await ask('eth_blockNumber')]
+    const [seen, head] = [counts.head, await request('eth_blockNumber')]
     if (Number(head) < seen) violations.push(`head ${Number(head)} after ${seen} (${++counts.headsBack})`)
     counts.head = Math.max(counts.head, Number(head))
-    if ((await ask('eth_getBlockByNumber', head, false)) === null)
+    if ((await request('eth_getBlockByNumber', head, false)) === null)
       violations.push(`block ${head} was served and is now unknown`)
-    await ask('eth_getBalance', world.holder(turn % world.holders), 'latest')
+    await request('eth_getBalance', world.holder(turn % world.holders), 'latest')
     counts.answers += 3
   }
   const all = Array.from({ length: CLIENTS }, async (_, turn) => {

@@ -113,12 +113,12 @@ async function moveHead(
  * understated.
  */
 async function servedSinceMs(url: string): Promise<number> {
-  const ask = async (): Promise<number> => {
-    const askedMs = performance.now()
+  const request = async (): Promise<number> => {
+    const requestedMs = performance.now()
     const { heads } = (await (await fetch(`${url}/status`)).json()) as GatewayStatus
-    return askedMs - (heads[0]?.ageMs ?? 0) - 1 // the age is rounded
+    return requestedMs - (heads[0]?.ageMs ?? 0) - 1 // the age is rounded
   }
-  return Math.max(await ask(), await ask(), await ask())
+  return Math.max(await request(), await request(), await request())
 }
 
 /** Renders the events with heads first, because the order between two subscriptions is undefined. */

@@ -132,7 +132,7 @@ test(
   async () => {
     const { kv, whole, run } = attached()
     const lies = [(json: string) => json.replaceAll(/"from":"0x../g, '"from":"0x00')]
-    for (let life = 0; life < 20; life++) await run(305, { lies })
+    for (let incarnation = 0; incarnation < 20; incarnation++) await run(305, { lies })
     assert.deepEqual(chainOf(kv), chainOf(whole))
   },
 )

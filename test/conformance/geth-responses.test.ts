@@ -37,7 +37,7 @@ test('unusual requests get the same responses as from geth 1.17.8', needs('execu
   for (const [i, line] of lines.entries()) {
     if (!line.startsWith('>> ')) continue
     await t.test(`line ${i + 1}: ${line.slice(3, 200)}`, async () => {
-      const answered = await handle({
+      const responded = await handle({
         method: 'POST',
         target: '/',
         headers: { 'content-type': 'application/json' },
@@ -45,7 +45,7 @@ test('unusual requests get the same responses as from geth 1.17.8', needs('execu
         remote: '192.0.2.1',
         signal: new AbortController().signal,
       })
-      const body = fromUtf8(bodyToBytes(answered))
+      const body = fromUtf8(bodyToBytes(responded))
       const geths = lines[i + 1]?.slice(3) as string
       const ours = lines[i + 2]?.startsWith('<! ') ? lines[i + 2]?.slice(3) : undefined
       if (ours !== undefined) assert.notDeepEqual(comparable(body, geths), parsed(geths), 'it differs')

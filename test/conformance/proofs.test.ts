@@ -53,13 +53,13 @@ test(
   'eth_getProof verifies against each block’s state root and matches the values of the other methods',
   needs('execution-apis'),
   async () => {
-    const ask = client()
+    const request = client()
     const accounts = new Set<string>([ABSENT])
     let slots = 0
     let present = 0
     for (let number = 0; number <= BLOCKS; number++) {
       const tag = `0x${number.toString(16)}`
-      const block = (await ask('eth_getBlockByNumber', [tag, true])).result as {
+      const block = (await request('eth_getBlockByNumber', [tag, true])).result as {
         stateRoot: string
         miner: string
         transactions: { from: string; to: string | null }[]
@@ -68,7 +68,7 @@ test(
       for (const { from, to } of block.transactions) accounts.add(from).add(to ?? from)
       for (const address of accounts) {
         const keys = ['0x0', `0x${'00'.repeat(31)}01`, '0x4']
-        const proof = (await ask('eth_getProof', [address, keys, tag])).result as Proof
+        const proof = (await request('eth_getProof', [address, keys, tag])).result as Proof
         const leaf = readLeaf(
           fromHex(block.stateRoot),
           keccak256(fromHex(address)),
@@ -91,14 +91,14 @@ test(
           fromHex(proof.codeHash),
         ]
         assert.equal(toHex(leaf), toHex(encodeRlp(parts)), `${address} at block ${number}`)
-        assert.equal((await ask('eth_getBalance', [address, tag])).result, proof.balance)
+        assert.equal((await request('eth_getBalance', [address, tag])).result, proof.balance)
         assert.deepEqual(
           proof.storageProof.map(({ key }) => key),
           ['0x0', `0x${'00'.repeat(31)}01`, '0x4'],
         )
         for (const { key, value, proof: nodes } of proof.storageProof) {
           assert.equal(
-            BigInt((await ask('eth_getStorageAt', [address, key, tag])).result as string),
+            BigInt((await request('eth_getStorageAt', [address, key, tag])).result as string),
             BigInt(value),
           )
           if (proof.storageHash === EMPTY_ROOT) {
@@ -123,9 +123,9 @@ test(
   'eth_getProof rejects invalid requests with geth’s error messages',
   needs('execution-apis'),
   async () => {
-    const ask = client()
+    const request = client()
     const rejection = async (...params: unknown[]): Promise<string> => {
-      const { error } = await ask('eth_getProof', params)
+      const { error } = await request('eth_getProof', params)
       return error === undefined ? 'responded' : `${error.code} ${error.message}`
     }
     assert.equal(await rejection(ABSENT), '-32602 missing value for required argument 1')

@@ -32,9 +32,9 @@ test('recorded simulations return the same responses as geth 1.17.8', needs('get
     for (const { send, got = [] } of steps) {
       if (send === undefined) continue
       await t.test(`${file}: ${JSON.stringify(send.params).slice(0, 200)}`, async () => {
-        const answered = await handle(utf8(JSON.stringify(send)), { signal: new AbortController().signal })
-        assert.ok('items' in answered)
-        const [item] = answered.items
+        const responded = await handle(utf8(JSON.stringify(send)), { signal: new AbortController().signal })
+        assert.ok('items' in responded)
+        const [item] = responded.items
         assert.ok(item?.kind === 'responded', JSON.stringify(item))
         assert.deepEqual(JSON.parse(item.json), got[0]?.[1])
       })

@@ -50,16 +50,16 @@ for (const name of SCENARIOS)
       const expected = got?.[0]?.[1]
       if (send === undefined || expected === undefined || !mine.has(send.method)) continue
       await t.test(`${send.method} ${JSON.stringify(send.params)}`.slice(0, 200), async () => {
-        const answer = await responseTo(rpcHandler, send)
-        if (answer === undefined || isScript(answer)) return
-        assert.equal(firstDifference(expected, answer, { words: 'count' }), undefined)
+        const response = await responseTo(rpcHandler, send)
+        if (response === undefined || isScript(response)) return
+        assert.equal(firstDifference(expected, response, { words: 'count' }), undefined)
       })
     }
   })
 
 /** Detects a JavaScript tracer. geth treats any unknown tracer name as JavaScript, which Drover rejects. */
-function isScript(answer: unknown): boolean {
-  const { error } = answer as { readonly error?: { readonly message: string } }
+function isScript(response: unknown): boolean {
+  const { error } = response as { readonly error?: { readonly message: string } }
   return error?.message.startsWith('tracers in JavaScript are not supported') === true
 }
 

@@ -59,9 +59,9 @@ export function createNodePair(urls: Urls, sides: readonly string[], more?: Devi
   /** Retries while the node responds that it is overloaded. */
   const sendWithRetry = async (by: By, text: string): Promise<unknown> => {
     for (let tries = 0; ; tries++) {
-      const answer = parsed(await endpoints[by].send(text))
-      const isBusy = ([answer].flat() as RpcReply[]).some(({ error }) => error?.code === TRY_AGAIN)
-      if (!isBusy || tries >= RETRIES_MAX) return answer
+      const response = parsed(await endpoints[by].send(text))
+      const isBusy = ([response].flat() as RpcReply[]).some(({ error }) => error?.code === TRY_AGAIN)
+      if (!isBusy || tries >= RETRIES_MAX) return response
       await sleep(RETRY_DELAY_MS)
     }
   }

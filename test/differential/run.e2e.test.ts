@@ -30,7 +30,7 @@ after(() => {
 
 /** Starts a fake node. All nodes return the same responses, except those that `change` modifies. */
 async function node(
-  change: (request: string, answer: object) => object = (_, answer) => answer,
+  change: (request: string, response: object) => object = (_, response) => response,
 ): Promise<string> {
   const server = createServer((request, response) => {
     let body = ''
@@ -55,8 +55,8 @@ test('runDifferential reports no difference for nodes with equal responses', asy
 
 test('runDifferential finds a single difference, minimises it and prints a command that reproduces it', async () => {
   const balance = /"method":"eth_getBalance","params":\[/
-  const wrong = (request: string, answer: object): object =>
-    balance.test(request) ? { ...answer, result: '0x2' } : answer
+  const wrong = (request: string, response: object): object =>
+    balance.test(request) ? { ...response, result: '0x2' } : response
   const urls = { geth: await node(), replica: await node(wrong), gateway: await node(wrong) }
   const output: string[] = []
   const report = await runDifferential({ requests: REQUESTS, seed: 5, urls, facts }, (line) =>
@@ -69,11 +69,11 @@ test('runDifferential finds a single difference, minimises it and prints a comma
 })
 
 test('runDifferential reports a different error message', async () => {
-  const refused = (message: string) => () => ({ jsonrpc: '2.0', id: 1, error: { code: -32_000, message } })
+  const rejected = (message: string) => () => ({ jsonrpc: '2.0', id: 1, error: { code: -32_000, message } })
   const urls = {
-    geth: await node(refused('a')),
-    replica: await node(refused('b')),
-    gateway: await node(refused('b')),
+    geth: await node(rejected('a')),
+    replica: await node(rejected('b')),
+    gateway: await node(rejected('b')),
   }
   const report = await runDifferential({ requests: 10, seed: 1, urls, facts }, () => {})
   assert.equal(report.different + [...report.allowed.values()].reduce((sum, n) => sum + n, 0), 10)

@@ -9,11 +9,11 @@ export async function shrinkRequest(
   differs: (smaller: Request) => Promise<boolean>,
 ): Promise<Request> {
   let smallest = request
-  let asked = 0
+  let requested = 0
   for (let again = true; again; ) {
     again = false
     for (const params of smaller(smallest.params)) {
-      if (asked++ >= ATTEMPTS_MAX) return smallest
+      if (requested++ >= ATTEMPTS_MAX) return smallest
       const candidate = { ...smallest, params }
       if (!(await differs(candidate))) continue
       smallest = candidate

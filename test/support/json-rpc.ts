@@ -55,9 +55,9 @@ export async function resultsOf(
     const batch = calls
       .slice(at, at + size)
       .map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
-    const answers = JSON.parse(await postText(url, JSON.stringify(batch))) as JsonRpcResponse[]
-    if (!Array.isArray(answers)) throw new Error(`a batch was rejected: ${JSON.stringify(answers)}`)
-    const byId = new Map(answers.map((one) => [one.id, one]))
+    const responses = JSON.parse(await postText(url, JSON.stringify(batch))) as JsonRpcResponse[]
+    if (!Array.isArray(responses)) throw new Error(`a batch was rejected: ${JSON.stringify(responses)}`)
+    const byId = new Map(responses.map((one) => [one.id, one]))
     for (const { id, method } of batch) {
       const one = byId.get(id)
       if (one === undefined || one.error !== undefined) throw new Error(`${method}: ${JSON.stringify(one)}`)

@@ -129,13 +129,13 @@ export async function leadingBroker(brokers: readonly KafkaBroker[], topic: stri
   // Loading the Kafka client takes most of a second, and few of the tests that import this file need it.
   const { openKafkaClient } = await import('#feed/kafka/client.ts')
   const addresses = brokers.map(({ address }) => address)
-  const asked = openKafkaClient(addresses, { tlsAuthorities: undefined, sasl: undefined })
+  const kafka = openKafkaClient(addresses, { tlsAuthorities: undefined, sasl: undefined })
   try {
-    const leader = brokers[((await asked.topic(topic))?.leader ?? 0) - 1]
+    const leader = brokers[((await kafka.topic(topic))?.leader ?? 0) - 1]
     if (leader === undefined) throw new Error(`${topic} has no leader`)
     return leader
   } finally {
-    await asked.close()
+    await kafka.close()
   }
 }
 

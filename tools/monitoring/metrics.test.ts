@@ -22,7 +22,7 @@ test('unknownNames reports undeclared metrics, labels and label values', () => {
       'drover_master_condition has no code "replica/behind"',
     ],
   ]
-  for (const [expression, why] of wrong) assert.deepEqual(unknownNames(expression, metrics), [why])
+  for (const [expression, reason] of wrong) assert.deepEqual(unknownNames(expression, metrics), [reason])
 })
 
 test('metric names and help texts follow the Prometheus conventions', () => {

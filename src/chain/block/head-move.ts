@@ -4,7 +4,7 @@ import type { BlockRef } from './block-ref.ts'
 /** Maximum number of blocks listed in one move. A longer move is reported without its blocks. */
 export const MOVE_BLOCKS_MAX = 256
 /** Number of recent moves that a replica retains for newly connected gateways. */
-export const MOVES_KEPT_MAX = 64
+export const RETAINED_MOVES_MAX = 64
 
 /** The path from the old head to the new one. */
 export interface HeadChange {

@@ -117,6 +117,6 @@ export function toBlockHash(bytes: Uint8Array): BlockHash {
   return toHex(bytes) as BlockHash
 }
 
-function malformed(what: string, why: string): Fault<'chain/malformed'> {
-  return new Fault('chain/malformed', `${what} ${why}`, { field: what })
+function malformed(what: string, reason: string): Fault<'chain/malformed'> {
+  return new Fault('chain/malformed', `${what} ${reason}`, { field: what })
 }

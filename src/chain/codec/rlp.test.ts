@@ -32,7 +32,7 @@ const { item: anyItem } = fc.letrec<{ item: RlpItem }>((tie) => ({
   ),
 }))
 
-const isRefused = (error: unknown): boolean => faultCode(error) === 'chain/rlp'
+const isRejected = (error: unknown): boolean => faultCode(error) === 'chain/rlp'
 
 test('RLP encoding matches the examples in the specification', () => {
   const cases: [RlpItem, string][] = [
@@ -78,7 +78,7 @@ test('decodeRlp accepts only bytes that re-encode identically', () => {
       try {
         item = decodeRlp(input)
       } catch (error) {
-        assert.ok(isRefused(error), String(error))
+        assert.ok(isRejected(error), String(error))
         return
       }
       assert.equal(`0x${slowEncode(item)}`, toHex(input))
@@ -103,18 +103,18 @@ test('decodeRlp rejects every non-canonical form', () => {
     'a length of nine bytes': '0xbf010000000000000000',
   }
   for (const [what, hex] of Object.entries(cases))
-    assert.throws(() => decodeRlp(fromHex(hex)), isRefused, what)
+    assert.throws(() => decodeRlp(fromHex(hex)), isRejected, what)
 })
 
 test('decodeRlp enforces the limits on depth, item count and size', () => {
   const nested = (depth: number): RlpItem => (depth === 0 ? [] : [nested(depth - 1)])
   decodeRlp(encodeRlp(nested(15)))
-  assert.throws(() => decodeRlp(encodeRlp(nested(16))), isRefused)
+  assert.throws(() => decodeRlp(encodeRlp(nested(16))), isRejected)
 
   const five = encodeRlp([[], [], [], []])
   decodeRlp(five, { itemsMax: 5, bytesMax: 5 })
-  assert.throws(() => decodeRlp(five, { itemsMax: 4, bytesMax: 5 }), isRefused)
-  assert.throws(() => decodeRlp(five, { itemsMax: 5, bytesMax: 4 }), isRefused)
+  assert.throws(() => decodeRlp(five, { itemsMax: 4, bytesMax: 5 }), isRejected)
+  assert.throws(() => decodeRlp(five, { itemsMax: 5, bytesMax: 4 }), isRejected)
 })
 
 test('decodeRlpAt reads consecutive items', () => {

@@ -21,7 +21,7 @@ export interface AccountPart {
     | undefined
 }
 
-export interface DeltaDeps {
+export interface DeltaChanges {
   readonly accounts: readonly AccountPart[]
   readonly slots: readonly SlotChange[]
   readonly cleared: readonly Address[]
@@ -50,19 +50,19 @@ function bumpAllocator({ buffer, byteOffset }: Uint8Array): Allocate {
  *
  * @param allocate allocates the single array that backs the account and slot columns
  */
-export function makeDelta(deps: DeltaDeps, allocate = zeros): Delta {
+export function makeDelta(changes: DeltaChanges, allocate = zeros): Delta {
   const byAddress = (a: { address: Address }, b: { address: Address }): number =>
     compareBytes(a.address, b.address)
-  const codes = sortedBy(deps.codes, (a, b) => compareBytes(a.hash, b.hash))
-  const bytes = ACCOUNT_ROW_BYTES * deps.accounts.length + SLOT_ROW_BYTES * deps.slots.length
+  const codes = sortedBy(changes.codes, (a, b) => compareBytes(a.hash, b.hash))
+  const bytes = ACCOUNT_ROW_BYTES * changes.accounts.length + SLOT_ROW_BYTES * changes.slots.length
   const part = bumpAllocator(allocate(bytes))
   const delta: Delta = {
-    accounts: accountColumns(sortedBy(deps.accounts, byAddress), part),
+    accounts: accountColumns(sortedBy(changes.accounts, byAddress), part),
     slots: slotColumns(
-      sortedBy(deps.slots, (a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
+      sortedBy(changes.slots, (a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
       part,
     ),
-    cleared: column(sortedBy(deps.cleared, compareBytes), 20),
+    cleared: column(sortedBy(changes.cleared, compareBytes), 20),
     codes: codes.filter((code, i) => i === 0 || compareBytes(code.hash, (codes[i - 1] as Code).hash) !== 0),
   }
   const problem = deltaProblem(delta)

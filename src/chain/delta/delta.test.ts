@@ -8,7 +8,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { AccountChange, Delta } from './delta.ts'
-import { accountAt, checkDelta, type DeltaDeps, makeDelta, slotAt } from './delta-builder.ts'
+import { accountAt, checkDelta, type DeltaChanges, makeDelta, slotAt } from './delta-builder.ts'
 import { deltaBytes, deltaHash } from './delta-hash.ts'
 
 interface Vector {
@@ -25,7 +25,7 @@ const vectors = JSON.parse(
   readFileSync(join(import.meta.dirname, '..', 'testdata', 'delta-vectors.json'), 'utf8'),
 ) as Vector[]
 
-function partsOf({ accounts, slots, cleared, codes }: Vector): DeltaDeps {
+function partsOf({ accounts, slots, cleared, codes }: Vector): DeltaChanges {
   return {
     accounts: accounts.map(({ address, nonce, balance, codeHash }) => ({
       address: fromHex(address),
@@ -62,7 +62,7 @@ const hex = (bytes: Uint8Array): string => toHex(bytes)
 const uint = (bits: number): fc.Arbitrary<bigint> => fc.bigInt({ min: 0n, max: 2n ** BigInt(bits) - 1n })
 
 const after = fc.record({ nonce: uint(64), balance: uint(256), code: fc.option(code, { nil: undefined }) })
-const someParts: fc.Arbitrary<DeltaDeps> = fc
+const someParts: fc.Arbitrary<DeltaChanges> = fc
   .record({
     accounts: fc.uniqueArray(fc.record({ address, after: fc.option(after, { nil: undefined }) }), {
       selector: (change) => hex(change.address),
@@ -125,18 +125,18 @@ test('the example in docs/feed.md matches deltaBytes and deltaHash', () => {
 })
 
 test('makeDelta is independent of the order of changes', () => {
-  const shuffled = someParts.chain((deps) =>
+  const shuffled = someParts.chain((changes) =>
     fc.tuple(
-      fc.constant(deps),
-      fc.shuffledSubarray([...deps.accounts], { minLength: deps.accounts.length }),
-      fc.shuffledSubarray([...deps.slots], { minLength: deps.slots.length }),
-      fc.shuffledSubarray([...deps.cleared], { minLength: deps.cleared.length }),
-      fc.shuffledSubarray([...deps.codes], { minLength: deps.codes.length }),
+      fc.constant(changes),
+      fc.shuffledSubarray([...changes.accounts], { minLength: changes.accounts.length }),
+      fc.shuffledSubarray([...changes.slots], { minLength: changes.slots.length }),
+      fc.shuffledSubarray([...changes.cleared], { minLength: changes.cleared.length }),
+      fc.shuffledSubarray([...changes.codes], { minLength: changes.codes.length }),
     ),
   )
   fc.assert(
-    fc.property(shuffled, ([deps, accounts, slots, cleared, codes]) => {
-      const delta = makeDelta(deps)
+    fc.property(shuffled, ([changes, accounts, slots, cleared, codes]) => {
+      const delta = makeDelta(changes)
       checkDelta(delta)
       const other = makeDelta({ accounts, slots, cleared, codes })
       assert.deepEqual(other, delta)
@@ -147,15 +147,15 @@ test('makeDelta is independent of the order of changes', () => {
 
 test('makeDelta preserves every change', () => {
   fc.assert(
-    fc.property(someParts, (deps) => {
-      const delta = makeDelta(deps)
-      const byAddress = new Map(deps.accounts.map((change) => [hex(change.address), change.after]))
+    fc.property(someParts, (changes) => {
+      const delta = makeDelta(changes)
+      const byAddress = new Map(changes.accounts.map((change) => [hex(change.address), change.after]))
       for (let i = 0; i < delta.accounts.count; i++) {
         const { address: of, after: is } = accountAt(delta, i)
         assert.deepEqual(is, byAddress.get(hex(of)))
       }
       const bySlot = new Map(
-        deps.slots.map((change) => [hex(change.address) + hex(change.key), hex(change.value)]),
+        changes.slots.map((change) => [hex(change.address) + hex(change.key), hex(change.value)]),
       )
       for (let i = 0; i < delta.slots.count; i++) {
         const { address: of, key, value } = slotAt(delta, i)
@@ -198,10 +198,10 @@ test('deltaHash covers the entry counts', () => {
 })
 
 test('makeDelta asserts on duplicate changes', () => {
-  const deps = partsOf(vectors.at(-1) as Vector)
+  const changes = partsOf(vectors.at(-1) as Vector)
   for (const twice of ['accounts', 'slots', 'cleared'] as const) {
     assert.throws(
-      () => makeDelta({ ...deps, [twice]: [...deps[twice], ...deps[twice]] }),
+      () => makeDelta({ ...changes, [twice]: [...changes[twice], ...changes[twice]] }),
       /strict order/,
       twice,
     )

@@ -55,7 +55,7 @@ function asJson(fields: HeaderFields, hash: string): Record<string, unknown> {
   return { ...Object.fromEntries(entries), hash, size: '0x21c', transactions: [], uncles: [] }
 }
 
-const refusedAs = (code: string) => (error: unknown) => faultCode(error) === code
+const rejectedAs = (code: string) => (error: unknown) => faultCode(error) === code
 
 test('timestampIn finds the timestamp for any length of the preceding fields', () => {
   for (const timestamp of [0, 1, 127, 128, 255, 256, 1_700_000_000, 2 ** 40])
@@ -91,7 +91,7 @@ test('headers of every fork round-trip through RLP and JSON', () => {
 })
 
 test('headerFromFields rejects a gap in the optional fields', () => {
-  assert.throws(() => headerFromFields({ ...MAINNET, blobGasUsed: 0n }), refusedAs('chain/malformed'))
+  assert.throws(() => headerFromFields({ ...MAINNET, blobGasUsed: 0n }), rejectedAs('chain/malformed'))
 })
 
 test('headerFromJson rejects a hash mismatch and lists the unknown fields', () => {
@@ -105,7 +105,7 @@ test('headerFromJson rejects a hash mismatch and lists the unknown fields', () =
   )
   assert.throws(
     () => headerFromJson(asJson(MAINNET, MAINNET_HASH.replace('d4', 'd5'))),
-    refusedAs('chain/header-mismatch'),
+    rejectedAs('chain/header-mismatch'),
   )
 })
 
@@ -123,7 +123,7 @@ test('headerFromJson rejects malformed JSON and names the field', () => {
     )
   }
   for (const value of [null, [], 'block', 7])
-    assert.throws(() => headerFromJson(value), refusedAs('chain/malformed'))
+    assert.throws(() => headerFromJson(value), rejectedAs('chain/malformed'))
 })
 
 test('headerFromRlp rejects malformed headers', () => {
@@ -137,5 +137,5 @@ test('headerFromRlp rejects malformed headers', () => {
     list.with(17, new Uint8Array(9).fill(1)),
     new Uint8Array(60),
   ]
-  for (const item of wrong) assert.throws(() => headerFromRlp(encodeRlp(item)), refusedAs('chain/malformed'))
+  for (const item of wrong) assert.throws(() => headerFromRlp(encodeRlp(item)), rejectedAs('chain/malformed'))
 })

@@ -53,6 +53,6 @@ function keyOf(key: Uint8Array, depth: number, path: Uint8Array): Uint8Array {
 }
 
 /** The node's hash is committed to by a state root, so if it is malformed, the chain itself is broken. */
-function malformed(why: string): Fault<'chain/malformed'> {
-  return new Fault('chain/malformed', `trie node ${why}`)
+function malformed(reason: string): Fault<'chain/malformed'> {
+  return new Fault('chain/malformed', `trie node ${reason}`)
 }

@@ -126,6 +126,6 @@ function subtree(path: Uint8Array, nibbles: number, child: RlpItem): Outside {
   return { path, add: (builder) => builder.subtree(path, nibbles, reference) }
 }
 
-function unproven(why: string): Fault<'chain/range-proof'> {
-  return new Fault('chain/range-proof', `invalid range proof: ${why}`)
+function unproven(reason: string): Fault<'chain/range-proof'> {
+  return new Fault('chain/range-proof', `invalid range proof: ${reason}`)
 }

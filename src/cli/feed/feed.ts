@@ -14,7 +14,7 @@ import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
-import { collectLessOften, createBufferSweeper, createProcessMemory } from '#io/node/memory/memory.ts'
+import { reduceGcFrequency, createBufferSweeper, createProcessMemory } from '#io/node/memory/memory.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
 import { formatLeaseId, type RecordBody } from '#feed/records/records.ts'
@@ -83,7 +83,7 @@ export const feedServeCommand = defineCommand({
       )
       scope.defer(() => host.close())
       // A full garbage collection delays an append by 14 ms; a young-generation collection by only 0.5 ms.
-      collectLessOften(createProcessMemory({ maxBytes: undefined }))
+      reduceGcFrequency(createProcessMemory({ maxBytes: undefined }))
       scope.defer(segments.onAppend(createBufferSweeper()))
       scope.spawn('retention', (signal) =>
         runRetention(values, { log: segments, clock, logger: log, meter }, signal),

@@ -10,7 +10,7 @@ import { tlsOptions } from '#cli/shared/tls.ts'
 import { traceOptions, tracerFor } from '#cli/shared/traces.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import {
-  collectLessOften,
+  reduceGcFrequency,
   createHeapMemory,
   createProcessMemory,
   joinMemories,
@@ -97,7 +97,7 @@ export const gatewayCommand = defineCommand({
         createHeapMemory(),
         createProcessMemory({ maxBytes: values.memoryMaxBytes }),
       )
-      collectLessOften(memory)
+      reduceGcFrequency(memory)
       await lowerPriority(POOL, COMPRESSION_NICE)
       const tracer = await tracerFor(values, 'drover-gateway', runtime)
       const sharing = await openGroupConfig(values, runtime)

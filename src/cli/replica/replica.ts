@@ -23,7 +23,7 @@ import { httpLimits } from '#io/node/http/limits.ts'
 import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { claimPort } from '#io/node/net/port-claim.ts'
-import { collectLessOften, createProcessMemory } from '#io/node/memory/memory.ts'
+import { reduceGcFrequency, createProcessMemory } from '#io/node/memory/memory.ts'
 import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
 import { lowerPriority, V8_HELPERS } from '#io/node/thread/priority.ts'
 import { webSocketLimits } from '#io/node/web-socket/limits.ts'
@@ -150,7 +150,7 @@ export const replicaCommand = defineCommand({
         },
         runtime,
       )
-      collectLessOften(processMemory) // only after the threads have loaded, because a V8 flag invalidates the compile cache
+      reduceGcFrequency(processMemory) // only after the threads have loaded, because a V8 flag invalidates the compile cache
       void lowerPriority(V8_HELPERS, HELPERS_NICE)
       const execute = async (command: AdminCommand): Promise<void> => {
         if (command === 'renew') return threads.restartRpcThreads()

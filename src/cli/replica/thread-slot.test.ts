@@ -27,8 +27,8 @@ function thread() {
   }
   return {
     one,
-    fail(why: string, code = 'thread/failed') {
-      ended.reject(new Fault(code, why))
+    fail(reason: string, code = 'thread/failed') {
+      ended.reject(new Fault(code, reason))
       exited.resolve()
     },
     end() {

@@ -13,10 +13,10 @@ export function readConfigFile(path: string): Record<string, unknown> {
   } catch (error) {
     // The message of a syntax error may quote the file, which can contain secrets.
     const isSyntax = error instanceof SyntaxError
-    const why = isSyntax
+    const reason = isSyntax
       ? (/\(line \d+ column \d+\)$/.exec(error.message)?.[0] ?? '')
       : `(${messageOf(error)})`
-    throw new Fault('options/config-file', `cannot read config file ${path} as JSON ${why}`.trimEnd())
+    throw new Fault('options/config-file', `cannot read config file ${path} as JSON ${reason}`.trimEnd())
   }
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) {
     throw new Fault(

@@ -1,5 +1,5 @@
 /**
- * Reports the error that ends the process, and keeps it the last thing that any thread logs.
+ * Reports the error that ends the process, and ensures that no thread logs after it.
  *
  * The form is `drover: MESSAGE [CODE]`, on a terminal or not. Only an explicit `--log-format json` turns it into a log
  * record with the same message and code.

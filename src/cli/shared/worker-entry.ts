@@ -56,10 +56,10 @@ export async function runThread(
     await scope.close()
   } catch (error) {
     const code = faultCode(error)
-    const why =
+    const reason =
       code === undefined && error instanceof Error ? (error.stack ?? error.message) : messageOf(error)
     const task = scope.failedTask()
-    const message = task === undefined ? why : `${task}: ${why}`
+    const message = task === undefined ? reason : `${task}: ${reason}`
     post({ kind: 'failed', message, ...(code === undefined ? {} : { code }) })
     await scope.close().catch(() => {})
   } finally {

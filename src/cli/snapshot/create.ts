@@ -192,9 +192,9 @@ async function prepareCheckpoint(
     if (from?.identity === identity.feed && from.position + 1 >= first) return startFrom(from)
   }
   if (first === 0) return startFrom(undefined)
-  const why = path === undefined ? '' : `, and ${path} is unreadable, too old or from another feed`
+  const reason = path === undefined ? '' : `, and ${path} is unreadable, too old or from another feed`
   throw notReady(
-    `the feed has been trimmed${why}: set --checkpoint to the feed-checkpoint file of a running master`,
+    `the feed has been trimmed${reason}: set --checkpoint to the feed-checkpoint file of a running master`,
   )
 }
 

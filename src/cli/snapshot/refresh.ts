@@ -102,7 +102,7 @@ async function refresh(values: Values, control: Control): Promise<void> {
   await runShell(values.start, variablesOf(generation))
   const step = createProgressCallback(AbortSignal.timeout(values.timeoutMs))
   for (const url of values.readyUrls) await waitUntilSynced(url, step, `${cluster}/${generation}`)
-  const onWaiting = (why: string): void => printLine(`waiting: ${why}`)
+  const onWaiting = (reason: string): void => printLine(`waiting: ${reason}`)
   const { feed } = await switchFeed(
     { ...values, cluster, generation },
     { control, clock: createClock(), onWaiting },

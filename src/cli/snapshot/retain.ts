@@ -100,13 +100,13 @@ async function retain(values: Values, task: SnapshotTask): Promise<void> {
   )
   const feed = await connect()
   await usableSnapshots([newest], feed)
-  const [why, before] = (
+  const [reason, before] = (
     await retentionConstraints(usable.slice(0, values.keep), values, { ...task, feed })
   ).reduce((a, b) => (b[1] < a[1] ? b : a))
   lock.check()
   const [previous, { first }] = [await feed.bounds(), await feed.trim(before)]
   printLine(
-    `trimmed ${first - previous.first} records: the feed now starts at ${first}, and records from ${before} on are kept for ${why}`,
+    `trimmed ${first - previous.first} records: the feed now starts at ${first}, and records from ${before} on are kept for ${reason}`,
   )
 }
 
@@ -119,13 +119,13 @@ async function usableSnapshots(
   all: readonly Manifest[],
   feed: RecordLog,
 ): Promise<[Manifest, ...Manifest[]]> {
-  const whyNot = await joinCheckFromRecords(feed, all)
-  const [newest, ...older] = all.filter((one) => one.checkpoint !== undefined && whyNot(one) === undefined)
+  const reason = await joinCheckFromRecords(feed, all)
+  const [newest, ...older] = all.filter((one) => one.checkpoint !== undefined && reason(one) === undefined)
   if (newest !== undefined) return [newest, ...older]
-  const why = (all[0] && whyNot(all[0])) ?? 'it was created without --feed'
+  const cause = (all[0] && reason(all[0])) ?? 'it was created without --feed'
   throw new Fault(
     'snapshot/none',
-    `feed not trimmed because the newest snapshot is not usable: ${why}; create a new snapshot`,
+    `feed not trimmed because the newest snapshot is not usable: ${cause}; create a new snapshot`,
   )
 }
 
@@ -177,9 +177,9 @@ async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTas
     await task.step('applying the feed', (record.position - start.position) / TEST_RECORDS)
     applier.apply([record])
   }
-  const why = applier.halted()
-  if (why !== undefined)
-    throw new Fault('snapshot/unproven', `the restored store cannot follow the feed: ${why}`)
+  const reason = applier.halted()
+  if (reason !== undefined)
+    throw new Fault('snapshot/unproven', `the restored store cannot follow the feed: ${reason}`)
 }
 
 /**

@@ -64,8 +64,8 @@ async function joiningText(all: readonly Manifest[], feed: RecordLog): Promise<s
   if (first === 0) return 'new replicas and masters can join at any time: the feed has not been trimmed'
   const own = all.filter((one) => one.feed === identity && one.position >= first)
   const best = own.find(({ checkpoint }) => checkpoint) ?? own[0] ?? (all[0] as Manifest)
-  const why = (await joinCheckFromRecords(feed, [best]))(best)
-  if (why !== undefined) return `NO usable snapshot: ${why}. Create a new one`
+  const reason = (await joinCheckFromRecords(feed, [best]))(best)
+  if (reason !== undefined) return `NO usable snapshot: ${reason}. Create a new one`
   const marginMs = best.takenAtMs - ((await writtenAtMs(feed, first)) ?? best.takenAtMs)
   const who = best.checkpoint ? 'new replicas and masters' : 'new replicas, but NO masters,'
   return `${who} can join from ${shortId(best)} until another ${formatDuration(marginMs)} of the feed is trimmed (drover snapshot retain never trims that far)`

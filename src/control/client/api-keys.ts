@@ -106,7 +106,7 @@ export async function removeApiKey(control: Control, name: string): Promise<void
  * @param onInvalid called with the reason for each row that is skipped
  * @throws Fault control/*
  */
-export async function listApiKeys(control: Control, onInvalid: (why: string) => void): Promise<ApiKeys> {
+export async function listApiKeys(control: Control, onInvalid: (reason: string) => void): Promise<ApiKeys> {
   return parseKeys((await control.list(KEYS)).items, onInvalid)
 }
 
@@ -138,7 +138,7 @@ export async function watchApiKeys(
     }
 }
 
-function parseKeys(items: readonly Item[], onInvalid: (why: string) => void): ApiKeys {
+function parseKeys(items: readonly Item[], onInvalid: (reason: string) => void): ApiKeys {
   const keys = new Map<string, ApiKey>()
   for (const { key, value } of items) {
     const [name, row] = [key.slice(KEYS.length), parsed(value)]

@@ -18,7 +18,7 @@ import type { CallInput } from '#chain/call-input.ts'
 import { type Message, messageFrom, rejectCall, type CallRejection, transactionFrom } from '#evm/message.ts'
 import { modexpGas } from '#evm/modexp-gas.ts'
 import { MODEXP_TOO_LONG } from '#evm/error-text/precompile-text.ts'
-import { creatorsNonce, type MissingOutcome, preCheck } from '#evm/pre-check.ts'
+import { creatorNonce, type MissingOutcome, preCheck } from '#evm/pre-check.ts'
 
 export type { CallInput } from '#chain/call-input.ts'
 
@@ -83,7 +83,7 @@ export function createCallRunner(): CallRunner {
 }
 
 function run(evm: Evm, message: Message, environment: EvmEnvironment, context: CallContext): CallOutcome {
-  const nonce = creatorsNonce(message, environment, context.view)
+  const nonce = creatorNonce(message, environment, context.view)
   if (typeof nonce !== 'bigint') return nonce
   evm.bind(context.view, environment, context.pace)
   const outcome = evm.call(transactionFrom(message, environment, nonce), context.watcher)

@@ -49,9 +49,9 @@ test('estimateGas reports a missing recipient account, however low the block gas
   const cold = address(9)
   const view: StateView = {
     account: (who, out) => (equalBytes(who, cold) ? Lookup.missing : world.view.account(who, out)),
-    slot: (...asked) => world.view.slot(...asked),
+    slot: (...requested) => world.view.slot(...requested),
     code: (hash) => world.view.code(hash),
-    blockHash: (...asked) => world.view.blockHash(...asked),
+    blockHash: (...requested) => world.view.blockHash(...requested),
   }
   const environment = { ...environmentOf(world.header, world.rules, 'call'), gasLimit: 0n }
   const context = { ...world, view, environment, gasMax: 50_000_000n, pace: unpaced }

@@ -10,7 +10,7 @@ import { type CallOutcome, toCallOutcome } from '#evm/call/call.ts'
 import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { type Message, messageFrom, transactionFrom } from '#evm/message.ts'
-import { creatorsNonce, type MissingOutcome, nonceOf, preCheck } from '#evm/pre-check.ts'
+import { creatorNonce, type MissingOutcome, nonceOf, preCheck } from '#evm/pre-check.ts'
 import { type LogWatcher, type IndexedLog, watchLogs } from '#evm/trace/transfers.ts'
 import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
 import { failure, failureOf, type SimulationFailure } from './failure.ts'
@@ -114,7 +114,7 @@ export class BlockCalls {
     message: Message,
     isGasCapped: boolean,
   ): SimulationFailure | MissingOutcome | undefined {
-    const nonce = creatorsNonce(message, this.#environment, this.#evm)
+    const nonce = creatorNonce(message, this.#environment, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
     const watcher = this.#watcher()
     const ran = this.#evm.transact(transactionFrom(message, this.#environment, nonce), watcher)

@@ -127,9 +127,9 @@ test('a frame of an attached feed round-trips with the previous values of its de
 })
 
 test('decodeFrame rejects previous values that do not match the delta', () => {
-  const rejected = (spoiled: Partial<ValuesBefore>, why: RegExp): void => {
+  const rejected = (spoiled: Partial<ValuesBefore>, reason: RegExp): void => {
     const bytes = encodeFrame({ ...sample(utf8('payload')), before: { ...before, ...spoiled } }, zstd)
-    assert.throws(() => decodeFrame(bytes, zstd), why)
+    assert.throws(() => decodeFrame(bytes, zstd), reason)
   }
   const length = /length of a column does not match the delta/
   rejected({ exists: Uint8Array.of(0) }, length)

@@ -8,7 +8,7 @@
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Alarm, FeedEffect } from './effects.ts'
 import type { FeedState, StoredHeadEvent, ProducerState } from './machine-state.ts'
-import { type BlockTree, keptAbove, KEPT_BLOCKS, type Joined } from './tree.ts'
+import { type BlockTree, sideBlocksRetainedAbove, RETAINED_BLOCKS, type Joined } from './tree.ts'
 import { blocksAwaitingVotes } from './disputes/agreement.ts'
 
 /**
@@ -35,7 +35,7 @@ export function evaluateHeadEvent(
   if (event.head.number < (state.startBlockNumber ?? 0)) return [] // 2
   const path = tree.pathDown(event.head, state.voidFrom)
   if (path.kind === 'broken') {
-    if (path.missing.number > keptAbove(state.floor.number, state.highest)) return undefined
+    if (path.missing.number > sideBlocksRetainedAbove(state.floor.number, state.highest)) return undefined
     return alarm(
       isBelowFinal(state, path.missing)
         ? conflict(state, id, event)
@@ -68,7 +68,7 @@ export function isLeaderDown({ leader: id, producers }: FeedState): boolean {
 }
 
 function isBelowFinal(state: FeedState, missing: BlockRef): boolean {
-  return missing.number <= state.floor.number && missing.number > state.highest - KEPT_BLOCKS
+  return missing.number <= state.floor.number && missing.number > state.highest - RETAINED_BLOCKS
 }
 
 function conflict({ floor }: FeedState, producer: string, { head }: StoredHeadEvent): Alarm {
@@ -85,7 +85,10 @@ function alarm(what: Alarm): FeedEffect[] {
  */
 function isRewind(state: FeedState, id: string, { head }: StoredHeadEvent): boolean {
   if (!state.allowRewind || id !== state.leader) return false
-  return head.number >= keptAbove(state.floor.number, state.highest) && head.number < state.head.number
+  return (
+    head.number >= sideBlocksRetainedAbove(state.floor.number, state.highest) &&
+    head.number < state.head.number
+  )
 }
 
 function wins(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent, path: Joined): boolean {

@@ -44,7 +44,7 @@ function feed() {
 }
 
 const kinds = (effects: readonly LeaseEffect[]): string[] => effects.map(({ kind }) => kind)
-const whyOf = ([effect]: readonly LeaseEffect[]): string | undefined =>
+const reasonOf = ([effect]: readonly LeaseEffect[]): string | undefined =>
   effect?.kind === 'rejected' ? effect.why : undefined
 
 test('Leases grants one client at a time, and the next once the first serves again', () => {
@@ -52,7 +52,7 @@ test('Leases grants one client at a time, and the next once the first serves aga
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
   heartbeat('m1', 'maintaining')
   assert.deepEqual(kinds(ask('m1', 1n)), ['granted'])
-  assert.match(whyOf(ask('m2', 2n)) ?? '', /^m1 is under maintenance since position 4 \(compaction\)/)
+  assert.match(reasonOf(ask('m2', 2n)) ?? '', /^m1 is under maintenance since position 4 \(compaction\)/)
   heartbeat('m1', 'maintaining')
   heartbeat('m1', 'syncing')
   assert.equal(leases.open().length, 1)
@@ -65,27 +65,27 @@ test('Leases grants one client at a time, and the next once the first serves aga
 test('Leases rejects a request and names the clients that are behind, silent or not serving', () => {
   const { heartbeat, ask, grow } = feed()
   assert.equal(
-    whyOf(ask('m1', 1n)),
+    reasonOf(ask('m1', 1n)),
     'no other client is available: 1 must keep serving during the maintenance',
   )
   heartbeat('m1', 'serving')
   heartbeat('m2', 'syncing')
-  assert.equal(whyOf(ask('m1', 2n)), 'm2 is syncing: try again later')
+  assert.equal(reasonOf(ask('m1', 2n)), 'm2 is syncing: try again later')
   grow(20)
   heartbeat('m2', 'serving', { head: 6 })
-  assert.equal(whyOf(ask('m1', 3n)), 'm2 is 14 blocks behind: try again later')
+  assert.equal(reasonOf(ask('m1', 3n)), 'm2 is 14 blocks behind: try again later')
   heartbeat('m2', 'serving')
   for (let i = 0; i < 3; i++) heartbeat('m1', 'serving')
-  assert.equal(whyOf(ask('m1', 4n)), 'm2 is unresponsive: try again later')
+  assert.equal(reasonOf(ask('m1', 4n)), 'm2 is unresponsive: try again later')
 })
 
 test('Leases counts masters that share a client as one', () => {
   const { heartbeat, ask } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving', { client: 'shared' })
-  assert.match(whyOf(ask('m1', 1n, { client: 'shared' })) ?? '', /no other client/)
+  assert.match(reasonOf(ask('m1', 1n, { client: 'shared' })) ?? '', /no other client/)
   heartbeat('m3', 'serving')
   assert.deepEqual(kinds(ask('m1', 2n, { client: 'shared' })), ['granted'])
-  assert.match(whyOf(ask('m3', 3n)) ?? '', /^m1 is under maintenance/)
+  assert.match(reasonOf(ask('m3', 3n)) ?? '', /^m1 is under maintenance/)
 })
 
 test('an operator can override a rejection and release an abandoned lease', () => {

@@ -120,7 +120,7 @@ export class Leases {
     return [...this.#masters].map(([id, master]) => ({
       master: id,
       client: master.client,
-      why: this.#whyNotServing(id, master, highest),
+      why: this.#notServingReason(id, master, highest),
     }))
   }
 
@@ -176,12 +176,13 @@ export class Leases {
   #otherServingClients(client: string, highest: number): Set<string> {
     const stalled = new Set([client, ...this.open().map((lease) => lease.client)])
     const serving = [...this.#masters].filter(
-      ([id, master]) => this.#whyNotServing(id, master, highest) === undefined && !stalled.has(master.client),
+      ([id, master]) =>
+        this.#notServingReason(id, master, highest) === undefined && !stalled.has(master.client),
     )
     return new Set(serving.map(([, master]) => master.client))
   }
 
-  #whyNotServing(id: string, master: Master, highest: number): string | undefined {
+  #notServingReason(id: string, master: Master, highest: number): string | undefined {
     if (this.#isSilent(id, master)) return 'is unresponsive'
     if (master.phase !== 'serving')
       return master.phase === undefined ? 'has sent no heartbeat yet' : `is ${master.phase}`

@@ -242,15 +242,15 @@ test('FeedMachine tracks the highest schema and does not rank the operator who r
 })
 
 test('validateFence explains why a fence would not help', () => {
-  const why = (master: string, from: number): string => {
+  const reason = (master: string, from: number): string => {
     const machine = createFeedMachine()
     runHistory(['generation m1', 'chain m1 1 4', 'head m1 4 finalized=1', 'frame m2 3 2 delta=x'], machine)
     return machine.validateFence({ kind: 'fence', master, from }) ?? 'it helps'
   }
-  assert.match(why('m9', 3), /no master m9, only m1, m2/)
-  assert.match(why('m1', 1), /below 2 cannot be undone/)
-  assert.match(why('m1', 4), /block 3 would stay/)
-  assert.deepEqual([why('m1', 3), why('m2', 4)], ['it helps', 'it helps'])
+  assert.match(reason('m9', 3), /no master m9, only m1, m2/)
+  assert.match(reason('m1', 1), /below 2 cannot be undone/)
+  assert.match(reason('m1', 4), /block 3 would stay/)
+  assert.deepEqual([reason('m1', 3), reason('m2', 4)], ['it helps', 'it helps'])
 })
 
 test('the encoded machine state stays small', () => {

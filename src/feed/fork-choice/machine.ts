@@ -106,7 +106,7 @@ export function createFeedMachine(): FeedMachine {
 
 /**
  * Restores a machine from the result of `encode`.
- * @param canonical at least all canonical blocks from {@link rememberedFrom} on, ascending, the head last
+ * @param canonical at least all canonical blocks from {@link canonicalRetainedFrom} on, ascending, the head last
  * @throws Fault feed/machine-state
  */
 export function restoreFeedMachine(bytes: Uint8Array, canonical: readonly BlockRef[]): FeedMachine {

@@ -7,7 +7,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 
 /** Side frames are kept up to this far below the highest head. A deeper reorg needs a new generation. */
-export const KEPT_BLOCKS = 1_024
+export const RETAINED_BLOCKS = 1_024
 /**
  * Maximum number of canonical blocks that are retained while finality is stalled. A new safe or finalized
  * block further below the head is ignored.
@@ -15,16 +15,16 @@ export const KEPT_BLOCKS = 1_024
 const REMEMBERED_BLOCKS_MAX = 65_536
 
 /**
- * Returns the block number above which side frames are kept: the floor, or `KEPT_BLOCKS` below the highest
+ * Returns the block number above which side frames are kept: the floor, or `RETAINED_BLOCKS` below the highest
  * head if that is higher.
  */
-export function keptAbove(floorNumber: number, highest: number): number {
-  return Math.max(floorNumber, highest - KEPT_BLOCKS)
+export function sideBlocksRetainedAbove(floorNumber: number, highest: number): number {
+  return Math.max(floorNumber, highest - RETAINED_BLOCKS)
 }
 
 /** Returns the number of the lowest canonical block that the tree retains. */
-export function rememberedFrom(floorNumber: number, highest: number): number {
-  return Math.min(highest - KEPT_BLOCKS, Math.max(floorNumber, highest - REMEMBERED_BLOCKS_MAX))
+export function canonicalRetainedFrom(floorNumber: number, highest: number): number {
+  return Math.min(highest - RETAINED_BLOCKS, Math.max(floorNumber, highest - REMEMBERED_BLOCKS_MAX))
 }
 
 /** A non-canonical block with a complete frame. */
@@ -130,12 +130,12 @@ export class BlockTree {
 
   /** Drops blocks that can no longer matter, and returns the dropped side blocks. */
   prune(floorNumber: number, highest: number): BlockRef[] {
-    const above = keptAbove(floorNumber, highest)
+    const above = sideBlocksRetainedAbove(floorNumber, highest)
     const dropped = [...this.#side.values()]
       .filter(({ block }) => block.number <= above)
       .map(({ block }) => block)
     for (const { hash } of dropped) this.#side.delete(hash)
-    const from = rememberedFrom(floorNumber, highest)
+    const from = canonicalRetainedFrom(floorNumber, highest)
     for (const number of this.#canonical.keys()) {
       if (number >= from) break
       this.#canonical.delete(number)

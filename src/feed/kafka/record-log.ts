@@ -170,7 +170,7 @@ class KafkaLog implements TrimmableLog {
       if (!(error instanceof Fault) || error.code !== 'feed/too-old') throw error
       const bounds = await this.bounds()
       if (from > bounds.next && mayBeBeyond) return []
-      throw whyOutOfRange(from, bounds)
+      throw outOfRangeFault(from, bounds)
     }
   }
 }
@@ -179,7 +179,7 @@ class KafkaLog implements TrimmableLog {
  * Returns the Fault for a position that a broker rejected as out of range, based on the bounds that the
  * leader has reported since.
  */
-export function whyOutOfRange(from: number, { first, next }: LogBounds): Fault {
+export function outOfRangeFault(from: number, { first, next }: LogBounds): Fault {
   const detail = { from, first, next }
   if (from > next)
     return new Fault(

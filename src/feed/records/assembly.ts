@@ -7,7 +7,7 @@ import { detectDispute, recordFirstFrame } from '#feed/fork-choice/disputes/disp
 import type { FeedEffect, CompleteFrame } from '#feed/fork-choice/effects.ts'
 import type { FeedState, ProducerState } from '#feed/fork-choice/machine-state.ts'
 import type { FramePart } from './records.ts'
-import { type BlockTree, keptAbove } from '#feed/fork-choice/tree.ts'
+import { type BlockTree, sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 
 /** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
 export function addPart(
@@ -54,7 +54,7 @@ function continues({ unfinished }: ProducerState, part: FramePart): boolean {
 function isWanted(state: FeedState, tree: BlockTree, { block }: { block: CompleteFrame['block'] }): boolean {
   if (state.dispute !== undefined) return false // the fence that ends it would make the frame void
   return (
-    block.number > keptAbove(state.floor.number, state.highest) &&
+    block.number > sideBlocksRetainedAbove(state.floor.number, state.highest) &&
     !tree.hasCompleteFrame(block, state.voidFrom)
   )
 }

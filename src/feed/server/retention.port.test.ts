@@ -11,7 +11,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { LogSegment } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { checkRetention, runRetention, type RetentionOptions, whyDropped } from './retention.ts'
+import { checkRetention, runRetention, type RetentionOptions, dropReason } from './retention.ts'
 import { openSegmentedLog, type SegmentedLog } from '#io/record-log/segmented-log.ts'
 
 const WAIT_MS = 30_000
@@ -24,35 +24,35 @@ const SEGMENT_BYTES = 2_000
 const NEITHER = { retainBytes: undefined, retainAgeMs: undefined, segmentBytesMax: SEGMENT_BYTES }
 
 test('checkRetention requires --accept-history-loss and a size of at least two segments', () => {
-  const asked = { ...NEITHER, segmentBytesMax: 1_000, acceptHistoryLoss: false }
-  checkRetention(asked)
+  const requested = { ...NEITHER, segmentBytesMax: 1_000, acceptHistoryLoss: false }
+  checkRetention(requested)
   for (const on of [{ retainBytes: 10_000 }, { retainAgeMs: HOUR_MS }]) {
-    assert.throws(() => checkRetention({ ...asked, ...on }), {
+    assert.throws(() => checkRetention({ ...requested, ...on }), {
       code: 'options/retention',
       message: /no new replica and no new master.*--accept-history-loss/,
     })
-    checkRetention({ ...asked, ...on, acceptHistoryLoss: true })
+    checkRetention({ ...requested, ...on, acceptHistoryLoss: true })
   }
-  assert.throws(() => checkRetention({ ...asked, retainBytes: 1_999, acceptHistoryLoss: true }), {
+  assert.throws(() => checkRetention({ ...requested, retainBytes: 1_999, acceptHistoryLoss: true }), {
     code: 'options/retention',
   })
 })
 
-test('whyDropped drops the oldest segment by log size or by age, but never the active one', () => {
+test('dropReason drops the oldest segment by log size or by age, but never the active one', () => {
   const log = (...startedMs: readonly (number | undefined)[]): LogSegment[] =>
     startedMs.map((at, i) => ({ first: i * 10, next: i * 10 + 10, bytes: 100, startedMs: at }))
   const age = { ...NEITHER, retainAgeMs: 50 }
   const bytes = { ...NEITHER, retainBytes: 250, segmentBytesMax: 100 }
-  assert.equal(whyDropped(log(1, 2, 3, 4), NEITHER, 1e15), undefined)
-  assert.equal(whyDropped(log(1, 2), bytes, 1e15), undefined)
-  assert.equal(whyDropped(log(1, 2, 3), bytes, 4), 'bytes')
-  assert.equal(whyDropped(log(1), { retainBytes: 1, retainAgeMs: 1, segmentBytesMax: 100 }, 1e15), undefined)
+  assert.equal(dropReason(log(1, 2, 3, 4), NEITHER, 1e15), undefined)
+  assert.equal(dropReason(log(1, 2), bytes, 1e15), undefined)
+  assert.equal(dropReason(log(1, 2, 3), bytes, 4), 'bytes')
+  assert.equal(dropReason(log(1), { retainBytes: 1, retainAgeMs: 1, segmentBytesMax: 100 }, 1e15), undefined)
   // Started at 1, but written to until the next segment started at 100.
-  assert.equal(whyDropped(log(1, 100), age, 150), undefined)
-  assert.equal(whyDropped(log(1, 100), age, 151), 'age')
+  assert.equal(dropReason(log(1, 100), age, 150), undefined)
+  assert.equal(dropReason(log(1, 100), age, 151), 'age')
   // Segments stay if the clock was ahead, or if they predate segment times.
-  assert.equal(whyDropped(log(1, 10_000), age, 151), undefined)
-  assert.equal(whyDropped(log(undefined, undefined), age, 151), undefined)
+  assert.equal(dropReason(log(1, 10_000), age, 151), undefined)
+  assert.equal(dropReason(log(undefined, undefined), age, 151), undefined)
 })
 
 interface RetentionFixture {

@@ -52,7 +52,7 @@ export function checkRetention(options: RetentionOptions & { readonly acceptHist
  * Returns why the oldest segment should be dropped, or undefined if it stays. The active segment always
  * stays.
  */
-export function whyDropped(
+export function dropReason(
   segments: readonly LogSegment[],
   { retainBytes, retainAgeMs, segmentBytesMax }: RetentionOptions,
   nowMs: number,
@@ -108,13 +108,13 @@ export async function runRetention(
   async function check(): Promise<void> {
     for (;;) {
       const [oldest, second] = log.segments()
-      const why = whyDropped(log.segments(), options, log.nowMs())
-      if (why === undefined || oldest === undefined || second === undefined) return
+      const reason = dropReason(log.segments(), options, log.nowMs())
+      if (reason === undefined || oldest === undefined || second === undefined) return
       const { first, next } = await log.trim(second.first)
       dropped.add(oldest.bytes)
       const { bytes, startedMs } = oldest
-      logger.info('dropped oldest feed segment', { reason: why, bytes, startedMs, first, next })
-      if (why === 'age') return
+      logger.info('dropped oldest feed segment', { reason, bytes, startedMs, first, next })
+      if (reason === 'age') return
     }
   }
 }

@@ -114,12 +114,12 @@ test('Guard rate-limits anonymous callers by address, and takes that address onl
 
 test('Guard delays key guessing, but not a valid key from the same address', async () => {
   await using edge = await rig({})
-  let answered = 0
-  for (let i = 0; i < 600; i++) void edge.begin(BALANCE, { target: `/${KEY}${i}` }).then(() => answered++)
+  let responded = 0
+  for (let i = 0; i < 600; i++) void edge.begin(BALANCE, { target: `/${KEY}${i}` }).then(() => responded++)
   assert.equal(await edge.status(BALANCE), 200)
-  assert.equal(answered, 16)
+  assert.equal(responded, 16)
   await edge.clock.advance(2_000)
-  assert.equal(answered, 600)
+  assert.equal(responded, 600)
 })
 
 test('a WebSocket inherits the allowed methods, rate limit and lane of its key, and closes when the key is revoked', async () => {
@@ -152,11 +152,11 @@ test('the audit log records transactions and rejections by request id, and never
 
 test('Guard serves a health check without delay from a flooding address', async () => {
   const { begin, clock } = await rig({})
-  const answered: string[] = []
+  const responded: string[] = []
   for (const target of [...Array(20).fill('/metrics'), '/ready', '/live'])
-    void begin('', { method: 'GET', target }).then(() => answered.push(target))
+    void begin('', { method: 'GET', target }).then(() => responded.push(target))
   await clock.advance(1)
-  assert.deepEqual(answered.slice(16), ['/ready', '/live'])
+  assert.deepEqual(responded.slice(16), ['/ready', '/live'])
 })
 
 test('a request that was rate-limited at its headers stays rejected if its body arrives after a refill', async () => {
@@ -165,9 +165,9 @@ test('a request that was rate-limited at its headers stays rejected if its body 
   const request = requestOf(rpc('eth_getBalance', [], 'late'), { target: `/${KEY}` })
   assert.equal(edge.gate.enter(request), undefined)
   await edge.clock.advance(2_000)
-  const [answer] = await Promise.all([edge.handle(request), edge.clock.advance(1)])
+  const [response] = await Promise.all([edge.handle(request), edge.clock.advance(1)])
   edge.gate.left(request)
-  const { status, body } = answer as HttpResponse<string>
+  const { status, body } = response as HttpResponse<string>
   assert.equal(status, 429)
   assert.equal(JSON.parse(body).id, 'late')
   assert.equal(await edge.status(BALANCE), 200)

@@ -181,11 +181,15 @@ export class Guard {
           lost()
         }),
     }
-    const answer: SocketDeps['handle'] = (body, caller) =>
+    const handleMessage: SocketDeps['handle'] = (body, caller) =>
       deps.handle(body, Object.assign(caller, { isPrivate: request.isPrivate }))
     return [
       guarded,
-      { ...deps, handle: answer, charge: (body) => this.#charge(body, request.caller).rejection?.error },
+      {
+        ...deps,
+        handle: handleMessage,
+        charge: (body) => this.#charge(body, request.caller).rejection?.error,
+      },
     ]
   }
 

@@ -25,10 +25,10 @@ for (const result of ['short', 'long'.repeat(20_000)])
     await using stage = await rig(() => ({ result }))
     const ids = ['é', 1, 22, 'a', null]
     for (let round = 0; round < 2; round++) {
-      const answers = Promise.all(ids.map((id) => stage.begin(rpc('eth_call', ['x'], id))))
+      const responses = Promise.all(ids.map((id) => stage.begin(rpc('eth_call', ['x'], id))))
       await stage.clock.advance(5)
       assert.deepEqual(
-        (await answers).map(({ json }) => json),
+        (await responses).map(({ json }) => json),
         ids.map((id) => ({ jsonrpc: '2.0', id, result })),
       )
     }
@@ -58,12 +58,12 @@ test('a coalesced call is cancelled only when its last caller disconnects', asyn
   }
   for (const leaving of [2, 3]) {
     const callers = [0, 1, 2].map(() => new AbortController())
-    const answers = callers.map(({ signal }) => stage.begin(rpc('eth_call', [leaving]), { signal }))
+    const responses = callers.map(({ signal }) => stage.begin(rpc('eth_call', [leaving]), { signal }))
     await stage.clock.advance(50)
     for (const caller of callers.slice(0, leaving)) caller.abort()
     await stage.clock.advance(100)
-    assert.equal((await answers[1])?.ms, 50)
-    assert.equal((await answers[2])?.json.result, leaving === 2 ? 105 : undefined)
+    assert.equal((await responses[1])?.ms, 50)
+    assert.equal((await responses[2])?.json.result, leaving === 2 ? 105 : undefined)
   }
   assert.deepEqual(cancelled, [false, true])
 })
@@ -73,10 +73,10 @@ test('ResponseCache does not mix up different calls with the same fingerprint', 
   const honest = '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["0x1"]}'
   const twice = honest.replace(/\}$/, ',"method":"eth_getCode"}')
   for (let round = 0; round < 3; round++) {
-    const answers = Promise.all([twice, honest].map((body) => stage.begin(body)))
+    const responses = Promise.all([twice, honest].map((body) => stage.begin(body)))
     await stage.clock.advance(5)
     assert.deepEqual(
-      (await answers).map(({ json }) => json.result),
+      (await responses).map(({ json }) => json.result),
       ['eth_getCode', 'eth_getBalance'],
     )
   }
@@ -109,11 +109,11 @@ test('identical forwarded calls reach the execution client once, unless they rea
     masters: [client],
     cacheBytes: 1,
   })
-  const answers = Promise.all(
+  const responses = Promise.all(
     ['eth_getLogs', 'txpool_status'].flatMap((method) => [1, 2].map(() => stage.begin(rpc(method)))),
   )
   await stage.clock.advance(100)
-  for (const { json } of await answers) assert.deepEqual(json.result, [])
+  for (const { json } of await responses) assert.deepEqual(json.result, [])
   assert.deepEqual(stage.masters[0]?.received.toSorted(), ['eth_getLogs', 'txpool_status', 'txpool_status'])
 })
 
@@ -131,13 +131,13 @@ test('ResponseCache does not store a response that arrives after the head has mo
 })
 
 test('identical forwarded calls are coalesced only if they are pinned to the same block', async () => {
-  let asks = 0
+  let requests = 0
   const forward = coalesceForwards(
-    { request: async () => ({ kind: 'result', json: String(++asks) }), requestAll: async () => [] },
+    { request: async () => ({ kind: 'result', json: String(++requests) }), requestAll: async () => [] },
     createGatewayMetrics(createMeterRegistry()),
   )
   const limits = { untilMs: 1_000, caller: new AbortController() }
-  const answers = await Promise.all(
+  const responses = await Promise.all(
     [block(105), block(105), block(105, 1), block(106)].map(({ number, hash }) =>
       forward.request(
         { method: 'eth_getLogs', params: [{}], at: { number: `0x${number.toString(16)}`, hash } },
@@ -146,7 +146,7 @@ test('identical forwarded calls are coalesced only if they are pinned to the sam
     ),
   )
   assert.deepEqual(
-    answers.map((answer) => answer?.json),
+    responses.map((response) => response?.json),
     ['1', '1', '2', '3'],
   )
 })

@@ -22,7 +22,7 @@ const positionAt = (number: number, switches = 0) => headAt(indexOf(switches, nu
 function gatewayWith(served: readonly ReturnType<typeof positionAt>[], logCharacters = 0) {
   const heads = createServedHeads()
   for (const head of served) heads.served(head)
-  const ways = createHeadPaths({
+  const paths = createHeadPaths({
     parentOf: async ({ number, hash }) => block(number - 1, number - 1 > FORK ? Number(hash) & 15 : 0),
   })
   const data = 'f'.repeat(logCharacters)
@@ -37,7 +37,7 @@ function gatewayWith(served: readonly ReturnType<typeof positionAt>[], logCharac
     const changes = await logChanges(
       { from, until: served.at(-1) as ServedPosition },
       { criteria: {}, bounds: { fromBlock: 0, toBlock: Infinity } },
-      { heads, events: { findMove: ways.find }, ask },
+      { heads, events: { findMove: paths.find }, ask },
       new AbortController(),
     )
     assert.ok(changes)

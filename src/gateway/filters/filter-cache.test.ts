@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
-import { CHARACTERS_MAX, KNOWN_MAX, FilterCache } from './filter-cache.ts'
+import { CHARACTERS_MAX, CACHED_FILTERS_MAX, FilterCache } from './filter-cache.ts'
 
 /** The id of each filter is its index. */
 function cacheWith(params: readonly unknown[]): FilterCache {
@@ -13,7 +13,7 @@ function cacheWith(params: readonly unknown[]): FilterCache {
 }
 
 test('FilterCache evicts the oldest filter when it holds too many', () => {
-  const known = cacheWith(Array(KNOWN_MAX + 1).fill({}))
+  const known = cacheWith(Array(CACHED_FILTERS_MAX + 1).fill({}))
   assert.deepEqual([known.get('0')?.kind, known.get('1')?.kind], [undefined, 'logs'])
 })
 

@@ -10,7 +10,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import type { Pending } from '#gateway/pending/pending.ts'
 
 /** Filters cached at the gateway; evicted ones are reloaded from replicas. */
-export const KNOWN_MAX = 16_384
+export const CACHED_FILTERS_MAX = 16_384
 /** Total length of the cached filters' criteria. */
 export const CHARACTERS_MAX = 32 * 1024 * 1024
 const UNREAD_MS_MAX = gatewayLimits.filterTimeoutMs.value
@@ -42,7 +42,7 @@ export class FilterCache {
   readonly #pending: Pick<Pending, 'subscribe'>
   readonly #clock: Clock
   readonly #filters = new LRUCache<string, CacheEntry>({
-    max: KNOWN_MAX,
+    max: CACHED_FILTERS_MAX,
     maxSize: CHARACTERS_MAX,
     sizeCalculation: ({ filter }) => JSON.stringify(filter.param).length,
     dispose: ({ leave }) => leave(),

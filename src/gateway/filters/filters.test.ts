@@ -134,7 +134,7 @@ class User {
     return this.post({ jsonrpc: '2.0', id: 7, method, params }, isSent)
   }
   async post<R>(body: object, isSent = true): Promise<R> {
-    const answer = Promise.resolve(
+    const reply = Promise.resolve(
       this.#gateway.handle({
         method: 'POST',
         target: '/',
@@ -145,7 +145,7 @@ class User {
       }),
     )
     await this.#clock.advance(20)
-    const response = await answer
+    const response = await reply
     if (isSent) response.sent?.()
     await this.#clock.advance(5)
     return JSON.parse(fromUtf8(bodyToBytes(response))) as R
@@ -198,7 +198,7 @@ test('a batch that polls one filter twice returns each change once', async () =>
   const user = await open()
   const id = (await user.call('eth_newFilter', [{}])).result
   await grow()
-  const answers = await user.post<Response[]>(
+  const responses = await user.post<Response[]>(
     [id, '0x1', id, '0x1'].map((one, i) => ({
       jsonrpc: '2.0',
       id: i,
@@ -207,7 +207,7 @@ test('a batch that polls one filter twice returns each change once', async () =>
     })),
   )
   assert.deepEqual(
-    answers.map(({ result, error }) => error?.message ?? (result as []).length),
+    responses.map(({ result, error }) => error?.message ?? (result as []).length),
     [1, 'filter not found', 0, 'filter not found'],
   )
   assert.deepEqual(await user.poll(id), [])
@@ -326,11 +326,11 @@ const LACKING: Readonly<Record<string, ResponseItem>> = {
 }
 
 /** Makes the replicas respond to every body with this item, until the returned function is called. */
-function answerAll(replicas: readonly StubReplica[], item: ResponseItem): () => void {
-  const answers = replicas.map(({ respond }) => respond)
+function respondToAll(replicas: readonly StubReplica[], item: ResponseItem): () => void {
+  const responses = replicas.map(({ respond }) => respond)
   for (const replica of replicas)
     replica.respond = (_, { head }) => ({ batch: true, block: head.head, items: [item] })
-  return () => replicas.forEach((replica, i) => Object.assign(replica, { respond: answers[i] }))
+  return () => replicas.forEach((replica, i) => Object.assign(replica, { respond: responses[i] }))
 }
 
 for (const [lack, item] of Object.entries(LACKING)) {
@@ -339,7 +339,7 @@ for (const [lack, item] of Object.entries(LACKING)) {
     const user = await open()
     const { result: id } = await user.call('eth_newFilter', [{}])
     await grow()
-    const heal = answerAll(replicas, item)
+    const heal = respondToAll(replicas, item)
     assert.equal((await user.call('eth_getFilterChanges', [id])).error?.code, -32005)
     heal()
     assert.deepEqual(await user.poll(id), [106])
@@ -351,7 +351,7 @@ for (const [lack, item] of Object.entries(LACKING)) {
     const user = await open()
     const { result: id } = await user.call('eth_newFilter', [{}])
     await grow()
-    const heal = answerAll(replicas, item)
+    const heal = respondToAll(replicas, item)
     for (const pauseMs of [120_000, 50_000]) {
       await clock.advance(pauseMs)
       await assert.rejects(user.poll(id), /try again/)
@@ -368,14 +368,17 @@ test('a filter keeps its cursor while a header cannot be read', async () => {
   const { open, replicas, clock } = await rig()
   const user = await open()
   const { result: id } = await user.call('eth_newBlockFilter')
-  answerAll(replicas, { kind: 'retry', json: '{}' })
+  respondToAll(replicas, { kind: 'retry', json: '{}' })
   // No head move describes the path to this head, so the gateway needs its header.
   for (const replica of replicas) replica.apply(headAt(6, block(106)))
   await clock.advance(150)
   const [failed] = await Promise.all([user.call('eth_getFilterChanges', [id]), clock.advance(35_000)])
   assert.equal(failed.error?.code, -32005)
   const header = { number: '0x6a', parentHash: block(105).hash }
-  answerAll(replicas, { kind: 'responded', json: JSON.stringify({ jsonrpc: '2.0', id: 1, result: header }) })
+  respondToAll(replicas, {
+    kind: 'responded',
+    json: JSON.stringify({ jsonrpc: '2.0', id: 1, result: header }),
+  })
   assert.deepEqual(await user.poll(id), [106])
   await user.close()
 })

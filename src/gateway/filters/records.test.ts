@@ -48,18 +48,18 @@ test('a filter record is stored in each of two generations', async () => {
   const clock = createVirtualClock()
   const record = { reads: 0 } as never
   const items = [{ kind: 'responded', json: JSON.stringify({ result: record }) }]
-  const asked: number[] = []
+  const requested: number[] = []
   const replicas = [1, 1, 1, 2, 2].map((generation, i) => ({
     address: `r${i}`,
     group: `r${i}`,
     member: { cluster: 'c', generation },
     lastStatus: () => undefined,
-    request: async () => (asked.push(generation), { kind: 'response', response: { items } }),
+    request: async () => (requested.push(generation), { kind: 'response', response: { items } }),
   }))
   const links = { all: () => replicas as never, members: () => [] }
   const records = createFilterRecords({ clock, times: createStatusTimestamps(clock), links })
   for (let id = 0; id < 50; id++) {
     await records.keep(`0x${id}`, record, new AbortController())
-    assert.deepEqual(new Set(asked.splice(0)), new Set([1, 2]))
+    assert.deepEqual(new Set(requested.splice(0)), new Set([1, 2]))
   }
 })

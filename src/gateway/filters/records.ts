@@ -101,8 +101,8 @@ export function createFilterRecords({
     const rest = holdersOf(id, alive())
     const replies: FilterStatus[] = []
     while (replies.length < COPIES && rest.length > 0) {
-      const asked = rest.splice(0, COPIES - replies.length)
-      const some = await Promise.all(asked.map((link) => query(link, { ask: 'keep', id, record }, caller)))
+      const pending = rest.splice(0, COPIES - replies.length)
+      const some = await Promise.all(pending.map((link) => query(link, { ask: 'keep', id, record }, caller)))
       replies.push(...some.filter((reply) => reply !== undefined))
     }
     const newest = newestOf(replies)

@@ -17,11 +17,11 @@ const AT_HEAD = { blockHash: HEAD.head.hash }
 const MISSING_DATA: ForwardResponse = { kind: 'error', json: '{"code":-32000}', isDataMissing: true }
 
 function withDevNode(
-  client: (asked: ForwardRequest) => ForwardResponse | undefined,
+  client: (requested: ForwardRequest) => ForwardResponse | undefined,
   headOptions = { client: 'development' },
 ) {
   const conditions = createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: { set() {} } })
-  const forward = { request: async (asked: ForwardRequest) => client(asked) }
+  const forward = { request: async (requested: ForwardRequest) => client(requested) }
   const clock = createVirtualClock()
   const waits = createWaitQueue(clock)
   let served = HEAD
@@ -68,15 +68,15 @@ test("the dev node's response overrides a different replica response, and raises
 })
 
 test("the dev node is queried at the replica's block, or at its own head if it has reverted that block", async () => {
-  const asked: unknown[] = []
+  const requested: unknown[] = []
   const { read } = withDevNode(({ params }) => {
-    asked.push(params)
+    requested.push(params)
     return JSON.stringify(params).includes('blockHash') ? MISSING_DATA : { kind: 'result', json: '"0x1"' }
   })
   assert.equal(await read('"result":"0x2"', 'eth_getBalance', '0xaa', 'latest'), '"0x1"')
   assert.equal(await read('"result":"0x2"', 'eth_getStorageAt', '0xaa', '0x0'), '"0x1"')
   assert.equal(await read('"result":"0x2"', 'eth_getBalance', '0xaa', '0x9'), '"0x1"')
-  assert.deepEqual(asked, [
+  assert.deepEqual(requested, [
     ...[
       ['0xaa', AT_HEAD],
       ['0xaa', 'latest'],

@@ -121,14 +121,14 @@ async function gather(
   const over = new AbortController()
   const each = { signal: anySignal(caller.signal, over.signal), client: caller.client }
   let timer: Timer | undefined
-  const asked = links.map(async (link) => {
+  const pending = links.map(async (link) => {
     const reply = await send(link, each)
     if (reply === undefined) return []
     if (isEnough?.(reply)) over.abort()
     else if (isConclusive(reply)) timer ??= clock.after(FORWARD_HEDGE_MS, () => over.abort())
     return reply
   })
-  const responses = await Promise.all(asked)
+  const responses = await Promise.all(pending)
   timer?.cancel()
   over.abort()
   return responses.flat()

@@ -50,8 +50,8 @@ test('scanMethods agrees with the parser if each method name is unescaped and ap
     { requiredKeys: ['jsonrpc', 'method'] },
   )
   fc.assert(
-    fc.property(fc.oneof(call, fc.array(call, { minLength: 1, maxLength: 6 })), (asked) => {
-      const body = JSON.stringify(asked)
+    fc.property(fc.oneof(call, fc.array(call, { minLength: 1, maxLength: 6 })), (requested) => {
+      const body = JSON.stringify(requested)
       const read = readCalls(utf8(body))
       assert(typeof read !== 'string')
       const allForReplicas = read.items.every((item) => !isSettled(item) && item.where === 'replica')

@@ -64,8 +64,8 @@ async function rig(anvilAt?: number) {
     return response
   }
   const apply: StubReplica['apply'] = (head) => replicas.forEach((replica) => replica.apply(head))
-  const answerBy = (answer: StubReplica['respond']): void =>
-    replicas.forEach((replica) => (replica.respond = answer))
+  const answerBy = (response: StubReplica['respond']): void =>
+    replicas.forEach((replica) => (replica.respond = response))
   /** Sends two messages at once, and returns the blocks of their responses. */
   const burst = async (tags: readonly unknown[] = ['latest', 'latest']): Promise<unknown[]> => {
     const socket = createTestSocket()

@@ -3,7 +3,7 @@
  * machine (`head/leases/holder.ts`), renews the lease in time, and detects an unresponsive coordinator.
  */
 import type { Clock } from '#io/clock.ts'
-import { requestLease, bind, createHolder, renounce, stepHolder } from '#gateway/head/leases/holder.ts'
+import { requestLease, bind, createHolder, releaseLeases, stepHolder } from '#gateway/head/leases/holder.ts'
 import {
   compareRounds,
   type GroupHead,
@@ -106,14 +106,14 @@ export class ReadLease {
     const hasJumped = aheadMs > this.#wallAheadMs + JUMP_MS
     this.#wallAheadMs = aheadMs
     if (!hasJumped) return
-    renounce(this.#holder)
+    releaseLeases(this.#holder)
     suspended()
   }
 
   /** Releases the lease permanently, so that no head switch waits for it. */
   leave(): void {
     this.#hasLeft = true
-    renounce(this.#holder)
+    releaseLeases(this.#holder)
     this.#deps.send({ kind: 'leave' })
   }
 

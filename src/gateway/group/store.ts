@@ -99,7 +99,7 @@ export interface SwitchDeps {
   readonly control: Control
   readonly clock: Clock
   /** Called with each new reason why the switch is waiting. */
-  readonly onWaiting?: (why: string) => void
+  readonly onWaiting?: (reason: string) => void
 }
 
 /**
@@ -122,7 +122,7 @@ export async function switchFeed(
 ): Promise<HeadRecord['floor']> {
   const untilMs = clock.nowMs() + timeoutMs
   let lease = (await control.grant(ORDER_TTL_MS)).id
-  let why = 'no gateway has responded'
+  let reason = 'no gateway has responded'
   try {
     for (; clock.nowMs() < untilMs; await clock.sleep(POLL_INTERVAL_MS)) {
       if (!(await control.renew(lease))) lease = (await control.grant(ORDER_TTL_MS)).id
@@ -138,10 +138,10 @@ export async function switchFeed(
         await makeCurrent(control, generation)
         return found.floor
       }
-      if (response !== undefined && response !== why) onWaiting?.(response)
-      why = response ?? why
+      if (response !== undefined && response !== reason) onWaiting?.(response)
+      reason = response ?? reason
     }
-    throw new Fault('switch/timeout', `the gateways have not switched within ${timeoutMs} ms: ${why}`)
+    throw new Fault('switch/timeout', `the gateways have not switched within ${timeoutMs} ms: ${reason}`)
   } finally {
     await control.revoke(lease)
   }

@@ -87,19 +87,19 @@ test('a waiting request is re-evaluated when the served head or its holders chan
   const { head, report } = rig(clock)
   for (const replica of ['r1', 'r2']) report(replica, 5)
   head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
-  let asked = 0
+  let requested = 0
   const waits = head.wait(
     () => {
-      asked++
+      requested++
       return head.served()?.position === 6 ? 'served' : undefined
     },
     clock.nowMs() + 10_000,
     new AbortController().signal,
   )
   for (let i = 0; i < 20; i++) for (const replica of ['r1', 'r2']) report(replica, 5)
-  assert.equal(asked, 1, 'nothing has changed')
+  assert.equal(requested, 1, 'nothing has changed')
   head.take({ kind: 'lost', id: 'r2' })
-  assert.equal(asked, 2, 'a holder less')
+  assert.equal(requested, 2, 'a holder less')
   report('r1', 6)
   assert.equal(await waits, 'served')
 })

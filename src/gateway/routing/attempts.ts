@@ -87,9 +87,9 @@ export class Attempts {
       hedge?.cancel(outcome)
       return holder.breaker.succeeded()
     }
-    const why = outcome.kind === 'rejected' ? outcome.why : outcome.kind
-    request.caller.explain?.(`${holder.link.member.name}: ${why}`)
-    if (why === 'failed' || why === 'silent') this.#recordFailure(holder)
+    const reason = outcome.kind === 'rejected' ? outcome.why : outcome.kind
+    request.caller.explain?.(`${holder.link.member.name}: ${reason}`)
+    if (reason === 'failed' || reason === 'silent') this.#recordFailure(holder)
   }
 
   #hedge(first: Attempt, end: (outcome: Outcome) => void): void {

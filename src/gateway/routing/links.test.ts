@@ -110,9 +110,9 @@ test('a draining replica finishes a large response', async () => {
   const links = open()
   await clock.advance(50)
   const request = { head: headAt(1), body: new Uint8Array(2), deadlineMs: 100 }
-  const asked = links.get('r:1')?.request(request, new AbortController())
+  const pending = links.get('r:1')?.request(request, new AbortController())
   await clock.advance(10)
-  const outcome = await asked
+  const outcome = await pending
   const item = outcome?.kind === 'response' ? outcome.response.items[0] : undefined
   assert.ok(item?.kind === 'streamed')
   replica.port.drain()

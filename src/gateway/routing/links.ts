@@ -239,12 +239,12 @@ export class Links {
   /** @throws Fault gateway/foreign-member if the member does not match the others */
   #accept(link: Link, { role, left }: Stream): void {
     const ours = this.#identity ?? link.member
-    const why =
+    const reason =
       foreign(link.member, ours, role) ??
       (this.#isOneFeed ? otherFeed(link.member, ours) : undefined) ??
       otherOption(link, this.#links.values())
-    if (why !== undefined)
-      throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${why}`)
+    if (reason !== undefined)
+      throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${reason}`)
     if (left.aborted) return // the address may have another stream already
     this.#identity = ours
     this.#links.set(link.address, link)

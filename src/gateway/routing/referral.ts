@@ -44,7 +44,7 @@ interface UnservedCall {
   by: Link
 }
 
-export async function refer(
+export async function referCalls(
   body: Uint8Array,
   first: ReplicaResponse,
   query: QueryMatchingReplica,

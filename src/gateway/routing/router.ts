@@ -14,7 +14,7 @@ import { feedOf, type Links } from './links.ts'
 import { type Attempt, type AttemptDeps, Attempts, type ReplicaRequest } from './attempts.ts'
 import { Balancer, type Holder } from './balancer.ts'
 import { BLOCK_READS, type Requirements } from './requirements.ts'
-import { type ReplicaResponse, type QueryMatchingReplica, refer } from './referral.ts'
+import { type ReplicaResponse, type QueryMatchingReplica, referCalls } from './referral.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller, Outcome } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -143,7 +143,7 @@ class RoutingTask implements ReplicaRequest {
         from: attempt.holder.link,
       } as const
       const routed = own.response.items.some(isReferred)
-        ? { ...own, ...(await refer(this.body, own, this.#referralQueryAt(own))) }
+        ? { ...own, ...(await referCalls(this.body, own, this.#referralQueryAt(own))) }
         : own
       if (!needsLaterHead(routed.response)) return routed
       const isLaterServed = () => (head.served()?.position ?? 0) > own.head.position || undefined

@@ -20,9 +20,9 @@ test('a slow replica delays five light reads until their hedge, then gets only p
   let delayMs = 250
   const slow: StubHandler = () => stage.clock.sleep(delayMs).then(() => ({ result: 'slow' }))
   await using stage = await openHarness({ replicas: [{ respond: slow }, returning('fast')] })
-  const answers = []
-  for (let i = 0; i < 40; i++) answers.push(await stage.post(BALANCE))
-  assert.ok(answers.every(({ json, ms }) => json.result === 'fast' && ms < 25))
+  const responses = []
+  for (let i = 0; i < 40; i++) responses.push(await stage.post(BALANCE))
+  assert.ok(responses.every(({ json, ms }) => json.result === 'fast' && ms < 25))
   assert.equal(stage.replicas[0]?.received.length, 5)
   delayMs = 0
   await stage.clock.advance(1_000)
@@ -33,15 +33,15 @@ test('a slow replica delays five light reads until their hedge, then gets only p
 test('hedges stay within their budget if all replicas are slow, and heavy calls are never hedged', async () => {
   const respond: StubHandler = () => stage.clock.sleep(100).then(() => ({ result: 1 }))
   await using stage = await openHarness({ replicas: [{ respond }, { respond }] })
-  const askedFor = async (body: unknown): Promise<number> => {
-    const answers = Promise.all(Array.from({ length: 200 }, () => stage.begin(body)))
+  const requestsFor = async (body: unknown): Promise<number> => {
+    const responses = Promise.all(Array.from({ length: 200 }, () => stage.begin(body)))
     await stage.clock.advance(200)
-    assert.ok((await answers).every(({ json }) => json.result === 1))
+    assert.ok((await responses).every(({ json }) => json.result === 1))
     return stage.replicas.flatMap(({ received }) => received.splice(0)).length
   }
-  assert.equal(await askedFor(rpc('eth_call')), 200)
-  assert.equal(await askedFor(BALANCE), 300)
-  assert.equal(await askedFor(BALANCE), 210)
+  assert.equal(await requestsFor(rpc('eth_call')), 200)
+  assert.equal(await requestsFor(BALANCE), 300)
+  assert.equal(await requestsFor(BALANCE), 210)
 })
 
 test('the only replica receives requests even with an open circuit breaker', async () => {
@@ -84,10 +84,10 @@ test('replicas that each store one part share a batch at one head, and a missing
     masters: [() => ({ result: 'master' })],
   })
   const batch = [BALANCE, rpc('eth_getLogs'), rpc('debug_traceTransaction')]
-  const asked = stage.begin(batch)
+  const pending = stage.begin(batch)
   await stage.grow(5)
   assert.deepEqual(
-    (await asked).json.map(({ result }: { result: unknown }) => result),
+    (await pending).json.map(({ result }: { result: unknown }) => result),
     ['state', 'index', 'master'],
   )
   assert.deepEqual(
@@ -205,16 +205,16 @@ test('a transaction is not reported as unknown while an archive that may have it
 })
 
 test('the circuit breaker of an upstream opens when it is down, but not because of the calls of one caller', async () => {
-  let [isDown, asked] = [false, 0]
+  let [isDown, pending] = [false, 0]
   const respond: StubHandler = (method) => (
-    asked++, isDown || method === 'eth_call' ? undefined : { result: '0x539' }
+    pending++, isDown || method === 'eth_call' ? undefined : { result: '0x539' }
   )
   await using stage = await openHarness({ replicas: [cannot], upstream: [respond] })
   for (let i = 0; i < 10; i++) await stage.post(rpc('eth_call'))
   assert.equal((await stage.post(OLD_BALANCE)).json.result, '0x539')
-  ;[isDown, asked] = [true, 0]
+  ;[isDown, pending] = [true, 0]
   for (let i = 0; i < 20; i++) await stage.post(OLD_BALANCE)
-  assert.equal(asked, 6)
+  assert.equal(pending, 6)
 })
 
 test('a new head waits at most a second for a replica of each part', async () => {

@@ -65,8 +65,8 @@ export async function openHarness(config: HarnessOptions) {
     replicas.push(Object.assign(replica, { respond: asReplica(respond) }))
   }
   const masters: StubMaster[] = []
-  for (const [i, answer] of (config.masters ?? []).entries())
-    masters.push(Object.assign(await startStubMaster(`m${i}:1`, deps), { respond: answer }))
+  for (const [i, response] of (config.masters ?? []).entries())
+    masters.push(Object.assign(await startStubMaster(`m${i}:1`, deps), { respond: response }))
   const directory = createDirectory({
     replica: replicas.map((_, i) => `r${i}:1`),
     master: masters.map((_, i) => `m${i}:1`),

@@ -15,7 +15,7 @@ import { transactionHash } from './raw-transaction.ts'
 
 const wallet = new Wallet('sender')
 const hashOf = (raw: unknown) => toHex(keccak256(fromHex(String(raw))))
-const refusing = (message: string) => () => ({ error: { code: -32000, message } })
+const rejecting = (message: string) => () => ({ error: { code: -32000, message } })
 
 function signed(nonce: number, value = 1n): Promise<string> {
   wallet.nonce = nonce
@@ -59,7 +59,7 @@ test('the pending nonce is the highest of all pools, and counts tracked transact
   assert.equal(await stage.nonce(), '0x5')
   for (const master of stage.masters)
     master.respond = (method) =>
-      method === 'eth_getTransactionCount' ? { result: '0x3' } : refusing('insufficient funds')()
+      method === 'eth_getTransactionCount' ? { result: '0x3' } : rejecting('insufficient funds')()
   await stage.grow(1_000)
   assert.equal(await stage.nonce(), '0x3', 'a transaction that all clients refuse leaves its nonce free')
 })
@@ -69,7 +69,7 @@ test('a rejection is not final while another execution client at the head may ha
     ['txpool is full', /try again/],
     ['nonce too low', /nonce too low/],
   ] as const) {
-    await using stage = await rig([refusing(rejection), () => undefined])
+    await using stage = await rig([rejecting(rejection), () => undefined])
     assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), expected)
   }
 })
@@ -94,7 +94,7 @@ test('a transaction is rebroadcast until its sender or a block replaces it', asy
 })
 
 test('the most informative of several rejections is returned, and no status is invented without an execution client', async () => {
-  await using stage = await rig([refusing('txpool is full'), refusing('insufficient funds')])
+  await using stage = await rig([rejecting('txpool is full'), rejecting('insufficient funds')])
   const raw = await signed(0)
   assert.equal(await stage.call('eth_sendRawTransaction', [raw]), 'insufficient funds')
   for (const master of stage.masters) master.respond = () => undefined
@@ -108,7 +108,7 @@ function pool(takes: 'all' | 'none'): StubHandler {
     if (method === 'eth_getTransactionByHash')
       return { result: raws.has(String(param).toLowerCase()) ? { blockNumber: null } : null }
     if (method !== 'eth_sendRawTransaction') return { result: raws.get(param) ?? '0x' }
-    if (takes === 'none') return refusing('txpool is full')()
+    if (takes === 'none') return rejecting('txpool is full')()
     raws.set(hashOf(param), param)
     return { result: hashOf(param) }
   }
@@ -138,16 +138,16 @@ test('a flood of unknown hashes goes to one master, and does not hide transactio
   await stage.call('eth_sendRawTransaction', [raw])
   const lookUp = (hash: string) => rpc('eth_getTransactionByHash', [hash])
   const flood = Array.from({ length: searchesMax + 50 }, () => lookUp(hashOf('0x')))
-  const askedCount = () => stage.masters.flatMap(({ received }) => received).length
-  const before = askedCount()
+  const requestCount = () => stage.masters.flatMap(({ received }) => received).length
+  const before = requestCount()
   await stage.post(flood)
-  assert.equal(askedCount() - before, flood.length + searchesMax)
+  assert.equal(requestCount() - before, flood.length + searchesMax)
   const { json } = await stage.post(lookUp(`0x${hashOf(raw).slice(2).toUpperCase()}`))
   assert.deepEqual(json.result, { blockNumber: null })
   await stage.clock.advance(1_000)
-  const later = askedCount()
+  const later = requestCount()
   await stage.post(lookUp(hashOf('0x')))
-  assert.equal(askedCount() - later, 2, 'the next second has a new budget')
+  assert.equal(requestCount() - later, 2, 'the next second has a new budget')
 })
 
 test('a hung execution client delays a lookup only briefly, and only if no other one has the transaction', async () => {
@@ -236,7 +236,7 @@ test('transactionHash excludes the sidecar of a blob transaction', () => {
 
 test('a fast rejection does not mask a slow acceptance', async () => {
   const slow: StubHandler = (_, [raw]) => stage.clock.sleep(400).then(() => ({ result: hashOf(raw) }))
-  await using stage = await rig([slow, refusing('txpool is full')])
+  await using stage = await rig([slow, rejecting('txpool is full')])
   const raw = await signed(0)
   assert.equal(await stage.call('eth_sendRawTransaction', [raw]), hashOf(raw))
 })
@@ -367,7 +367,7 @@ test('sending fails with a retryable error if no execution client or relay is av
 })
 
 test('a lookup skips an execution client that is still indexing transactions', async () => {
-  const indexing = refusing('transaction indexing is in progress')
+  const indexing = rejecting('transaction indexing is in progress')
   const lookUp = async (masters: StubHandler[]) => {
     await using stage = await rig(masters)
     return (await stage.post(rpc('eth_getTransactionByHash', [hashOf(await signed(0))]))).json

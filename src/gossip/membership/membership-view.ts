@@ -14,7 +14,7 @@ import {
 } from '#gossip/codec/facts.ts'
 import { assessHealth, type KnownMember } from './health.ts'
 import { Settings } from './settings.ts'
-import { type Row, silenceOf, Table } from './table.ts'
+import { type Row, silentMsOf, Table } from './table.ts'
 
 /** How long assessed health is cached. Time and health reports also change it, but not urgently. */
 const HEALTH_CACHE_MS = 1_000
@@ -139,7 +139,7 @@ export class MembershipView {
   #mergeEntry(entry: Entry): boolean {
     if (entry.owner === this.self) return this.#refute(entry)
     // A peer that has not forgotten this member yet must not reintroduce it.
-    if (!this.table.rows.has(entry.owner) && silenceOf(entry) > this.#forgetMs()) return false
+    if (!this.table.rows.has(entry.owner) && silentMsOf(entry) > this.#forgetMs()) return false
     const cluster = entry.facts.record?.value.cluster
     if (cluster !== undefined && cluster !== (this.#cluster ??= cluster))
       return this.#reject(entry, {
@@ -158,7 +158,7 @@ export class MembershipView {
   /** Evicts a member that is not alive, if the new entry's owner was seen more recently. */
   #evictFor(entry: Entry): boolean {
     const oldest = this.#evictable.at(-1)
-    if (oldest === undefined || oldest.lastSeenMs >= this.#clock.nowMs() - silenceOf(entry)) return false
+    if (oldest === undefined || oldest.lastSeenMs >= this.#clock.nowMs() - silentMsOf(entry)) return false
     this.#evictable.pop()
     if (this.table.rows.get(oldest.owner)?.facts === oldest.facts) this.table.forget(oldest.owner)
     return true

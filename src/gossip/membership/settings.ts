@@ -38,8 +38,8 @@ export class Settings {
    * @throws Fault member/setting
    */
   draft(name: string, value: string, wallMs: number): Setting {
-    const why = validationError(name, value)
-    if (why !== undefined) throw new Fault('member/setting', why)
+    const reason = validationError(name, value)
+    if (reason !== undefined) throw new Fault('member/setting', reason)
     const stamp = Math.max(Math.floor(wallMs), (this.#changed.get(name)?.stamp ?? 0) + 1)
     return { name, value, stamp: Math.min(stamp, Number.MAX_SAFE_INTEGER) }
   }

@@ -57,7 +57,7 @@ export class Table {
     const isFull = before === undefined && this.#rows.size >= gossipLimits.membersMax.value
     if (whose !== 'own' && (isFull || allBytes > FACTS_BYTES_MAX)) return 'full'
     const startedMs = nowMs - upMs
-    const lastSeenMs = nowMs - silenceOf({ upMs, facts })
+    const lastSeenMs = nowMs - silentMsOf({ upMs, facts })
     const earlier = before?.incarnation === incarnation ? before.votes : []
     const votes = (facts.votes?.value ?? []).map((vote) =>
       dated(vote, Math.min(startedMs + vote.atMs, lastSeenMs), earlier),
@@ -110,7 +110,7 @@ export class Table {
 }
 
 /** Returns the milliseconds since the owner published the latest of these facts. */
-export function silenceOf({ upMs, facts }: Pick<Entry, 'upMs' | 'facts'>): number {
+export function silentMsOf({ upMs, facts }: Pick<Entry, 'upMs' | 'facts'>): number {
   return Math.max(0, upMs - Math.max(...versionsOf(facts)))
 }
 

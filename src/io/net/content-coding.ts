@@ -6,7 +6,7 @@
  * while the client reads. A streamed response is compressed as it is produced.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import {
   collectBody,
   type HttpHandler,
@@ -107,8 +107,8 @@ async function compressBuffered(
   }
 }
 
-function streamOfParts(parts: ByteDeps): ByteStream {
-  let left: ByteDeps | undefined = parts
+function streamOfParts(parts: ByteParts): ByteStream {
+  let left: ByteParts | undefined = parts
   return {
     next() {
       const next = left

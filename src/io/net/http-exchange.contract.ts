@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { fromUtf8, joinParts, type ByteDeps, utf8 } from '#lib/bytes.ts'
+import { fromUtf8, joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
 import { plain } from '#io/testing/plain-response.ts'
 import {
   type HttpHandler,
@@ -69,7 +69,7 @@ export function httpExchangeContract(
 type Scenario = (title: string, handler: Handler, run: (running: Running) => Promise<void>) => void
 
 function streams(scenario: Scenario): void {
-  const parts: readonly ByteDeps[] = [['é', utf8('b')], [], [''], [new Uint8Array(100_000).fill(X)], ['end']]
+  const parts: readonly ByteParts[] = [['é', utf8('b')], [], [''], [new Uint8Array(100_000).fill(X)], ['end']]
   for (const how of ['at once', 'later'] as const)
     scenario(
       `a stream whose parts are ready ${how} is delivered in full`,
@@ -281,9 +281,9 @@ function recorder(events: string[]): (socket: UpgradedSocket) => SocketOwner {
 }
 
 /** Creates a stream of these parts. An Error among them makes the stream fail at that point. */
-function streamOf(parts: readonly (ByteDeps | Error)[], how: 'at once' | 'later'): ByteStream {
+function streamOf(parts: readonly (ByteParts | Error)[], how: 'at once' | 'later'): ByteStream {
   const left = parts.values()
-  const next = (): ByteDeps | undefined => {
+  const next = (): ByteParts | undefined => {
     const { value } = left.next()
     if (value instanceof Error) throw value
     return value

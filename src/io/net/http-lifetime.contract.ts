@@ -60,11 +60,11 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
   })
 
   test(`${name}: the gate can reject a chunked body as it grows`, async () => {
-    const asked: number[] = []
+    const requested: number[] = []
     const gate: HttpGate = {
       enter: () => undefined,
       grown(_, bodyBytes) {
-        asked.push(bodyBytes)
+        requested.push(bodyBytes)
         return bodyBytes > 100_000 ? plain('too much', 503) : undefined
       },
       left: () => {},
@@ -81,7 +81,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       return `${status} ${body}`
     }
     assert.equal(await send(9), '200 90000')
-    assert.ok(asked.includes(90_000))
+    assert.ok(requested.includes(90_000))
     assert.equal(await send(50), '503 too much')
     await server.close({ graceMs: 0 })
   })

@@ -158,9 +158,9 @@ export function httpServerContract(name: string, create: () => HttpServer): void
       const client = connectRaw(port)
       const requests = Array.from({ length: 200 }, (_, i) => `GET /${i} HTTP/1.1\r\n${HOST}\r\n`)
       client.send(requests.join(''))
-      const answers = await client.responses(200)
+      const responses = await client.responses(200)
       assert.deepEqual(
-        answers.map(({ body }) => body),
+        responses.map(({ body }) => body),
         Array.from({ length: 200 }, (_, i) => `/${i}`),
       )
       client.close()
@@ -186,9 +186,9 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     async (port) => {
       const client = connectRaw(port, { bodiless: true })
       client.send(`HEAD / HTTP/1.1\r\n${HOST}\r\n`.repeat(2))
-      const answers = await client.responses(2)
+      const responses = await client.responses(2)
       assert.deepEqual(
-        answers.map(({ status, headers }) => [status, headers['content-length']]),
+        responses.map(({ status, headers }) => [status, headers['content-length']]),
         [
           [200, '4'],
           [200, '4'],

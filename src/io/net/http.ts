@@ -4,7 +4,7 @@
  */
 import { assert } from '#lib/assert.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { concatBytes, joinParts, type ByteDeps, utf8 } from '#lib/bytes.ts'
+import { concatBytes, joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 import type { PortIdentity } from './ports.ts'
@@ -86,7 +86,7 @@ export interface HttpGate {
   left(head: HttpHead): void
 }
 
-export type BufferedBody = Uint8Array | string | ByteDeps
+export type BufferedBody = Uint8Array | string | ByteParts
 
 export interface HttpResponse<Body = BufferedBody | ByteStream> {
   readonly status: number

@@ -1,6 +1,6 @@
 /** Pumps a ByteStream to an HTTP client with backpressure, for real and simulated servers. */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 
 /** The destination of a stream: one client's response. */
 export interface StreamSink {
@@ -11,7 +11,7 @@ export interface StreamSink {
    *
    * @param taken to be called asynchronously, once the client has consumed the parts
    */
-  send(parts: ByteDeps, taken: () => void): void
+  send(parts: ByteParts, taken: () => void): void
   end(): void
   broke(cause: unknown, begun: boolean): void
   /** Called once when the stream is no longer read, also before `end` and `broke`. */
@@ -52,7 +52,7 @@ export class StreamPump {
     this.#stream.cancel()
   }
 
-  readonly #send = (parts: ByteDeps | undefined): void => {
+  readonly #send = (parts: ByteParts | undefined): void => {
     if (this.#isDone) return
     if (!this.#hasStarted) this.#sink.begin()
     this.#hasStarted = true

@@ -2,7 +2,7 @@
  * The adapter between a server's socket and the owner of an upgraded connection, shared by real and simulated
  * servers.
  */
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 
 /**
@@ -22,7 +22,7 @@ export class UpgradedConnection {
 
   start(upgrade: (socket: UpgradedSocket) => SocketOwner): void {
     const { write: send } = this.#socket
-    const write = (parts: ByteDeps): boolean => {
+    const write = (parts: ByteParts): boolean => {
       const canWriteMore = send(parts)
       if (!canWriteMore) this.#needsDrain = true
       return canWriteMore

@@ -2,7 +2,7 @@
  * A connection after an HTTP upgrade (RFC 9110 §7.8): a bidirectional byte stream until either side closes
  * it.
  */
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 
 export interface UpgradedSocket {
   /** The client's address, as in HttpRequest. */
@@ -13,7 +13,7 @@ export interface UpgradedSocket {
    * @returns false on backpressure. `onWritable` follows; a writer that continues regardless may be
    *   disconnected.
    */
-  readonly write: (parts: ByteDeps) => boolean
+  readonly write: (parts: ByteParts) => boolean
   /** Returns the bytes that were written but not yet accepted by the client. */
   readonly unreadBytes: () => number
   /** Suspends `onBytes` until `resume`. A disconnect may go unnoticed while the socket is paused. */

@@ -1,5 +1,5 @@
 /** WebSocket interfaces: a client for connections to execution clients, and a server for JSON-RPC callers. */
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import type { HttpHead, HttpResponse, HttpUpgrade, BufferedBody } from './http.ts'
 
 export interface WebSocketClient {
@@ -42,7 +42,7 @@ export interface WebSocketServer {
 /** The server side of a caller's connection. */
 export interface ServedWebSocket {
   /** Sends text messages in one write. Their bytes must not be modified afterwards. */
-  send(...messages: readonly ByteDeps[]): void
+  send(...messages: readonly ByteParts[]): void
   /** Returns the bytes that were written but not yet accepted by the client. */
   unreadBytes(): number
   /** Sets the handler for complete messages, text or binary. */

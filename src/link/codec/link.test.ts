@@ -245,9 +245,9 @@ const response = record(
 
 test('ResponseCollector reassembles interleaved responses', () => {
   fc.assert(
-    fc.property(fc.array(response, { minLength: 1, maxLength: 5 }), (answers) => {
+    fc.property(fc.array(response, { minLength: 1, maxLength: 5 }), (responses) => {
       const collector = createResponseCollector(chunks)
-      const queues = answers.map((a, id) => piecesOf(id, a))
+      const queues = responses.map((a, id) => piecesOf(id, a))
       const got = new Map<number, unknown>()
       while (queues.some((queue) => queue.length > 0))
         for (const queue of queues) {
@@ -257,7 +257,7 @@ test('ResponseCollector reassembles interleaved responses', () => {
         }
       assert.deepEqual(
         [...got].toSorted(([a], [b]) => a - b).map(([, a]) => a),
-        answers,
+        responses,
       )
     }),
   )

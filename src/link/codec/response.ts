@@ -8,7 +8,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { concatBytes, fromUtf8, joinParts, type ByteDeps, utf8 } from '#lib/bytes.ts'
+import { concatBytes, fromUtf8, joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import { BlockMemo, LinkReader, LinkWriter, malformed } from './bytes.ts'
@@ -54,7 +54,7 @@ export function responseText({ items: [item], free }: LinkResponse): string | un
 
 export type LinkItem =
   | { readonly kind: 'responded'; readonly json: string }
-  | { readonly kind: 'encoded'; readonly parts: ByteDeps }
+  | { readonly kind: 'encoded'; readonly parts: ByteParts }
   /** Always the only item of its response. */
   | { readonly kind: 'streamed'; readonly stream: ByteStream }
   | { readonly kind: 'silent' }
@@ -114,7 +114,7 @@ function expectedBytes({ items }: LinkResponse): number {
 function decodeResponse(
   bytes: Uint8Array,
   memo: BlockMemo,
-  keep?: (bytes: Uint8Array) => ByteDeps,
+  keep?: (bytes: Uint8Array) => ByteParts,
 ): LinkResponse {
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
@@ -149,7 +149,7 @@ function decodeItem(reader: LinkReader, keep = withoutCopy): LinkItem {
     return { kind: 'encoded', parts: keep(reader.sized()) }
   return { kind, json: reader.text() }
 }
-const withoutCopy = (bytes: Uint8Array): ByteDeps => [bytes]
+const withoutCopy = (bytes: Uint8Array): ByteParts => [bytes]
 
 /** The start of a response that is too long to buffer. */
 export interface StreamStart {
@@ -238,7 +238,7 @@ export function createResponseCollector(chunks: BufferPool): ResponseCollector {
   }
   /** Holds the long items of a single-piece response while it is decoded. */
   let short: ChunkBuffer | undefined
-  const keep = (item: Uint8Array): ByteDeps => (short ??= new ChunkBuffer(chunks)).add(item)
+  const keep = (item: Uint8Array): ByteParts => (short ??= new ChunkBuffer(chunks)).add(item)
   const decodeShort = (bytes: Uint8Array): LinkResponse => {
     const response = decodeResponse(bytes, memo, keep)
     if (short === undefined) return response

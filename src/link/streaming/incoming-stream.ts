@@ -6,7 +6,7 @@
  * until the link closes.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -19,7 +19,7 @@ export interface IncomingStream extends ByteStream {
   /** Copies the bytes of one piece. */
   push(bytes: Uint8Array, last: boolean): void
   /** Fails the stream. The reader first receives the bytes that have already arrived. */
-  abort(why: string): void
+  abort(reason: string): void
 }
 
 export function createIncomingStream(
@@ -29,8 +29,8 @@ export function createIncomingStream(
   let received = new ChunkBuffer(chunks)
   let current: ChunkBuffer | undefined
   let state: 'open' | 'complete' | 'broken' = 'open'
-  let why = ''
-  let reader: PromiseWithResolvers<ByteDeps | undefined> | undefined
+  let reason = ''
+  let reader: PromiseWithResolvers<ByteParts | undefined> | undefined
   const timeOut = (cause: string) => (): void => {
     events.onCancel()
     abort(cause)
@@ -38,7 +38,7 @@ export function createIncomingStream(
   /** Idle timeout. It runs until the first read, and afterwards while a reader is waiting. */
   let timeout = clock.after(STALL_TIMEOUT_MS, timeOut('streamed response was not read in time'))
 
-  const take = (): ByteDeps => {
+  const take = (): ByteParts => {
     current = received
     received = new ChunkBuffer(chunks)
     return current.parts
@@ -48,7 +48,7 @@ export function createIncomingStream(
     const { resolve, reject } = reader
     if (received.length > 0) resolve(take())
     else if (state === 'complete') resolve(undefined)
-    else if (state === 'broken') reject(new Fault('net/lost', why))
+    else if (state === 'broken') reject(new Fault('net/lost', reason))
     else return
     timeout.cancel()
     reader = undefined
@@ -57,7 +57,7 @@ export function createIncomingStream(
     if (state !== 'open') return
     timeout.cancel()
     state = 'broken'
-    why = cause
+    reason = cause
     wakeReader()
   }
   const drop = (): void => {
@@ -88,7 +88,7 @@ export function createIncomingStream(
       // Bytes that arrived before the stream broke are still valid.
       if (received.length > 0) return take()
       if (state === 'complete') return undefined
-      if (state === 'broken') throw new Fault('net/lost', why)
+      if (state === 'broken') throw new Fault('net/lost', reason)
       reader = Promise.withResolvers()
       timeout = clock.after(
         STALL_TIMEOUT_MS,

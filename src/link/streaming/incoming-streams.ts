@@ -17,7 +17,7 @@ export interface IncomingStreams {
   tryOpen(piece: Piece): LinkResponse | undefined
   /** Delivers a message to its stream. Returns false if it belongs to no open stream. */
   deliver(message: RequestMessage): boolean
-  abortAll(why: string): void
+  abortAll(reason: string): void
   /** Returns the number of open streams. */
   count(): number
 }
@@ -52,8 +52,8 @@ export function createIncomingStreams(
       else stream.abort('member failed to complete a streamed response')
       return true
     },
-    abortAll(why) {
-      for (const stream of open.values()) stream.abort(why)
+    abortAll(reason) {
+      for (const stream of open.values()) stream.abort(reason)
       open.clear()
     },
     count: () => open.size,

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { concatBytes, type ByteDeps, utf8 } from '#lib/bytes.ts'
+import { concatBytes, type ByteParts, utf8 } from '#lib/bytes.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
@@ -75,9 +75,9 @@ function counting(parts: number, breaksAt = Number.POSITIVE_INFINITY) {
 
 async function requestStream(link: Link, advance: () => Promise<void>): Promise<ByteStream> {
   const signal = new AbortController().signal
-  const asked = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+  const pending = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
   await advance()
-  const outcome = await asked
+  const outcome = await pending
   const [item] = outcome.kind === 'response' ? outcome.response.items : []
   assert.equal(item?.kind, 'streamed')
   return (item as Extract<ResponseItem, { kind: 'streamed' }>).stream
@@ -89,7 +89,7 @@ async function readAll(stream: ByteStream, advance: () => Promise<void>): Promis
     const reading = Promise.resolve(stream.next())
     reading.catch(() => {}) // awaited below
     await advance()
-    const parts: ByteDeps | undefined = await reading
+    const parts: ByteParts | undefined = await reading
     if (parts === undefined) return concatBytes(...all)
     for (const part of parts) all.push((part as Uint8Array).slice())
   }
@@ -146,15 +146,15 @@ test('an encoded response is streamed above 1 MiB and buffered below', async () 
     const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
     const advance = () => clock.advance(20)
     const signal = new AbortController().signal
-    const asked = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+    const pending = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
     await advance()
-    const outcome = await asked
+    const outcome = await pending
     const [item] = outcome.kind === 'response' ? outcome.response.items : []
     assert.equal(item?.kind, kind)
     const got =
       item?.kind === 'streamed'
         ? await readAll(item.stream, advance)
-        : concatBytes(...((item as { parts: ByteDeps }).parts as Uint8Array[]))
+        : concatBytes(...((item as { parts: ByteParts }).parts as Uint8Array[]))
     assert.deepEqual(got, bytes)
   }
 })
@@ -163,9 +163,9 @@ test("a master's long response is buffered, because the gateway reads it", async
   const bytes = new Uint8Array(3 * WINDOW_BYTES).map((_, i) => i % 251)
   const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
   const signal = new AbortController().signal
-  const asked = link.request({ body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+  const pending = link.request({ body: utf8('{}'), deadlineMs: 1_000 }, { signal })
   await clock.advance(20)
-  const outcome = await asked
+  const outcome = await pending
   const [item] = outcome.kind === 'response' ? outcome.response.items : []
   assert.ok(item?.kind === 'encoded', item?.kind)
   assert.deepEqual(concatBytes(...(item.parts as Uint8Array[])), bytes)

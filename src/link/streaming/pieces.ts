@@ -1,6 +1,6 @@
 /** Splits buffered and streamed responses into the pieces that a link sends. */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { type ByteDeps, utf8 } from '#lib/bytes.ts'
+import { type ByteParts, utf8 } from '#lib/bytes.ts'
 import { type OutgoingPiece, piecesOf } from '#link/codec/response.ts'
 
 /**
@@ -40,7 +40,7 @@ export function streamedPieces(
   let isDone = false
 
   const readMore = async (): Promise<void> => {
-    let parts: ByteDeps | undefined
+    let parts: ByteParts | undefined
     try {
       await events.drained()
       if (!isDone) parts = await stream.next()

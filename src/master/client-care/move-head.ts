@@ -49,21 +49,21 @@ export async function moveHead(
     finalizedBlockHash: up(heads?.finalized, finalized),
   }
   const outcome = await engine.request('engine_forkchoiceUpdatedV3', [state, null])
-  const why = rejectionReason(
+  const reason = rejectionReason(
     outcome,
     (result) => (result as { payloadStatus?: unknown } | null)?.payloadStatus,
   )
-  if (why !== undefined) {
-    clientCare.report(ENGINE_CATCH_UP, `client rejected block ${to.number} as its head: ${why}`, 'warn')
+  if (reason !== undefined) {
+    clientCare.report(ENGINE_CATCH_UP, `client rejected block ${to.number} as its head: ${reason}`, 'warn')
     return false
   }
   const now = await fetchRef(client, 'latest')
   if (now === undefined || sameBlock(now, from)) {
-    const whyNot = await deleteBlocksAbove(client, from)
+    const reason = await deleteBlocksAbove(client, from)
     const state = `client has blocks without state above its head ${from.number}`
-    if (whyNot === undefined)
+    if (reason === undefined)
       clientCare.report(ENGINE_CATCH_UP, `${state}: deleted them and will send them again`, 'info')
-    else clientCare.report(ENGINE_CATCH_UP, `stuck: ${state}; ${whyNot}`, 'warn')
+    else clientCare.report(ENGINE_CATCH_UP, `stuck: ${state}; ${reason}`, 'warn')
     return false
   }
   clientCare.report(ENGINE_CATCH_UP, 'on: client is behind, sending blocks', 'info')

@@ -33,7 +33,7 @@ async function peered(scope: Scope) {
   const clock = createVirtualClock()
   const other = { enode: enodeAt(1), isConnected: false }
   const orders: string[] = []
-  const ask = async (method: string, [enode]: readonly string[]) => {
+  const request = async (method: string, [enode]: readonly string[]) => {
     if (method === 'admin_nodeInfo') return { result: { enode: `enode://${KEY}@192.0.2.9:30303` } }
     if (method === 'admin_peers') return { result: other.isConnected ? [{ enode: other.enode }] : [] }
     orders.push(`${method} ${enode}`)
@@ -41,7 +41,7 @@ async function peered(scope: Scope) {
   }
   const session = {
     options: { clientId: 'own', peering: options },
-    deps: { clock, log: silent, client: { request: ask } },
+    deps: { clock, log: silent, client: { request } },
     clientCare: { report() {} },
     heartbeatNow() {},
   } as unknown as Session

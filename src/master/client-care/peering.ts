@@ -72,10 +72,10 @@ async function checkPeers(
   const info = await client.request('admin_nodeInfo', [])
   const own = 'result' in info ? (info.result as { enode?: unknown } | null)?.enode : undefined
   if (typeof own !== 'string' || keyOf(own) === undefined) {
-    const why = 'error' in info ? info.error.message : `its enode is ${JSON.stringify(own)}`
+    const reason = 'error' in info ? info.error.message : `its enode is ${JSON.stringify(own)}`
     session.clientCare.report(
       'peering',
-      `not supported by the client: ${why} (enable geth's \`admin\` namespace)`,
+      `not supported by the client: ${reason} (enable geth's \`admin\` namespace)`,
       'warn',
     )
     return

@@ -33,7 +33,7 @@ test('BestEffortCalls closes the connection at the timeout and keeps the results
     const clock = createVirtualClock()
     let ended = 0
     const brief = createBestEffortCalls(() => client(() => ended++), { isPersistent: isDialled, clock })
-    const asked = brief.request(
+    const pending = brief.request(
       'eth_createAccessList',
       [['fast'], ['slow'], ['wrong'], ['lost'], ['fast']],
       TIME_MAX_MS,
@@ -41,7 +41,7 @@ test('BestEffortCalls closes the connection at the timeout and keeps the results
     await clock.advance(TIME_MAX_MS - 1)
     assert.equal(ended, 0)
     await clock.advance(1)
-    assert.deepEqual(await asked, [7, undefined, undefined, undefined, 7])
+    assert.deepEqual(await pending, [7, undefined, undefined, undefined, 7])
     assert.equal(ended, isDialled ? 1 : 0)
     assert.deepEqual(await brief.request('eth_createAccessList', [['fast'], ['wrong']], TIME_MAX_MS), [
       7,

@@ -136,7 +136,7 @@ test('ChainWalker publishes announced heads on the way, but none below the old h
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
   const first = refOf(headers[0] ?? assert.fail())
   const own = new Map([first, refAt(2), refAt(3)].map(({ number, hash }) => [number, hash]))
-  const ask = async (what: string, { number }: BlockRef) => (what === 'undoTo' ? first : own.get(number))
+  const request = async (what: string, { number }: BlockRef) => (what === 'undoTo' ? first : own.get(number))
   const announced = new AnnouncedHeads()
   for (const { number, hash } of headers) if (number !== 5) announced.add(hash)
   const named: number[] = []
@@ -145,7 +145,7 @@ test('ChainWalker publishes announced heads on the way, but none below the old h
     client: {
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
     } as unknown as ExecutionClient,
-    executor: { request: ask } as unknown as ExecutorClient,
+    executor: { request } as unknown as ExecutorClient,
     fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ExecutionInput,
     execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as ExecutionResult,
     async onFrame({ block }, role) {
@@ -211,7 +211,7 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
     const lacking = () =>
       failingMs === undefined ? 'gap' : Promise.reject(new Fault('master/client-error', 'no node'))
     const own = new Map([[first.number, first.hash]])
-    const ask = async (what: string, { number }: BlockRef) => {
+    const request = async (what: string, { number }: BlockRef) => {
       if (what === 'hashAt') return own.get(number)
       own.delete(number + 1)
       return first
@@ -221,7 +221,7 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
       client: {
         call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
       } as unknown as ExecutionClient,
-      executor: { request: ask } as unknown as ExecutorClient,
+      executor: { request } as unknown as ExecutorClient,
       fetch: async (hash) =>
         hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ExecutionInput),
       execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as ExecutionResult,

@@ -80,74 +80,74 @@ class HttpOnly implements AsyncDisposable {
 }
 
 test('ExecutionClient polls without a WebSocket and reports each block within a tenth of the block time', async () => {
-  await using life = new HttpOnly('none')
-  await life.clock.advance(20 * BLOCK_MS)
-  assert.ok(life.client.connected())
-  const seen = life.headTimesMs.map((atMs) => Math.floor(atMs / BLOCK_MS))
+  await using fixture = new HttpOnly('none')
+  await fixture.clock.advance(20 * BLOCK_MS)
+  assert.ok(fixture.client.connected())
+  const seen = fixture.headTimesMs.map((atMs) => Math.floor(atMs / BLOCK_MS))
   assert.deepEqual(
     seen,
     seen.map((_, number) => number),
   )
   assert.ok(seen.length >= 20)
-  for (const atMs of life.headTimesMs.slice(5))
+  for (const atMs of fixture.headTimesMs.slice(5))
     assert.ok(atMs % BLOCK_MS <= BLOCK_MS / 8, `head reported at ${atMs}`)
-  const settled = life.pollsMs.filter((atMs) => atMs >= 10 * BLOCK_MS)
+  const settled = fixture.pollsMs.filter((atMs) => atMs >= 10 * BLOCK_MS)
   assert.ok(settled.length >= 90 && settled.length <= 110, `${settled.length} polls in ten blocks`)
 })
 
 test('ExecutionClient is disconnected while the node is down, and reports a head when it is back', async () => {
-  await using life = new HttpOnly('none')
-  await life.clock.advance(3 * BLOCK_MS)
-  life.isUp = false
-  await life.clock.advance(BLOCK_MS)
-  assert.ok(!life.client.connected())
-  const before = life.headTimesMs.length
-  life.isUp = true
-  await life.clock.advance(10_000)
-  assert.ok(life.client.connected())
-  assert.ok(life.headTimesMs.length > before)
+  await using fixture = new HttpOnly('none')
+  await fixture.clock.advance(3 * BLOCK_MS)
+  fixture.isUp = false
+  await fixture.clock.advance(BLOCK_MS)
+  assert.ok(!fixture.client.connected())
+  const before = fixture.headTimesMs.length
+  fixture.isUp = true
+  await fixture.clock.advance(10_000)
+  assert.ok(fixture.client.connected())
+  assert.ok(fixture.headTimesMs.length > before)
 })
 
 test('ExecutionClient falls back to polling if the WebSocket has no subscriptions', async () => {
-  await using life = new HttpOnly('no subscriptions')
-  await life.clock.advance(5 * BLOCK_MS)
-  assert.ok(life.client.connected())
-  assert.ok(life.headTimesMs.length >= 4)
+  await using fixture = new HttpOnly('no subscriptions')
+  await fixture.clock.advance(5 * BLOCK_MS)
+  assert.ok(fixture.client.connected())
+  assert.ok(fixture.headTimesMs.length >= 4)
 })
 
 test('ExecutionClient does not poll while it has a WebSocket, and finds one that appears later', async () => {
-  await using life = new HttpOnly('none')
-  await life.clock.advance(BLOCK_MS)
-  assert.equal(life.dials, 1)
-  life.socket = 'heads'
-  await life.clock.advance(WEB_SOCKET_RETRY_MS + BLOCK_MS)
-  assert.ok(life.subscribed)
-  const polls = life.pollsMs.length
-  await life.clock.advance(10 * BLOCK_MS)
-  assert.equal(life.pollsMs.length, polls)
-  const before = life.headTimesMs.length
-  life.subscribed?.('{"method":"eth_subscription"}')
-  assert.equal(life.headTimesMs.length, before + 1)
+  await using fixture = new HttpOnly('none')
+  await fixture.clock.advance(BLOCK_MS)
+  assert.equal(fixture.dials, 1)
+  fixture.socket = 'heads'
+  await fixture.clock.advance(WEB_SOCKET_RETRY_MS + BLOCK_MS)
+  assert.ok(fixture.subscribed)
+  const polls = fixture.pollsMs.length
+  await fixture.clock.advance(10 * BLOCK_MS)
+  assert.equal(fixture.pollsMs.length, polls)
+  const before = fixture.headTimesMs.length
+  fixture.subscribed?.('{"method":"eth_subscription"}')
+  assert.equal(fixture.headTimesMs.length, before + 1)
 })
 
 test('ExecutionClient redials a lost WebSocket that had delivered heads', async () => {
-  await using life = new HttpOnly('heads')
-  await life.clock.advance(5_000)
-  const [dials, polls] = [life.dials, life.pollsMs.length]
-  assert.ok(life.subscribed)
-  life.loseSocket(new Error('cut'))
-  await life.clock.advance(5_000)
-  assert.ok(life.subscribed)
-  assert.equal(life.dials, dials + 1)
-  assert.equal(life.pollsMs.length, polls)
+  await using fixture = new HttpOnly('heads')
+  await fixture.clock.advance(5_000)
+  const [dials, polls] = [fixture.dials, fixture.pollsMs.length]
+  assert.ok(fixture.subscribed)
+  fixture.loseSocket(new Error('cut'))
+  await fixture.clock.advance(5_000)
+  assert.ok(fixture.subscribed)
+  assert.equal(fixture.dials, dials + 1)
+  assert.equal(fixture.pollsMs.length, polls)
 })
 
 test('ExecutionClient closes a connection that opens after shutdown', async () => {
-  const life = new HttpOnly('heads')
-  life.stop.abort()
-  await life[Symbol.asyncDispose]()
-  assert.equal(life.subscribed, undefined)
-  assert.ok(!life.client.connected())
+  const fixture = new HttpOnly('heads')
+  fixture.stop.abort()
+  await fixture[Symbol.asyncDispose]()
+  assert.equal(fixture.subscribed, undefined)
+  assert.ok(!fixture.client.connected())
 })
 
 test("ExecutionClient treats a proxy's error page as a lost connection and does not quote it", async () => {

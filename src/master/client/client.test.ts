@@ -87,10 +87,10 @@ function running(response: (request: Request) => unknown, timeoutMs = 2_000) {
 }
 
 test('ExecutionClient matches responses to calls and names the method in an error', async () => {
-  await using life = running(({ method }) =>
+  await using incarnation = running(({ method }) =>
     method === 'good' ? { result: 7 } : { error: { code: -32000, message: 'no' } },
   )
-  const { client, waitForHeads } = life
+  const { client, waitForHeads } = incarnation
   await waitForHeads(1)
   assert.deepEqual(await Promise.all([client.call('good', []), client.call('good', [])]), [7, 7])
   await assert.rejects(client.call('bad', []), { code: 'master/client-error', message: /rejected bad: no/ })
@@ -99,14 +99,19 @@ test('ExecutionClient matches responses to calls and names the method in an erro
 
 test('ExecutionClient does not mistake a response for a notification, or a null error for an error', async () => {
   const error = { code: 3, message: 'execution reverted', data: 'eth_subscription' }
-  await using life = running(({ method }) => (method === 'good' ? { result: 7, error: null } : { error }))
-  await life.waitForHeads(1)
-  assert.deepEqual([await life.client.request('bad', []), await life.client.call('good', [])], [{ error }, 7])
+  await using incarnation = running(({ method }) =>
+    method === 'good' ? { result: 7, error: null } : { error },
+  )
+  await incarnation.waitForHeads(1)
+  assert.deepEqual(
+    [await incarnation.client.request('bad', []), await incarnation.client.call('good', [])],
+    [{ error }, 7],
+  )
 })
 
 test('ExecutionClient times out a call without a response and releases its permit', async () => {
-  await using life = running(({ method }) => (method === 'good' ? { result: 1 } : undefined), 20)
-  const { client, waitForHeads } = life
+  await using incarnation = running(({ method }) => (method === 'good' ? { result: 1 } : undefined), 20)
+  const { client, waitForHeads } = incarnation
   await waitForHeads(1)
   const silentCalls = Array.from({ length: CALLS_IN_FLIGHT_MAX }, () => client.call('silence', []))
   const queued = client.call('good', [])
@@ -116,8 +121,8 @@ test('ExecutionClient times out a call without a response and releases its permi
 })
 
 test('ExecutionClient limits the number of calls in flight', async () => {
-  await using life = running(({ method }) => (method === 'good' ? undefined : { result: 1 }), 50)
-  const { client, waitForHeads, seen } = life
+  await using incarnation = running(({ method }) => (method === 'good' ? undefined : { result: 1 }), 50)
+  const { client, waitForHeads, seen } = incarnation
   await waitForHeads(1)
   const calls = Array.from({ length: CALLS_IN_FLIGHT_MAX + 5 }, () => client.call('good', []).catch(() => {}))
   await new Promise((later) => setImmediate(later))
@@ -126,8 +131,8 @@ test('ExecutionClient limits the number of calls in flight', async () => {
 })
 
 test('ExecutionClient calls onHead for each new head and each new connection', async () => {
-  await using life = running(() => undefined)
-  const { waitForHeads, sockets } = life
+  await using incarnation = running(() => undefined)
+  const { waitForHeads, sockets } = incarnation
   await waitForHeads(1)
   sockets[0]?.deliver(
     '{"jsonrpc":"2.0","method":"eth_subscription","params":{"subscription":"0x1","result":{}}}',
@@ -140,8 +145,8 @@ test('ExecutionClient calls onHead for each new head and each new connection', a
 
 test('ExecutionClient fails calls in flight when the connection is lost, and sends later ones on the next', async () => {
   let quiet = true
-  await using life = running(() => (quiet ? undefined : { result: 2 }))
-  const { client, waitForHeads, sockets } = life
+  await using incarnation = running(() => (quiet ? undefined : { result: 2 }))
+  const { client, waitForHeads, sockets } = incarnation
   await waitForHeads(1)
   const call = client.call('slow', [])
   const failed = assert.rejects(call, { code: 'master/client-lost' })
@@ -155,22 +160,22 @@ test('ExecutionClient fails calls in flight when the connection is lost, and sen
 })
 
 test('after an oversized response, witnesses count as too large until the client has reconnected', async () => {
-  await using life = running(() => undefined)
-  const witness = () => fetchWitness(life.client, '0x01' as BlockHash)
-  await life.waitForHeads(1)
+  await using incarnation = running(() => undefined)
+  const witness = () => fetchWitness(incarnation.client, '0x01' as BlockHash)
+  await incarnation.waitForHeads(1)
   const inFlight = [witness(), witness()]
   await new Promise((later) => setImmediate(later))
-  life.sockets[0]?.lose(new Fault('net/response-too-large', 'over the limit of 5 bytes'))
+  incarnation.sockets[0]?.lose(new Fault('net/response-too-large', 'over the limit of 5 bytes'))
   for (const outcome of [...(await Promise.all(inFlight)), await witness()]) {
     assert('error' in outcome)
     assert.equal(outcome.error.code, -32003)
     assert.match(outcome.error.message, /limit of 5 bytes/)
   }
-  assert.equal(life.sockets.length, 1, 'it backs off before it reconnects')
-  await life.waitForHeads(2)
+  assert.equal(incarnation.sockets.length, 1, 'it backs off before it reconnects')
+  await incarnation.waitForHeads(2)
   const interrupted = assert.rejects(witness(), { code: 'master/client-lost' })
   await new Promise((later) => setImmediate(later))
-  life.sockets[1]?.lose()
+  incarnation.sockets[1]?.lose()
   await interrupted
 })
 

@@ -152,7 +152,7 @@ class ReconnectingClient implements ExecutionClient {
     const mayPoll = this.#overHttp && this.#options.headsUrl === undefined
     const connect = (): Promise<void> =>
       mayPoll ? this.#subscribeOrPoll(onHead, signal) : this.#subscribeHeads(onHead, signal)
-    return keepConnected(connect, (why) => this.#onLost(why), this.#deps, signal)
+    return keepConnected(connect, (reason) => this.#onLost(reason), this.#deps, signal)
   }
 
   /** Subscribes to heads over WebSocket or IPC. Runs until the connection ends. */
@@ -214,11 +214,11 @@ class ReconnectingClient implements ExecutionClient {
     }
   }
 
-  #onLost(why: string): void {
-    this.#disconnectReason = why
+  #onLost(reason: string): void {
+    this.#disconnectReason = reason
     this.#deps.log.debug('no connection to the execution client', {
       client: this.#redactedHeadsUrl,
-      reason: why,
+      reason,
     })
   }
 }
@@ -284,7 +284,7 @@ async function trySubscribe(
  */
 export async function keepConnected(
   connect: () => Promise<void>,
-  onLost: (why: string) => void,
+  onLost: (reason: string) => void,
   { clock, random }: Pick<ExecutionClientDeps, 'clock' | 'random'>,
   signal: AbortSignal,
 ): Promise<void> {
@@ -329,10 +329,10 @@ async function post(http: HttpClient, options: ClientOptions, text: string): Pro
 }
 
 function lost(url: string, cause?: unknown): Fault {
-  const why = cause === undefined ? '' : `: ${messageOf(cause)}`
+  const reason = cause === undefined ? '' : `: ${messageOf(cause)}`
   return new Fault(
     'master/client-lost',
-    `no connection to the execution client at ${url}${why}`,
+    `no connection to the execution client at ${url}${reason}`,
     { url },
     { cause },
   )

@@ -3,7 +3,7 @@
  * stays close to the cluster's head while blocks wait for votes, and derives its blocks again after a fence.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { KEPT_BLOCKS } from '#feed/fork-choice/tree.ts'
+import { RETAINED_BLOCKS } from '#feed/fork-choice/tree.ts'
 import type { Walker } from '#master/client/chain-walker.ts'
 import { rewindToCanonical, type FromFeedDeps } from '#master/feed/from-feed.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
@@ -52,7 +52,7 @@ export async function rewindToTrusted(own: BlockRef, deps: Deps): Promise<BlockR
   // A master without its checkpoint replays old fences, and cannot undo that far.
   if (
     redo !== undefined &&
-    (readBack.trust().voidFrom() === redo.from || own.number - redo.from < KEPT_BLOCKS)
+    (readBack.trust().voidFrom() === redo.from || own.number - redo.from < RETAINED_BLOCKS)
   ) {
     log.warn('a master was fenced; deriving blocks again', { from: redo.from })
     number = Math.min(number, redo.from - 1)

@@ -18,8 +18,8 @@ export function createFencePublisher(
   return async (fence) => {
     if (fence.master === id)
       return `${id} cannot fence itself: set --master to the address of a master that stays in service`
-    const why = readBack.trust().validateFence(fence)
-    if (why !== undefined) return why
+    const reason = readBack.trust().validateFence(fence)
+    if (reason !== undefined) return reason
     return (await publisher.append(fence))
       ? undefined
       : 'too many requests are queued for the feed: try again'
@@ -41,8 +41,8 @@ export async function handleFenceRequest(
   const fence = parseFence(request.body)
   if (fence === undefined) return plain(400, 'the body must be {"master": ID, "from": BLOCK NUMBER}')
   if (fencing === undefined) return plain(503, 'this master is starting: try again')
-  const why = await fencing(fence)
-  return why === undefined ? plain(200, 'fenced') : plain(409, why)
+  const reason = await fencing(fence)
+  return reason === undefined ? plain(200, 'fenced') : plain(409, reason)
 }
 
 function parseFence(body: Uint8Array): Fence | undefined {

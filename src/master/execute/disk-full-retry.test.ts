@@ -26,11 +26,11 @@ const full = new Fault('store/disk-low', 'no room')
 
 test('retryOnDiskFull repeats a request while the disk is full and logs it once', async () => {
   const { executor, clock, errors, conditions } = rig([full, full, full, '0x1'])
-  const asked = executor.request('hashAt', { number: 1 })
+  const pending = executor.request('hashAt', { number: 1 })
   await clock.advance(500)
   assert.deepEqual(conditions.all(), ['store/disk-low'])
   await clock.advance(5_000)
-  assert.equal(await asked, '0x1')
+  assert.equal(await pending, '0x1')
   assert.equal(errors.length, 1)
   assert.deepEqual(conditions.all(), [])
 })

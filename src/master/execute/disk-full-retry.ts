@@ -16,12 +16,12 @@ export function retryOnDiskFull(
   /** Writes that are waiting for disk space. Read-only requests are still served. */
   let waiting = 0
   return {
-    async request(kind, ask) {
+    async request(kind, request) {
       let isWaiting = false
       try {
         for (;;) {
           try {
-            return await inner.request(kind, ask)
+            return await inner.request(kind, request)
           } catch (error) {
             if (faultCode(error) !== 'store/disk-low') throw error
             if (!isWaiting) waiting++

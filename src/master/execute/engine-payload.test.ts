@@ -4,7 +4,7 @@ import test from 'node:test'
 import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
-import { newPayload, whyNoPayload } from './engine-payload.ts'
+import { newPayload, noPayloadReason } from './engine-payload.ts'
 
 const { block } = createChainBuilder().next({ withdrawals: [] })
 const word = (n: number): Uint8Array => new Uint8Array(32).fill(n)
@@ -40,7 +40,7 @@ test('newPayload encodes quantities without leading zeros and omits fields of la
   assert.equal(later['excessBlobGas'], '0x10')
 })
 
-test('whyNoPayload rejects pre-Merge blocks', () => {
-  assert.equal(whyNoPayload(with_({})), undefined)
-  assert.match(whyNoPayload(with_({ difficulty: 1n })) ?? '', /before the Merge/)
+test('noPayloadReason rejects pre-Merge blocks', () => {
+  assert.equal(noPayloadReason(with_({})), undefined)
+  assert.match(noPayloadReason(with_({ difficulty: 1n })) ?? '', /before the Merge/)
 })

@@ -12,7 +12,7 @@ export interface EngineCall {
 }
 
 /** Returns why a block has no payload, or undefined if it has one. */
-export function whyNoPayload({ header }: Block): string | undefined {
+export function noPayloadReason({ header }: Block): string | undefined {
   return header.difficulty === 0n ? undefined : 'blocks from before the Merge have no payload'
 }
 

@@ -14,7 +14,7 @@ import type { Logger } from '#io/logger.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import { checkFrame } from '#feed/codec/frame-check.ts'
-import { newPayload, type PayloadExtras, whyNoPayload } from './engine-payload.ts'
+import { newPayload, type PayloadExtras, noPayloadReason } from './engine-payload.ts'
 import type { EncodedFrame, FeedFrame, PayloadResult, BlockRejection } from './messages.ts'
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
@@ -84,7 +84,7 @@ export function buildPayload(
   if (verdict.kind === 'bad') return { kind: 'never', why: verdict.why }
   const { block, receipts } = verdict.frame
   const isUnknown = parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
-  const why = isUnknown ? 'this release does not support its fork' : whyNoPayload(block)
+  const why = isUnknown ? 'this release does not support its fork' : noPayloadReason(block)
   if (why !== undefined) return { kind: 'never', why }
   const outside = withoutExecution(block, receipts, parts.config) ?? parts.execute(block)
   if (outside === undefined) return parts.unknown

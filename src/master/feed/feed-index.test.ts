@@ -43,8 +43,8 @@ class Feed {
   }
   async append(producer: string, body: RecordBody): Promise<void> {
     this.#sequence++
-    const life = { epoch: 1, incarnation: 1n, sequence: this.#sequence }
-    const envelope = { schema: 1, cluster: 'test', producer, ...life }
+    const incarnation = { epoch: 1, incarnation: 1n, sequence: this.#sequence }
+    const envelope = { schema: 1, cluster: 'test', producer, ...incarnation }
     const [position] = await this.log.append([encodeRecord({ ...envelope, body })])
     assert.ok(position !== undefined)
     const record = decodeRecord(encodeRecord({ ...envelope, body }))

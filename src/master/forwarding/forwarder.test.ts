@@ -21,13 +21,13 @@ interface ForwardResult {
 type SendRequest = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
 
 function forwarderTo(
-  ask: SendRequest,
+  request: SendRequest,
   state: ClientState = 'connected',
   cancellableRequest?: CancellableRequest,
 ) {
   const metrics = createMasterMetrics(createMeterRegistry())
   const forwarder = createForwarder({
-    client: { request: ask },
+    client: { request },
     cancellableRequest,
     clientState: () => state,
     metrics,
@@ -92,19 +92,19 @@ test('the forwarder treats null params as empty and rejects non-array params as 
 
 test('the forwarder rejects calls over the limit and admits them again when others complete', async () => {
   const gate = Promise.withResolvers<void>()
-  const ask = forwarderTo(() => gate.promise.then(() => ({ result: 1 })))
+  const request = forwarderTo(() => gate.promise.then(() => ({ result: 1 })))
   const running = Array.from({ length: masterLimits.forwardRequestsMax.value }, (_, user) =>
-    ask(call('eth_call'), undefined, user),
+    request(call('eth_call'), undefined, user),
   )
-  assert.equal((await ask(call('eth_call'))).kind, 'overloaded')
+  assert.equal((await request(call('eth_call'))).kind, 'overloaded')
   gate.resolve()
   await Promise.all(running)
-  assert.equal((await ask(call('eth_call'))).result, 1)
+  assert.equal((await request(call('eth_call'))).result, 1)
 })
 
 test('the forwarder serves a call by block number only while the client has the served head', async () => {
   const at = { number: '0x5', hash: '0xaa' }
-  const asked = { ...call('eth_getLogs', [{ fromBlock: '0x1' }]), at }
+  const requested = { ...call('eth_getLogs', [{ fromBlock: '0x1' }]), at }
   /** Creates a client that returns these hashes for block 5, one per call. */
   const clientWith = (...hashes: (string | null)[]) =>
     forwarderTo(async (method) => {
@@ -112,10 +112,10 @@ test('the forwarder serves a call by block number only while the client has the 
       const hash = hashes.shift() ?? null
       return { result: hash && { hash } }
     })
-  assert.deepEqual((await clientWith('0xaa', '0xaa')(asked)).result, [])
-  assert.equal((await clientWith(null)(asked)).kind, 'retry')
-  assert.equal((await clientWith('0xbb')(asked)).kind, 'retry')
-  assert.equal((await clientWith('0xaa', '0xbb')(asked)).kind, 'retry')
+  assert.deepEqual((await clientWith('0xaa', '0xaa')(requested)).result, [])
+  assert.equal((await clientWith(null)(requested)).kind, 'retry')
+  assert.equal((await clientWith('0xbb')(requested)).kind, 'retry')
+  assert.equal((await clientWith('0xaa', '0xbb')(requested)).kind, 'retry')
 })
 
 test('the forwarder fetches missing state for a replica at a block hash', async () => {
@@ -133,8 +133,8 @@ test("slow forwarded calls leave capacity for the master's own calls", async () 
   const clock = createVirtualClock()
   const sent: string[] = []
   const calls = createCallTracker(10_000, clock, async (text) => void sent.push(text))
-  const ask = forwarderTo((method, params) => calls.request(method, params))
-  for (let i = 0; i < 200; i++) void ask(call('eth_call'))
+  const request = forwarderTo((method, params) => calls.request(method, params))
+  for (let i = 0; i < 200; i++) void request(call('eth_call'))
   await clock.advance(1)
   void calls.request('eth_getBlockByHash', [])
   await clock.advance(1)
@@ -179,8 +179,9 @@ test('a log range query uses its own connection, which closes on response, cance
       open--
       lost.reject(new Fault('master/client-lost', 'closed'))
     }
-    const ask: SendRequest = (_, [how]) => (how === 'fast' ? Promise.resolve({ result: [] }) : lost.promise)
-    return { run, request: ask } as ExecutionClient
+    const request: SendRequest = (_, [how]) =>
+      how === 'fast' ? Promise.resolve({ result: [] }) : lost.promise
+    return { run, request } as ExecutionClient
   }
   const onChain: SendRequest = async () => ({ result: { hash: '0xaa' } })
   const forward = forwarderTo(onChain, 'connected', createCancellableRequest(connect, 1_000, clock))

@@ -112,6 +112,6 @@ function decoding<T>(at: number, number: number | undefined, decode: () => T): T
   }
 }
 
-function malformed(at: number, why: string, cause?: unknown): Fault {
-  return new Fault('import/malformed', `malformed chain file at byte ${at}: ${why}`, { at }, { cause })
+function malformed(at: number, reason: string, cause?: unknown): Fault {
+  return new Fault('import/malformed', `malformed chain file at byte ${at}: ${reason}`, { at }, { cause })
 }

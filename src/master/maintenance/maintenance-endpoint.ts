@@ -55,11 +55,11 @@ export function handleMaintenanceRequest(
 
 /** Handles `GET /ready`. Responds with 503 while this master's client should not receive calls. */
 export function handleReadyRequest(maintenance: Maintenance | undefined): HttpResponse {
-  const why = maintenance === undefined ? 'this master is starting' : maintenance.whyNotReady()
+  const reason = maintenance === undefined ? 'this master is starting' : maintenance.whyNotReady()
   const headers = { 'content-type': 'text/plain' }
-  return why === undefined
+  return reason === undefined
     ? { status: 200, headers, body: 'ready' }
-    : { status: 503, headers: { ...headers, 'retry-after': '1' }, body: why }
+    : { status: 503, headers: { ...headers, 'retry-after': '1' }, body: reason }
 }
 
 function leaseIn(target: string): bigint | undefined {

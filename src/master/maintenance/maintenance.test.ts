@@ -50,13 +50,13 @@ function master() {
 }
 
 test('a lease requires as many other clients as the head needs, unless the operator sets a number', async () => {
-  for (const [others, asked] of [
+  for (const [others, requested] of [
     [undefined, 2],
     [1, 1],
   ]) {
     const { post, open } = master()
     await post({ action: 'begin', reason: 'a test', alarmAfterMs: 1_000, others })
-    assert.equal(open[0]?.others, asked)
+    assert.equal(open[0]?.others, requested)
   }
 })
 

@@ -14,7 +14,7 @@ import type { LeaseEffect, OpenLease } from '#feed/fork-choice/leases.ts'
 import { formatLeaseId, type RecordBody } from '#feed/records/records.ts'
 import type { ClientCareStatus } from '#master/session/client-care-status.ts'
 import { aborted } from '#lib/abort.ts'
-import { whyNotReady } from '#master/session/health.ts'
+import { masterNotReadyReason } from '#master/session/health.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { LeaseView } from '#master/feed/read-back.ts'
 import { type Session, setPhase } from '#master/session/session.ts'
@@ -94,7 +94,7 @@ export class Maintenance {
 
   /** Returns why this master's client should not receive calls, or undefined if it is ready. */
   whyNotReady(): string | undefined {
-    return whyNotReady(this.#session)
+    return masterNotReadyReason(this.#session)
   }
 
   /**

@@ -8,7 +8,7 @@ import { createPendingSource, PENDING_TTL_MS } from './source.ts'
 
 test("PendingSource listens from the first gateway's subscription until a few minutes after the last one ends", async () => {
   const clock = createVirtualClock()
-  const life = new AbortController()
+  const lifetime = new AbortController()
   let listening = 0
   let announce = (_hash: Hex): void => {}
   const source = createPendingSource(
@@ -19,7 +19,7 @@ test("PendingSource listens from the first gateway's subscription until a few mi
       signal.addEventListener('abort', () => listening--)
     },
     { clock, metrics: createMasterMetrics(createMeterRegistry()) },
-    (task) => void task(life.signal),
+    (task) => void task(lifetime.signal),
   )
   const received: number[] = []
   const follow = (): (() => void) =>

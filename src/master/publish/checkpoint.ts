@@ -67,12 +67,12 @@ export function resumeFromCheckpoint({ folder, readBack, log }: Deps): ChooseSta
     const bytes = await folder.readAll(CHECKPOINT_FILE)
     if (bytes === undefined) return 0
     const found = decodeCheckpoint(bytes)
-    const why =
+    const reason =
       found === undefined
         ? 'it is corrupt, or from another release'
         : await mismatchReason(found, feed, identity)
-    if (found === undefined || why !== undefined) {
-      log.warn('ignoring feed checkpoint; reading the feed from the start', { reason: why })
+    if (found === undefined || reason !== undefined) {
+      log.warn('ignoring feed checkpoint; reading the feed from the start', { reason })
       return 0
     }
     readBack.restore(found.state)

@@ -47,7 +47,7 @@ function clientNumber({ clientHead }: Session): number {
 }
 
 /** Returns the body of a 503 response to `/ready`, or undefined if this master's client can receive calls. */
-export function whyNotReady({ phase, maintaining, conditions }: Session): string | undefined {
+export function masterNotReadyReason({ phase, maintaining, conditions }: Session): string | undefined {
   if (maintaining) return 'the execution client of this master is under maintenance'
   return notReadyReason(conditions.all()) ?? (phase === 'serving' ? undefined : `this master is ${phase}`)
 }

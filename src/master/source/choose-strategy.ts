@@ -44,7 +44,7 @@ export async function chooseStrategy(
     })
     return unprovenStrategy(client, deps)
   }
-  const noWitnesses = await whyNoWitness(client, heavy)
+  const noWitnesses = await noWitnessReason(client, heavy)
   if (noWitnesses === undefined) {
     log.info('verifying blocks with witnesses from execution client', { source: 'witness' })
     return witnessStrategy(client, {
@@ -54,13 +54,13 @@ export async function chooseStrategy(
       log,
     })
   }
-  const noProofs = await whyNoProofs(client)
+  const noProofs = await noProofsReason(client)
   if (noProofs === undefined) {
-    const why = `debug_executionWitness: ${noWitnesses}`
+    const reason = `debug_executionWitness: ${noWitnesses}`
     const source = (await servesAccessLists({ client, engine: deps.engine })) ? 'bal' : 'proofs'
     log.info('verifying blocks with eth_getProof, which loads execution client more than witnesses', {
       source,
-      reason: why,
+      reason,
     })
     return proofsStrategy(client, source, deps)
   }
@@ -76,7 +76,7 @@ export async function chooseStrategy(
  *
  * @throws Fault master/client-error if it has the method but cannot produce a witness at the moment
  */
-async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Promise<string | undefined> {
+async function noWitnessReason(client: ExecutionClient, heavy: ExecutionClient): Promise<string | undefined> {
   const head = await fetchLatest(client)
   const outcome = await fetchWitness(heavy, head.hash)
   if ('witness' in outcome) return undefined
@@ -94,7 +94,7 @@ async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Pr
 /**
  * Returns why `eth_getProof` is unusable, or undefined if its proofs lead to the latest block's state root.
  */
-async function whyNoProofs(client: ExecutionClient): Promise<string | undefined> {
+async function noProofsReason(client: ExecutionClient): Promise<string | undefined> {
   const { hash } = await fetchLatest(client)
   const outcome = await client.request('eth_getProof', [ZERO_ADDRESS, [], { blockHash: hash }])
   if ('error' in outcome) return outcome.error.message

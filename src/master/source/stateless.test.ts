@@ -47,7 +47,7 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
   const block = ([selector]: readonly unknown[]): RpcOutcome => ({
     result: emptyBlock(headers[numberOf(selector)]),
   })
-  const answers: Handlers = {
+  const responses: Handlers = {
     eth_chainId: () => ({ result: '0x7a69' }),
     net_version: () => ({ result: '7331' }),
     web3_clientVersion: () => ({ result: 'Geth/v1.17.8' }),
@@ -65,15 +65,15 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
         : { error: { code: -32000, message: 'state is not available' } },
     ...other,
   }
-  const ask: ExecutionClient['request'] = async (method, params) => {
-    const response = answers[method]
+  const request: ExecutionClient['request'] = async (method, params) => {
+    const response = responses[method]
     assert(response, method)
     return response(params)
   }
   const client: ExecutionClient = {
-    request: ask,
+    request,
     async call(method, params) {
-      const outcome = await ask(method, params)
+      const outcome = await request(method, params)
       assert('result' in outcome, method)
       return outcome.result
     },

@@ -121,14 +121,14 @@ export function createSources(options: SourceOptions, deps: SourceDeps): OpenSou
 
 /** Combines a changing list of addresses into one source that opens them round-robin. */
 function roundRobin(
-  whyNone: string,
+  missingReason: string,
   addresses: () => readonly string[],
   open: (address: string, signal: AbortSignal) => Promise<Source>,
 ): OpenSource {
   let turn = 0
   return async (signal) => {
     const address = addresses()[turn++ % addresses().length]
-    if (address === undefined) throw notReady(whyNone)
+    if (address === undefined) throw notReady(missingReason)
     return open(address, signal)
   }
 }

@@ -55,6 +55,6 @@ export function readDisputeState(
   return { revision, voidFrom, isDisputed: voidFrom !== undefined || dispute !== undefined }
 }
 
-export function notReady(why: string): Fault<'state-sync/not-ready'> {
-  return new Fault('state-sync/not-ready', why)
+export function notReady(reason: string): Fault<'state-sync/not-ready'> {
+  return new Fault('state-sync/not-ready', reason)
 }

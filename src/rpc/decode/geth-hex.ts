@@ -18,8 +18,8 @@ export interface DecodeTarget {
 }
 
 /** Creates geth's -32602 error `invalid argument <index>: <why>`. */
-export function invalidArgument(index: number, why: string): RpcFailure {
-  return failed('invalidParams', `invalid argument ${index}: ${why}`)
+export function invalidArgument(index: number, reason: string): RpcFailure {
+  return failed('invalidParams', `invalid argument ${index}: ${reason}`)
 }
 
 /** Creates the `cannot unmarshal` error that Go's encoding/json reports for a value of the wrong type. */

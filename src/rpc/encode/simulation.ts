@@ -70,8 +70,8 @@ function errorOf(outcome: SimulatedCallData['outcome'], isGasCapped: boolean): {
       return { error: { message: revertMessage(output), code: CODE.reverted, data: toHex(output) } }
     }
     case 'halted': {
-      const why = isGasCapped ? " (gas limit was capped by the RPC server's global gas cap)" : ''
-      return { error: { message: `${outcome.reason}${why}`, code: CODE.simulatedFailure } }
+      const reason = isGasCapped ? " (gas limit was capped by the RPC server's global gas cap)" : ''
+      return { error: { message: `${outcome.reason}${reason}`, code: CODE.simulatedFailure } }
     }
   }
 }

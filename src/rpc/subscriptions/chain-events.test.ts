@@ -72,7 +72,7 @@ function rig(...heads: readonly string[]) {
         mine.push(event)
         then(event)
       }
-      events.open(id, { kind: 'headers' }, { notify, onLost: (why) => void mine.push(why) })
+      events.open(id, { kind: 'headers' }, { notify, onLost: (reason) => void mine.push(reason) })
     },
     learn(...positions: readonly number[]) {
       for (const position of positions) {

@@ -3,7 +3,7 @@
  * within a shared memory quota.
  */
 import type { Burst } from '#chain/block/head-context.ts'
-import { joinParts, type ByteDeps, utf8 } from '#lib/bytes.ts'
+import { joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { ResponseText } from '#rpc/response.ts'
@@ -53,9 +53,9 @@ export async function textsOf(
   response: SocketResponse,
   calls: readonly Call[],
   context: BufferContext,
-): Promise<{ readonly texts: ByteDeps[]; readonly sent?: (() => void) | undefined }> {
+): Promise<{ readonly texts: ByteParts[]; readonly sent?: (() => void) | undefined }> {
   if ('error' in response) return { texts: errorTexts(calls, response.error) }
-  const bufferText = async (json: ResponseText): Promise<ByteDeps> => {
+  const bufferText = async (json: ResponseText): Promise<ByteParts> => {
     if (typeof json === 'string') return [json]
     if ('next' in json) return collect(json, context)
     return response.free === undefined ? json : [joinParts(json)]
@@ -74,7 +74,7 @@ export async function textsOf(
  *
  * @throws RpcFailure, and whatever the stream throws
  */
-async function collect(stream: ByteStream, { signal, client, quota }: BufferContext): Promise<ByteDeps> {
+async function collect(stream: ByteStream, { signal, client, quota }: BufferContext): Promise<ByteParts> {
   const pieces: Uint8Array[] = []
   let bytes = 0
   try {
@@ -99,12 +99,12 @@ async function collect(stream: ByteStream, { signal, client, quota }: BufferCont
  * Formats `error` as the response to each call of a message that was not admitted. An invalid item keeps its
  * own error.
  */
-export function rejectionTexts(items: readonly BodyItem[], error: RpcError): ByteDeps[] {
+export function rejectionTexts(items: readonly BodyItem[], error: RpcError): ByteParts[] {
   return items.flatMap((item) => (item.kind === 'rejected' ? [[item.json]] : errorTexts([item.call], error)))
 }
 
 /** Formats the same error for each call that is not a notification. */
-function errorTexts(calls: readonly Call[], error: RpcError): ByteDeps[] {
+function errorTexts(calls: readonly Call[], error: RpcError): ByteParts[] {
   return calls.filter(({ notification }) => !notification).map(({ idText }) => [errorText(idText, error)])
 }
 
@@ -126,7 +126,7 @@ export function bodyOf(calls: readonly Call[], batch: boolean): Uint8Array {
  * Joins response objects into one WebSocket message, as an array if `batch` is set. The result is empty if
  * there are none.
  */
-export function asMessage(texts: readonly ByteDeps[], batch: boolean): ByteDeps {
+export function asMessage(texts: readonly ByteParts[], batch: boolean): ByteParts {
   if (!batch || texts.length === 0) return texts.flat()
   return [...texts.flatMap((text, i) => [i === 0 ? '[' : ',', ...text]), ']']
 }

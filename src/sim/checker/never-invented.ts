@@ -17,11 +17,11 @@ export function createNeverInventedChecker(deps: CheckerDeps): Checker {
   return {
     onResponse({ exchange, items, block }) {
       for (const [i, query] of exchange.queries.entries()) {
-        const why = findViolation(query, items[i] as ResponseItem, block, retention)
-        if (why !== undefined)
+        const reason = findViolation(query, items[i] as ResponseItem, block, retention)
+        if (reason !== undefined)
           world.violate(
             'P4',
-            `${exchange.user} requested ${JSON.stringify(query)} at block ${block.number} ${block.hash}: ${why}`,
+            `${exchange.user} requested ${JSON.stringify(query)} at block ${block.number} ${block.hash}: ${reason}`,
           )
       }
     },

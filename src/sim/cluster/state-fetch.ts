@@ -60,7 +60,7 @@ export function startStateFetch(incarnation: Incarnation, deps: StateFetchDeps):
   const { clock, log, name } = incarnation
   const kv: KeyValue = disk.open(incarnation, faults, random)
   if (incarnation.number > 1 && random.chance(LOST_CHANCE)) emptyTables(disk.kv)
-  const ask = createMasterClient(
+  const request = createMasterClient(
     { name, masters: deps.masters.map(masterLinkAddress), secret: SECRET },
     {
       clock,
@@ -73,7 +73,7 @@ export function startStateFetch(incarnation: Incarnation, deps: StateFetchDeps):
   )
   const fetcher = createStateFetcher({
     base: openBaseStore(kv),
-    request: ask,
+    request,
     log,
     kept: noopMeter.counter('', ''),
   })

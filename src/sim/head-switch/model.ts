@@ -95,7 +95,7 @@ export function createModel(bounds: Bounds): Model {
     reopenings: 0,
   }
   if (members.length > 0) elect(model, bounds)
-  for (const gateway of members.keys()) askOf(model, gateway, 1)
+  for (const gateway of members.keys()) sendLeaseRequest(model, gateway, 1)
   for (let envelope = model.messages.shift(); envelope; envelope = model.messages.shift())
     deliver(model, envelope, bounds)
   return model
@@ -158,7 +158,7 @@ export function actionsOf(model: Model, bounds: Bounds): Action[] {
       if (model.requests < bounds.requests && round.term <= old)
         add(`gateway ${gateway}`, `requests a lease from coordinator ${old}`, (next) => {
           next.requests++
-          askOf(next, gateway, old)
+          sendLeaseRequest(next, gateway, old)
         })
   }
   for (const [i, envelope] of model.messages.entries()) {
@@ -222,7 +222,7 @@ function elect(model: Model, bounds: Bounds): void {
   stepTerm(model, { bounds, term }, { kind: 'authority', untilMs: nowOf(model) + 1 })
 }
 
-function askOf(model: Model, gateway: number, term: number): void {
+function sendLeaseRequest(model: Model, gateway: number, term: number): void {
   model.messages.push({
     gateway,
     term,

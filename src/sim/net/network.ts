@@ -95,8 +95,8 @@ export function createNetwork(world: World): Network {
     },
     connect<M>(incarnation: Incarnation, address: string, timeoutMs: number): Promise<ConnectionEnd<M>> {
       const { promise, resolve, reject } = Promise.withResolvers<ConnectionEnd<M>>()
-      const fail = (why: string): void =>
-        reject(new Fault('net/unreachable', `${address} cannot be reached: ${why}`, { address }))
+      const fail = (reason: string): void =>
+        reject(new Fault('net/unreachable', `${address} cannot be reached: ${reason}`, { address }))
       incarnation.after(latencyMs(), () => {
         const listener = listeners.get(address)
         if (listener === undefined || !listener.incarnation.isAlive()) return fail('connection refused')

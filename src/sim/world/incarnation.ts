@@ -22,7 +22,7 @@ export interface Incarnation extends Owner {
   after(delayMs: number, callback: () => void): Scheduled
   /** Runs `cleanup` when this incarnation ends, for any reason. */
   onEnd(cleanup: () => void): void
-  killAndRestart(why: string): void
+  killAndRestart(reason: string): void
   /** Returns the rate of the process's clock and the offset of its wall clock. */
   clockSkew(): ClockSkew
   /** Returns the most recent pause, or undefined if the process was never paused. */

@@ -93,13 +93,13 @@ export class SimProcess {
   }
 
   /** Simulates SIGKILL. The process stays down until `start` is called. */
-  kill(why: string): void {
+  kill(reason: string): void {
     this.#shouldRun = false
-    this.#endIncarnation(why)
+    this.#endIncarnation(reason)
   }
   /** Simulates SIGKILL, followed by a restart by the supervisor. */
-  killAndRestart(why: string): void {
-    this.#endIncarnation(why)
+  killAndRestart(reason: string): void {
+    this.#endIncarnation(reason)
     this.#restartSoon()
   }
   /** Simulates SIGTERM, which lets the process shut down cleanly. */
@@ -146,7 +146,7 @@ export class SimProcess {
       hold: (event) => void this.#held.push(event),
       after: (delayMs, callback) => this.#world.scheduler.after(delayMs, incarnation, callback),
       onEnd: (cleanup) => void cleanups.push(cleanup),
-      killAndRestart: (why) => this.killAndRestart(why),
+      killAndRestart: (reason) => this.killAndRestart(reason),
       clockSkew: () => this.clockSkew(),
       lastPause: () => this.#lastPause,
       timers: () => timers,
@@ -188,11 +188,11 @@ export class SimProcess {
     this.#world.violate('bug', `${this.name} exits: ${code ?? ''} ${messageOf(failure)} ${stack}`)
   }
 
-  #endIncarnation(why: string): void {
+  #endIncarnation(reason: string): void {
     const incarnation = this.#incarnation
     if (incarnation === undefined) return
     assert(incarnation.isAlive(), 'an incarnation must end only once')
-    this.#world.trace.line(this.name, why)
+    this.#world.trace.line(this.name, reason)
     this.#incarnation = undefined
     this.#isPaused = false
     this.#lastPause = undefined

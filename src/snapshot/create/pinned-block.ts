@@ -78,11 +78,11 @@ export function readForkChoiceState(view: Snapshot) {
 }
 
 /** Creates the Fault snapshot/not-ready, which reports why no snapshot can be taken at the moment. */
-export function notReady(why: string): Fault {
-  return new Fault('snapshot/not-ready', `cannot take a snapshot now: ${why}`)
+export function notReady(reason: string): Fault {
+  return new Fault('snapshot/not-ready', `cannot take a snapshot now: ${reason}`)
 }
 
 /** Creates the Fault snapshot/aborted, which reports that the store changed under a snapshot in progress. */
-export function storeMoved(why: string): Fault {
-  return new Fault('snapshot/aborted', `snapshot aborted: ${why}`)
+export function storeMoved(reason: string): Fault {
+  return new Fault('snapshot/aborted', `snapshot aborted: ${reason}`)
 }

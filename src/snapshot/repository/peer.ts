@@ -105,8 +105,8 @@ export function peerObjects(
       end.abort()
       if (!(cause instanceof Fault)) throw cause
       if (old !== undefined && cause.code === 'net/lost') return call(work) // the peer may have restarted
-      const why = `cannot access ${address}: ${cause.message}`
-      const fault = new Fault('snapshot/storage', why, { address }, { cause })
+      const reason = `cannot access ${address}: ${cause.message}`
+      const fault = new Fault('snapshot/storage', reason, { address }, { cause })
       if (callerName !== '') cooldown = { fault, untilMs: clock.nowMs() + COOLDOWN_MS }
       throw fault
     }

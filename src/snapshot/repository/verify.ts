@@ -79,8 +79,8 @@ function provenHash(frame: Frame, number: number, parent: BlockHash | undefined)
   const { header } = frame.block
   const isLinked = header.number === number && header.parentHash === (parent ?? header.parentHash)
   // A store generates the body of block 0 itself.
-  const why = isLinked ? number > 0 && findRootMismatch(frame) : 'it does not follow the block before it'
-  if (why) throw new Fault('snapshot/unproven', `block ${number} is invalid: ${why}`)
+  const reason = isLinked ? number > 0 && findRootMismatch(frame) : 'it does not follow the block before it'
+  if (reason) throw new Fault('snapshot/unproven', `block ${number} is invalid: ${reason}`)
   return header.hash
 }
 

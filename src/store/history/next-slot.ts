@@ -23,7 +23,7 @@ export function nextSlot(
     key && equalBytes(key.subarray(1, ACCOUNT_KEY_BYTES), address)
       ? key.slice(ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES)
       : undefined
-  return leastKey([
+  return smallestKey([
     rowIn(address, tx.seek('storage', tagged.slice(1)))?.key.slice(address.length),
     slotIn(keysInLayers(position.diffLayers, tagged, 1)[0]),
     ...segmentsAbove(position).map((segment) =>
@@ -32,6 +32,6 @@ export function nextSlot(
   ])
 }
 
-export function leastKey(keys: readonly (Hash32 | undefined)[]): Hash32 | undefined {
+export function smallestKey(keys: readonly (Hash32 | undefined)[]): Hash32 | undefined {
   return keys.filter((key) => key !== undefined).sort(compareBytes)[0]
 }

@@ -116,7 +116,7 @@ interface DownloadProgress {
  *
  * @returns the body of the 503 response of `/ready`, or undefined if the replica is ready
  */
-export function whyNotReady(
+export function replicaNotReadyReason(
   sharedStatus: SharedStatus,
   { draining, opened }: { readonly draining: boolean; readonly opened: boolean },
 ): string | undefined {

@@ -39,13 +39,13 @@ test('a shape-only file checks results against their schema and errors against t
   assert.equal(await kind('{"id":1}'), 'failed')
   assert.equal(await kind('{"id":1,"error":{"code":1,"message":""}}'), 'failed')
   assert.equal(await kind('no JSON'), 'failed')
-  const refused = ofShape('eth_x', '{"id":1,"error":{"code":3,"message":"a"}}')
+  const rejected = ofShape('eth_x', '{"id":1,"error":{"code":3,"message":"a"}}')
   assert.equal(
-    (await runRecording(refused, respondingWith('{"id":1,"error":{"code":3,"message":"b"}}'))).kind,
+    (await runRecording(rejected, respondingWith('{"id":1,"error":{"code":3,"message":"b"}}'))).kind,
     'passed',
   )
   assert.equal(
-    (await runRecording(refused, respondingWith('{"id":1,"error":{"code":4,"message":"a"}}'))).kind,
+    (await runRecording(rejected, respondingWith('{"id":1,"error":{"code":4,"message":"a"}}'))).kind,
     'failed',
   )
 })
@@ -71,10 +71,10 @@ test('recorded responses pass, and responses with one changed character fail', {
       readRecording(SUITE, file).exchanges.map((one) => [one.request, one.response ?? '']),
     ),
   )
-  const answered = { send: async (request: string) => recorded.get(request) ?? '' }
+  const responded = { send: async (request: string) => recorded.get(request) ?? '' }
   const counts = await runSuite(
     { dir: SUITE, files },
-    { endpoint: answered, schemas: described },
+    { endpoint: responded, schemas: described },
     (file, verdict) => assert.equal(verdict.kind, 'passed', `${file} ${JSON.stringify(verdict)}`),
   )
   assert.equal(counts.passed, files.length)

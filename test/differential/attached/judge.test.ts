@@ -34,7 +34,7 @@ async function node(
     request.setEncoding('utf8')
     request.on('data', (text: string) => (body += text))
     request.on('end', () => {
-      const asked = JSON.parse(body) as Call | Call[]
+      const requested = JSON.parse(body) as Call | Call[]
       const one = (call: Call): object => {
         const result = resultOf(call)
         const reply =
@@ -42,7 +42,7 @@ async function node(
         return { jsonrpc: '2.0', id: 1, ...reply }
       }
       response.writeHead(200, headers)
-      response.end(JSON.stringify(Array.isArray(asked) ? asked.map(one) : one(asked)))
+      response.end(JSON.stringify(Array.isArray(requested) ? requested.map(one) : one(requested)))
     })
   })
   servers.push(server)
@@ -71,11 +71,11 @@ const balance = (selector: BlockSelector): Query => ({
 const whatOf = (verdict: Verdict): string => (verdict.kind === 'different' ? verdict.what : verdict.kind)
 
 test('the archive is queried at the block that the cluster resolved from latest, a number or a tag', async () => {
-  const asked: unknown[] = []
+  const requested: unknown[] = []
   const both = await sides(
     ({ method }) => (method === 'eth_getBalance' ? '0x5' : block(FINAL)),
     ({ params }) => {
-      asked.push(params[1])
+      requested.push(params[1])
       return '0x5'
     },
   )
@@ -86,7 +86,7 @@ test('the archive is queried at the block that the cluster resolved from latest,
   ])
     assert.equal((await judge(balance(selector), both)).verdict.kind, 'equal')
   assert.deepEqual(
-    asked,
+    requested,
     [20, 7, FINAL].map((number) => ({ blockHash: hashOf(number) })),
   )
 })
@@ -160,10 +160,10 @@ test('a transaction in a block above the cluster’s head is requested again', a
 
 test('the archive is retried after a transient error of its log index, but after no other error', async () => {
   const kindAfter = async (message: string): Promise<string> => {
-    const answers = [new Error(message)]
+    const responses = [new Error(message)]
     const both = await sides(
       () => [],
-      ({ method }) => (method === 'eth_getLogs' ? (answers.pop() ?? []) : block(HEAD.number)),
+      ({ method }) => (method === 'eth_getLogs' ? (responses.pop() ?? []) : block(HEAD.number)),
     )
     return (await judge({ method: 'eth_getLogs', params: [{}], about: 'chain' }, both)).verdict.kind
   }

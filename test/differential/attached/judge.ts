@@ -121,9 +121,9 @@ async function queryArchive(
   const at = about === 'head' ? 'latest' : `0x${head.number.toString(16)}`
   const look: Request = { method: 'eth_getBlockByNumber', params: [at, false] }
   const text = await (await post(url, batchText([look, request, look]))).text()
-  const [before, answer, after] = parseExactly(text) as RpcReply[]
+  const [before, response, after] = parseExactly(text) as RpcReply[]
   const isSame = [before, after].every((one) => (one?.result as { hash?: Hex } | null)?.hash === head.hash)
-  return isSame && !answer?.error?.message?.startsWith(INDEX_MOVED) ? answer : undefined
+  return isSame && !response?.error?.message?.startsWith(INDEX_MOVED) ? response : undefined
 }
 
 /**

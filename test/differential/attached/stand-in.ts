@@ -26,15 +26,15 @@ export interface StandIn {
  */
 export async function startStandIn(
   socket: string,
-  change: (answer: string, request: string) => string = (answer) => answer,
+  change: (response: string, request: string) => string = (response) => response,
 ): Promise<StandIn> {
   const head = async (): Promise<Head> =>
     (await socketResult(socket, 'eth_getBlockByNumber', ['latest', false])) as Head
-  const answered = async (request: string): Promise<readonly [string, Head]> => {
+  const responded = async (request: string): Promise<readonly [string, Head]> => {
     for (let tries = 1; ; tries++) {
       const before = await head()
-      const answer = await socketRequest(socket, request)
-      if ((await head()).hash === before.hash || tries === TRIES) return [answer, before]
+      const response = await socketRequest(socket, request)
+      if ((await head()).hash === before.hash || tries === TRIES) return [response, before]
     }
   }
   const server = createServer((request, response) => {
@@ -42,11 +42,11 @@ export async function startStandIn(
     request.setEncoding('utf8')
     request.on('data', (text: string) => (body += text))
     request.on('end', () => {
-      answered(body).then(
-        ([answer, { hash, number }]) => {
+      responded(body).then(
+        ([reply, { hash, number }]) => {
           response.setHeader('x-block-hash', hash)
           response.setHeader('x-block-number', String(Number(number)))
-          response.end(change(answer, body))
+          response.end(change(reply, body))
         },
         (error: unknown) => response.destroy(error as Error),
       )

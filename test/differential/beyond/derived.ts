@@ -124,15 +124,15 @@ async function tracedBy(
   method: string,
   params: readonly unknown[],
 ): Promise<Traced> {
-  const ask = (config: object) => result(geth, method, [...params, { ...config, timeout: '25s' }])
+  const request = (config: object) => result(geth, method, [...params, { ...config, timeout: '25s' }])
   return {
     block: (await result(geth, 'eth_getBlockByNumber', [at, false])) as Json,
     // Parity includes the empty result of a self-destruct explicitly.
-    flat: withPayments((await ask(FLAT)) as Flat[], (await ask(WITH_PRECOMPILES)) as Flat[]).map((trace) =>
-      'error' in trace ? trace : { result: null, ...trace },
+    flat: withPayments((await request(FLAT)) as Flat[], (await request(WITH_PRECOMPILES)) as Flat[]).map(
+      (trace) => ('error' in trace ? trace : { result: null, ...trace }),
     ),
-    diff: (await ask(DIFF)) as Traced['diff'],
-    steps: (await ask({ enableMemory: true, disableStorage: true })) as Traced['steps'],
+    diff: (await request(DIFF)) as Traced['diff'],
+    steps: (await request({ enableMemory: true, disableStorage: true })) as Traced['steps'],
   }
 }
 

@@ -23,10 +23,10 @@ export const OP_GETH_DEVIATIONS = {
   'header-words': ({ geth, ours }) =>
     errorMatches(geth, /^header not found$/) &&
     errorMatches(ours, /^(header for hash not found|hash is not currently canonical)$/),
-  'access-list-fees': (answers) =>
-    answers.request.method === 'eth_createAccessList' &&
-    errorMatches(answers.geth, /^failed to apply transaction/) &&
-    !paramsMatch(answers, /"(gasPrice|max\w*FeePer\w+)":"/),
+  'access-list-fees': (responses) =>
+    responses.request.method === 'eth_createAccessList' &&
+    errorMatches(responses.geth, /^failed to apply transaction/) &&
+    !paramsMatch(responses, /"(gasPrice|max\w*FeePer\w+)":"/),
   'estimate-gas-limit': ({ request, ours }) => {
     const limit = /"gasLimit":"(0x[\da-f]+)"/i.exec(jsonText(request.params))?.[1]
     return (
@@ -44,9 +44,9 @@ export const OP_GETH_DEVIATIONS = {
       errorMatches(ours, /^blob transaction of type create$|^EIP-7702 transaction cannot be used/)),
   'memory-address': ({ geth, ours }) =>
     [geth, ours].every((one) => errorMatches(one, /empty withdrawals operation list/)),
-  'trace-form': (answers) => isSameTrace(answers, [inOlderForm]),
-  'failed-deposit': (answers) => isSameTrace(answers, [inOlderForm, withoutFailedDeposit]),
-} satisfies Record<string, (answers: ResponsePair) => boolean>
+  'trace-form': (responses) => isSameTrace(responses, [inOlderForm]),
+  'failed-deposit': (responses) => isSameTrace(responses, [inOlderForm, withoutFailedDeposit]),
+} satisfies Record<string, (responses: ResponsePair) => boolean>
 
 /**
  * Returns true for a call at the head without a time override. All transaction types are active there, so

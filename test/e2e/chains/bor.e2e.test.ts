@@ -63,24 +63,25 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     ])
   await serves(96)
 
-  const ask = (method: string, ...params: unknown[]) => result(cluster.replicas[0]?.url ?? '', method, params)
-  assert.equal(Number(await ask('eth_getBalance', producer.address, 'latest')), 17 * 21_000 * 3)
-  assert.equal(Number(await ask('eth_getStorageAt', RECEIVER, '0x0', 'latest')), 2)
+  const request = (method: string, ...params: unknown[]) =>
+    result(cluster.replicas[0]?.url ?? '', method, params)
+  assert.equal(Number(await request('eth_getBalance', producer.address, 'latest')), 17 * 21_000 * 3)
+  assert.equal(Number(await request('eth_getStorageAt', RECEIVER, '0x0', 'latest')), 2)
   const fees = {
     fromBlock: '0x50',
     address: pad('0x1010', { size: 20 }),
     topics: [null, null, null, pad(producer.address)],
   }
-  assert.equal(((await ask('eth_getLogs', fees)) as unknown[]).length, 17)
+  assert.equal(((await request('eth_getLogs', fees)) as unknown[]).length, 17)
   const [hash, zero] = [keccak256(STATE_SYNC), pad('0x', { size: 20 })]
-  assert.partialDeepStrictEqual(await ask('eth_getTransactionByHash', hash), {
+  assert.partialDeepStrictEqual(await request('eth_getTransactionByHash', hash), {
     type: '0x7f',
     from: zero,
     to: zero,
     input: '0x',
   })
   const topics = [pad('0xfffffffffffffffffffffffffffffffffffffffe'), pad('0x')]
-  assert.partialDeepStrictEqual(await ask('eth_getTransactionReceipt', hash), {
+  assert.partialDeepStrictEqual(await request('eth_getTransactionReceipt', hash), {
     status: '0x1',
     gasUsed: '0x0',
     cumulativeGasUsed: '0x5208',
@@ -100,5 +101,5 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     60_000,
     () => /backfill cannot go past.*block="2 /.exec(cluster.replicas[0]?.process.log ?? '') ?? undefined,
   )
-  assert.deepEqual(await ask('eth_getBlockReceipts', '0x3'), [])
+  assert.deepEqual(await request('eth_getBlockReceipts', '0x3'), [])
 })

@@ -75,10 +75,10 @@ export class OpDevnet implements BlockProducer {
   /** Builds and imports a block. Withdrawals are ignored, because the chain has none. */
   async produce(options: BuildOptions & Finality): Promise<BuiltBlock> {
     const [node] = this.nodes
-    const asked = options.parent
+    const requested = options.parent
       ? node.rpc('eth_getHeaderByHash', options.parent)
       : node.rpc('eth_getHeaderByNumber', 'latest')
-    const { hash: parentHash, number: below } = (await asked) as { hash: Hex; number: Hex }
+    const { hash: parentHash, number: below } = (await requested) as { hash: Hex; number: Hex }
     const number = Number(below) + 1
     const version = isAtLeast(forkAt(number), 'isthmus') ? 4 : isAtLeast(forkAt(number), 'ecotone') ? 3 : 2
     const choose = (

@@ -105,7 +105,7 @@ function blockMethods(blocks: readonly Built[]): Methods {
 }
 
 async function serve(methods: Methods) {
-  const answer = ({ id, method, params = [] }: { id: unknown; method: string; params?: unknown[] }) => {
+  const respond = ({ id, method, params = [] }: { id: unknown; method: string; params?: unknown[] }) => {
     const error = { code: -32_601, message: `the method ${method} does not exist/is not available` }
     const result = methods[method]?.(...params)
     return {
@@ -116,7 +116,8 @@ async function serve(methods: Methods) {
   }
   const server = createServer((request, response) => {
     readJson(request).then(
-      (body) => response.end(JSON.stringify(Array.isArray(body) ? body.map(answer) : answer(body as never))),
+      (body) =>
+        response.end(JSON.stringify(Array.isArray(body) ? body.map(respond) : respond(body as never))),
       () => response.writeHead(400).end(),
     )
   })

@@ -87,14 +87,14 @@ test('the dashboard shows the timeline of each block, and the effects of a kill 
     const broken = page.errors.filter((error) => !error.includes('/stream'))
     assert.deepEqual(broken, [])
 
-    let refused = 0
+    let rejected = 0
     const proxy = createServer((request, response) => {
-      if (request.url === '/stream') refused++
+      if (request.url === '/stream') rejected++
       response.writeHead(502, { connection: 'close' }).end()
     })
     t.after(() => proxy.close().closeAllConnections())
     proxy.listen(Number(new URL(url).port), '127.0.0.1')
-    await waitFor('the dashboard to retry after a 502', WAIT_MS, () => refused > 1 || undefined)
+    await waitFor('the dashboard to retry after a 502', WAIT_MS, () => rejected > 1 || undefined)
   } finally {
     await browser.close()
   }

@@ -158,8 +158,8 @@ for (const whose of ['its own anvil', 'a running anvil'])
         (await waitFor('the address', FOLLOWED_MS, () => /client +(http:\S+) /.exec(dev.log)?.[1]))
       const send = (more: object): Promise<unknown> =>
         result(client, 'eth_sendTransaction', [{ from: ALICE, ...more }])
-      const expect = async (answer: string, method: string, ...params: unknown[]): Promise<void> =>
-        assert.equal(await result(gateway, method, [...params, 'latest']), answer, `${method} ${params}`)
+      const expect = async (response: string, method: string, ...params: unknown[]): Promise<void> =>
+        assert.equal(await result(gateway, method, [...params, 'latest']), response, `${method} ${params}`)
 
       for (const wei of ['0x1000', '0x2000']) {
         await result(client, 'anvil_mine', ['0x3']) // the cluster now lags behind the node

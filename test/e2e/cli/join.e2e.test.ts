@@ -66,9 +66,9 @@ test(
       sleep(200).then(() => inspectGossip({ join: [contact], secret: undefined, timeoutMs: 300 }, deps))
     const inGossip = async () => (await look()).members.find(({ name }) => name === 'new')
     const failures: unknown[] = []
-    let [asked, isAsking] = [0, true]
+    let [requested, isAsking] = [0, true]
     const users = Array.from({ length: 4 }, async () => {
-      for (; isAsking; await sleep(20), asked++)
+      for (; isAsking; await sleep(20), requested++)
         await result(gateway, 'eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest']).catch((error) =>
           failures.push(error),
         )
@@ -91,7 +91,7 @@ test(
     assert.deepEqual(failures, [])
 
     const { output } = await DroverProcess.run('status', '--members', '--join', contact)
-    t.diagnostic(`${asked} requests\n${output}`)
+    t.diagnostic(`${requested} requests\n${output}`)
     for (const line of [
       'new +replica +left',
       'feed +feed host',

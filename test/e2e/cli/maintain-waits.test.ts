@@ -18,17 +18,17 @@ const COMMAND = ['--', process.execPath, '-e', 'process.exit(3)']
  */
 async function withMaster(
   hangUps: number,
-  use: (url: string, asked: readonly string[]) => Promise<void>,
+  use: (url: string, requested: readonly string[]) => Promise<void>,
   instead?: { readonly status: number; readonly body: string },
 ): Promise<void> {
-  const asked: string[] = []
+  const requested: string[] = []
   const server = createServer((request, response) => {
     let body = ''
     request.on('data', (bytes) => (body += String(bytes)))
     request.on('end', () => {
       const action = request.method === 'POST' ? (JSON.parse(body) as { action: string }).action : 'status'
-      asked.push(action)
-      if (asked.length <= hangUps) {
+      requested.push(action)
+      if (requested.length <= hangUps) {
         if (instead === undefined) request.socket.destroy()
         else response.writeHead(instead.status).end(instead.body)
         return
@@ -40,7 +40,7 @@ async function withMaster(
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   try {
-    await use(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, asked)
+    await use(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, requested)
   } finally {
     server.closeAllConnections()
     server.close()
@@ -48,7 +48,7 @@ async function withMaster(
 }
 
 test('drover maintain retries until --wait expires if the master closes the connection', () =>
-  withMaster(2, async (url, asked) => {
+  withMaster(2, async (url, requested) => {
     const { code, output } = await DroverProcess.run(
       'maintain',
       '--master',
@@ -59,26 +59,26 @@ test('drover maintain retries until --wait expires if the master closes the conn
     )
     assert.equal(code, 3, output)
     assert.match(output, /waiting: cannot reach master at/)
-    assert.deepEqual(asked.slice(0, 3), ['begin', 'begin', 'begin'])
-    assert.ok(asked.includes('end'))
+    assert.deepEqual(requested.slice(0, 3), ['begin', 'begin', 'begin'])
+    assert.ok(requested.includes('end'))
   }))
 
 test('drover maintain without --wait fails immediately and does not run the command', () =>
-  withMaster(1, async (url, asked) => {
+  withMaster(1, async (url, requested) => {
     const { code, output } = await DroverProcess.run('maintain', '--master', url, ...COMMAND)
     assert.equal(code, 1, output)
     assert.match(output, /cannot reach master at .*maintain\/no-master/)
-    assert.deepEqual(asked, ['begin'])
+    assert.deepEqual(requested, ['begin'])
   }))
 
 test('drover maintain does not run the command if the response contains no lease', () =>
   withMaster(
     1,
-    async (url, asked) => {
+    async (url, requested) => {
       const { code, output } = await DroverProcess.run('maintain', '--master', url, ...COMMAND)
       assert.equal(code, 75, output)
       assert.match(output, /contains no lease/)
-      assert.deepEqual(asked, ['begin'])
+      assert.deepEqual(requested, ['begin'])
     },
     { status: 200, body: '{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"invalid request"}}' },
   ))

@@ -150,12 +150,12 @@ function failingAfterOnePage(): Mailbox<ComputeRequest, ComputeReply> {
   let onReply: (reply: ComputeReply) => void = () => {}
   return {
     onMessage: (take) => void (onReply = take),
-    post(ask) {
-      if (ask.kind === 'cancel') return
-      const isFirst = ask.call.paging?.from === undefined
+    post(request) {
+      if (request.kind === 'cancel') return
+      const isFirst = request.call.paging?.from === undefined
       const item = { kind: 'encoded', parts: [utf8(FIRST_PAGE)] } as const
       const page = { kind: 'responded', item, next: { number: 1 } } as const
-      queueMicrotask(() => onReply({ id: ask.id, outcome: isFirst ? page : { kind: 'failed' } }))
+      queueMicrotask(() => onReply({ id: request.id, outcome: isFirst ? page : { kind: 'failed' } }))
     },
   }
 }

@@ -61,13 +61,13 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
         const heavy = { jsonrpc: '2.0', method: 'eth_call', params: [where, 'latest'] }
         const batch = [number, heavy, number, heavy, number].map((call, id) => ({ ...call, id }))
         const response = await post(url, batch)
-        const answers = (await response.json()) as JsonRpcResponse[]
+        const responses = (await response.json()) as JsonRpcResponse[]
         assert.deepEqual(
-          answers.map(({ id }) => id),
+          responses.map(({ id }) => id),
           [0, 1, 2, 3, 4],
         )
         assert.deepEqual(
-          [...new Set(answers.map((one) => Number(one.result)))],
+          [...new Set(responses.map((one) => Number(one.result)))],
           [Number(response.headers.get('x-block-number'))],
         )
       })

@@ -117,13 +117,13 @@ async function assertMonotonicHead(url: string, where: string): Promise<void> {
   const callers = Array.from({ length: CONNECTIONS }, () => createCaller(url))
   const first = Number(await result(url, 'eth_blockNumber'))
   let highest = first
-  let answers = 0
+  let responses = 0
   // Each request starts after the previous response, so a lower head is a regression.
-  for (let turn = 0; highest < first + BLOCKS || answers <= BLOCKS; turn++) {
+  for (let turn = 0; highest < first + BLOCKS || responses <= BLOCKS; turn++) {
     const number = await (callers[turn % CONNECTIONS] as Caller).ask()
     assert.ok(number >= highest, `head ${number} after ${highest}, ${where}`)
     highest = number
-    answers++
+    responses++
   }
   for (const { close } of callers) close()
 }

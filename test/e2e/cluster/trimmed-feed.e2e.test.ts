@@ -129,8 +129,8 @@ test('a cluster survives feed retention and killed masters', {
       }
       await bothRanked()
       assert.match(await trim(1, all), /^\d+ records deleted/m)
-      const asked = ['--gateway', gateway.url, '--master', `${all},http://127.0.0.1:1`]
-      const { output } = await DroverProcess.run('status', ...asked)
+      const requested = ['--gateway', gateway.url, '--master', `${all},http://127.0.0.1:1`]
+      const { output } = await DroverProcess.run('status', ...requested)
       for (const [index, id] of ['m1', 'm2'].entries()) {
         const [, from] = new RegExp(`^${id} +.+? +(\\d+) +${operators[index]}$`, 'm').exec(output) ?? []
         assert.ok(Number(from) >= next, output)

@@ -26,9 +26,9 @@ test('drover control commands work with the address of one member', async (t) =>
         const lines = watch.log.split('\n').slice(0, -1)
         return lines.length < count ? undefined : lines.map((line): unknown => JSON.parse(line))
       })
-    const refused = await run('set', 'colour', 'red', '--if-revision=0')
-    assert.match(refused.output, /already exists/)
-    assert.equal(refused.code, 1)
+    const rejected = await run('set', 'colour', 'red', '--if-revision=0')
+    assert.match(rejected.output, /already exists/)
+    assert.equal(rejected.code, 1)
     await printed(1)
     const deleted = revisionIn(await runOk('delete', 'colour', `--if-revision=${written}`))
     assert.deepEqual(await printed(2), [

@@ -52,11 +52,11 @@ test('a gateway group on a real etcd', {
 
   await t.test('applies changes to the API keys', async () => {
     const url = `${keyed}/${await key('add', 'shop')}`
-    const answers = (status: number) =>
+    const responses = (status: number) =>
       waitFor(`a ${status}`, WAIT_MS, async () => (await post(url, NUMBER)).status === status || undefined)
-    await answers(200)
+    await responses(200)
     await key('remove', 'shop')
-    await answers(401)
+    await responses(401)
   })
   await t.test('serves one consistent head, even while its coordinator is paused', async () => {
     await waitForNewBlocks(open, 2)

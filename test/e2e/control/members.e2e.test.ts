@@ -45,7 +45,7 @@ test('a control store of three real members', async (t) => {
       for (const { port } of rig.members) {
         const post = (path: string, body: unknown) =>
           waitFor('a leader', 60_000, () =>
-            postJson(port, path, body).then((answer) => (answer[0] === 503 ? undefined : answer)),
+            postJson(port, path, body).then((response) => (response[0] === 503 ? undefined : response)),
           )
         const put = { key: 'http', value: `${port}` }
         const [, { revision }] = await post('/set', put)

@@ -126,9 +126,9 @@ test('an edge gateway in front of partial replicas', {
       debug_traceBlockByNumber: '0xffff',
       debug_traceTransaction: `0x${'ee'.repeat(32)}`,
     })) {
-      const refused = await post(edge.admin, rpc(method, [unserved]))
-      assert.equal(refused.headers.get('x-drover-forwarded'), null)
-      assert.match(await refused.text(), /not found/)
+      const rejected = await post(edge.admin, rpc(method, [unserved]))
+      assert.equal(rejected.headers.get('x-drover-forwarded'), null)
+      assert.match(await rejected.text(), /not found/)
     }
   })
 

@@ -163,14 +163,14 @@ export class Devnet implements BlockProducer {
   /** Like `importBlock`, for a node that may not know the parent. */
   async offer(node: GethNode, block: BuiltBlock): Promise<PayloadStatus> {
     const { payload, versionedHashes, beaconRoot, requests } = block
-    const answer = await node.engine(
+    const response = await node.engine(
       this.fork === 'amsterdam' ? 'engine_newPayloadV5' : 'engine_newPayloadV4',
       payload,
       versionedHashes,
       beaconRoot,
       requests,
     )
-    return (answer as { status: PayloadStatus }).status
+    return (response as { status: PayloadStatus }).status
   }
 
   /** engine_forkchoiceUpdated: the only call that moves latest, safe and finalized. */
@@ -180,13 +180,13 @@ export class Devnet implements BlockProducer {
       safeBlockHash: finality.safe ?? ZERO32,
       finalizedBlockHash: finality.finalized ?? ZERO32,
     }
-    const answer = await node.engine(
+    const response = await node.engine(
       this.fork === 'amsterdam' ? 'engine_forkchoiceUpdatedV4' : 'engine_forkchoiceUpdatedV3',
       state,
       null,
     )
-    if ((answer as { payloadStatus: { status: string } }).payloadStatus.status !== 'VALID') {
-      throw new Error(`forkchoiceUpdated: ${JSON.stringify(answer)}`)
+    if ((response as { payloadStatus: { status: string } }).payloadStatus.status !== 'VALID') {
+      throw new Error(`forkchoiceUpdated: ${JSON.stringify(response)}`)
     }
   }
 

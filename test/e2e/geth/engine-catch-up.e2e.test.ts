@@ -66,8 +66,8 @@ for (const { fork, gasScale } of [
       }
       const produce = async (to: readonly GethNode[] = [leading]): Promise<BuiltBlock> => {
         const data: Hex = `0x${'11'.repeat(48)}${'00'.repeat(7)}01`
-        const ask = requester.sign({ to: WITHDRAWAL_REQUESTS, data, value: 1_000_000n, gas: 300_000n })
-        return net.produce({ txs: [await ask], to })
+        const request = requester.sign({ to: WITHDRAWAL_REQUESTS, data, value: 1_000_000n, gas: 300_000n })
+        return net.produce({ txs: [await request], to })
       }
       const level = async (node: GethNode): Promise<void> => {
         const wanted = await head(leading)
@@ -76,8 +76,8 @@ for (const { fork, gasScale } of [
         )
       }
       for (let i = 0; i < BLOCKS; i++) await scenario.block(net)
-      const asked = await produce()
-      assert.ok(asked.requests.length > 0, 'a block with requests')
+      const requested = await produce()
+      assert.ok(requested.requests.length > 0, 'a block with requests')
       const first = start('m1', leading)
       await waitFor('m1 to serve', WAIT_MS, () => (first.follower.phase() === 'serving' ? true : undefined))
       const lagging = await net.addNode()

@@ -70,8 +70,11 @@ test('a geth with the hash scheme is flushed under a lease, and never by itself'
     const byPath = start('m2', path)
 
     await t.test('the status reports the reason if the execution client rejects the call', async () => {
-      const why = await waitFor('the rejection', WAIT_MS, () => state(byPath))
-      assert.equal(why, 'not supported by the client: trie flush interval is undefined for path-based scheme')
+      const reason = await waitFor('the rejection', WAIT_MS, () => state(byPath))
+      assert.equal(
+        reason,
+        'not supported by the client: trie flush interval is undefined for path-based scheme',
+      )
     })
     await t.test('the master sets the long flush interval', async () => {
       await waitFor('it', WAIT_MS, async () => ((await interval(hash)) === LONG ? true : undefined))
@@ -137,8 +140,8 @@ test('flush control reports an execution client without the method only once', n
   })
   try {
     await anvil.mine()
-    const why = await waitFor('the state of flush control', WAIT_MS, () => state(master))
-    assert.match(why, /^not supported by the client: /)
+    const reason = await waitFor('the state of flush control', WAIT_MS, () => state(master))
+    assert.match(reason, /^not supported by the client: /)
     assert.equal(logged.filter((message) => message === 'flush control').length, 1)
     await waitFor('the master to serve', WAIT_MS, () =>
       master.follower.phase() === 'serving' ? true : undefined,

@@ -184,8 +184,8 @@ export class GethNode {
       headers,
       signal: AbortSignal.timeout(scaled(RESPONSE_TIMEOUT_MS)),
     })
-    const answer = JSON.parse(text) as { result?: unknown; error?: { message: string } }
-    if (answer.error !== undefined) throw new Error(`${method}: ${answer.error.message}`)
-    return answer.result
+    const response = JSON.parse(text) as { result?: unknown; error?: { message: string } }
+    if (response.error !== undefined) throw new Error(`${method}: ${response.error.message}`)
+    return response.result
   }
 }

@@ -57,8 +57,8 @@ test('two masters connect their execution clients as peers', {
 
     await t.test('the clients are connected, and the status reports it', connected)
     await t.test('a client without the admin namespace is reported and gets no peers', async () => {
-      const why = await waitFor('why', WAIT_MS, () => state(m3))
-      assert.match(why, /^not supported by the client: .*admin_nodeInfo does not exist/)
+      const reason = await waitFor('why', WAIT_MS, () => state(m3))
+      assert.match(reason, /^not supported by the client: .*admin_nodeInfo does not exist/)
       assert.equal(await peers(third), 0)
     })
     await t.test('a client that restarts at another address is found again', FULL_SIZE_ONLY, async () => {

@@ -43,7 +43,7 @@ const DEFAULT_NAMESPACES = /^(eth|net|web3)_/
 
 /** Wraps a client so that it rejects other namespaces with geth's error, and counts the requested keys. */
 function onDefaultFlags(client: ExecutionClient, count: { keys: number }): ExecutionClient {
-  const ask: ExecutionClient['request'] = async (method, params) => {
+  const request: ExecutionClient['request'] = async (method, params) => {
     if (!DEFAULT_NAMESPACES.test(method))
       return { error: { code: -32601, message: `the method ${method} does not exist/is not available` } }
     if (method === 'eth_getProof') count.keys += 1 + (params[1] as unknown[]).length
@@ -51,9 +51,9 @@ function onDefaultFlags(client: ExecutionClient, count: { keys: number }): Execu
   }
   return {
     ...client,
-    request: ask,
+    request,
     async call(method, params) {
-      const outcome = await ask(method, params)
+      const outcome = await request(method, params)
       return 'result' in outcome ? outcome.result : assert.fail(`${method}: ${outcome.error.message}`)
     },
   }

@@ -77,9 +77,9 @@ test('a feed can be copied from an embedded host to Kafka and back', {
     assert.match(shown.output, /newest +block \d+.*, 20\d\d-/)
     assert.match(shown.output, /framePart +\d+ records/)
     const trim = ['trim', '--feed', to, '--before', '5'] as const
-    const refused = await run(...trim)
-    assert.match(refused.output, /can no longer start from the first record/)
-    assert.notEqual(refused.code, 0)
+    const rejected = await run(...trim)
+    assert.match(rejected.output, /can no longer start from the first record/)
+    assert.notEqual(rejected.code, 0)
     const unknown = await run(...trim, '--accept-history-loss')
     assert.match(unknown.output, /the positions of the replicas are unknown/)
     const unnamed = await run(...trim, '--accept-history-loss', '--ignore-replicas')

@@ -75,21 +75,21 @@ test('with three brokers the feed survives a dead or paused leader without losin
     await late?.start()
     const opened = (): Promise<RecordLog> => waitFor('the feed', RECOVERY_MS, () => open())
     let log = await opened()
-    const asked = openKafkaClient(addresses, OPEN)
-    const settings = await asked.settings(TOPIC)
+    const kafka = openKafkaClient(addresses, OPEN)
+    const settings = await kafka.settings(TOPIC)
     assert.equal(settings.get('min.insync.replicas'), '2')
     assert.equal(settings.get('unclean.leader.election.enable'), 'false')
-    assert.equal((await asked.topic(TOPIC))?.replicas, 3)
+    assert.equal((await kafka.topic(TOPIC))?.replicas, 3)
 
     // A topic that was created while there was only one broker.
-    await asked.create('alone', 1, Object.fromEntries(settings))
+    await kafka.create('alone', 1, Object.fromEntries(settings))
     const warnings: string[] = []
     const warned = { brokers: addresses, warn: (message: string) => void warnings.push(message) }
     for (const topic of [TOPIC, 'alone'])
       await (await openKafkaRecordLog({ ...OPEN, ...warned, topic, mayCreate: true })).close()
     assert.match(warnings.join(), /^the topic alone has 1 copy on 3 brokers, .*kafka-reassign/)
     const unclean = { ...Object.fromEntries(settings), 'unclean.leader.election.enable': 'true' }
-    await asked.create('pair', 2, unclean)
+    await kafka.create('pair', 2, unclean)
     await assert.rejects(
       openKafkaRecordLog({ ...OPEN, brokers: addresses, topic: 'pair', mayCreate: true }),
       /unclean\.leader\.election\.enable is true, not false/,
@@ -112,7 +112,7 @@ test('with three brokers the feed survives a dead or paused leader without losin
       }
     }
     await write(20)
-    await asked.close()
+    await kafka.close()
     const leader = await leadingBroker(brokers, TOPIC)
     await leader.stop('SIGKILL')
     await write(20)
@@ -159,13 +159,13 @@ test(
         openKafkaRecordLog({ ...OPEN, brokers: addresses, topic: TOPIC, mayCreate })
       const log = await open(true)
       await log.append([utf8('a')])
-      const asked = openKafkaClient(addresses, OPEN)
+      const kafka = openKafkaClient(addresses, OPEN)
       const tail = (async () => {
         for await (const records of log.tail(0, new AbortController().signal)) assert.equal(records.length, 1)
       })()
       const lost = assert.rejects(tail, fails('feed/lost'))
-      await asked.remove(TOPIC)
-      await asked.close()
+      await kafka.remove(TOPIC)
+      await kafka.close()
       await lost
       await assert.rejects(log.append([utf8('b')]))
       await assert.rejects(open(false), fails('feed/topic-missing'))

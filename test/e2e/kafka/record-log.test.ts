@@ -65,23 +65,23 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const topic = newTopic()
     await assert.rejects(open(topic, false), (error) => faultCode(error) === 'feed/topic-missing')
     const log = await open(topic)
-    const asked = client()
-    const settings = await asked.settings(topic)
+    const kafka = client()
+    const settings = await kafka.settings(topic)
     assert.deepEqual(
       ['cleanup.policy', 'retention.ms', 'retention.bytes', 'max.message.bytes'].map((name) =>
         settings.get(name),
       ),
       ['delete', '-1', '-1', '8388608'],
     )
-    await asked.close()
+    await kafka.close()
     await log.close()
   })
 
   test('a topic with unsuitable settings is rejected, and the error includes the command that fixes them', async () => {
     const topic = newTopic()
-    const asked = client()
-    await asked.create(topic, 1, { 'cleanup.policy': 'compact', 'retention.ms': '1000' })
-    await asked.close()
+    const kafka = client()
+    await kafka.create(topic, 1, { 'cleanup.policy': 'compact', 'retention.ms': '1000' })
+    await kafka.close()
     await assert.rejects(open(topic), (error) => {
       assert.equal(faultCode(error), 'feed/topic-settings')
       const { message } = error as Error
@@ -96,10 +96,10 @@ suite('a feed on Kafka', needs('kafka'), () => {
 
   test('a topic with retention is rejected without --kafka-allow-retention', async () => {
     const topic = newTopic()
-    const asked = client()
+    const kafka = client()
     const others = { 'max.message.bytes': '8388608', 'message.timestamp.type': 'LogAppendTime' }
-    await asked.create(topic, 1, { 'retention.ms': '3600000', ...others })
-    await asked.close()
+    await kafka.create(topic, 1, { 'retention.ms': '3600000', ...others })
+    await kafka.close()
     await assert.rejects(open(topic), (error) => {
       assert.equal(faultCode(error), 'feed/topic-settings')
       assert.match((error as Error).message, /retention\.ms is 3600000, not -1.*--kafka-allow-retention/)
@@ -133,9 +133,9 @@ suite('a feed on Kafka', needs('kafka'), () => {
     await log.close()
 
     const identity = await log.identity()
-    const asked = client()
-    await asked.remove(topic)
-    await asked.close()
+    const kafka = client()
+    await kafka.remove(topic)
+    await kafka.close()
     const again = await waitFor('the new topic', RECOVERY_MS, async () => {
       const made = await open(topic)
       if ((await made.identity()) !== identity) return made
@@ -150,8 +150,8 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const topic = newTopic()
     const log = await open(topic)
     await log.append([utf8('a'), utf8('b'), utf8('c')])
-    const asked = client()
-    await asked.trim(topic, 2)
+    const kafka = client()
+    await kafka.trim(topic, 2)
     assert.deepEqual(await log.bounds(), { first: 2, next: 3 })
     await assert.rejects(log.read(0, FOREVER), (error) => faultCode(error) === 'feed/too-old')
     await assert.rejects(
@@ -160,9 +160,9 @@ suite('a feed on Kafka', needs('kafka'), () => {
     )
     assert.deepEqual(await log.read(4, FOREVER), [])
 
-    await asked.append(topic, [{ value: utf8('foreign'), headers: new Map() }])
+    await kafka.append(topic, [{ value: utf8('foreign'), headers: new Map() }])
     await assert.rejects(log.read(3, FOREVER), (error) => faultCode(error) === 'feed/damaged')
-    await asked.close()
+    await kafka.close()
     await log.close()
   })
 

@@ -360,7 +360,7 @@ test('a master rejects a client of another chain and names both chains', skip, a
   })
 })
 
-async function refusedAfter(world: World, master: RunningMaster): Promise<void> {
+async function rejectedAfter(world: World, master: RunningMaster): Promise<void> {
   await waitFor('the refusal is counted', WAIT_MS, () =>
     /blocks_rejected_total 1$/m.test(master.metrics) ? true : undefined,
   )
@@ -378,7 +378,7 @@ test('a master does not publish an invalid block', skip, async () => {
   const data = '0x6170005ff3' // deploys 28 KB
   await world.anvil.rpc('eth_sendTransaction', { from: alice, data, gas: '0x989680' })
   await world.anvil.mine()
-  await refusedAfter(world, master)
+  await rejectedAfter(world, master)
 })
 
 test('a master publishes a block even if anvil changed its parent state without a block', skip, async () => {

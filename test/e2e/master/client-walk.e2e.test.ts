@@ -41,7 +41,7 @@ function fakeExecutor(
   refusedNumber = -1,
 ): { executorClient: ExecutorClient; hashes: string[] } {
   const hashes: string[] = [base.hash]
-  const handlers: Record<string, (ask: never) => unknown> = {
+  const handlers: Record<string, (request: never) => unknown> = {
     hashAt: ({ number }: { number: number }) => hashes[number],
     undoTo: ({ number }: { number: number }) => {
       hashes.length = number + 1
@@ -57,7 +57,7 @@ function fakeExecutor(
     },
   }
   const executorClient = {
-    request: async (kind: string, ask: never) => handlers[kind]?.(ask),
+    request: async (kind: string, request: never) => handlers[kind]?.(request),
   } as ExecutorClient
   return { executorClient, hashes }
 }

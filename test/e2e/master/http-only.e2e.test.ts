@@ -31,7 +31,7 @@ async function startHttpOnlyProxy(target: string): Promise<{ server: Server; url
       const body = Buffer.concat(chunks)
       posts.push((JSON.parse(body.toString()) as { method: string }).method)
       fetch(target, { method: 'POST', headers: { 'content-type': 'application/json' }, body })
-        .then(async (answer) => response.end(await answer.text()))
+        .then(async (reply) => response.end(await reply.text()))
         .catch(() => response.destroy())
     })
   })

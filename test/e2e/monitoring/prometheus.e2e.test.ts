@@ -66,17 +66,17 @@ async function startPrometheus(dir: string, config: string) {
   const options = [`--config.file=${config}`, `--storage.tsdb.path=${join(dir, 'data')}`]
   const child = spawn('prometheus', [...options, `--web.listen-address=${address}`], { stdio: 'ignore' })
   const ended = once(child, 'exit')
-  const ask = async (path: string): Promise<unknown> => {
-    const answer = (await (await fetch(`http://${address}/api/v1/${path}`)).json()) as {
+  const request = async (path: string): Promise<unknown> => {
+    const response = (await (await fetch(`http://${address}/api/v1/${path}`)).json()) as {
       readonly data: unknown
     }
-    return answer.data
+    return response.data
   }
   return {
-    alerts: async () => ((await ask('alerts')) as { readonly alerts: readonly Alert[] }).alerts,
+    alerts: async () => ((await request('alerts')) as { readonly alerts: readonly Alert[] }).alerts,
     async up(): Promise<number> {
       const query = encodeURIComponent('sum(up)')
-      const { result } = (await ask(`query?query=${query}`)) as {
+      const { result } = (await request(`query?query=${query}`)) as {
         readonly result: { value: [number, string] }[]
       }
       return Number(result[0]?.value[1])

@@ -177,7 +177,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     'a replica executes a block for a master whose client has pruned the state',
     async ({ signal }) => {
       const deps = { transport: transportFor(NO_SECURITY), clock: createClock(), random: createRandom() }
-      const ask = createStateRequester(
+      const request = createStateRequester(
         await openExchange(
           { address: pool.linkOf('r2'), role: 'master', name: 'm', secret: undefined },
           deps,
@@ -187,7 +187,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       const { transactions } = (await result(rig.twin, 'eth_getBlockByNumber', ['latest', true])) as {
         transactions: { from: string }[]
       }
-      const { rows } = await ask('prestate', {
+      const { rows } = await request('prestate', {
         rlp: fromHex(String(await result(rig.twin, 'debug_getRawBlock', ['latest']))),
         senders: transactions.map(({ from }) => fromHex(from)),
         chainConfig: JSON.stringify(JSON.parse(readFileSync(rig.genesisFile, 'utf8')).config),

@@ -94,10 +94,10 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
     const body = JSON.stringify(
       calls.map(([method, ...params]) => ({ jsonrpc: '2.0', id: 1, method, params })),
     )
-    const answer = await rpcHandler.handle(utf8(body), { signal: new AbortController().signal, ...request })
-    assert.ok('items' in answer)
-    assert.equal(answer.block, undefined, 'no head is shown')
-    return answer.items.map(resultOf)
+    const response = await rpcHandler.handle(utf8(body), { signal: new AbortController().signal, ...request })
+    assert.ok('items' in response)
+    assert.equal(response.block, undefined, 'no head is shown')
+    return response.items.map(resultOf)
   }
   return { first: refOf(header), grow, mark, ask, rpcHandler }
 }
@@ -205,6 +205,6 @@ test('a paged result is rejected, because the next catch-up batch would interrup
   })
   const params = [{ fromBlock: '0x10', toBlock: '0x10' }]
   const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getLogs', params }))
-  const answer = await rpcHandler.handle(body, { signal: new AbortController().signal })
-  assert.deepEqual('items' in answer && answer.items.map(resultOf), [REJECTED])
+  const response = await rpcHandler.handle(body, { signal: new AbortController().signal })
+  assert.deepEqual('items' in response && response.items.map(resultOf), [REJECTED])
 })

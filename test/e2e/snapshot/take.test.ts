@@ -317,10 +317,10 @@ test('a feed cannot be joined at a snapshot from before a gap or from another fe
     baseHeader: header.rlp,
     startBlock,
   })
-  const whyNot = await joinCheckFromRecords(feed.log, [snapshot])
-  assert.match(whyNot(snapshot) ?? '', /newer block/)
-  assert.match(whyNot({ ...snapshot, feed: 'another' }) ?? '', /another feed/)
-  assert.equal(whyNot({ ...snapshot, position: snapshot.position + 1 }), undefined)
+  const reason = await joinCheckFromRecords(feed.log, [snapshot])
+  assert.match(reason(snapshot) ?? '', /newer block/)
+  assert.match(reason({ ...snapshot, feed: 'another' }) ?? '', /another feed/)
+  assert.equal(reason({ ...snapshot, position: snapshot.position + 1 }), undefined)
 })
 
 test('a snapshot from a later release is rejected with a specific Fault', () => {
@@ -362,9 +362,9 @@ test('a prune whose lock has expired deletes nothing', async () => {
   const clock = { ...createVirtualClock(), nowMs: () => nowMs }
   await using lapsed = await lockRepository(objects, 'prune', { clock, random: createRandom() })
   nowMs = 121_000
-  const underWay = await repository.put(Uint8Array.of(1))
+  const inFlight = await repository.put(Uint8Array.of(1))
   await assert.rejects(prune(repository, { keep: 1 }, lapsed), { code: 'snapshot/busy' })
-  assert.ok((await repository.inventory())(underWay))
+  assert.ok((await repository.inventory())(inFlight))
 })
 
 test('prune drops a generation only when a later one has a complete snapshot', async () => {

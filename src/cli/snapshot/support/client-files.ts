@@ -207,8 +207,8 @@ async function withClientFault<T>(dir: string, work: () => Promise<T>): Promise<
 /** Runs an operator's command in a shell. @throws Fault snapshot/command */
 export function runShell(command: string, variables: Readonly<Record<string, string>> = {}): Promise<void> {
   return new Promise((done, fail) => {
-    const failed = (why: unknown): void =>
-      fail(new Fault('snapshot/command', `command "${command}" failed: ${messageOf(why)}`))
+    const failed = (reason: unknown): void =>
+      fail(new Fault('snapshot/command', `command "${command}" failed: ${messageOf(reason)}`))
     spawn(command, {
       shell: true,
       stdio: ['ignore', 'inherit', 'inherit'],

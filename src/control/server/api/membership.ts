@@ -23,8 +23,8 @@ import { entryData } from '#control/server/store/store.ts'
  */
 const LAG_ENTRIES_MAX = 16
 
-const invalid = (why: string): ErrorReply => errorReply('control/members', why)
-const notYet = (why: string): ErrorReply => errorReply('control/busy', why)
+const invalid = (reason: string): ErrorReply => errorReply('control/members', reason)
+const notYet = (reason: string): ErrorReply => errorReply('control/busy', reason)
 
 export function topologyOf(member: Member): Topology {
   const { raft, store, dataDir } = member

@@ -18,13 +18,13 @@ test('Reads ignores a late reply to an abandoned ReadIndex request', () => {
   } as unknown as Member)
   let served = 0
   const serve = (): void => void served++
-  const ask = (): void => {
+  const request = (): void => {
     reads.whenReadable({}, serve, () => {})
     reads.advance()
   }
-  ask()
+  request()
   reads.abandon()
-  ask()
+  request()
   const servedAfterEach = questions.map((id) => {
     reads.confirmed({ id, index: 1 })
     reads.advance()

@@ -9,7 +9,7 @@ import type { MachineState } from '#feed/fork-choice/base.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import type { Fence } from '#feed/records/records.ts'
 import type { FeedState } from '#feed/fork-choice/machine-state.ts'
-import { keptAbove } from '#feed/fork-choice/tree.ts'
+import { sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 import { forgetFirstFrames } from './disputes.ts'
 
 /** Above this limit the oldest fence is forgotten. */
@@ -56,7 +56,7 @@ export function validateFence({ state, tree }: MachineState, { master, from }: F
 }
 
 function lowestToUndo({ floor, highest }: FeedState): number {
-  return keptAbove(floor.number, highest) + 1
+  return sideBlocksRetainedAbove(floor.number, highest) + 1
 }
 
 /**

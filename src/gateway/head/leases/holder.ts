@@ -48,7 +48,7 @@ export function requestLease(holder: Holder, nowMs: number): ToCoordinator & { k
 }
 
 /** Gives up the current lease and any that are still in transit. */
-export function renounce(holder: Holder): void {
+export function releaseLeases(holder: Holder): void {
   holder.untilMs = -Infinity
   holder.requests = []
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import {
-  CLAIMS_KEPT_MAX,
+  RETAINED_CLAIMS_MAX,
   type ClaimsEffect,
   type ClaimsInput,
   createClaims,
@@ -86,8 +86,9 @@ test('with a wrong minority, every order of reports decides the right head and d
 test('a member that races ahead with its own positions uses bounded memory and displaces no other claims', () => {
   const view = createClaims()
   stepClaims(view, claim('a', '5:5:0', 0))
-  for (let i = 0; i < 3 * CLAIMS_KEPT_MAX; i++) stepClaims(view, claim('b', `${1_000 + i}:${1_000 + i}:0`, 0))
-  assert.equal(view.groups.get('b')?.claims.size, CLAIMS_KEPT_MAX)
+  for (let i = 0; i < 3 * RETAINED_CLAIMS_MAX; i++)
+    stepClaims(view, claim('b', `${1_000 + i}:${1_000 + i}:0`, 0))
+  assert.equal(view.groups.get('b')?.claims.size, RETAINED_CLAIMS_MAX)
   stepClaims(view, claim('c', '5:5:0', 0))
   const effects = stepClaims(view, { kind: 'count', voters: new Set(['a', 'b', 'c']), from: 0, nowMs: 0 })
   assert.ok(effects.some((effect) => effect.kind === 'decided' && effect.position === 5))

@@ -24,12 +24,12 @@ export const CLAIM_TIMEOUT_MS = 1_000
 /**
  * Number of consecutive decisions that a distrusted group must agree with before it receives requests again.
  */
-export const AGREEMENTS_TO_RETURN = 8
+export const AGREEMENTS_TO_REGAIN_TRUST = 8
 /**
  * Number of recent claims kept per group. A slower group is compared with them when it reaches the same
  * positions.
  */
-export const CLAIMS_KEPT_MAX = 64
+export const RETAINED_CLAIMS_MAX = 64
 
 export type Role = 'replica' | 'master'
 
@@ -147,7 +147,7 @@ function recordClaim(
   if (claims.get(position)?.key === key) return
   claims.set(position, { head, mayBeOlder: servesProven, key, claimedMs: nowMs, judgedBy: undefined })
   group.newest = Math.max(group.newest, position)
-  if (claims.size > CLAIMS_KEPT_MAX) claims.delete(Math.min(...claims.keys()))
+  if (claims.size > RETAINED_CLAIMS_MAX) claims.delete(Math.min(...claims.keys()))
   view.named.add(position)
 }
 
@@ -289,7 +289,7 @@ function judge({ groups }: Claims, position: number, decision: Claim, effects: C
     const wasTrusted = group.agreementsNeeded === 0
     group.hasAgreed ||= claim.key === key
     if (claim.key !== key) {
-      group.agreementsNeeded = AGREEMENTS_TO_RETURN
+      group.agreementsNeeded = AGREEMENTS_TO_REGAIN_TRUST
       if (wasTrusted) effects.push({ kind: 'distrust', group: name, position })
     } else if (!wasTrusted && --group.agreementsNeeded === 0) effects.push({ kind: 'trust', group: name })
   }

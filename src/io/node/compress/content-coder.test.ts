@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpListener, HttpResponse } from '#io/net/http.ts'
@@ -38,7 +38,7 @@ async function get(target: string, accepts = 'gzip', method = 'GET') {
   return { ...response, bytes: Buffer.from(response.body, 'latin1') }
 }
 
-function streamOf(pieces: readonly (ByteDeps | Error)[], more: Partial<ByteStream> = {}): ByteStream {
+function streamOf(pieces: readonly (ByteParts | Error)[], more: Partial<ByteStream> = {}): ByteStream {
   const left = [...pieces]
   return {
     async next() {
@@ -91,10 +91,10 @@ test('sent is called for a compressed response', async () => {
 test('responses are sent uncompressed at the concurrency limit', async () => {
   const CLIENTS = 8
   const together = Promise.withResolvers<void>()
-  let asked = 0
+  let requested = 0
   responses = {
     async text() {
-      if (++asked === CLIENTS) together.resolve()
+      if (++requested === CLIENTS) together.resolve()
       await together.promise
       return { status: 200, headers: JSON_TYPE, body: LONG }
     },
@@ -122,14 +122,14 @@ test('short bodies, images, event streams and HEAD responses are not compressed'
 })
 
 test('a compressed stream is flushed when its source pauses', async () => {
-  const paused = Promise.withResolvers<ByteDeps>()
-  let asked = 0
+  const paused = Promise.withResolvers<ByteParts>()
+  let requested = 0
   responses = {
     stream: () => ({
       status: 200,
       headers: JSON_TYPE,
       body: streamOf([], {
-        next: async () => [['first'], paused.promise, ['third'], undefined][asked++],
+        next: async () => [['first'], paused.promise, ['third'], undefined][requested++],
       }),
     }),
   }

@@ -5,7 +5,7 @@
  */
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import { coalesceParts } from '#io/node/net/direct/pieces.ts'
 import type { ContentCoder } from '#io/net/content-coding.ts'
 
@@ -41,7 +41,7 @@ class CodedStream implements ByteStream {
     void this.#feed()
   }
 
-  async next(): Promise<ByteDeps | undefined> {
+  async next(): Promise<ByteParts | undefined> {
     const { done, value } = await this.#output.next()
     return done === true ? undefined : [new Uint8Array(value.buffer, value.byteOffset, value.length)]
   }

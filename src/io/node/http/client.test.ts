@@ -76,7 +76,7 @@ test('request fails with net/unreachable if nothing listens', async () => {
 
 test("an aborted request rejects with the signal's reason", async () => {
   const abort = new AbortController()
-  const asked = client.request(`${url}/never`, { ...limits, method: 'GET', signal: abort.signal })
+  const pending = client.request(`${url}/never`, { ...limits, method: 'GET', signal: abort.signal })
   abort.abort(new Error('no longer needed'))
-  await assert.rejects(asked, { message: 'no longer needed' })
+  await assert.rejects(pending, { message: 'no longer needed' })
 })

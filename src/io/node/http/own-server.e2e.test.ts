@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { fromUtf8, type ByteDeps } from '#lib/bytes.ts'
+import { fromUtf8, type ByteParts } from '#lib/bytes.ts'
 import type { HttpGate, HttpHandler, HttpListener, HttpResponse, HttpUpgrade } from '#io/net/http.ts'
 import type { SocketOwner } from '#io/net/upgraded-socket.ts'
 import { connectRaw, type RawConnection } from '#io/testing/raw-http.ts'
@@ -85,9 +85,9 @@ test('at the memory limit, a pending request still gets its response, with Conne
     client.send(`${POST}\r\n`.repeat(1_000))
     await sweep()
     release.resolve()
-    const answers = await client.ended()
+    const responses = await client.ended()
     assert.deepEqual(
-      answers.map(({ status, headers }) => [status, headers['connection']]),
+      responses.map(({ status, headers }) => [status, headers['connection']]),
       [[200, 'close']],
     )
   })
@@ -178,10 +178,10 @@ test('a client that trickles its heads byte by byte is throttled like a silent o
     for (let i = 0; i < 3; i++) await sweep()
     const next = connectRaw(port)
     next.send(`${POST}Connection: close\r\n\r\n`)
-    const answers = await next.ended()
+    const responses = await next.ended()
     clearInterval(drip)
     for (const one of [loris, next]) one.close()
-    assert.deepEqual(answers, [])
+    assert.deepEqual(responses, [])
   }))
 
 test('a read on an upgraded connection keeps no other bytes alive', async () => {
@@ -326,7 +326,7 @@ test('a client that does not read a stream is disconnected after the idle timeou
 
 test('the idle timeout does not apply to a slow stream or the owner of an upgraded connection', () => {
   const parts = [new Uint8Array(100_000), new Uint8Array(1)].values()
-  const next = async (): Promise<ByteDeps | undefined> => {
+  const next = async (): Promise<ByteParts | undefined> => {
     const { value } = parts.next()
     if (value?.length === 1) await sweep().then(sweep)
     return value && [value]
@@ -401,7 +401,7 @@ test('an upgraded connection receives early bytes, counts for its client, and ha
 const streaming: HttpHandler = ({ target }) => {
   if (target === '/') return { status: 200, headers: {}, body: 'x' }
   const parts = ['one', 'two'].values()
-  const next = async (): Promise<ByteDeps | undefined> => {
+  const next = async (): Promise<ByteParts | undefined> => {
     const { value } = parts.next()
     if (value === 'two' && target === '/broken') throw new Error('disk failure')
     return value === undefined ? undefined : [value]

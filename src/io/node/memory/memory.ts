@@ -88,7 +88,7 @@ export function hasAmpleMemory(memory: ProcessMemory): boolean {
  * V8 itself allows up to four times, but grants a 20 MB heap only about 8 MB more. Large responses fill that
  * every second or two, and each collection occupies four helper threads at normal priority.
  */
-export function collectLessOften(memory: ProcessMemory): void {
+export function reduceGcFrequency(memory: ProcessMemory): void {
   // V8 reads this number after each collection, so it may change while V8 runs. Most flags may not.
   if (hasAmpleMemory(memory)) setFlagsFromString('--heap-growing-percent=200')
 }

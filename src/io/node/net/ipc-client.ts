@@ -88,8 +88,8 @@ function lineReader(bytesMax: number, onLine: (line: string) => void): (piece: B
 }
 
 function unreachable(path: string, cause: NodeJS.ErrnoException): Fault {
-  const why = REASONS[cause.code ?? ''] ?? messageOf(cause)
-  return new Fault('net/unreachable', `the socket ${path} cannot be opened: ${why}`, { path }, { cause })
+  const reason = REASONS[cause.code ?? ''] ?? messageOf(cause)
+  return new Fault('net/unreachable', `the socket ${path} cannot be opened: ${reason}`, { path }, { cause })
 }
 
 const REASONS: Readonly<Record<string, string>> = {

@@ -164,8 +164,8 @@ function protocolErrorOf(cause: unknown): string | undefined {
 }
 
 function handshakeFault(peer: string, cause: unknown): Fault {
-  const why = protocolErrorOf(cause) ?? messageOf(cause)
-  const message = `TLS handshake with ${peer} failed: ${why}. Do both ends have --tls-cert, --tls-key and --tls-ca?`
+  const reason = protocolErrorOf(cause) ?? messageOf(cause)
+  const message = `TLS handshake with ${peer} failed: ${reason}. Do both ends have --tls-cert, --tls-key and --tls-ca?`
   return new Fault('handshake/tls', message, { peer }, { cause })
 }
 

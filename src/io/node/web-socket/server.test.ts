@@ -39,18 +39,18 @@ test('a WebSocket client exchanges messages with a handler of the HTTP server', 
   const connection = await client.connect(`ws://127.0.0.1:${listener.port}`, limits)
   const lost = Promise.withResolvers<unknown>()
   connection.onLost(lost.resolve)
-  const asked = ['one', 'é🐑', 'x'.repeat(100_000)]
-  const answers: string[] = []
+  const requested = ['one', 'é🐑', 'x'.repeat(100_000)]
+  const responses: string[] = []
   const all = Promise.withResolvers<void>()
   connection.onMessage((text) => {
-    answers.push(text)
-    if (answers.length === asked.length) all.resolve()
+    responses.push(text)
+    if (responses.length === requested.length) all.resolve()
   })
-  for (const text of asked) connection.send(text)
+  for (const text of requested) connection.send(text)
   await all.promise
   assert.deepEqual(
-    answers,
-    asked.map((text) => `echo ${text}`),
+    responses,
+    requested.map((text) => `echo ${text}`),
   )
   connection.send('leave')
   assert.match(String(await lost.promise), /1013/)

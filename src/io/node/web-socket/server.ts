@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
 import { WebSocket, WebSocketServer as Framing } from 'ws'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import { createSweeper } from '#io/node/clock/sweeper.ts'
 import { keepHeapSmall } from '#io/node/memory/memory.ts'
 import { type BatchSender, batchShortWrites } from '#io/node/net/direct/short-writes.ts'
@@ -213,7 +213,7 @@ function servedSocket(
     send(...messages) {
       if (framed.readyState !== WebSocket.OPEN) return
       // In one write, so that no control frame of `ws` comes between the parts of a message.
-      const frames: ByteDeps[number][] = []
+      const frames: ByteParts[number][] = []
       for (const message of messages) {
         frames.push(frameHead(message))
         for (const part of message) frames.push(part)
@@ -231,7 +231,7 @@ function servedSocket(
 }
 
 /** Encodes the header of an unmasked text frame (RFC 6455 §5.2). */
-function frameHead(message: ByteDeps): Uint8Array {
+function frameHead(message: ByteParts): Uint8Array {
   const length = message.reduce(
     (sum, part) => sum + (typeof part === 'string' ? Buffer.byteLength(part) : part.length),
     0,

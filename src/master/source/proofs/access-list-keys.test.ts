@@ -38,14 +38,11 @@ const header = (list: Uint8Array | undefined): Header =>
   ({ hash: slot(1), ...(list && { blockAccessListHash: keccak256(list) }) }) as unknown as Header
 
 function keysFrom(responses: Record<string, unknown>, of: Header = header(RLP)) {
-  const ask = async (method: string): Promise<RpcOutcome> =>
+  const request = async (method: string): Promise<RpcOutcome> =>
     method in responses
       ? { result: responses[method] }
       : { error: { code: -32601, message: `the method ${method} does not exist` } }
-  return fetchAccessListKeys(
-    { client: { request: ask } as unknown as ExecutionClient, engine: { request: ask } },
-    of,
-  )
+  return fetchAccessListKeys({ client: { request } as unknown as ExecutionClient, engine: { request } }, of)
 }
 
 test("fetchAccessListKeys reads a block's keys through either the eth or the Engine API method", async () => {

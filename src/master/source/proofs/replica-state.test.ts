@@ -84,7 +84,7 @@ test('withReplicaFallback recovers the senders from signatures instead of trusti
       log: silent,
     },
   )
-  const echo = { request: async (_: string, asked: object) => asked } as never
+  const echo = { request: async (_: string, requested: object) => requested } as never
   assert.partialDeepStrictEqual(await strategy.execute({ block }, echo), {
     block: { senders: [fromHex(signer.address)] },
   })

@@ -9,15 +9,15 @@ const PROVEN = { frame: 'proven' }
 
 /** Executes a block that misses one of these slots in each round. */
 function lacking(slots: number[]) {
-  const ask = async () => {
+  const request = async () => {
     const slot = slots.shift()
     if (slot === undefined) return PROVEN
     const keys = new KeySet()
     keys.add('0x01', [`0x${slot}`])
     return { missing: { keys, codes: [], removed: new KeySet() } }
   }
-  const deps = { executor: { request: ask } as never, clock: createVirtualClock(), log: silent }
-  return executeInRounds({ block: { header: { number: 1 } } } as never, deps, async (asked) => asked)
+  const deps = { executor: { request } as never, clock: createVirtualClock(), log: silent }
+  return executeInRounds({ block: { header: { number: 1 } } } as never, deps, async (requested) => requested)
 }
 
 test('executeInRounds completes a block that follows a linked list of 100 slots', async () => {

@@ -140,8 +140,8 @@ test('RpcHandler reads state at the block selected by tag, number or hash', asyn
   const second = add()
   add()
   const selectors = ['latest', '0x1', '0x2', second.block.header.hash, { blockNumber: '0x3' }]
-  const answers = await items(selectors.map((selector) => call('eth_getBalance', alice, selector)))
-  assert.deepEqual(answers.map(result), ['0x3', '0x1', '0x2', '0x2', '0x3'])
+  const responses = await items(selectors.map((selector) => call('eth_getBalance', alice, selector)))
+  assert.deepEqual(responses.map(result), ['0x3', '0x1', '0x2', '0x2', '0x3'])
 })
 
 test('a response reports the block it was read at and the verified block', async () => {
@@ -163,8 +163,8 @@ test('`serve: verified` caps the head at the verified block', async () => {
   const [first] = [add(), add()]
   const verified = refOf(first.block.header)
   write((writer) => writer.setFinality({ safe: verified, finalized: verified, verified }))
-  const answers = await items([call('eth_blockNumber'), call('eth_getBalance', alice)])
-  assert.deepEqual(answers.map(result), ['0x1', '0x1'])
+  const responses = await items([call('eth_blockNumber'), call('eth_getBalance', alice)])
+  assert.deepEqual(responses.map(result), ['0x1', '0x1'])
 })
 
 /** A clock that advances on every read, and runs `meanwhile` when a batch yields. */
@@ -185,9 +185,9 @@ test('a long batch reads one block despite commits between its calls', async () 
   })
   const { add, items } = replica({ clock })
   add()
-  const answers = await items(Array.from({ length: 200 }, () => call('eth_getBalance', alice)))
+  const responses = await items(Array.from({ length: 200 }, () => call('eth_getBalance', alice)))
   assert.ok(turns.taken > 20, 'the batch yielded')
-  assert.deepEqual(new Set(answers.map(result)), new Set(['0x1']))
+  assert.deepEqual(new Set(responses.map(result)), new Set(['0x1']))
 })
 
 test('a long batch restarts at the new head if a reorg removes its head', async () => {
@@ -204,9 +204,9 @@ test('a long batch restarts at the new head if a reorg removes its head', async 
   })
   const { add, chain, grow, items, write } = replica({ clock })
   add()
-  const answers = await items(Array.from({ length: 300 }, () => call('eth_getBalance', alice)))
+  const responses = await items(Array.from({ length: 300 }, () => call('eth_getBalance', alice)))
   assert.ok(reorganised)
-  assert.deepEqual(new Set(answers.map(result)), new Set(['0x2']))
+  assert.deepEqual(new Set(responses.map(result)), new Set(['0x2']))
 })
 
 test('during a large reorg, gateway requests are rejected and direct requests wait', async () => {
@@ -291,10 +291,10 @@ test('a request for an announced block waits for it, then reruns the whole batch
   const { add, sharedStatus, items } = replica()
   add()
   sharedStatus.announce(2)
-  const answers = items([call('eth_blockNumber'), call('eth_getBalance', alice, '0x2')])
+  const responses = items([call('eth_blockNumber'), call('eth_getBalance', alice, '0x2')])
   await settled()
   add()
-  assert.deepEqual((await answers).map(result), ['0x2', '0x2'])
+  assert.deepEqual((await responses).map(result), ['0x2', '0x2'])
 })
 
 test('a call whose block arrives too late gets a retryable error while the rest of its batch succeeds', async () => {
@@ -302,9 +302,9 @@ test('a call whose block arrives too late gets a retryable error while the rest 
   const { add, sharedStatus, items } = replica({ clock })
   add()
   sharedStatus.announce(2)
-  const answers = items([call('eth_getBalance', alice, '0x2'), call('eth_getBalance', alice, '0x1')])
+  const responses = items([call('eth_getBalance', alice, '0x2'), call('eth_getBalance', alice, '0x1')])
   await clock.advance(501)
-  const [late, early] = await answers
+  const [late, early] = await responses
   assert.equal(late?.kind, 'retry')
   assert.deepEqual(error(late), {
     code: -32005,
@@ -328,10 +328,10 @@ test('X-Min-Block waits like an announced block', async () => {
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   add()
-  const answers = items(call('eth_blockNumber'), { minBlock: 2 })
+  const responses = items(call('eth_blockNumber'), { minBlock: 2 })
   await settled()
   add()
-  assert.deepEqual((await answers).map(result), ['0x2'])
+  assert.deepEqual((await responses).map(result), ['0x2'])
   const tooLate = items([call('eth_blockNumber')], { minBlock: 9 })
   await clock.advance(501)
   assert.deepEqual(
@@ -389,11 +389,11 @@ test('calls that need an execution client are forwarded with a fallback response
       serverError('this request needs an execution client, and none is reachable'),
     ],
   ]
-  const answers = await items(expected.map(([question]) => question))
-  for (const [i, [question, otherwise, asked = question]] of expected.entries()) {
-    const item = answers[i]
+  const responses = await items(expected.map(([question]) => question))
+  for (const [i, [question, otherwise, pending = question]] of expected.entries()) {
+    const item = responses[i]
     assert.equal(item?.kind, 'forward', JSON.stringify(question))
-    assert.deepEqual(JSON.parse(item.request), asked)
+    assert.deepEqual(JSON.parse(item.request), pending)
     assert.deepEqual(JSON.parse(item.otherwise), { jsonrpc: '2.0', id: 1, ...(otherwise as object) })
   }
   function serverError(message: string) {
@@ -429,9 +429,9 @@ test('an unknown receipt is null and is not forwarded', async () => {
 test('safe and finalized are not found until finality is first reported', async () => {
   const { add, items } = replica()
   add()
-  const answers = await items(['safe', 'finalized'].map((tag) => call('eth_getBlockByNumber', tag, false)))
+  const responses = await items(['safe', 'finalized'].map((tag) => call('eth_getBlockByNumber', tag, false)))
   assert.deepEqual(
-    answers.map((item) => error(item).message),
+    responses.map((item) => error(item).message),
     ['safe block not found', 'finalized block not found'],
   )
 })
@@ -440,9 +440,9 @@ test('notifications get no response, even if they fail', async () => {
   const { add, items } = replica()
   add()
   const methods = ['eth_blockNumber', 'eth_nothing', 'eth_sendRawTransaction']
-  const answers = await items(methods.map((method) => ({ jsonrpc: '2.0', method, params: [] })))
+  const responses = await items(methods.map((method) => ({ jsonrpc: '2.0', method, params: [] })))
   assert.deepEqual(
-    answers.map(({ kind }) => kind),
+    responses.map(({ kind }) => kind),
     ['silent', 'silent', 'silent'],
   )
 })
@@ -515,11 +515,11 @@ test('a batch rejects its remaining calls once the response size limit is reache
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(4_500_000) }]] })
-  const asked = items(Array.from({ length: 5 }, () => call('eth_getLogs', { fromBlock: '0x1' })))
+  const pending = items(Array.from({ length: 5 }, () => call('eth_getLogs', { fromBlock: '0x1' })))
   await clock.advance(100) // the batch yields after each call
-  const answers = await asked
+  const responses = await pending
   assert.deepEqual(
-    answers.map((item) => JSON.parse(textOf(item)).error?.code),
+    responses.map((item) => JSON.parse(textOf(item)).error?.code),
     [undefined, undefined, undefined, -32003, -32003],
   )
 })
@@ -534,8 +534,8 @@ test('long batches run up to a limit, then queue, then get a retryable error', a
   const body = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
   const crowd = Array.from({ length: FLOOD_SIZE }, () => items(body))
   await clock.advance(1_000)
-  const outcomes = (await Promise.all(crowd)).map((answers) => {
-    const kinds = new Set(answers.map(({ kind }) => kind))
+  const outcomes = (await Promise.all(crowd)).map((responses) => {
+    const kinds = new Set(responses.map(({ kind }) => kind))
     assert.equal(kinds.size, 1, 'a batch succeeds or is rejected as a whole')
     return [...kinds][0]
   })
@@ -559,10 +559,10 @@ test('light batches queue behind long ones, and stop queueing once those finish'
   const isServed = async (): Promise<boolean> =>
     (await items(light)).every(({ kind }) => kind === 'responded')
   const longOnes = Promise.all([items(long), items(long)])
-  let answered = 0
-  const waiting = Array.from({ length: 10 }, () => isServed().finally(() => answered++))
+  let responded = 0
+  const waiting = Array.from({ length: 10 }, () => isServed().finally(() => responded++))
   await settled()
-  assert.equal(answered, 0)
+  assert.equal(responded, 0)
   const later = longOnes.then(() => Promise.all(Array.from({ length: FLOOD_SIZE }, isServed)))
   await clock.advance(1_000)
   assert.ok([...(await Promise.all(waiting)), ...(await later)].every(Boolean))
@@ -579,14 +579,14 @@ test('a long batch from a gateway holds its permit until the response is sent', 
   const body = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
   const head = at(frame)
   const releases: (() => void)[] = []
-  const answered: number[] = []
+  const responded: number[] = []
   const crowd = Array.from({ length: LONG_BODIES_MAX + 1 }, async (_, i) => {
-    const answers = await items(body, { head, holdPermit: (leave) => void releases.push(leave) })
-    assert.ok(answers.every(({ kind }) => kind === 'encoded'))
-    answered.push(i)
+    const responses = await items(body, { head, holdPermit: (leave) => void releases.push(leave) })
+    assert.ok(responses.every(({ kind }) => kind === 'encoded'))
+    responded.push(i)
   })
   await clock.advance(1_000)
-  assert.equal(answered.length, LONG_BODIES_MAX)
+  assert.equal(responded.length, LONG_BODIES_MAX)
   releases.shift()?.()
   await clock.advance(1_000)
   await Promise.all(crowd)
@@ -725,11 +725,11 @@ test('any state override turns a precompile into an ordinary account', async () 
     { [identity]: { code: '0x60aa60005360016000f3' } },
     { [identity]: { balance: '0x5' } },
   ]
-  const answers = await items(
+  const responses = await items(
     overrides.map((override) => call('eth_call', { to: identity, input: '0x07' }, 'latest', override)),
   )
   assert.deepEqual(
-    answers.map((item) => JSON.parse(textOf(item)).result),
+    responses.map((item) => JSON.parse(textOf(item)).result),
     ['0x07', '0xaa', '0x'],
   )
 })
@@ -738,11 +738,11 @@ test('signing methods report an unknown account and are never forwarded', async 
   const { add, items } = replica()
   add()
   const whole = { from: alice, to: alice, gas: '0x5208', gasPrice: '0x1', nonce: '0x0' }
-  const answers = await items([
+  const responses = await items([
     call('eth_sign', alice, '0x01'),
     ...['eth_sendTransaction', 'eth_signTransaction', 'eth_resend'].map((method) => call(method, whole)),
   ])
-  for (const item of answers) {
+  for (const item of responses) {
     assert.equal(item.kind, 'responded')
     assert.deepEqual(JSON.parse(textOf(item)).error, { code: -32000, message: 'unknown account' })
   }

@@ -80,9 +80,9 @@ test('the compute queue runs calls in FIFO order, one at a time per worker', asy
   assert.deepEqual(c.orders[0]?.head, HEAD)
   for (const json of ['one', 'two', 'three']) c.finish(json)
   assert.deepEqual(c.ids(), ['1', '2', '3'])
-  const answers = await Promise.all([first, second, third])
+  const responses = await Promise.all([first, second, third])
   assert.deepEqual(
-    answers.map((outcome) => outcome.kind === 'responded' && 'json' in outcome.item && outcome.item.json),
+    responses.map((outcome) => outcome.kind === 'responded' && 'json' in outcome.item && outcome.item.json),
     ['one', 'two', 'three'],
   )
 })

@@ -94,10 +94,10 @@ function replica(
   const cancelled = createCancelFlag(new SharedArrayBuffer(CANCELLED_BYTES))
   queue.addWorker({ box: queueEnd, cancelled, kill: () => assert.fail('a computer is not ended') })
   const yields = { times: 0 }
-  const giveWay = (): void => void yields.times++
+  const yieldTurn = (): void => void yields.times++
   startComputeWorker(OPTIONS, {
     ...deps,
-    yieldCpu: giveWay,
+    yieldCpu: yieldTurn,
     meter,
     openStore: () => store,
     cancelled,

@@ -4,7 +4,7 @@
  * first one. If the store can no longer serve that head, the response is aborted.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import { type ByteDeps, release } from '#lib/bytes.ts'
+import { type ByteParts, release } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OffloadOutcome } from './compute-messages.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
@@ -15,12 +15,12 @@ import type { Cursor } from '#replica/rpc/view/result-page.ts'
  * @param more produces the page that starts at the cursor
  */
 export function streamPages(
-  first: { readonly parts: ByteDeps; readonly next: Cursor },
+  first: { readonly parts: ByteParts; readonly next: Cursor },
   more: (from: Cursor, signal: AbortSignal) => Promise<OffloadOutcome>,
 ): ByteStream {
   const reader = new AbortController()
   let next: Cursor | undefined = first.next
-  let page: ByteDeps | undefined
+  let page: ByteParts | undefined
   return {
     async next() {
       if (page === undefined) return (page = first.parts)

@@ -163,15 +163,15 @@ function longChain(blockCount: number, extra = '') {
 
 test('a long eth_feeHistory agrees with single-block queries, also when partly cached', () => {
   const { snapshot, config } = longChain(100)
-  const ask = (count: number, last: number, percentiles: readonly number[], context: RpcContext) =>
+  const request = (count: number, last: number, percentiles: readonly number[], context: RpcContext) =>
     feeHistory([count, quantityText(last), percentiles], context)
   const shared = contextOf(snapshot, config)
-  const alone = Array.from({ length: 101 }, (_, i) => ask(1, i, [50], contextOf(snapshot, config)))
+  const alone = Array.from({ length: 101 }, (_, i) => request(1, i, [50], contextOf(snapshot, config)))
   const range = fc.record({ last: fc.integer({ min: 0, max: 100 }), count: fc.integer({ min: 1, max: 101 }) })
   fc.assert(
     fc.property(range, fc.constantFrom([50], [10, 50]), ({ last, count }, percentiles) => {
       const first = Math.max(0, last - count + 1)
-      const response = ask(count, last, percentiles, shared)
+      const response = request(count, last, percentiles, shared)
       const expected = alone.slice(first, last + 1)
       assert.equal(response.oldestBlock, quantityText(first))
       assert.deepEqual(
@@ -209,8 +209,8 @@ test('eth_feeHistory over more than 32 blocks is offloaded immediately', () => {
     throw new OffloadRequired()
   }
   const context = { ...contextOf(snapshot, config), offloadNow: leave }
-  const ask = (count: number) => feeHistory([count, 'latest', []], context)
-  assert.doesNotThrow(() => ask(32))
-  assert.throws(() => ask(33), OffloadRequired)
+  const request = (count: number) => feeHistory([count, 'latest', []], context)
+  assert.doesNotThrow(() => request(32))
+  assert.throws(() => request(33), OffloadRequired)
   snapshot.release()
 })

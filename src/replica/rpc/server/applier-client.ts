@@ -3,7 +3,7 @@
  * retains the recent moves of the head for gateways, and queries the end position of the feed.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
+import { type HeadMove, RETAINED_MOVES_MAX } from '#chain/block/head-move.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import { Fault } from '#lib/fault.ts'
 import type { ApplierNotification, RpcThreadRequest } from '#store/progress/shared-status.ts'
@@ -88,7 +88,7 @@ export class ApplierClient {
     for (const listener of this.#onceListeners) listener()
     this.#onceListeners.clear()
     this.#decided = this.#options.reportsDecided ? decided : []
-    this.#moves = [...this.#moves, ...moves].slice(-MOVES_KEPT_MAX)
+    this.#moves = [...this.#moves, ...moves].slice(-RETAINED_MOVES_MAX)
     for (const listener of this.#listeners) listener()
     this.#decided = []
     this.#options.onCommit(moves)

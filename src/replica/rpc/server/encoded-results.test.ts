@@ -62,13 +62,13 @@ function replica(cacheBytes: number) {
   )
   const ask = async (method: string, ...params: unknown[]): Promise<string> => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 9_007_199_254_740_000, method, params }))
-    const answer = await handler.handle(body, { signal: new AbortController().signal })
-    assert.ok('items' in answer)
-    const [item] = answer.items
+    const response = await handler.handle(body, { signal: new AbortController().signal })
+    assert.ok('items' in response)
+    const [item] = response.items
     if (item?.kind === 'responded') return item.json
     assert.equal(item?.kind, 'encoded')
     const text = fromUtf8(joinParts(item.parts))
-    answer.free?.()
+    response.free?.()
     return text
   }
   const handle = createReplicaHttpHandler({

@@ -12,16 +12,16 @@ const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
 function filterStore() {
   const clock = createVirtualClock()
   const response = createFilterStore(clock)
-  const ask = (asked: FilterRequest, client = 1): FilterStatus | 'overloaded' => {
+  const ask = (requested: FilterRequest, client = 1): FilterStatus | 'overloaded' => {
     const { signal } = new AbortController()
-    const answered = response(utf8(JSON.stringify(asked)), {
+    const responded = response(utf8(JSON.stringify(requested)), {
       head: undefined,
       signal,
       client,
       holdPermit: () => {},
     })
-    if (answered instanceof Promise || 'kind' in answered) return 'overloaded'
-    const [item] = answered.items
+    if (responded instanceof Promise || 'kind' in responded) return 'overloaded'
+    const [item] = responded.items
     assert(item?.kind === 'responded')
     return (JSON.parse(item.json) as { result: FilterStatus }).result
   }

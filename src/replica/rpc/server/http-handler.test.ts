@@ -41,13 +41,13 @@ function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = tr
     })
   return { ask, asked, logged }
 }
-const answered = (json: string): ResponseItem => ({ kind: 'responded', json })
+const responded = (json: string): ResponseItem => ({ kind: 'responded', json })
 const retry = (json: string): ResponseItem => ({ kind: 'retry', json })
 const forward: ResponseItem = { kind: 'forward', request: '{}', otherwise: '"otherwise"' }
 const silentItem: ResponseItem = { kind: 'silent' }
 
 test('a response reports its block in headers that CORS exposes to browsers', async () => {
-  const { status, headers, body } = await edge([answered('1')]).ask()
+  const { status, headers, body } = await edge([responded('1')]).ask()
   assert.equal(status, 200)
   assert.equal(body, '1')
   assert.equal(headers['x-block-number'], '7')
@@ -71,7 +71,7 @@ test('responses at the same block each report their own verified number', () => 
 })
 
 test('a batch response omits notifications, and is empty if there are only notifications', async () => {
-  const many = edge([answered('1'), silentItem, forward], { batch: true })
+  const many = edge([responded('1'), silentItem, forward], { batch: true })
   assert.equal((await many.ask()).body, '[1,"otherwise"]')
   assert.equal((await edge([silentItem], { batch: true }).ask()).body, '')
 })
@@ -79,12 +79,12 @@ test('a batch response omits notifications, and is empty if there are only notif
 test('the HTTP status is retryable only if every call failed with a retryable error', async () => {
   const all = await edge([retry('1'), silentItem, retry('2')], { batch: true }).ask()
   assert.deepEqual([all.status, all.headers['retry-after'], all.body], [503, '1', '[1,2]'])
-  const some = await edge([retry('1'), answered('2')], { batch: true }).ask()
+  const some = await edge([retry('1'), responded('2')], { batch: true }).ask()
   assert.deepEqual([some.status, some.headers['retry-after']], [200, undefined])
 })
 
 test('X-Min-Block accepts decimal or hex, and HTTP callers cannot choose a head', async () => {
-  const { ask, asked } = edge([answered('1')])
+  const { ask, asked } = edge([responded('1')])
   const type = { 'content-type': 'application/json' }
   for (const [header, minBlock] of [
     ['12', 12],
@@ -112,7 +112,7 @@ test('non-JSON-RPC requests are rejected as in geth', async () => {
   await ask({ body: utf8('\f') })
   assert.equal(asked.length, 1, 'a form feed is not whitespace in JSON')
   for (const type of ['application/json; charset=utf-8', 'application/json-rpc', 'application/jsonrequest'])
-    assert.equal((await edge([answered('1')]).ask({ headers: { 'content-type': type } })).status, 200)
+    assert.equal((await edge([responded('1')]).ask({ headers: { 'content-type': type } })).status, 200)
 })
 
 test('a CORS preflight allows every requested header', async () => {

@@ -36,7 +36,7 @@ import {
   type RpcThreadRequest,
   type ApplierNotification,
   type SharedStatus,
-  whyNotReady,
+  replicaNotReadyReason,
 } from '#store/progress/shared-status.ts'
 import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
 import { type Draining, type LinkServer, startLinkServer } from '#link/server.ts'
@@ -168,7 +168,7 @@ export async function startRpcService(
       log: deps.log,
       clientOf: gate.clientOf,
       condition: sharedStatus.shownCondition,
-      whyNotReady: () => whyNotReady(sharedStatus, { draining, opened: store !== undefined }),
+      whyNotReady: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
       metrics: deps.renderMetrics,
     }),
     sockets: sockets.deps,

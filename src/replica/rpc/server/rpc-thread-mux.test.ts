@@ -42,13 +42,13 @@ test('a replacement RPC thread is notified that the store is open, but not of ea
 test("a feed-end reply goes only to the requesting thread, with that thread's nonce", () => {
   const { all, add } = createRpcThreadMux()
   const [first, second] = [thread(), thread()]
-  const asks: RpcThreadRequest[] = []
-  all.onMessage((ask) => asks.push(ask))
+  const requests: RpcThreadRequest[] = []
+  all.onMessage((ask) => requests.push(ask))
   add(first.end)
   add(second.end)
   first.ask(1)
   second.ask(1)
-  const [one, other] = asks.map(({ nonce }) => nonce)
+  const [one, other] = requests.map(({ nonce }) => nonce)
   assert.notEqual(one, other)
   all.post({ kind: 'feedEnd', nonce: other as number, next: 20 })
   assert.deepEqual(first.received, [])

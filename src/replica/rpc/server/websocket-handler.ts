@@ -41,7 +41,7 @@ export function createWebSocketHandler(
   scope: Scope,
 ): WebSocketHandler {
   const metrics = createEventMetrics(meter)
-  const ask = async (
+  const request = async (
     body: Uint8Array,
     signal: AbortSignal,
     client?: CallerKey,
@@ -55,11 +55,11 @@ export function createWebSocketHandler(
     }
   }
   const response: BodyHandler = async (body, { signal, client }) => {
-    const answered = await ask(body, signal, client)
-    if (answered === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
-    return { jsons: responseTexts(answered), free: answered.free }
+    const responded = await request(body, signal, client)
+    if (responded === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
+    return { jsons: responseTexts(responded), free: responded.free }
   }
-  const events = createChainEvents({ request: ask, clock, log, metrics }, scope)
+  const events = createChainEvents({ request, clock, log, metrics }, scope)
   return {
     deps: { handle: response, events, gate, clock, random, log, metrics },
     onHeadChange(store, moves) {

@@ -28,10 +28,10 @@ test('the master client fails over when an execution client does not respond, an
         forward: () => ({ batch: false, items: [{ kind, json: '{"result":7}' }] }),
       },
     )
-  const ask = createMasterClient(
+  const request = createMasterClient(
     { name: 'r1', masters: ['unix:retry', 'unix:responded'], secret: undefined },
     { ...deps, chunks: createBufferPool(1_024, 1), signal: new AbortController().signal },
   )
-  const next = async () => (await Promise.all([ask('eth_getProof', []), clock.advance(100)]))[0]
+  const next = async () => (await Promise.all([request('eth_getProof', []), clock.advance(100)]))[0]
   assert.deepEqual([await next(), await next(), await next()], [undefined, 7, 7])
 })

@@ -41,12 +41,12 @@ const honest: ExecutionClientRpc = async (method, [address, slots]) => {
 }
 
 async function kept(
-  ask: ExecutionClientRpc,
+  request: ExecutionClientRpc,
   keys: readonly MissingKey[],
   atNextBlock: readonly MissingKey[] = [],
 ) {
   const base = openBaseStore(memoryKeyValue())
-  const fetcher = createStateFetcher({ base, request: ask, log: silent, kept: { add() {} } })
+  const fetcher = createStateFetcher({ base, request, log: silent, kept: { add() {} } })
   fetcher.enqueue({ first: FIRST, block: BLOCK, stateRoot, keys })
   fetcher.enqueue({ first: FIRST, block: NEXT, stateRoot, keys: atNextBlock })
   for (let i = 0; i < 10; i++) await turn()
@@ -104,15 +104,15 @@ test('StateFetcher stores no code with a wrong hash, and nothing if no execution
 })
 
 test('StateFetcher merges the queued slots of an account into one request', async () => {
-  const asked: unknown[] = []
+  const requested: unknown[] = []
   const other = toHex(bigintTo(8n, 32))
-  const ask: ExecutionClientRpc = (method, params) => {
-    if (method === 'eth_getProof') asked.push([params[0], [...(params[1] as Hex[])].sort()])
+  const request: ExecutionClientRpc = (method, params) => {
+    if (method === 'eth_getProof') requested.push([params[0], [...(params[1] as Hex[])].sort()])
     return honest(method, params)
   }
-  await kept(ask, [...busy, CONTRACT_SLOT, { ...CONTRACT_SLOT, slot: other }])
-  assert.deepEqual(asked.at(-1), [toHex(CONTRACT), [SLOT_TEXT, other].sort()])
-  assert.equal(asked.length, 9)
+  await kept(request, [...busy, CONTRACT_SLOT, { ...CONTRACT_SLOT, slot: other }])
+  assert.deepEqual(requested.at(-1), [toHex(CONTRACT), [SLOT_TEXT, other].sort()])
+  assert.equal(requested.length, 9)
 })
 
 test('StateFetcher stores a value only from a block at which its key was missing', async () => {

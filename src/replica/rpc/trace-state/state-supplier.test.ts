@@ -15,18 +15,18 @@ const KEYS: StateNeed = {
 }
 const { signal } = new AbortController()
 
-function rig(answers: Readonly<Record<string, unknown>> = {}) {
+function rig(responses: Readonly<Record<string, unknown>> = {}) {
   const asked: string[] = []
   const clock = createVirtualClock()
-  const ask = async (method: string) => {
+  const request = async (method: string) => {
     asked.push(method)
-    return answers[method]
+    return responses[method]
   }
   return {
     asked,
     clock,
     begin: createStateSupplierFactory({
-      request: ask,
+      request,
       clock,
       fetcher: { store: () => true, fetch: async () => true },
     }),

@@ -46,8 +46,8 @@ test('writeTrace fails as a whole and removes its spool if a later transaction e
     [rig({ isInBatch: true }), [30, 30], `more than ${traceBytesMax.value} bytes`],
     [rig({ hasDiskSpace: false }), [1, 30], 'not enough disk space'],
   ] as const
-  for (const [{ sizes, trace }, transactions, why] of cases) {
-    assert.throws(() => trace(...transactions), new RegExp(why))
+  for (const [{ sizes, trace }, transactions, reason] of cases) {
+    assert.throws(() => trace(...transactions), new RegExp(reason))
     assert.equal(sizes.size, 0)
   }
 })

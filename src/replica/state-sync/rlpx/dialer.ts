@@ -47,8 +47,8 @@ export function createPeerDialer(secret: Uint8Array, keccak: () => IncrementalHa
 
 function wireOf(socket: Socket, address: string): Wire {
   const chunks: AsyncIterator<Buffer> = socket[Symbol.asyncIterator]()
-  const lost = (why: string): never => {
-    throw new Fault('peer/lost', `connection to P2P port ${address} failed: ${why}`, { address })
+  const lost = (reason: string): never => {
+    throw new Fault('peer/lost', `connection to P2P port ${address} failed: ${reason}`, { address })
   }
   socket.on('error', () => {}) // the next read reports it
   let rest: Buffer = Buffer.alloc(0)

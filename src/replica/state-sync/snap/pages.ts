@@ -89,12 +89,12 @@ export async function fetchSlots(
   if (lists.length === 0 && proof.length === 0) throw stateUnavailable(at)
   const builder = new RootBuilder()
   // A proof without a list claims that the first contract has no slot at or after the origin.
-  return contracts.slice(0, Math.max(1, lists.length)).map(({ hash: account, storageRoot }, i, answered) => {
+  return contracts.slice(0, Math.max(1, lists.length)).map(({ hash: account, storageRoot }, i, responded) => {
     const leaves = rlpPairs(lists[i] ?? [], 'a slot')
     const claim = {
       leaves,
       origin: i === 0 ? origin : FIRST_KEY,
-      proof: i === answered.length - 1 ? proof : [],
+      proof: i === responded.length - 1 ? proof : [],
     }
     return {
       hasMore: proveRange(storageRoot, claim, builder),

@@ -62,11 +62,11 @@ export async function fetchVerifiedBlock(
   const ommers = await Promise.all(named.map((_, i) => need('eth_getUncleByBlockHashAndIndex', `0x${i}`)))
   const raw = needsRawBlock(json) ? await need('debug_getRawBlock') : undefined
   const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
-  refuse(blockDifference(block))
+  rejectIfDifferent(blockDifference(block))
   const receiptsJson =
     block.transactions.length === 0 ? [] : jsonList(await need('eth_getBlockReceipts'), 'receipts')
   const receipts = block.transactions.map(({ type }, i) => receiptFromJson(receiptsJson[i], type))
-  refuse(receiptsDifference(block, receipts))
+  rejectIfDifferent(receiptsDifference(block, receipts))
   checkBlobPrice(block, receiptsJson, config)
   return { block: { ...block, senders: await recoverSenders(block, yieldToApplier) }, receipts }
 }
@@ -84,11 +84,11 @@ export async function verifyReplicaBlock(
   if (block.header.hash !== hash)
     throw new Fault('backfill/unproven', 'another replica returned a different block')
   const receipts = received.receipts.map(decodeReceipt)
-  refuse(blockDifference(block) ?? receiptsDifference(block, receipts))
+  rejectIfDifferent(blockDifference(block) ?? receiptsDifference(block, receipts))
   return { block: { ...block, senders: await recoverSenders(block, yieldToApplier) }, receipts }
 }
 
-function refuse(difference: Difference | undefined): void {
+function rejectIfDifferent(difference: Difference | undefined): void {
   if (difference === undefined) return
   const { field, computed, expected } = difference
   throw new Fault('backfill/unproven', `computed ${field} is ${computed}, but the header has ${expected}`, {

@@ -337,10 +337,10 @@ test('neither a burst of blocks nor a restart shortens the hold of a lower head'
   }
   const [short] = feed.branch(undefined, 'short', 1)
   await feed.publish('m1', ...partsOf(short as Frame), headAt(short as Frame))
-  for (const life of [first, await replica(feed, first.kv)]) {
-    await life.take()
-    assert.deepEqual(life.head(), refAt(chain.at(-1)))
-    assert.equal(life.applier.heldForMs(), 24_000)
+  for (const incarnation of [first, await replica(feed, first.kv)]) {
+    await incarnation.take()
+    assert.deepEqual(incarnation.head(), refAt(chain.at(-1)))
+    assert.equal(incarnation.applier.heldForMs(), 24_000)
   }
 })
 
@@ -368,11 +368,11 @@ test('a frame that fails verification halts the applier at its parent, even afte
   const first = await replica(feed)
   await first.take()
   await feed.publish('m1', headAt(b), ...partsOf(c), headAt(c))
-  for (const life of [first, await replica(feed, first.kv), await replica(feed)]) {
-    await life.take()
-    assert.deepEqual(life.head(), refAt(a))
+  for (const incarnation of [first, await replica(feed, first.kv), await replica(feed)]) {
+    await incarnation.take()
+    assert.deepEqual(incarnation.head(), refAt(a))
     assert.match(
-      life.applier.halted() ?? '',
+      incarnation.applier.halted() ?? '',
       new RegExp(`block 2 ${refAt(b).hash} failed verification: .*digest`),
     )
   }

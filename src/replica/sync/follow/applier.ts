@@ -12,7 +12,7 @@
  * The applier never chooses a head itself. It halts at a decision whose frame fails verification, and then
  * keeps reading without writing for as long as a fence or a reorg can still remove that frame.
  */
-import { type HeadMove, MOVE_BLOCKS_MAX, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
+import { type HeadMove, MOVE_BLOCKS_MAX, RETAINED_MOVES_MAX } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { Horizon } from '#lib/options.ts'
@@ -43,7 +43,7 @@ import {
 import { headerBlockTimeMs } from './state-history.ts'
 import { Compactor } from './compaction.ts'
 import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
-import { keptAbove } from '#feed/fork-choice/tree.ts'
+import { sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 import type { ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
 
 /** Maximum number of blocks in one transaction. */
@@ -130,7 +130,7 @@ export class Applier {
   isPermanentlyHalted(): boolean {
     if (this.#halted === undefined) return false
     const { floor, head } = this.#decidedHeads()
-    return this.#halted.number <= keptAbove(floor.number, head.number)
+    return this.#halted.number <= sideBlocksRetainedAbove(floor.number, head.number)
   }
   dispute(): Dispute | undefined {
     return this.#machine.dispute()
@@ -389,7 +389,7 @@ class HeadMoveQueue {
     const count = removed.length + added.length
     if (count === 0) return
     const change = count > MOVE_BLOCKS_MAX ? 'cut' : { join: same.at(-1) ?? join, removed, added }
-    if (this.#moves.push({ position, change }) > MOVES_KEPT_MAX) this.#moves.shift()
+    if (this.#moves.push({ position, change }) > RETAINED_MOVES_MAX) this.#moves.shift()
   }
 
   drain(): readonly HeadMove[] {

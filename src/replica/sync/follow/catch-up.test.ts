@@ -360,14 +360,19 @@ test('catch-up batches blocks with a state trie too, and on a root mismatch the 
         return kv.write(change)
       },
     }
-    const life = runReplica(feed, counted, { batchBlocks: BLOCKS, blocksMin: 1 }, { trie: true, reader })
+    const incarnation = runReplica(
+      feed,
+      counted,
+      { batchBlocks: BLOCKS, blocksMin: 1 },
+      { trie: true, reader },
+    )
     const last = (frames[wrong === undefined ? BLOCKS - 1 : wrong - 1] as Frame).block.header
     if (wrong === undefined) {
-      assert.equal((await life).halted(), undefined)
+      assert.equal((await incarnation).halted(), undefined)
       assert.ok(transactions < BLOCKS, `${transactions} transactions`)
     } else
       assert.match(
-        (await life).halted() ?? '',
+        (await incarnation).halted() ?? '',
         new RegExp(`state root mismatch after block ${last.number + 1} `),
       )
     const snapshot = openStore(kv, { compress: stored }).snapshot()

@@ -11,7 +11,7 @@ import type { Horizon } from '#lib/options.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
-import { oldestKept } from './state-history.ts'
+import { oldestRetained } from './state-history.ts'
 
 /** Log index entries merged per transaction. Each entry moves twice, so this exceeds twice the new ones. */
 const MERGED_POSTINGS_MAX = 24_000
@@ -114,7 +114,7 @@ export class Compactor {
       const task = snapshot.nextMaintenanceTask()
       // The size of the history is meaningful only after the old rows are deleted.
       if (task === 'prune') return { task, from: historyFrom, isAny: true }
-      const wanted = oldestKept(this.#horizon, snapshot, () => this.#store.historyBytes())
+      const wanted = oldestRetained(this.#horizon, snapshot, () => this.#store.historyBytes())
       const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
       const from = kept > historyFrom ? kept : undefined
       return { task, from, isAny: task !== undefined || from !== undefined || indexed < heads.head.number }

@@ -16,7 +16,7 @@ import {
   type ApplierNotification,
   SHARED_STATUS_BYTES,
   createSharedStatus,
-  whyNotReady,
+  replicaNotReadyReason,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from './follow-feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
@@ -124,7 +124,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
           ?.split(' ')
           .at(-1),
       ),
-    ready: () => whyNotReady(sharedStatus, { draining: false, opened: true }) ?? 'ready',
+    ready: () => replicaNotReadyReason(sharedStatus, { draining: false, opened: true }) ?? 'ready',
     ask: (message: RpcThreadRequest) => ask(message),
     async close(): Promise<void> {
       stop.abort()

@@ -15,7 +15,7 @@ import { Fault } from '#lib/fault.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createFeedMachine, type FeedMachine, restoreFeedMachine } from '#feed/fork-choice/machine.ts'
 import type { Generation } from '#feed/records/records.ts'
-import { rememberedFrom } from '#feed/fork-choice/tree.ts'
+import { canonicalRetainedFrom } from '#feed/fork-choice/tree.ts'
 import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
 import type { Heads } from '#store/identity.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -238,7 +238,7 @@ function canonicalOf(snapshot: Snapshot, plan: CommitPlan | undefined): BlockRef
   const { head, finalized } = snapshot.heads
   const kept = plan === undefined ? head.number : commonAncestorNumber(plan)
   const added = plan?.apply ?? []
-  const from = Math.max(0, rememberedFrom(finalized.number, kept + added.length))
+  const from = Math.max(0, canonicalRetainedFrom(finalized.number, kept + added.length))
   // Not `hashAt`: a store that started at a join point has only the hashes of the older blocks.
   const state = snapshot.stateAt(head.number)
   const hash = new Uint8Array(32)

@@ -9,7 +9,7 @@ import {
   blockSecondsInFeed,
   blockSecondsInStore,
   blocksWithHistory,
-  oldestKept,
+  oldestRetained,
   headerBlockTimeMs,
 } from './state-history.ts'
 
@@ -22,7 +22,7 @@ const snapshot = {
   header: (number: number) =>
     number <= 1_000 ? ({ number, timestamp: 1_700_000_000 + 12 * number } as unknown as Header) : undefined,
 }
-const kept = (horizon: Horizon, bytes = 0): number => oldestKept(horizon, snapshot, () => bytes)
+const kept = (horizon: Horizon, bytes = 0): number => oldestRetained(horizon, snapshot, () => bytes)
 
 test('a window in blocks keeps the state of that many blocks before the head', () => {
   assert.equal(kept({ kind: 'blocks', blocks: 128 }), 872)

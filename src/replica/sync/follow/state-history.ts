@@ -32,7 +32,7 @@ type Reads = Pick<Snapshot, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
  * Returns the oldest block whose state the window requires, but never one that is already pruned.
  * @param historyBytes returns the current size of the history
  */
-export function oldestKept(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
+export function oldestRetained(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
   const { heads, historyFrom } = snapshot
   return Math.max(historyFrom, Math.min(heads.finalized.number, wanted(horizon, snapshot, historyBytes)))
 }

@@ -18,12 +18,12 @@ async function feedOf(records: number) {
 }
 
 /** Creates a clock that advances only while a task sleeps, and by a fixed time for each call to a reader. */
-function fastClock(askedMs = 0) {
+function fastClock(requestedMs = 0) {
   let nowMs = 0
   const sleeps: number[] = []
   const clock: Clock = {
     ...createVirtualClock(),
-    nowMs: () => (nowMs += askedMs),
+    nowMs: () => (nowMs += requestedMs),
     sleep: async (delayMs) => {
       nowMs += delayMs
       sleeps.push(delayMs)
@@ -100,12 +100,12 @@ test('withRestarts gives up after the last attempt, and resets the count after a
     aheadBytesMax: 1_000,
   } as const
   const always = Array.from({ length: 100 }, () => 1)
-  for (const [askedMs, isGivenUp] of [
+  for (const [requestedMs, isGivenUp] of [
     [0, true],
     [30_000, false],
   ] as const) {
     const { start, from } = dyingAfter(await feedOf(stretch.end), always, 1)
-    const { clock, sleeps } = fastClock(askedMs)
+    const { clock, sleeps } = fastClock(requestedMs)
     const logged: unknown[] = []
     const log = { ...silent, warn: (_: string, fields?: object) => void logged.push(fields) }
     const reader = await withRestarts(start, { clock, log, why: () => 'the feed is unreachable' })(

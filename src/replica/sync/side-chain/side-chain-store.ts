@@ -43,8 +43,8 @@ export class SideChainStore {
    */
   constructor(reader: SideReader, sideHashes: readonly BlockHash[], unfinished: ReadonlyMap<string, number>) {
     for (const hash of sideHashes) {
-      const why = reader.side(rejectionKey(hash))
-      if (why !== undefined) this.#rejected.set(hash, fromUtf8(why))
+      const reason = reader.side(rejectionKey(hash))
+      if (reason !== undefined) this.#rejected.set(hash, fromUtf8(reason))
     }
     for (const [producer, stored] of unfinished) {
       const parts = Array.from({ length: stored }, (_, index) => {
@@ -84,8 +84,8 @@ export class SideChainStore {
    * Records why a frame failed verification, in place of the frame. The reason survives restarts for as long
    * as the block stays in the side-chain store.
    */
-  reject(hash: BlockHash, why: string): void {
-    this.#rejected.set(hash, why)
+  reject(hash: BlockHash, reason: string): void {
+    this.#rejected.set(hash, reason)
   }
   rejectionReason(hash: BlockHash): string | undefined {
     return this.#rejected.get(hash)
@@ -132,9 +132,9 @@ export class SideChainStore {
         writer.putSide(partKey(producer, index), parts[index] as Uint8Array)
     for (const hash of obsolete) if (!this.#frames.has(hash)) writer.removeSide(fromHex(hash))
     for (const [hash, bytes] of this.#frames) if (!obsolete.has(hash)) writer.putSide(fromHex(hash), bytes)
-    for (const [hash, why] of this.#rejected)
+    for (const [hash, reason] of this.#rejected)
       if (obsolete.has(hash)) writer.removeSide(rejectionKey(hash))
-      else writer.putSide(rejectionKey(hash), utf8(why))
+      else writer.putSide(rejectionKey(hash), utf8(reason))
   }
   written(obsolete: ReadonlySet<BlockHash>): void {
     for (const hash of obsolete) this.#rejected.delete(hash)

@@ -143,13 +143,13 @@ test("SocketSession starts a batch's subscriptions before its reads, and respond
   assert.equal(socket.received.length, 0)
   slow.resolve()
   await settle()
-  const [answers, ...events] = socket.received as [{ id: number; result: string }[], ...unknown[]]
+  const [responses, ...events] = socket.received as [{ id: number; result: string }[], ...unknown[]]
   assert.deepEqual(
-    answers.map(({ id }) => id),
+    responses.map(({ id }) => id),
     [1, 2, 7, 3, 4],
   )
-  assert.deepEqual([answers[0]?.result, answers[4]?.result], ['a', 'b'])
-  assert.equal(notificationsOf(events, answers[1]?.result ?? '').length, 1)
+  assert.deepEqual([responses[0]?.result, responses[4]?.result], ['a', 'b'])
+  assert.equal(notificationsOf(events, responses[1]?.result ?? '').length, 1)
   await scope.close()
 })
 

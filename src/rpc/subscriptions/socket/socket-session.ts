@@ -6,7 +6,7 @@
  * buffer stays bounded.
  */
 import type { Burst } from '#chain/block/head-context.ts'
-import { type ByteDeps, sizeOf } from '#lib/bytes.ts'
+import { type ByteParts, sizeOf } from '#lib/bytes.ts'
 import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -109,7 +109,7 @@ export class SocketSession {
   /** The socket's unread bytes after the last write. */
   #unreadBytes = 0
   /** Notifications of this turn. They are sent together, because a write has a high fixed cost. */
-  #unsent: ByteDeps[] | undefined
+  #unsent: ByteParts[] | undefined
 
   /** @param onClose called once, when the connection is closed */
   constructor(socket: ServedWebSocket, gate: MessageGate, deps: SessionDeps, onClose: () => void) {
@@ -190,7 +190,7 @@ export class SocketSession {
     const caller = { signal: this.#disconnected.signal, client: this.#gate.client, burst }
     const response = others.length === 0 ? { jsons: [] } : await this.#deps.handle(body, caller)
     const { texts, sent } = await textsOf(response, others, { ...caller, quota: this.#deps.bufferQuota })
-    const joined = items.flatMap((item, i): readonly ByteDeps[] => {
+    const joined = items.flatMap((item, i): readonly ByteParts[] => {
       const mine = own[i]
       if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
@@ -206,7 +206,7 @@ export class SocketSession {
    * Executes a call on behalf of a subscription. It counts towards the caller's limits until its response is
    * complete.
    */
-  async #requestFor(call: Call, signal: AbortSignal): Promise<ByteDeps> {
+  async #requestFor(call: Call, signal: AbortSignal): Promise<ByteParts> {
     const body = bodyOf([call], false)
     const error = this.#deps.charge?.(body) ?? this.#gate.enter(body.length)
     if (error !== undefined) return [errorText(call.idText, error)]
@@ -234,14 +234,14 @@ export class SocketSession {
     for (const sent of this.#sent.splice(0)) sent()
   }
 
-  #send(message: ByteDeps): void {
+  #send(message: ByteParts): void {
     if (message.length === 0 || this.#isClosed) return
     this.#flush()
     this.#write([message])
     this.#countUnread()
   }
 
-  #write(messages: readonly ByteDeps[]): void {
+  #write(messages: readonly ByteParts[]): void {
     const readBytes = this.#unreadBytes && Math.max(0, this.#unreadBytes - this.#socket.unreadBytes())
     this.#notifiedBytes = Math.max(0, this.#notifiedBytes - readBytes)
     this.#socket.send(...messages)
@@ -253,7 +253,7 @@ export class SocketSession {
     this.#notifiedBytes = Math.min(this.#notifiedBytes, this.#unreadBytes)
   }
 
-  #notify(notification: ByteDeps): void {
+  #notify(notification: ByteParts): void {
     if (this.#isClosed) return
     this.#notifiedBytes += sizeOf(notification)
     if (this.#unsent !== undefined) return void this.#unsent.push(notification)

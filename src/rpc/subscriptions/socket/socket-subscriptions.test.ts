@@ -36,8 +36,8 @@ test('a replay that exceeds the shared buffer gets a retryable error, and its co
       requestText: '',
       notification: false,
     })
-  const answers = await Promise.all([resume(), resume(), resume()])
-  assert.match(String(answers[2].json), /-32005/)
-  assert.equal(subscriptions.release(answers.flatMap(({ newId }) => newId ?? [])).length, 2)
+  const responses = await Promise.all([resume(), resume(), resume()])
+  assert.match(String(responses[2].json), /-32005/)
+  assert.equal(subscriptions.release(responses.flatMap(({ newId }) => newId ?? [])).length, 2)
   assert.notEqual((await resume()).newId, undefined)
 })

@@ -2,7 +2,7 @@
  * Manages the subscriptions of one WebSocket. The response with a subscription's id must precede its first
  * notification, so notifications are held back until that response has been sent.
  */
-import { type ByteDeps, sizeOf, toHex, utf8 } from '#lib/bytes.ts'
+import { type ByteParts, sizeOf, toHex, utf8 } from '#lib/bytes.ts'
 import type { Random } from '#io/random.ts'
 import type { SubscriptionFilter } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { splitCursorOption } from '#rpc/decode/cursor-option.ts'
@@ -69,7 +69,7 @@ export interface SocketSubscriptionsDeps {
   readonly canStart?: (() => Promise<boolean>) | undefined
   readonly random: Random
   readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
-  readonly send: (notification: ByteDeps) => void
+  readonly send: (notification: ByteParts) => void
   readonly onLost: Consumer['onLost']
   /** Used by `traceChain`, whose notifications are as large as responses. */
   readonly traces: Omit<TraceChainDeps, 'signal'> & TraceReader
@@ -109,7 +109,7 @@ export class SocketSubscriptions {
    * Marks the response with these new subscription ids as sent, and returns the notifications that were held
    * back for them.
    */
-  release(newIds: readonly string[]): readonly ByteDeps[] {
+  release(newIds: readonly string[]): readonly ByteParts[] {
     return newIds.flatMap((id) => this.#held.take(id))
   }
 
@@ -237,7 +237,7 @@ export class SocketSubscriptions {
 /** Buffers the notifications of subscriptions whose ids have not been sent to the caller yet. */
 class HeldNotifications {
   readonly #onOverflow: () => void
-  readonly #byId = new Map<string, ByteDeps[]>()
+  readonly #byId = new Map<string, ByteParts[]>()
   #bytes = 0
   /**
    * Subscriptions that are resuming. One is `overflowed` if its replay did not fit into the buffer with the
@@ -259,7 +259,7 @@ class HeldNotifications {
     return this.#byId.has(id)
   }
 
-  add(id: string, notification: ByteDeps): void {
+  add(id: string, notification: ByteParts): void {
     if (this.#replays.get(id) === 'overflowed') return
     this.#byId.get(id)?.push(notification)
     this.#bytes += sizeOf(notification)
@@ -271,7 +271,7 @@ class HeldNotifications {
     this.begin(id)
   }
 
-  take(id: string): readonly ByteDeps[] {
+  take(id: string): readonly ByteParts[] {
     const waiting = this.#byId.get(id) ?? []
     this.#byId.delete(id)
     this.#bytes -= waiting.reduce((sum, notification) => sum + sizeOf(notification), 0)

@@ -7,7 +7,7 @@
  * block.
  */
 import { BLOCK_READ_TIMEOUT_MS } from '#rpc/subscriptions/limits.ts'
-import { fromUtf8, joinParts, type ByteDeps, utf8 } from '#lib/bytes.ts'
+import { fromUtf8, joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { NumberSelector } from '#rpc/decode/params.ts'
 import type { TraceChainRequest } from '#rpc/decode/subscription.ts'
@@ -24,7 +24,7 @@ const TAG_NUMBERS = { pending: -1, latest: -2, finalized: -3, safe: -4, earliest
 
 export interface TraceChainDeps {
   /** Executes a call within the subscriber's own request limits and returns the complete response. */
-  readonly request: (call: Call, signal: AbortSignal) => Promise<ByteDeps>
+  readonly request: (call: Call, signal: AbortSignal) => Promise<ByteParts>
   readonly clock: Clock
   /** Aborted when the subscription ends. */
   readonly signal: AbortSignal
@@ -33,7 +33,7 @@ export interface TraceChainDeps {
 export interface TraceReader {
   /** Returns true if the caller has received the subscription id and read everything sent so far. */
   isReady(): boolean
-  notify(result: ByteDeps): void
+  notify(result: ByteParts): void
 }
 
 interface Block {

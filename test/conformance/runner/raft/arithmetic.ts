@@ -57,13 +57,14 @@ export function createChangePlayer(): (one: Case) => string[] {
   let lastIndex = -1
   return (one) => {
     lastIndex++
-    const way = valuesOf(one, 'autoleave')[0] === 'true' ? 'through' : TRANSITIONS[one.verb]
-    if (way === undefined) throw new Error('unknown command')
+    const transition = valuesOf(one, 'autoleave')[0] === 'true' ? 'through' : TRANSITIONS[one.verb]
+    if (transition === undefined) throw new Error('unknown command')
     const after = applyMembershipChange(membership, {
-      transition: way,
+      transition,
       assignments: parseRoleAssignments(one.input),
     })
-    if (after === 'joint' && way === 'direct') return ["can't apply simple config change in joint config"]
+    if (after === 'joint' && transition === 'direct')
+      return ["can't apply simple config change in joint config"]
     if (typeof after === 'string') return [REJECTIONS[after]]
     membership = after
     progress = progressForMembers(progress, membersOf(membership), lastIndex)

@@ -165,10 +165,11 @@ function stateLine({ id, raft: { role, membership, term, leader } }: ScriptedMem
 function changeOf(one: Case): Proposal {
   const count = one.input.match(/\S+/g)?.length ?? 0
   const ways: Record<string, MembershipChange['transition']> = { explicit: 'enter', implicit: 'through' }
-  const way = ways[valuesOf(one, 'transition')[0] ?? ''] ?? (['leave', 'direct'] as const)[count] ?? 'through'
+  const transition =
+    ways[valuesOf(one, 'transition')[0] ?? ''] ?? (['leave', 'direct'] as const)[count] ?? 'through'
   const type = valuesOf(one, 'v1')[0] === 'true' ? 'EntryConfChange' : 'EntryConfChangeV2'
   return {
     data: `${type} ${one.input}`.trim(),
-    change: { transition: way, assignments: parseRoleAssignments(one.input) },
+    change: { transition, assignments: parseRoleAssignments(one.input) },
   }
 }

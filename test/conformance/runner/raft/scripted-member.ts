@@ -114,7 +114,7 @@ export class ScriptedMember {
           text +
             listText(
               'Responses',
-              responses.map((answer) => answer.text),
+              responses.map((response) => response.text),
             ),
         )
     } else {

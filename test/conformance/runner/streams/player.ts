@@ -89,9 +89,9 @@ export class Player {
   }
 
   async #engine(method: string, args: readonly unknown[]): Promise<void> {
-    const answer = (await this.#client.engine(method, ...args)) as Record<string, unknown>
-    const { status } = (answer['payloadStatus'] ?? answer) as { status: string }
-    if (status !== 'VALID') throw new Error(`${method}: ${JSON.stringify(answer)}`)
+    const response = (await this.#client.engine(method, ...args)) as Record<string, unknown>
+    const { status } = (response['payloadStatus'] ?? response) as { status: string }
+    if (status !== 'VALID') throw new Error(`${method}: ${JSON.stringify(response)}`)
   }
 
   /** Waits for `expected` messages or a timeout, and then until no message has arrived for a while. */

@@ -81,12 +81,12 @@ function outages(fixture: VerdictFixture): VerdictCases {
   const { cluster, miner, anvil } = fixture
   const { r1, r2, r3, gateway } = membersOf(fixture)
   const signalClient = (signal: NodeJS.Signals) => () => process.kill(anvil.pid as number, signal)
-  const twoAnswer = /2 of 3 replicas are serving\.$/
+  const twoServing = /2 of 3 replicas are serving\.$/
   return {
     'the gateway is paused': { ...pause(gateway), title: /^Gateway is down$/, isDashboardOnly: true },
     'the gateway is killed': { ...kill(gateway), title: /^Gateway is down$/, isDashboardOnly: true },
-    'a replica is paused': { ...pause(r2), title: /^Replica r2 is down$/, effect: twoAnswer },
-    'a replica is killed': { ...kill(r2), title: /^Replica r2 is down$/, effect: twoAnswer },
+    'a replica is paused': { ...pause(r2), title: /^Replica r2 is down$/, effect: twoServing },
+    'a replica is killed': { ...kill(r2), title: /^Replica r2 is down$/, effect: twoServing },
     'all replicas are paused': { ...pause(r1, r2, r3), title: /^No replica is available$/ },
     'one of two masters is killed': {
       ...kill(cluster.master),
@@ -239,7 +239,7 @@ function backlogs(fixture: VerdictFixture): VerdictCases {
 /** Returns the cases that the cluster does not recover from, in order of increasing severity. */
 function permanentFailures({ cluster, anvil }: VerdictFixture): VerdictCases {
   const short = /^r1, r2 and r3: feed retention is low$/
-  const refused = /^Masters stalled$/
+  const rejected = /^Masters stalled$/
   return {
     'the feed has dropped its older half': {
       async begin() {
@@ -257,11 +257,11 @@ function permanentFailures({ cluster, anvil }: VerdictFixture): VerdictCases {
         await anvil.mine()
       },
       after: short,
-      title: refused,
+      title: rejected,
       effect: OLD_BLOCK,
     },
     'the execution client is killed': {
-      after: refused,
+      after: rejected,
       begin: () => anvil.stop(),
       title: /^Execution client is down$/,
       effect: OLD_BLOCK,

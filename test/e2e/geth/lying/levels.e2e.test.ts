@@ -105,9 +105,9 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   const proxies = await Promise.all(
     lies.map((ownLie) => startProxy(net.nodes[0]?.http ?? '', ownLie, setup.fixed)),
   )
-  let isRefused = false
+  let isRejected = false
   const note: Logger['error'] = (message, facts) => {
-    isRefused ||=
+    isRejected ||=
       /staying at its parent|cannot decode block from execution client|did not return all state/.test(
         `${message} ${facts?.['reason']}`,
       )
@@ -122,7 +122,7 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
       const falsified = proxies[0]?.falsified()
       if (head === FALSIFIED_BLOCK) return { falsified, frame }
       if (isDisputed) return { falsified, stop: 'disputed' }
-      return isRefused && head === FALSIFIED_BLOCK - 1 ? { falsified, stop: 'rejected' } : undefined
+      return isRejected && head === FALSIFIED_BLOCK - 1 ? { falsified, stop: 'rejected' } : undefined
     })
   } finally {
     abort.abort()

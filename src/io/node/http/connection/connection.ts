@@ -13,7 +13,7 @@
  */
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import { viewOf } from '#io/node/http/message/retained-bytes.ts'
 import type { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
@@ -283,7 +283,7 @@ export class HttpConnection implements BatchedConnection {
     if (this.#host.draining) this.drain()
   }
 
-  #sendUpgraded(parts: ByteDeps): boolean {
+  #sendUpgraded(parts: ByteParts): boolean {
     if (this.#phase !== 'upgraded') return true
     this.#outbox.send(parts)
     return !this.#outbox.blocked

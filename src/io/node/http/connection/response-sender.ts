@@ -7,7 +7,7 @@
  * requests.
  */
 import type { Socket } from 'node:net'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
 import { bufferOf, coalesceParts } from '#io/node/net/direct/pieces.ts'
 import { flushShortWrites, type ShortWriter, writeShort } from '#io/node/net/direct/short-writes.ts'
@@ -79,7 +79,7 @@ export class ResponseSender implements ShortWriter {
    *
    * @param taken called when the OS has accepted the parts, which must not be modified until then
    */
-  send(parts: ByteDeps, taken?: () => void): void {
+  send(parts: ByteParts, taken?: () => void): void {
     if (this.isWaiting) flushShortWrites()
     const isClear =
       this.unreadBytes === 0 && !this.blocked && this.#text === '' && this.#socket.writableLength === 0

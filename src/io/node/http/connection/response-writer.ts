@@ -1,6 +1,6 @@
 /** Serializes responses for one connection: the head, and the body framing (Content-Length or chunked). */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import type { HttpResponse, BufferedBody } from '#io/net/http.ts'
 import { StreamPump, type StreamSink } from '#io/net/stream-pump.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
@@ -89,7 +89,7 @@ export function isBodiless(status: number, { method }: RequestHead): boolean {
 }
 
 /** Frames parts as one chunk. Empty parts yield nothing, because an empty chunk would end the body. */
-function chunkOf(parts: ByteDeps): ByteDeps {
+function chunkOf(parts: ByteParts): ByteParts {
   const bytes = lengthOf(parts)
   return bytes === 0 ? [] : [`${bytes.toString(16)}\r\n`, ...parts, '\r\n']
 }

@@ -1,11 +1,11 @@
 /** Converts the parts of a message into a short list of buffers for a vectored write. */
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 
 /** Below this size, copying a part is cheaper than writing it as a separate buffer. */
 const JOINED_BYTES_MAX = 4_096
 
 /** Keeps large parts as they are and concatenates adjacent small ones. */
-export function coalesceParts(parts: ByteDeps): Buffer[] {
+export function coalesceParts(parts: ByteParts): Buffer[] {
   const pieces: Buffer[] = []
   let small: Buffer[] = []
   const join = (): void => {

@@ -4,7 +4,7 @@
  * `batchShortWrites` collects the writes and the native addon spreads them over several CPU cores.
  */
 import { availableParallelism } from 'node:os'
-import type { ByteDeps } from '#lib/bytes.ts'
+import type { ByteParts } from '#lib/bytes.ts'
 import type { DirectWriter } from './direct-write.ts'
 
 const WRITE_BYTES_MAX = 16_384
@@ -52,7 +52,7 @@ export function batchShortWrites(batchSender: BatchSender, run: () => void): voi
  * Writes the parts, or adds them to the current batch. Returns false, and writes nothing, if they are too
  * long.
  */
-export function writeShort(parts: ByteDeps, writer: ShortWriter): boolean {
+export function writeShort(parts: ByteParts, writer: ShortWriter): boolean {
   const from = usedBytes
   let to = from
   for (const part of parts) {
