@@ -21,7 +21,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { methodOf } from '#rpc/method-table.ts'
-import { needs, type Suite, testData } from '#test/support/needs.ts'
+import { needs, type Suite, testData } from '#test/support/prerequisites.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { startSuiteCluster, startSuiteClusterOnGeth } from '#test/conformance/runner/cluster.ts'
 import { httpEndpoint } from '#test/conformance/runner/http-endpoint.ts'

@@ -23,8 +23,8 @@
 import { once } from 'node:events'
 import { resolve } from 'node:path'
 import { result } from '#test/support/json-rpc.ts'
-import { compareParity, compareStorage, type Judged } from '#test/differential/beyond/derived.ts'
-import { compareEvents } from '#test/differential/beyond/events.ts'
+import { compareParity, compareStorage, type Judged } from '#test/differential/extended/derived.ts'
+import { compareEvents } from '#test/differential/extended/events.ts'
 import {
   type JudgedCluster,
   exitLogs,

@@ -6,7 +6,7 @@
 import { execFileSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { TEST_DATA, testData } from '#test/support/needs.ts'
+import { TEST_DATA, testData } from '#test/support/prerequisites.ts'
 import { exitWithError } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 import { lineOf, runSuites, type Suites, verdictsOf } from './release/suites.ts'

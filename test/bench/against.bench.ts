@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { join, resolve } from 'node:path'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import { exitWithError } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 

@@ -17,7 +17,7 @@ import { startSenderPool } from '#cli/master/sender-pool.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import { callPrecompile, readCases } from '#test/conformance/runner/precompiles.ts'
 import {
   blockFiles,

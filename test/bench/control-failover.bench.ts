@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Control } from '#control/control.ts'
 import { percentile } from './control-load.ts'
 import { type Engine, ENGINES, startControlRig } from '#test/e2e/control/rig.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 

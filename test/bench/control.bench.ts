@@ -4,7 +4,7 @@
  */
 import { loadOf, percentile, type Workload } from './control-load.ts'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { type LoadSpec, measure, startLoad } from './load.ts'

@@ -18,7 +18,7 @@ import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { resultsOf } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchOptions, BenchRow } from './bench.ts'
 import {

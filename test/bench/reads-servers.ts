@@ -15,7 +15,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { stopProcess, nextMessage, pin, spawnNode } from './pinned-process.ts'
 

@@ -4,7 +4,7 @@
  * are called for the same blocks over IPC, alternating every few blocks.
  */
 import { startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { socketRequest } from '#test/support/socket-rpc.ts'
 import { integerFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'

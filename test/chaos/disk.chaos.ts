@@ -17,7 +17,7 @@ import {
 } from '#test/e2e/cluster/assertions.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'
-import { anvilPath } from '#test/support/needs.ts'
+import { anvilPath } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import type { ChaosScenario } from './chaos.ts'
 import { openRig, type Rig } from './rig.ts'

@@ -13,7 +13,7 @@ import { createPrng } from '#lib/prng.ts'
 import { HOLDERS, startTokenChain, type TokenChain } from '#test/e2e/clients/token-chain.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 import {

@@ -15,7 +15,7 @@ import { messageOf } from '#lib/fault.ts'
 import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clients/token-chain.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { callData } from '#test/e2e/geth/wallet.ts'
-import { LIBRARIES, needs } from '#test/support/needs.ts'
+import { LIBRARIES, needs } from '#test/support/prerequisites.ts'
 import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 

@@ -13,7 +13,7 @@ import {
   assertStoresMatchFreshReplica,
 } from '#test/e2e/cluster/assertions.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
-import { anvilPath } from '#test/support/needs.ts'
+import { anvilPath } from '#test/support/prerequisites.ts'
 import { integerFlag } from '#tools/flags.ts'
 import { type ChaosScenario, type ChaosOptions, type ChaosReport } from './chaos.ts'
 import { openRig, type Rig } from './rig.ts'

@@ -14,7 +14,7 @@ import type { Results } from '#test/e2e/clients/users/user.ts'
 import { viem } from '#test/e2e/clients/users/viem.ts'
 import { web3Js } from '#test/e2e/clients/users/web3-js.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import type { ChaosScenario } from './chaos.ts'
 
 const USERS = Object.entries({ viem, ethers, 'web3.js': web3Js, 'web3.py': web3Py, cast })

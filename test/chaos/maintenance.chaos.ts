@@ -20,7 +20,7 @@ import {
   stallsOf,
   stallUnderLease,
 } from '#test/e2e/cluster/maintenance-windows.ts'
-import { GETH, KAFKA_LIBS } from '#test/support/needs.ts'
+import { GETH, KAFKA_LIBS } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions, ChaosReport } from './chaos.ts'

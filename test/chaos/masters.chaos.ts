@@ -18,7 +18,7 @@ import { assertReplicasMatchClient, assertStoresMatchFreshReplica } from '#test/
 import { withFeed, publishedSince } from '#test/e2e/cluster/published.ts'
 import { waitUntilAllServe } from '#test/e2e/cluster/maintenance-windows.ts'
 import { keepLogs, type KafkaRig, leaderOf, openKafkaRig } from '#test/e2e/cluster/rig.ts'
-import { GETH, KAFKA_LIBS } from '#test/support/needs.ts'
+import { GETH, KAFKA_LIBS } from '#test/support/prerequisites.ts'
 import { existsSync } from 'node:fs'
 import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { waitFor } from '#test/support/wait.ts'

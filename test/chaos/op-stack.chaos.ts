@@ -1,6 +1,6 @@
 /** Chaos scenario: runs the OP Stack comparison of test/e2e/chains/op-stack.ts against a real op-geth. */
 import { messageOf } from '#lib/fault.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { integerFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 

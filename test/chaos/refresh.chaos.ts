@@ -11,7 +11,7 @@ import { drover, killedWhen, shellCommandFor, WAIT_MS } from '#test/e2e/snapshot
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import type { ChaosScenario } from './chaos.ts'
 

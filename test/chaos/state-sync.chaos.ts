@@ -1,7 +1,7 @@
 /** Chaos scenario: runs the state sync steps of test/e2e/geth/attached/independence.ts at full size. */
 import { messageOf } from '#lib/fault.ts'
 import { runStateSyncSteps } from '#test/e2e/geth/attached/independence.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 

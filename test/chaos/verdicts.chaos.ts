@@ -11,10 +11,10 @@ import {
   openVerdictFixture,
   type DashboardClient,
 } from '#test/e2e/cluster/verdicts/fixture.ts'
-import { startProxy } from '#test/e2e/geth/lying/proxy.ts'
-import { LIES, startWorld } from '#test/e2e/geth/lying/world.ts'
+import { startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
+import { LIES, startWorld } from '#test/e2e/geth/dishonest/world.ts'
 import { startCluster } from '#test/support/cluster.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import type { ChaosScenario } from './chaos.ts'
 import { smallDisksMissing } from '#test/support/small-disk.ts'
 

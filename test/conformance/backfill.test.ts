@@ -23,7 +23,7 @@ import { dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { serveBackfillBlock, createBackfillClient } from '#replica/state-sync/serve/backfill.ts'
 import { createStateResponder, createStateRequester, type BackfillBlock } from '#link/codec/state-sync.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { SUITE, suiteChain } from './suite-handler.ts'
 
 const BASE = 54

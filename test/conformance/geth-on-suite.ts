@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { GethNode } from '#test/e2e/geth/node.ts'
-import { GETH } from '#test/support/needs.ts'
+import { GETH } from '#test/support/prerequisites.ts'
 import { SUITE } from './suite-handler.ts'
 
 const GAS_LIMIT = 100_000_000

@@ -16,7 +16,7 @@ import { bodyToBytes } from '#io/net/http.ts'
 import { silent } from '#io/logger.ts'
 import { createReplicaHttpHandler } from '#replica/rpc/server/http-handler.ts'
 import { post } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { suiteRpcHandler } from './suite-handler.ts'
 
 const file = join(import.meta.dirname, 'testdata', 'geth-1.17.8.io')

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { blockFiles } from '#test/conformance/runner/recorded-block.ts'
 

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import test, { before } from 'node:test'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
-import { needs } from '#test/support/needs.ts'
-import { expectedVmTrace, type StructLog, type VmTrace } from '#test/differential/beyond/vm-trace.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { expectedVmTrace, type StructLog, type VmTrace } from '#test/differential/extended/vm-trace.ts'
 import { suiteRpcHandler } from './suite-handler.ts'
 
 type Json = Readonly<Record<string, unknown>>

@@ -5,7 +5,7 @@ import type { NativeCode } from '#wasm/module.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { intrinsicGas } from '#evm/intrinsic-gas.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import {
   callPrecompile,
   type Case,

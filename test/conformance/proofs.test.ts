@@ -8,7 +8,7 @@ import { encodeRlp } from '#chain/codec/rlp.ts'
 import { readLeaf } from '#chain/trie/testing/read-proof.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, fromUtf8, joinParts, toHex, trimZeros, utf8 } from '#lib/bytes.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { suiteRpcHandler } from './suite-handler.ts'
 
 const BLOCKS = 54

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, utf8 } from '#lib/bytes.ts'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import { createExecutedChain } from './executed-chain.ts'
 
 const STREAMS = testData('geth-streams')

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeRlpAt } from '#chain/codec/rlp.ts'
 import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
-import { testData } from '#test/support/needs.ts'
+import { testData } from '#test/support/prerequisites.ts'
 import { createExecutedChain, type ExecutedChain } from './executed-chain.ts'
 
 export const SUITE = testData('execution-apis')

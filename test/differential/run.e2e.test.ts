@@ -11,7 +11,7 @@ import { Fields, jsonText, Raw } from './json-text.ts'
 import { randomRequest, requestText } from './requests.ts'
 import { runDifferential } from './run.ts'
 import { shrinkRequest } from './shrink.ts'
-import { OP_GETH_DEVIATIONS } from './older/op-geth.ts'
+import { OP_GETH_DEVIATIONS } from './op-geth-deviations.ts'
 
 const facts: Facts = {
   blocks: [`0x${'b0'.repeat(32)}`, `0x${'b1'.repeat(32)}`],

@@ -8,7 +8,7 @@ import type { Deviation } from './deviations.ts'
 import type { Facts } from './facts.ts'
 import { batchText, randomRequest, type Request, requestText } from './requests.ts'
 import { shrinkRequest } from './shrink.ts'
-import { OP_GETH_DEVIATIONS } from './older/op-geth.ts'
+import { OP_GETH_DEVIATIONS } from './op-geth-deviations.ts'
 
 export interface DifferentialOptions {
   readonly requests: number

@@ -6,7 +6,7 @@ import { DEV_CHAIN_ID } from '#cli/dev/genesis.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 /** Generous, because `npm test` must also pass on an overloaded machine. */

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { freePort } from './free-port.ts'
 import { result } from './json-rpc.ts'
-import { anvilPath } from './needs.ts'
+import { anvilPath } from './prerequisites.ts'
 import { waitFor } from './wait.ts'
 
 const START_MS = 30_000

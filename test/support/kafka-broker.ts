@@ -3,7 +3,7 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { KAFKA_LIBS } from './needs.ts'
+import { KAFKA_LIBS } from './prerequisites.ts'
 import { freePort } from './free-port.ts'
 import { waitFor } from './wait.ts'
 

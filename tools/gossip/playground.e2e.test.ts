@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { play } from '#sim/gossip/play.ts'
+import { play } from '#sim/gossip/playground.ts'
 import { startBrowser } from '#test/support/browser.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { servePlayground } from './playground-server.ts'
 

@@ -18,7 +18,7 @@ const ENTRIES = [
   'src/cli/main.ts',
   'src/cli/*/workers/*.ts',
   'src/cli/dev/watchdog.ts',
-  'src/io/node/disk/life-probe.ts',
+  'src/io/node/disk/liveness-probe.ts',
 ]
 /**
  * Packages that are inlined because every thread loads them, and resolving their many small files would slow

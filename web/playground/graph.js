@@ -1,7 +1,7 @@
 /** Renders one simulation step as an SVG graph. Nodes are laid out on a ring, so they do not move when links change. */
-import { nameOf } from '#sim/gossip/play.ts'
+import { nameOf } from '#sim/gossip/playground.ts'
 
-/** @typedef {import('#sim/gossip/play.ts').Moment} Moment @typedef {{ x: number, y: number }} Point */
+/** @typedef {import('#sim/gossip/playground.ts').Moment} Moment @typedef {{ x: number, y: number }} Point */
 
 /** The order of nodes on the ring, chosen so that few links of the example network cross. */
 const RING = 'FJIHCADBGEKLMNOPQRSTUVWXYZ'.split('').map((name) => name.charCodeAt(0) - 65)

@@ -2,11 +2,11 @@
  * Entry point of the gossip playground. Its only state is the list of user actions and the current step. After
  * each change, the simulation is replayed from the seed.
  */
-import { NODES_MAX, nameOf, play } from '#sim/gossip/play.ts'
+import { NODES_MAX, nameOf, play } from '#sim/gossip/playground.ts'
 import { byId, renderTable } from './dom.js'
 import { graphSvg } from './graph.js'
 
-/** @import { Action, Moment, Script } from '#sim/gossip/play.ts' */
+/** @import { Action, Moment, Script } from '#sim/gossip/playground.ts' */
 
 const STEP_MS = 600
 /** Node F, from which the article broadcasts. */

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { makeAuthority } from '#test/support/certificates.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { type TlsSettings, transportFor } from './tls.ts'
 
 test('transportFor rejects missing, invalid and mismatched TLS files', needs('openssl'), (t) => {

@@ -15,7 +15,7 @@ import { makeDelta } from '#chain/delta/delta-builder.ts'
 import { NO_ROWS, stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { executionDifference } from '#chain/block/verify-block.ts'
 import { toHex } from '#lib/bytes.ts'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import { executeBlock } from './execute-block.ts'
 import { MapState } from '#evm/testing/map-state.ts'
 

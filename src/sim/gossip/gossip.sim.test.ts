@@ -9,7 +9,7 @@ import { POLICIES, runAdmission } from './collapse.ts'
 import { crash } from './crash.ts'
 import { clustering, meanPath, symmetry } from './graph.ts'
 import { grow, nodeWith } from './grow.ts'
-import { type Action, play, type Script } from './play.ts'
+import { type Action, play, type Script } from './playground.ts'
 import { measureRule, TREE_RULES } from './tree-rules.ts'
 import { World } from './world.ts'
 

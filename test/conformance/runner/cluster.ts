@@ -7,7 +7,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { untilLinked } from '#test/support/linked.ts'
+import { untilLinked } from '#test/support/wait-for-links.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const HORIZON_BLOCKS = 100_000

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import { judgeHistories } from './histories.ts'
 
 test('the linearizability checker agrees with every verdict of porcupine', needs('porcupine'), () => {

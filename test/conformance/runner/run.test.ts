@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import { createResultSchemas, readResultSchemas } from './result-schemas.ts'
 import { type RunOptions, runRecording, runSuite } from './run.ts'
 import { parseRecording, readRecording, suiteFiles } from './suite.ts'

@@ -7,7 +7,7 @@ import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.
 import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { createAttachedRunner, type AttachedReport } from './run.ts'
-import { startStandIn } from './stand-in.ts'
+import { startStandIn } from './fake-cluster.ts'
 import { startDisruptions, type DisruptionOptions } from './disruptions.ts'
 
 /**

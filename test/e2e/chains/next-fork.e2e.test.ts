@@ -11,7 +11,7 @@ import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const PROJECT = join(import.meta.dirname, '..', '..', '..')

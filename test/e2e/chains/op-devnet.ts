@@ -21,7 +21,7 @@ import {
   toHex,
 } from '#test/e2e/geth/devnet.ts'
 import { GethNode, type Json } from '#test/e2e/geth/node.ts'
-import { OP_STACK } from '#test/support/needs.ts'
+import { OP_STACK } from '#test/support/prerequisites.ts'
 import { deposits, opAlloc, opUser, userTransactions } from './op-traffic.ts'
 
 const GENESIS_TIME = 1_750_000_000

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { createPublicClient, http } from 'viem'
 import { chainConfig, publicActionsL2 } from 'viem/op-stack'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
-import { OP_STACK } from '#test/support/needs.ts'
+import { OP_STACK } from '#test/support/prerequisites.ts'
 import { opUser } from './op-traffic.ts'
 
 const TRANSFER = { to: opUser.address, data: '0xc0ffee' } as const

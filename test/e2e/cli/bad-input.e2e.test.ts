@@ -14,7 +14,7 @@ import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall, post, type JsonRpcResponse } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-bad-'))

@@ -15,7 +15,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { type Page, startBrowser } from '#test/support/browser.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000

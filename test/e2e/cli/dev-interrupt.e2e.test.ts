@@ -7,7 +7,7 @@ import test from 'node:test'
 import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 90_000

@@ -8,7 +8,7 @@ import test from 'node:test'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 const RETURN_MS = 30_000

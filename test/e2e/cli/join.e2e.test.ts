@@ -17,7 +17,7 @@ import { inspectGossip } from '#gossip/inspect.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { untilServing } from './serving.ts'
 

@@ -30,8 +30,8 @@ import { DEV_ACCOUNTS, DEV_CHAIN_ID, devGenesis } from '#cli/dev/genesis.ts'
 import token from '#cli/dev/token.json' with { type: 'json' }
 import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
-import { untilLinked } from '#test/support/linked.ts'
-import { needs } from '#test/support/needs.ts'
+import { untilLinked } from '#test/support/wait-for-links.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 /** anvil's well-known first and second keys. */

@@ -18,7 +18,7 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { type KafkaBroker, leadingBroker, makeBrokers } from '#test/support/kafka-broker.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { newestProducer, withFeed } from './published.ts'
 
 export type RigName = 'embedded' | 'kafka'

@@ -10,7 +10,7 @@ import { Anvil } from '#test/support/anvil.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000

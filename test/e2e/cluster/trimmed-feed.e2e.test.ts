@@ -17,7 +17,7 @@ import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { withFeed, publishedSince } from './published.ts'
 

@@ -4,7 +4,7 @@ import { addApiKey, listApiKeys, removeApiKey } from '#control/client/api-keys.t
 import { addGeneration, CONFIG, parseGenerations, useGeneration } from '#control/client/cluster-config.ts'
 import { controlContract } from '#control/control.contract.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { postJson, startControlRig } from './rig.ts'
 
 test('the Control interface works on a real etcd', needs('etcd'), async (t) => {

@@ -11,7 +11,7 @@ import { openControl } from '#cli/control/open.ts'
 import { silent } from '#io/logger.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { ETCD } from '#test/support/needs.ts'
+import { ETCD } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 export const ENGINES = ['drover', 'etcd'] as const

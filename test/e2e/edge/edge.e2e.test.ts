@@ -20,7 +20,7 @@ import { callData, Wallet } from '#test/e2e/geth/wallet.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { post, result } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000

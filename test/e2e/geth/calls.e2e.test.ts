@@ -21,7 +21,7 @@ import { revertReason } from '#rpc/encode/revert.ts'
 import { readSizeTable, writeSizeTable } from '#evm/testing/size-table.ts'
 import '#test/support/wasm.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { Devnet } from './devnet.ts'
 
 const RANDOM_PROGRAMS = 300

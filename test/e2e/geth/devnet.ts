@@ -7,7 +7,7 @@ import { createHash, randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { GETH } from '#test/support/needs.ts'
+import { GETH } from '#test/support/prerequisites.ts'
 import { GethNode, type Json, type NodeSettings } from './node.ts'
 
 export type Hex = `0x${string}`

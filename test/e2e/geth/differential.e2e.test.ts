@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { SUITE } from '#test/conformance/suite-handler.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
 import {

@@ -9,7 +9,7 @@ import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { bodiesOf, countCompleteFrames } from '#test/e2e/master/feed.ts'
 import { startMaster } from '#test/e2e/master/one-master.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet } from './devnet.ts'
 

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import type { DrivenClient } from './driven-client.ts'

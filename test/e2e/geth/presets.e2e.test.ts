@@ -10,7 +10,7 @@ import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { presetConfig } from '#chain/fork/presets.ts'
 import { faultCode } from '#lib/fault.ts'
-import { GETH, needs } from '#test/support/needs.ts'
+import { GETH, needs } from '#test/support/prerequisites.ts'
 
 const KNOWN: Record<string, string> = {
   mainnet: '0xd4e56740f876aef8c010b86a40d5f56745a118d0906a34e69aec8c0db1cb8fa3',

@@ -1,5 +1,5 @@
 import test from 'node:test'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { runStateSyncSteps } from './attached/independence.ts'
 

@@ -10,7 +10,7 @@ import test from 'node:test'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs, testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const options = needs('execution-apis')

@@ -14,10 +14,10 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { leadingBroker, makeBrokers } from '#test/support/kafka-broker.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { textsOf } from './texts.ts'
+import { textsOf } from './read-records.ts'
 
 const OPEN = { tlsAuthorities: undefined, sasl: undefined }
 const TOPIC = 'drover.test.1.1'

@@ -12,9 +12,9 @@ import { openKafkaRecordLog } from '#feed/kafka/record-log.ts'
 import type { LogRecord, TrimmableLog } from '#io/record-log/record-log.ts'
 import { recordLogContract } from '#io/record-log/record-log.contract.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { textsOf } from './texts.ts'
+import { textsOf } from './read-records.ts'
 
 const OPEN = { tlsAuthorities: undefined, sasl: undefined }
 const RECOVERY_MS = 60_000

@@ -14,9 +14,9 @@ import { freePort } from '#test/support/free-port.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { type Authority, makeAuthority, STORE_PASSWORD } from './certificates.ts'
-import { textsOf } from './texts.ts'
+import { textsOf } from './read-records.ts'
 
 const CHAIN = 1_337
 const PASSWORD = 'open-sesame'

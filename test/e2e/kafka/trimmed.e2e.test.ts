@@ -11,7 +11,7 @@ import { withFeed, publishedSince } from '#test/e2e/cluster/published.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 

@@ -25,7 +25,7 @@ import { identify } from '#master/client/identify.ts'
 import { type ExecutorClient, executeComplete } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { ChainWalker } from '#master/client/chain-walker.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { Anvil } from '#test/support/anvil.ts'
 
 const skip = needs('anvil')

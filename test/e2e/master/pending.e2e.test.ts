@@ -14,7 +14,7 @@ import { createExecutionClient } from '#master/client/client.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
 import { Devnet } from '#test/e2e/geth/devnet.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { Anvil } from '#test/support/anvil.ts'
 

@@ -6,7 +6,7 @@ import { spawn } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { freePort } from '#test/support/free-port.ts'
-import { VERSITYGW } from '#test/support/needs.ts'
+import { VERSITYGW } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 /** Starts the server. Objects at the returned location are the files under `dir/bucket/snapshots`. */

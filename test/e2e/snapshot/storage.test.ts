@@ -8,7 +8,7 @@ import test, { type TestContext } from 'node:test'
 import { openRepository, type LocationSettings } from '#cli/snapshot/support/locations.ts'
 import { openDirectoryStorage } from '#snapshot/storage/directory.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { startS3 } from './s3-server.ts'
 
 function folderFor(t: TestContext): string {

@@ -45,7 +45,7 @@ export function isSocketAlive(folder: string, name: string): boolean {
   const opened = openSync(folder, 'r')
   const result = new Int32Array(new SharedArrayBuffer(4))
   const workerData: ProbeData = { path: pathThrough(opened, name), result }
-  const probe = new Worker(new URL('./life-probe.ts', import.meta.url), { workerData })
+  const probe = new Worker(new URL('./liveness-probe.ts', import.meta.url), { workerData })
   probe.unref()
   probe.on('error', () => {}) // no result counts as alive
   Atomics.wait(result, 0, PROBE_RESULTS.none, PROBE_MS)

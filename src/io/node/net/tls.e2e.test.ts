@@ -17,7 +17,7 @@ import type { Connection } from '#io/net/transport.ts'
 import { transportContract } from '#io/net/transport.contract.ts'
 import { identityOf, makeAuthority } from '#test/support/certificates.ts'
 import '#test/support/wasm.ts'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { TLS_HANDSHAKE_TIMEOUT_MS, type TlsIdentity } from './tls.ts'
 import { createTransport } from './transport.ts'
 

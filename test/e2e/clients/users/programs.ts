@@ -6,7 +6,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { erc20Abi } from 'viem'
-import { LIBRARIES } from '#test/support/needs.ts'
+import { LIBRARIES } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import type { Results, Task, LibraryWorkload } from './user.ts'
 

@@ -2,7 +2,7 @@
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { erc20Abi } from 'viem'
-import { LIBRARIES } from '#test/support/needs.ts'
+import { LIBRARIES } from '#test/support/prerequisites.ts'
 import type { Task, LibraryWorkload } from './user.ts'
 
 export const web3Js: LibraryWorkload = {

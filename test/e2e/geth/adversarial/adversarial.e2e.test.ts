@@ -1,7 +1,7 @@
 /** A short run of `npm run adversarial`. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { needs } from '#test/support/needs.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import { runAdversarial } from './run.ts'
 

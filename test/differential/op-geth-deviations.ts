@@ -3,8 +3,8 @@
  * 1.17.2, while Drover responds like 1.17.8 on every chain. docs/chains.md describes each difference.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { RpcReply, ResponsePair } from '#test/differential/deviations.ts'
-import { jsonText } from '#test/differential/json-text.ts'
+import type { RpcReply, ResponsePair } from './deviations.ts'
+import { jsonText } from './json-text.ts'
 
 const errorMatches = ({ error }: RpcReply, pattern: RegExp): boolean => pattern.test(error?.message ?? '')
 const paramsMatch = ({ request }: ResponsePair, pattern: RegExp): boolean =>
