@@ -122,14 +122,14 @@ export const stateSyncMutants: readonly TestedMutant[] = [
   {
     name: 'state-sync: the body of a backfilled block is not verified',
     file: 'src/replica/sync/backfill/fetch-block.ts',
-    find: 'refuse(blockDifference(block))',
+    find: 'rejectIfDifferent(blockDifference(block))',
     replace: '',
     test: ['test/conformance/backfill.test.ts', 'a tampered withdrawal'],
   },
   {
     name: 'state-sync: the receipts of a backfilled block are not verified',
     file: 'src/replica/sync/backfill/fetch-block.ts',
-    find: 'refuse(receiptsDifference(block, receipts))',
+    find: 'rejectIfDifferent(receiptsDifference(block, receipts))',
     replace: '',
     test: ['test/conformance/backfill.test.ts', 'a tampered log'],
   },
