@@ -75,7 +75,7 @@ test(
     await serves(7, 'fork/passed')
     assert.match(
       JSON.stringify(await rpcCall(replica.url, 'eth_estimateGas', TO_SELF)),
-      /rules from amsterdamTime/,
+      /does not support the fork at amsterdamTime/,
     )
     assert.equal(await result(replica.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x7')
     assert.equal(
