@@ -142,8 +142,14 @@ for (const unit of units)
 
 test('.dockerignore admits every file that the image build copies or bundles', async () => {
   const { metafile } = await build({
-    ...{ absWorkingDir: join(deploy, '..'), entryPoints: ['tools/release/bundle.ts', 'src/cli/main.ts'] },
-    ...{ bundle: true, format: 'esm', platform: 'node', outdir: 'unwritten', write: false, metafile: true },
+    absWorkingDir: join(deploy, '..'),
+    entryPoints: ['tools/release/bundle.ts', 'src/cli/main.ts'],
+    bundle: true,
+    format: 'esm',
+    platform: 'node',
+    outdir: 'unwritten',
+    write: false,
+    metafile: true,
     external: ['esbuild', '@aws-sdk/*', '@platformatic/*', '@node-rs/*', 'lmdb'],
   })
   const given = read('../.dockerignore').match(/(?<=^!).*/gm) ?? []

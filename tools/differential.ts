@@ -81,12 +81,13 @@ const moves = integerFlag(values, 'moves', isFullRun ? Math.ceil(requests / 1_00
 if (values.attached) {
   const subject = choiceFlag(values, 'subject', SUBJECTS) ?? 'attached'
   const code = await runAttached({
-    ...{ requests, subject, seed: values.seed, accounts: integerFlag(values, 'accounts', 2_000) },
-    ...{
-      history: integerFlag(values, 'history', 150),
-      older: integerFlag(values, 'older', 0, 0),
-      finality: integerFlag(values, 'finality', 32, 0),
-    },
+    requests,
+    subject,
+    seed: values.seed,
+    accounts: integerFlag(values, 'accounts', 2_000),
+    history: integerFlag(values, 'history', 150),
+    older: integerFlag(values, 'older', 0, 0),
+    finality: integerFlag(values, 'finality', 32, 0),
     reorgEvery: integerFlag(values, 'reorg-every', 20, 0),
     killEvery: integerFlag(values, 'kill-every', 0, 0),
   })

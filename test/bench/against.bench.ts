@@ -74,7 +74,11 @@ async function loadWorkloads(project: string) {
       const executed = execute()
       assert.equal(executed.kind, 'executed')
       const sources = block.transactions.map(({ raw, hash }, index) => ({
-        ...{ raw, hash, index, sender: block.senders[index] as Uint8Array, blobGasPrice: 1n },
+        raw,
+        hash,
+        index,
+        sender: block.senders[index] as Uint8Array,
+        blobGasPrice: 1n,
         receipt: { ...(executed.receipts[index] ?? assert.fail()), gasUsed: 1n, firstLogIndex: 0 },
       }))
       const stored = {

@@ -65,7 +65,8 @@ export const bench: Bench = {
     const ms = (what: string): number =>
       Number(rows.find((row) => row.what === what && row.server === 'replica')?.['mean_us']) / 1_000
     const sizes = subjects.map((subject, i) => ({
-      ...{ what: 'table growth', server: subject.server },
+      what: 'table growth',
+      server: subject.server,
       kb_a_block: (bytesOf(subject) - (before[i] as number)) / (warmUpBlocks + blocks) / 1_000,
     }))
     return { rows: [...rows, ...sizes], more: { slots, served_ms: ms(SERVE), all_ms: ms(SERVE) + ms(IDLE) } }

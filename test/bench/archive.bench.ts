@@ -124,7 +124,9 @@ function megabytes(): Pick<Sample, 'anonymous_mb' | 'objects_mb'> {
 
 function sizes(kv: KeyValue, keys: number): BenchRow[] {
   const size = (what: string, table: Table): BenchRow => ({
-    ...{ what, server: 'replica', changed_keys: keys },
+    what,
+    server: 'replica',
+    changed_keys: keys,
     bytes_per_key: Math.round(kv.bytes(table) / keys),
   })
   return [size('previous values', 'history'), size('changed keys per block', 'changes')]

@@ -45,8 +45,12 @@ export const bench: Bench = {
     const rooted = trie && openLmdb({ path: paths[2] as string, mode: 'writer', durable: false })
     try {
       const feed = await startM1Feed({
-        ...{ kind, folder, blocks, finalityDepth: FINALITY_DEPTH },
-        ...{ next: blocksOn(rooted, slots), log: options.log },
+        kind,
+        folder,
+        blocks,
+        finalityDepth: FINALITY_DEPTH,
+        next: blocksOn(rooted, slots),
+        log: options.log,
       })
       try {
         await rooted?.close()
@@ -115,7 +119,11 @@ async function measure(
     (many[of] / batchedBlocks) * (DAY_BLOCKS - HORIZON_BLOCKS) +
     (rest[of] / (blocks - batchedBlocks)) * HORIZON_BLOCKS
   const row = (what: string, server: string, { seconds, cpuSeconds }: Elapsed, count: number): BenchRow => ({
-    ...{ what, server, slots, blocks: count, us: Math.round((1e6 * cpuSeconds) / count) },
+    what,
+    server,
+    slots,
+    blocks: count,
+    us: Math.round((1e6 * cpuSeconds) / count),
     wall_us: Math.round((1e6 * seconds) / count),
   })
   return {

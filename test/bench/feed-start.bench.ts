@@ -46,7 +46,9 @@ export const bench: Bench = {
       return {
         rows: [
           {
-            ...{ what: `startup with ${gigabytes} GB`, server: 'feed host', ...made },
+            what: `startup with ${gigabytes} GB`,
+            server: 'feed host',
+            ...made,
             ready_ms: roundedMedian(starts.map(({ readyMs }) => readyMs)),
             ready_empty_ms: roundedMedian(empties.map(({ readyMs }) => readyMs)),
             read_megabytes: roundedMedian(

@@ -74,7 +74,8 @@ function serverOf(
   process: { readonly pid: number | undefined; stop(): Promise<void>; start(): Promise<unknown> },
 ): FeesServer {
   return {
-    ...{ name, url },
+    name,
+    url,
     pid: () => process.pid,
     async restart() {
       await process.stop()
@@ -140,7 +141,9 @@ function sign(request: {
     value: request.value ?? 0n,
     data: fromHex(request.data ?? '0x'),
     accessList: [],
-    ...{ v: 0n, r: GENERATOR_X, s: 0n },
+    v: 0n,
+    r: GENERATOR_X,
+    s: 0n,
   } as const
   const s = (BigInt(hexOf(signingHash(fields))) + GENERATOR_X) % ORDER
   const isHigh = s > ORDER / 2n // EIP-2 requires the low s

@@ -24,15 +24,11 @@ export const bench: Bench = {
     const rows = group.urls.map(async (url, i) => {
       const holds = await holdsAt([url])
       return {
-        ...{
-          what: 'pause during a head switch',
-          server: group.gateways[i] === coordinator ? 'coordinator' : 'gateway',
-        },
-        ...{
-          switches: holds.get(Infinity),
-          p50MaxMs: holdMsAtMost(holds, 0.5),
-          p99MaxMs: holdMsAtMost(holds, 0.99),
-        },
+        what: 'pause during a head switch',
+        server: group.gateways[i] === coordinator ? 'coordinator' : 'gateway',
+        switches: holds.get(Infinity),
+        p50MaxMs: holdMsAtMost(holds, 0.5),
+        p99MaxMs: holdMsAtMost(holds, 0.99),
       }
     })
     return { rows: await Promise.all(rows) }

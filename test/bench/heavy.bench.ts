@@ -75,7 +75,10 @@ function lightLoad({ port }: Server, seconds: number) {
 function startHeavyLoad(load: LoadGenerator, { port }: Server, seconds: number): Promise<LoadReport> {
   const bodies = [JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] })]
   return load.run({
-    ...{ host: '127.0.0.1', port, connections: HEAVY_CALLERS, bodies },
+    host: '127.0.0.1',
+    port,
+    connections: HEAVY_CALLERS,
+    bodies,
     until: { seconds: seconds + 1 },
   })
 }

@@ -56,7 +56,10 @@ async function startWithLogs(genesisFile: string, blocks: number, logBytes: numb
   const feed = generateFeed(readGenesis(genesisFile), profile, { slots: 1_000 })
   const cluster = await startCluster({
     ...UNCACHED,
-    ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas: 1 },
+    client: 'ws://127.0.0.1:9',
+    genesisFile,
+    masters: 0,
+    replicas: 1,
     async onFeed(log) {
       await log.append([feed.generation])
       for (let i = 0; i < blocks; i++) await log.append(feed.next())
@@ -114,7 +117,10 @@ async function measureOne(
   const { bytes, hash } = await readSlowly(body, bytesPerMs)
   const seconds = (performance.now() - startMs) / 1_000
   const rows = watched.map(({ server, memory }) => ({
-    ...{ what, server, response_mb: bytes / MB, seconds },
+    what,
+    server,
+    response_mb: bytes / MB,
+    seconds,
     ...memory.end(),
   }))
   return { rows, hash }

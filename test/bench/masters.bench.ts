@@ -71,7 +71,10 @@ async function measure(
     const kafka = feed === 'kafka' ? await startKafka() : undefined
     if (kafka !== undefined) stops.push(() => kafka.stop())
     const cluster = await startCluster({
-      ...{ client: anvil.webSocket, genesisFile, masters: 2, replicas: 1 },
+      client: anvil.webSocket,
+      genesisFile,
+      masters: 2,
+      replicas: 1,
       ...(kafka?.address !== undefined && { feed: kafka.address }),
     })
     stops.push(() => cluster.stop())
@@ -111,16 +114,17 @@ async function measure(
       )
     }
     return {
-      ...{ what: 'two healthy masters, then the leader killed', server: feed, blocks: normalMs.length },
+      what: 'two healthy masters, then the leader killed',
+      server: feed,
+      blocks: normalMs.length,
       frame_bytes: all,
       twice_percent: Math.round((10_000 * (all - first)) / all) / 100,
       read_back_p99_ms: Math.round(Math.max(...readBackMs) * 100) / 100,
-      ...{ published_p50_ms: percentile(normalMs, 0.5), published_p99_ms: percentile(normalMs, 0.99) },
-      ...{
-        kills: failoverMs.length,
-        killed_p50_ms: percentile(failoverMs, 0.5),
-        killed_worst_ms: percentile(failoverMs, 1),
-      },
+      published_p50_ms: percentile(normalMs, 0.5),
+      published_p99_ms: percentile(normalMs, 0.99),
+      kills: failoverMs.length,
+      killed_p50_ms: percentile(failoverMs, 0.5),
+      killed_worst_ms: percentile(failoverMs, 1),
     }
   } finally {
     for (const stop of stops.toReversed()) await stop()

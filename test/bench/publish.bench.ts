@@ -92,7 +92,9 @@ async function measure(
     stops.push(() => feed.stop())
     const { address } = feed
     const cluster = await startCluster({
-      ...{ client: anvil.webSocket, genesisFile, ...shape },
+      client: anvil.webSocket,
+      genesisFile,
+      ...shape,
       ...(address !== undefined && { feed: address }),
     })
     stops.push(() => cluster.stop())

@@ -172,7 +172,9 @@ async function startGeth(fixture: ChainFixture, stops: Stops): Promise<Source> {
   const node = net.nodes[0] as NonNullable<(typeof net.nodes)[0]>
   return {
     server: { server: 'geth', port: node.ports.http, webSocket: node.webSocket, pids: [node.pid as number] },
-    ...{ url: node.http, webSocket: node.webSocket, genesisFile: net.genesisFile },
+    url: node.http,
+    webSocket: node.webSocket,
+    genesisFile: net.genesisFile,
     add: (txs) => net.produce({ txs }),
   }
 }
@@ -200,7 +202,10 @@ async function startAnvil(fixture: ChainFixture, stops: Stops): Promise<Source> 
   for (const txs of fixture.blocks) await add(txs)
   return {
     server: { server: 'anvil', port: anvil.port, pids: [anvil.pid as number] },
-    ...{ url: anvil.http, webSocket: anvil.webSocket, genesisFile, add },
+    url: anvil.http,
+    webSocket: anvil.webSocket,
+    genesisFile,
+    add,
   }
 }
 

@@ -260,11 +260,14 @@ function casesOf(chain: ReadsChain): Case[] {
 /** Builds the cases that execute transactions: traces, simulations and access lists. */
 function executionCases({ owner, token, holders, fullBlock, transactions }: ReadsChain): Case[] {
   const transfer = (i: number) => ({
-    ...{ from: owner, to: token, gas: '0x186a0' },
+    from: owner,
+    to: token,
+    gas: '0x186a0',
     input: callData('Token', 'transfer', [holders[i % holders.length], BigInt(i + 1)]),
   })
   const run = (what: string, method: string, params: (i: number) => unknown[]): Case => ({
-    ...{ what: `${method}, ${what}`, connections: HEAVY_CONNECTIONS },
+    what: `${method}, ${what}`,
+    connections: HEAVY_CONNECTIONS,
     bodies: Array.from({ length: VARIANTS }, (_, i) => JSON.stringify(call(i, method, params(i)))),
   })
   return [

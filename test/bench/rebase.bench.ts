@@ -86,7 +86,9 @@ function storeIn(dataPath: string, name: string, scope: Scope) {
   const store = openStore(kv, { compress: stored, chunks })
   store.initialise(identity, { header: genesis.header, hashesBelow: new Uint8Array(0) })
   return {
-    ...{ name, kv, store },
+    name,
+    kv,
+    store,
     write: (slots: readonly number[], day: number) =>
       kv.write((tx) =>
         slots.forEach((slot) =>

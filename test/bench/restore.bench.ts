@@ -141,7 +141,9 @@ async function replicaIn(dir: string, id: string, ...more: readonly string[]) {
   ]
   await process.start()
   return {
-    ...{ process, data, url: `http://127.0.0.1:${port}` },
+    process,
+    data,
+    url: `http://127.0.0.1:${port}`,
     async secondsUntil(condition: () => Promise<unknown>): Promise<number> {
       for (let i = 0; i < POLLS_MAX && process.isRunning; i++, await sleep(100))
         if (await condition().catch(() => false)) return (performance.now() - startedMs) / 1_000
@@ -163,14 +165,14 @@ async function initialiseFeed(feed: RecordLog): Promise<(blocks: number) => Prom
   })
   await feed.append([
     record({
-      ...{
-        kind: 'generation',
-        chainId: CHAIN_ID,
-        genesisHash: header.hash,
-        generation: 1,
-        settings: { agree: 1 },
-      },
-      ...{ base: refOf(header), baseHeader: header.rlp, baseStateRoot: toHex(header.stateRoot) },
+      kind: 'generation',
+      chainId: CHAIN_ID,
+      genesisHash: header.hash,
+      generation: 1,
+      settings: { agree: 1 },
+      base: refOf(header),
+      baseHeader: header.rlp,
+      baseStateRoot: toHex(header.stateRoot),
       startBlock: { chainConfig, hashesBelow: new Uint8Array(0) },
     }),
   ])
@@ -211,20 +213,16 @@ async function writeSnapshot(dir: string, megabytes: number): Promise<void> {
     value: encodeAccount(new Uint8Array(8), bigintTo(42n, 32), fromHex(EMPTY_CODE_HASH)),
   }
   await repository.publish('manifests', {
-    ...{
-      cluster: 'bench',
-      chainId: `${CHAIN_ID}`,
-      generation: 1,
-      feed: point.identity.feed,
-      position: point.joined.position,
-    },
-    ...{
-      block: refOf(point.header),
-      stateRoot: toHex(point.header.stateRoot),
-      takenAtMs: Date.now(),
-      hasPlainKeys: false,
-      hot: [],
-    },
+    cluster: 'bench',
+    chainId: `${CHAIN_ID}`,
+    generation: 1,
+    feed: point.identity.feed,
+    position: point.joined.position,
+    block: refOf(point.header),
+    stateRoot: toHex(point.header.stateRoot),
+    takenAtMs: Date.now(),
+    hasPlainKeys: false,
+    hot: [],
     blocks: await writeBlocks({ point, read: (read) => inSnapshot(store, read) }, [], {
       repository,
       step: async () => {},

@@ -175,7 +175,10 @@ async function measure(shape: BenchCase): Promise<BenchRow> {
     if (kafka !== undefined) stops.push(() => kafka.stop())
     const cluster = await startCluster({
       ...UNCACHED,
-      ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas: shape.replicas },
+      client: 'ws://127.0.0.1:9',
+      genesisFile,
+      masters: 0,
+      replicas: shape.replicas,
       ...(kafka?.address !== undefined && { feed: kafka.address }),
       onFeed: (log) => log.append([blocks.generation]),
     })

@@ -55,7 +55,11 @@ async function syncOnce(load: number, rig: AttachedRig, pool: Pool) {
   // The ETA has a resolution of one second, so it is meaningless during the last two.
   const comparable = samples.filter(({ share, atMs }) => share >= 0.05 && toMs - atMs > 2_000)
   return {
-    ...{ load, us, bytes, looks: samples, perSecond: (1_000 * leaves) / (toMs - fromMs) },
+    load,
+    us,
+    bytes,
+    looks: samples,
+    perSecond: (1_000 * leaves) / (toMs - fromMs),
     estimates: comparable.map(({ leftSeconds, atMs }) => (1_000 * leftSeconds) / (toMs - atMs)),
     during: importsMs(rig, fromMs, toMs),
     after: importsMs(rig, toMs, 2 * toMs - fromMs),
@@ -100,7 +104,9 @@ function rowOf(load: number, rounds: readonly Round[]): BenchRow {
     mean(({ looks }) => Math.max(...looks.filter(({ share }) => share <= upTo).map(({ mb }) => mb)))
   const estimates = rounds.flatMap((round) => round.estimates).sort((a, b) => a - b)
   return {
-    ...{ what: `--sync-duty-cycle ${load}`, server: 'replica', us: mean(({ us }) => us) },
+    what: `--sync-duty-cycle ${load}`,
+    server: 'replica',
+    us: mean(({ us }) => us),
     'leaves/s': Math.round(mean(({ perSecond }) => perSecond)),
     'bytes/leaf': mean(({ bytes }) => bytes),
     'MB at half': highestMb(0.5),

@@ -81,8 +81,13 @@ export const bench: Bench = {
       const [witness] = costs
       const rows = costs.map(
         ({ way, ms, kilobytes }): BenchRow => ({
-          ...{ what, server: way.server, ms: median(ms), leastMs: Math.min(...ms), mostMs: Math.max(...ms) },
-          ...{ kilobytes: median(kilobytes), timesWitness: median(ms) / median(witness?.ms ?? ms) },
+          what,
+          server: way.server,
+          ms: median(ms),
+          leastMs: Math.min(...ms),
+          mostMs: Math.max(...ms),
+          kilobytes: median(kilobytes),
+          timesWitness: median(ms) / median(witness?.ms ?? ms),
         }),
       )
       return { rows }

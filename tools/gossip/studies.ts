@@ -33,9 +33,14 @@ const graph: Study = ({ nodes, seed, seeds }) => {
     const links = world.graph()
     const payloads = (): number => world.broadcast(0).runUntilIdle().sent.gossip ?? 0
     return {
-      ...{ seed: seed + i, clustering: clustering(links), path: meanPath(links) },
+      seed: seed + i,
+      clustering: clustering(links),
+      path: meanPath(links),
       full_degree: links.filter(({ length }) => length === PEER_OPTIONS.activeMax).length / nodes,
-      ...{ symmetric: symmetry(links), seconds, first_payloads: payloads(), second_payloads: payloads() },
+      symmetric: symmetry(links),
+      seconds,
+      first_payloads: payloads(),
+      second_payloads: payloads(),
     }
   })
   for (const row of rows) {

@@ -48,7 +48,10 @@ export function prepareClusterMonitor(
       const http = createHttpClient()
       runtime.scope.defer(() => http.close())
       return {
-        ...{ ...runtime, http, openLog, webSocket: createSocketClient() },
+        ...runtime,
+        http,
+        openLog,
+        webSocket: createSocketClient(),
         client: clientUrl === undefined ? undefined : connectTo(clientUrl, http, runtime),
         readClient: clientUrl === undefined ? () => undefined : createUsageReader(clientUrl),
       }

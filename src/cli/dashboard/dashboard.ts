@@ -56,7 +56,9 @@ export const dashboardCommand = defineCommand({
       const { host, port } = await runtime.listen(
         {
           kind: 'dashboard',
-          ...{ host: values.host, port: values.port, certificate },
+          host: values.host,
+          port: values.port,
+          certificate,
           bodyBytesMax: REQUEST_BYTES_MAX,
         },
         handler,

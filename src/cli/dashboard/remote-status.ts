@@ -90,7 +90,9 @@ export function markIfStale(last: ClusterStatus, idleMs: number): ClusterStatus 
   return {
     ...last,
     verdict: {
-      ...{ level: 'critical', title: 'Disconnected from the dashboard server', since: null },
+      level: 'critical',
+      title: 'Disconnected from the dashboard server',
+      since: null,
       effect: `The data below was last updated ${seconds} s ago.`,
       advice: 'Reconnecting. To query the cluster directly, run drover status --watch --gateway URL.',
     },

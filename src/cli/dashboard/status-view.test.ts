@@ -4,8 +4,20 @@ import type { ClusterStatus, Member } from '#dashboard/contract.ts'
 import { renderStatusView } from './status-view.ts'
 
 const member = (id: string, role: Member['role'], more: Partial<Member> = {}): Member => ({
-  ...{ id, role, state: 'at head', since: 0, behind: 0, catchUpMs: null, active: true, head: 5_166 },
-  ...{ address: null, version: null, outages: [], cost: null, conditions: [], ...more },
+  id,
+  role,
+  state: 'at head',
+  since: 0,
+  behind: 0,
+  catchUpMs: null,
+  active: true,
+  head: 5_166,
+  address: null,
+  version: null,
+  outages: [],
+  cost: null,
+  conditions: [],
+  ...more,
 })
 
 const STATUS: ClusterStatus = {
@@ -27,7 +39,10 @@ const STATUS: ClusterStatus = {
     member('r2', 'replica', { state: 'down', since: 146_500, head: null }),
     member('r3', 'replica', { state: 'catching up', behind: 1_200 }),
   ],
-  ...{ blocks: [], events: [], independence: null, dev: null },
+  blocks: [],
+  events: [],
+  independence: null,
+  dev: null,
   traffic: { perSecond: [3, 20], methods: [], p50Ms: 0.84, p99Ms: 12.4, failed: 0 },
 }
 

@@ -9,7 +9,12 @@ import { fetchMasterPositions, type MasterPosition } from '#cli/feed/master-posi
 import { renderMasters, renderStatus } from './status.ts'
 
 const masterAt = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPosition => ({
-  ...{ kind: 'ok', url: `http://${id}:1`, id, needsFrom, conditions, seen: ['m1', 'm2', 'm3'] },
+  kind: 'ok',
+  url: `http://${id}:1`,
+  id,
+  needsFrom,
+  conditions,
+  seen: ['m1', 'm2', 'm3'],
   source: 'witness',
   states: { m1: 'serving', m2: 'is unresponsive', m3: 'is 20 blocks behind' },
 })
@@ -34,9 +39,23 @@ test('renderMasters lists a master that is missing from --master as not queried'
 })
 
 const replica = (more: Partial<ReplicaSummary>): ReplicaSummary => ({
-  ...{ address: '127.0.0.1:24151', id: 'r1', phase: 'ready', position: 9, head: 7, lag: 0, inFlight: 0 },
-  ...{ streams: 1, routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0 },
-  ...{ conditions: [], recordVersion: 1, phaseSeconds: 60, hasPartialState: false, ...more },
+  address: '127.0.0.1:24151',
+  id: 'r1',
+  phase: 'ready',
+  position: 9,
+  head: 7,
+  lag: 0,
+  inFlight: 0,
+  streams: 1,
+  routable: true,
+  feedFirst: 0,
+  feedCoverSeconds: null,
+  feedSilentSeconds: 0,
+  conditions: [],
+  recordVersion: 1,
+  phaseSeconds: 60,
+  hasPartialState: false,
+  ...more,
 })
 
 test('renderStatus shows replica readiness and conditions as /ready reports them', () => {
@@ -44,8 +63,15 @@ test('renderStatus shows replica readiness and conditions as /ready reports them
     ...gatewayStatus({ replicas: [], masters: [] }),
     masters: [
       {
-        ...{ address: '127.0.0.1:8641', id: 'm1', client: 'connected', head: 3, behind: 4, inFlight: 0 },
-        ...{ recordVersion: 1, clientSeconds: 60, conditions: [] },
+        address: '127.0.0.1:8641',
+        id: 'm1',
+        client: 'connected',
+        head: 3,
+        behind: 4,
+        inFlight: 0,
+        recordVersion: 1,
+        clientSeconds: 60,
+        conditions: [],
       },
     ],
     leader: 'm1',

@@ -280,7 +280,9 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     scope.defer(() => traffic.stop())
   }
   return {
-    ...{ dashboardUrl, gateway, example },
+    dashboardUrl,
+    gateway,
+    example,
     endpoints: { gateways, replicas: roles.replicas.map(({ url }) => url), dashboard: dashboardUrl },
     note:
       port === values.port ? undefined : `port ${values.port} is in use, so the gateway listens on ${port}`,

@@ -6,24 +6,34 @@ import { findTrimBlocker, findFeedMismatch } from './feed-trim.ts'
 import { fetchMasterPositions, type MasterPosition } from './master-positions.ts'
 
 const replica = (id: string, position: number | null): ReplicaSummary => ({
-  ...{ address: id, id, phase: position === null ? 'unreachable' : 'ready', position },
-  ...{ head: position, lag: 0, inFlight: 0, streams: 1, routable: true },
-  ...{ feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0, conditions: [], recordVersion: 1 },
-  ...{ phaseSeconds: 60, hasPartialState: false },
+  address: id,
+  id,
+  phase: position === null ? 'unreachable' : 'ready',
+  position,
+  head: position,
+  lag: 0,
+  inFlight: 0,
+  streams: 1,
+  routable: true,
+  feedFirst: 0,
+  feedCoverSeconds: null,
+  feedSilentSeconds: 0,
+  conditions: [],
+  recordVersion: 1,
+  phaseSeconds: 60,
+  hasPartialState: false,
 })
 const status = (...replicas: readonly ReplicaSummary[]): GatewayStatus =>
   gatewayStatus({ replicas, masters: [] })
 const master = (id: string, needsFrom: number, seen = [id]): MasterPosition => ({
-  ...{
-    kind: 'ok',
-    url: `http://${id}`,
-    id,
-    needsFrom,
-    seen,
-    states: {},
-    source: 'execute',
-    conditions: [],
-  },
+  kind: 'ok',
+  url: `http://${id}`,
+  id,
+  needsFrom,
+  seen,
+  states: {},
+  source: 'execute',
+  conditions: [],
 })
 const FLAGS = { acceptHistoryLoss: true, ignoreReplicas: false, ignoreMasters: true }
 const checkReplicas = (before: number, statuses: readonly GatewayStatus[], flags = FLAGS) =>

@@ -5,13 +5,33 @@ import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/stat
 import { findUpgradeBlocker } from './feed-upgrade.ts'
 
 const replica = (id: string, recordVersion: number | null): ReplicaSummary => ({
-  ...{ address: id, id, phase: 'ready', position: 9, head: 9, lag: 0, inFlight: 0, streams: 1 },
-  ...{ routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0, conditions: [] },
-  ...{ recordVersion, phaseSeconds: 60, hasPartialState: false },
+  address: id,
+  id,
+  phase: 'ready',
+  position: 9,
+  head: 9,
+  lag: 0,
+  inFlight: 0,
+  streams: 1,
+  routable: true,
+  feedFirst: 0,
+  feedCoverSeconds: null,
+  feedSilentSeconds: 0,
+  conditions: [],
+  recordVersion,
+  phaseSeconds: 60,
+  hasPartialState: false,
 })
 const master = (id: string, recordVersion: number | null): MasterSummary => ({
-  ...{ address: id, id, client: 'connected', head: 9, behind: 0, inFlight: 0, recordVersion },
-  ...{ clientSeconds: 60, conditions: [] },
+  address: id,
+  id,
+  client: 'connected',
+  head: 9,
+  behind: 0,
+  inFlight: 0,
+  recordVersion,
+  clientSeconds: 60,
+  conditions: [],
 })
 const status = (replicas: readonly ReplicaSummary[], masters: readonly MasterSummary[]): GatewayStatus =>
   gatewayStatus({ replicas, masters })

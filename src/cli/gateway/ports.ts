@@ -95,7 +95,8 @@ async function openAuditLog(
     resolved: 'audit log writes resumed',
   })
   const file = await openLineFile(auditPath, {
-    ...{ bytesMax: auditBytesMax, queuedBytesMax: accessLimits.auditQueueBytesMax.value },
+    bytesMax: auditBytesMax,
+    queuedBytesMax: accessLimits.auditQueueBytesMax.value,
     onWritten: problemLog.resolved,
     onLost(lines, cause) {
       metrics.auditLinesDropped.add(lines)

@@ -77,12 +77,10 @@ async function replicaIn(fixture: Fixture, options: object, withinMs: number) {
     stateFrom: [],
     history: '0',
     serve: 'eager',
-    ...{
-      snapshots: [],
-      join: ['a:1'],
-      horizon: { kind: 'blocks' },
-      dataPath: join(tmpdir(), 'drover-absent'),
-    },
+    snapshots: [],
+    join: ['a:1'],
+    horizon: { kind: 'blocks' },
+    dataPath: join(tmpdir(), 'drover-absent'),
     ...options,
   }
   const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)

@@ -11,7 +11,10 @@ test('reportText lists names in the avoid setting that match no replica or maste
         { ...common, name: 'r1', role: 'replica', link: 'unix:b' },
         { ...common, name: 'g1', role: 'gateway' },
       ],
-      ...{ replicas: {}, holders: [], snapshots: [], settings: { avoid } },
+      replicas: {},
+      holders: [],
+      snapshots: [],
+      settings: { avoid },
       trending: { methods: [], contracts: [], distinctContracts: { value: 0, error: 0 } },
     } as unknown as GossipReport)
   assert.match(textWith('r1, r11,g1'), /unknown names in avoid +r11, g1$/)

@@ -146,7 +146,10 @@ export const importCommand = defineCommand({
       const startedMs = performance.now()
       let last: ImportProgress | undefined
       const deps = {
-        ...{ file, genesis, executor, sink },
+        file,
+        genesis,
+        executor,
+        sink,
         recoverSenders: pool.recover,
         onProgress(now: ImportProgress) {
           last = now

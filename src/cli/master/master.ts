@@ -99,7 +99,9 @@ export const masterCommand = defineCommand({
     let openLog: FeedOpener | undefined
     const openerFor = (chainId: bigint): FeedOpener =>
       feedOpener(values.feed, values, {
-        ...{ chainId, mayCreate: true, role: 'master' },
+        chainId,
+        mayCreate: true,
+        role: 'master',
         warn: (message) => log.warn(message),
       })
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')

@@ -137,16 +137,12 @@ export const replicaCommand = defineCommand({
       scope.defer(() => clearInterval(memoryTimer))
       const threads = await startReplicaThreads(
         {
-          ...{ replica, clientVersion: `drover/v${ownRelease()}`, port: claim },
-          ...{
-            memory,
-            sharedStatus,
-            missingState: startMissingStateFetcher(
-              replica,
-              runtime,
-              joined && (() => joined.found().masters),
-            ),
-          },
+          replica,
+          clientVersion: `drover/v${ownRelease()}`,
+          port: claim,
+          memory,
+          sharedStatus,
+          missingState: startMissingStateFetcher(replica, runtime, joined && (() => joined.found().masters)),
         },
         runtime,
       )

@@ -53,7 +53,11 @@ async function setup() {
   const slot = await openThreadSlot('rpc', start, { clock, log: silent, restarts }, scope)
   const last = () => threads.at(-1) as ReturnType<typeof thread>
   return {
-    ...{ clock, scope, slot, threads, last },
+    clock,
+    scope,
+    slot,
+    threads,
+    last,
     /** Closing the scope stops the current thread. */
     close() {
       for (const { end } of threads) end()

@@ -13,7 +13,9 @@ const nodeArgs = (code: string): string[] => [
 ]
 const run = (code: string) => {
   const { status, signal, stdout } = spawnSync(process.execPath, nodeArgs(code), {
-    ...{ encoding: 'utf8', timeout: 120_000, killSignal: 'SIGKILL' },
+    encoding: 'utf8',
+    timeout: 120_000,
+    killSignal: 'SIGKILL',
   })
   return { status, signal, stdout }
 }

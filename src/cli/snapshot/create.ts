@@ -133,7 +133,12 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
   if (usesSnapshots(values)) await clock.sleep(REBASE_PAUSE_MS)
   const existedBefore = await repository.inventory()
   const snapshot = await takeSnapshot(values, {
-    ...{ ...task, lock, kv, copy, store, base: openLocalChunks(values).withFallback(repository) },
+    ...task,
+    lock,
+    kv,
+    copy,
+    store,
+    base: openLocalChunks(values).withFallback(repository),
     step: (what, share) => task.step(what, share).then(lock.check),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
     holdHistory: holdReplica(values.dataPath, scope),

@@ -83,8 +83,15 @@ const options = {
 
 /** Default inputs. The times are from Ether Cattle's example, and the sizes are roughly mainnet's. */
 const ASSUMED: PlanInputs = {
-  ...{ mtbfMs: 14 * 86_400_000, mttrMs: 45 * 60_000, clusters: 2, replicas: 2 },
-  ...{ clientBytes: 1.2e12, snapshotBytes: 120e9, feedBytes: 3e9, machineCost: 100, terabyteCost: 80 },
+  mtbfMs: 14 * 86_400_000,
+  mttrMs: 45 * 60_000,
+  clusters: 2,
+  replicas: 2,
+  clientBytes: 1.2e12,
+  snapshotBytes: 120e9,
+  feedBytes: 3e9,
+  machineCost: 100,
+  terabyteCost: 80,
 }
 
 export const planCommand = defineCommand({

@@ -95,8 +95,10 @@ export const refreshCommand = defineCommand({
 async function refresh(values: Values, control: Control): Promise<void> {
   const { cluster, old, generation, feeds, agree } = await prepareGeneration(values, control)
   const variablesOf = (number: number) => ({
-    ...{ DROVER_CONTROL: values.control, DROVER_CLUSTER: cluster },
-    ...{ DROVER_GENERATION: `${number}`, DROVER_FEED: feeds.get(number)?.feed ?? values.newFeed },
+    DROVER_CONTROL: values.control,
+    DROVER_CLUSTER: cluster,
+    DROVER_GENERATION: `${number}`,
+    DROVER_FEED: feeds.get(number)?.feed ?? values.newFeed,
   })
   printLine(`starting generation ${generation} alongside ${old}, with --master-quorum ${agree}`)
   await runShell(values.start, variablesOf(generation))

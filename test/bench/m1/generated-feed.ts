@@ -40,8 +40,13 @@ export function generateFeed(
   const recent: ReturnType<typeof next>[] = []
   return {
     generation: record({
-      ...{ kind: 'generation', chainId: config.chainId, genesisHash: header.hash, generation: 1 },
-      ...{ base: refOf(header), baseHeader: header.rlp, baseStateRoot: toHex(header.stateRoot) },
+      kind: 'generation',
+      chainId: config.chainId,
+      genesisHash: header.hash,
+      generation: 1,
+      base: refOf(header),
+      baseHeader: header.rlp,
+      baseStateRoot: toHex(header.stateRoot),
       settings: { agree: 1 },
     }),
     next() {

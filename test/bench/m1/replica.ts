@@ -94,7 +94,11 @@ export async function startReplica(
   const { signal } = new AbortController()
   const options = { horizon, verify: 'digest', prove: 'receipts' } as const
   const deps = {
-    ...{ store, compress, clock: createClock(), log: warnings, moved: () => {} },
+    store,
+    compress,
+    clock: createClock(),
+    log: warnings,
+    moved: () => {},
     sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
   }

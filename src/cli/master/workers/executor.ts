@@ -58,7 +58,8 @@ await runThread('executor', async ({ scope }) => {
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))
   createExecutor(mailbox, {
-    ...{ ...deps, genesis },
+    ...deps,
+    genesis,
     store: openStore(kv, { compress: deps.compress, trie: options.trie }),
   })
 })

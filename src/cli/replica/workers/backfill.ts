@@ -34,8 +34,11 @@ export function startBackfill(
   const blocks = parseBackfillBlocks(options)
   if (blocks === 0) return
   const linkDeps = {
-    ...{ ...deps, transport: transportFor(options), random: createRandom() },
-    ...{ chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX), signal: scope.signal },
+    ...deps,
+    transport: transportFor(options),
+    random: createRandom(),
+    chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
+    signal: scope.signal,
   }
   const clients = options.masters.map((master) =>
     createMasterClient({ name: options.id, masters: [master], secret: resolveSecret(options) }, linkDeps),

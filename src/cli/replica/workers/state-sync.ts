@@ -41,13 +41,11 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
   let store: Store | undefined
   const deps = {
-    ...{
-      copy,
-      requireFreeSpace,
-      sharedStatus: createSharedStatus(sharedStatus),
-      clock: createClock(),
-      random: createRandom(),
-    },
+    copy,
+    requireFreeSpace,
+    sharedStatus: createSharedStatus(sharedStatus),
+    clock: createClock(),
+    random: createRandom(),
     openStore() {
       if (store !== undefined) return store
       const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
