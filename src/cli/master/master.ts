@@ -3,17 +3,18 @@
  * feed and serves the link. An executor thread executes and verifies blocks.
  */
 import { readFileSync } from 'node:fs'
-import { MessageChannel } from 'node:worker_threads'
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { resolveClientId, clientHostOf, createSocketClient } from '#cli/shared/client-address.ts'
 import { readGenesis } from '#cli/shared/genesis-file.ts'
 import {
   resolveCluster,
   type FeedOpener,
   feedOpener,
+  type FeedSettings,
   feedOptions,
   resolveGeneration,
 } from '#cli/shared/feed.ts'
-import { createRuntime } from '#cli/shared/runtime.ts'
+import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { checkLinkAddress } from '#cli/shared/members.ts'
@@ -36,6 +37,7 @@ import { createCancellableRequest, createBestEffortCalls } from '#master/client/
 import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { createFollower, type Follower } from '#master/follower.ts'
+import type { FollowerOptions } from '#master/session/session.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import { ACCESS_LIST_TIMEOUT_MS, ADMIN_BODY_BYTES_MAX, masterLimits } from '#master/limits.ts'
@@ -111,23 +113,10 @@ export const masterCommand = defineCommand({
     const member = join && createMasterMember(values, join, runtime)
     await runService(runtime, async () => {
       const metrics = createMasterMetrics(runtime.meter)
-      const http = createHttpClient()
-      scope.defer(() => http.close())
-      const isHttp = values.clientUrl.startsWith('http')
-      const clientDeps = { clock, random, http, webSocket: createSocketClient(), log }
-      const clientUrls = { url: values.clientUrl, headsUrl: values.clientHeadsUrl }
-      const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
-        createExecutionClient({ ...clientUrls, timeoutMs }, { ...clientDeps, log: to })
-      const client = watchClient(connect(), clock)
-      // Large responses get their own connection, so that they do not block other calls. HTTP does not need
-      // one.
-      const heavy = genesis === undefined && !isHttp ? connect() : undefined
-      const connectBestEffort = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
-      const bestEffortCalls = createBestEffortCalls(connectBestEffort, { isPersistent: !isHttp, clock })
-      const cancellableRequest = isHttp
-        ? undefined
-        : createCancellableRequest(() => connect(undefined, silent), values.clientTimeoutMs, clock)
-      const engine = openEngineClient(values, { http, clock })
+      const { client, heavy, bestEffortCalls, cancellableRequest, engine, listenForPending } = connectClient(
+        values,
+        runtime,
+      )
       const fetchReplicaState = createReplicaStateFetcher(
         { ...values, secret, findStateServers: member?.findStateServers },
         runtime,
@@ -153,16 +142,7 @@ export const masterCommand = defineCommand({
       )
 
       const channel = new MessageChannel()
-      const entry = new URL('./workers/executor.ts', import.meta.url)
-      const startExecutor = () => {
-        const meterPort = runtime.meter.connectThread()
-        return startThread(scope, {
-          name: 'executor',
-          entry,
-          data: { options: values, follower: channel.port2, meterPort },
-          transfer: [channel.port2, meterPort],
-        })
-      }
+      const startExecutor = () => startExecutorThread(values, channel.port2, runtime)
       // With snapshots, the executor starts only once the feed is open, because the feed determines whether
       // the store must be restored first.
       let isRestored = values.snapshots.length === 0
@@ -171,59 +151,40 @@ export const masterCommand = defineCommand({
       await checkLinkIsFree(values.link, transport)
       await restoreExecutionClient(values, runtime)
       scope.defer(() => channel.port1.close())
-      const follower = createFollower(
-        {
-          id: values.id,
-          cluster: resolveCluster(values),
-          generation: resolveGeneration(values),
-          agree: values.agree,
-          heartbeatMs: values.heartbeatMs,
-          clientId: resolveClientId(values),
-          flushEveryMs: values.flushEveryMs,
-          ...(values.peerClients && {
-            peering: { host: values.peerHost, clientHost: clientHostOf(values.clientUrl) },
-          }),
+      const follower = createFollower(followerOptions(values), {
+        client,
+        // Only a master with a store can build all payloads for a lagging client.
+        engine: genesis && engine,
+        executor: createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
+        source:
+          genesis === undefined
+            ? statelessSource({
+                heavy: heavy ?? client,
+                bestEffortCalls,
+                engine,
+                fetchReplicaState,
+                clock,
+                log,
+              })
+            : executeSource(genesis, { clock, log }),
+        async openLog(chainId) {
+          openLog ??= openerFor(chainId)
+          if (!isRestored) {
+            await restoreMaster(values, openLog, runtime)
+            await startExecutor()
+            isRestored = true
+          }
+          return openLog()
         },
-        {
-          client,
-          // Only a master with a store can build all payloads for a lagging client.
-          engine: genesis && engine,
-          executor: createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
-          source:
-            genesis === undefined
-              ? statelessSource({
-                  heavy: heavy ?? client,
-                  bestEffortCalls,
-                  engine,
-                  fetchReplicaState,
-                  clock,
-                  log,
-                })
-              : executeSource(genesis, { clock, log }),
-          async openLog(chainId) {
-            openLog ??= openerFor(chainId)
-            if (!isRestored) {
-              await restoreMaster(values, openLog, runtime)
-              await startExecutor()
-              isRestored = true
-            }
-            return openLog()
-          },
-          folder: createDisk(values.dataPath),
-          clock,
-          random,
-          log,
-          metrics,
-        },
-      )
+        folder: createDisk(values.dataPath),
+        clock,
+        random,
+        log,
+        metrics,
+      })
       started = follower
-      const pending = createPendingSource(
-        createPendingListener(
-          { ...clientUrls, timeoutMs: values.clientTimeoutMs },
-          { ...clientDeps, client },
-        ),
-        { clock, metrics },
-        (task) => scope.spawn('receive pending transactions', task),
+      const pending = createPendingSource(listenForPending(), { clock, metrics }, (task) =>
+        scope.spawn('receive pending transactions', task),
       )
       startMasterLink(
         { id: values.id, link: values.link, secret },
@@ -250,6 +211,55 @@ export const masterCommand = defineCommand({
     })
   },
 })
+
+/** Creates the clients through which a master calls its execution client, one for each kind of call. */
+function connectClient(values: MasterOptions, { clock, random, log, scope }: Runtime) {
+  const http = createHttpClient()
+  scope.defer(() => http.close())
+  const isHttp = values.clientUrl.startsWith('http')
+  const clientDeps = { clock, random, http, webSocket: createSocketClient(), log }
+  const clientUrls = { url: values.clientUrl, headsUrl: values.clientHeadsUrl }
+  const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
+    createExecutionClient({ ...clientUrls, timeoutMs }, { ...clientDeps, log: to })
+  const client = watchClient(connect(), clock)
+  // Large responses get their own connection, so that they do not block other calls. HTTP does not need
+  // one.
+  const heavy = values.genesisPath === undefined && !isHttp ? connect() : undefined
+  const connectBestEffort = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
+  const bestEffortCalls = createBestEffortCalls(connectBestEffort, { isPersistent: !isHttp, clock })
+  const cancellableRequest = isHttp
+    ? undefined
+    : createCancellableRequest(() => connect(undefined, silent), values.clientTimeoutMs, clock)
+  const engine = openEngineClient(values, { http, clock })
+  const listenForPending = () =>
+    createPendingListener({ ...clientUrls, timeoutMs: values.clientTimeoutMs }, { ...clientDeps, client })
+  return { client, heavy, bestEffortCalls, cancellableRequest, engine, listenForPending }
+}
+
+function startExecutorThread(options: MasterOptions, follower: MessagePort, { meter, scope }: Runtime) {
+  const meterPort = meter.connectThread()
+  return startThread(scope, {
+    name: 'executor',
+    entry: new URL('./workers/executor.ts', import.meta.url),
+    data: { options, follower, meterPort },
+    transfer: [follower, meterPort],
+  })
+}
+
+function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions {
+  return {
+    id: values.id,
+    cluster: resolveCluster(values),
+    generation: resolveGeneration(values),
+    agree: values.agree,
+    heartbeatMs: values.heartbeatMs,
+    clientId: resolveClientId(values),
+    flushEveryMs: values.flushEveryMs,
+    ...(values.peerClients && {
+      peering: { host: values.peerHost, clientHost: clientHostOf(values.clientUrl) },
+    }),
+  }
+}
 
 /** Rejects `--trie` for a master that has no genesis file. @throws Fault options/invalid */
 function rejectTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
